@@ -123,10 +123,9 @@ tour: build ## Run the commands of README, api.md, clients.md and resp.md
 ##@ Speed
 
 .PHONY: bench
-bench: build ## Measure Liana beside Redis and PostgreSQL (BENCH_FLAGS=--quick)
+bench: build ## Compare Liana with Redis and PostgreSQL (BENCH_FLAGS=--quick)
 	@.ci/deps
-	@mkdir -p bench-out
-	bin/lianabench suite --html bench-out/report.html $(BENCH_FLAGS)
+	bin/lianabench suite $(BENCH_FLAGS)
 
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -65,9 +63,8 @@ func needRedis(t *testing.T) {
 
 func TestRunComparesSystemsInTurn(t *testing.T) {
 	needRedis(t)
-	page := filepath.Join(t.TempDir(), "report.html")
 	r := bench(t, "run", "--mix", "write", "--targets", "redis-fsync,redis", "--callers", "4", "--rounds", "2",
-		"--duration", "500ms", "--warmup", "20ms", "--users", "1000", "--notes", "1000", "--html", page)
+		"--duration", "500ms", "--warmup", "20ms", "--users", "1000", "--notes", "1000")
 	if len(r.Loads) != 1 || len(r.Loads[0].Cells) != 2 || len(r.Systems) != 2 {
 		t.Fatalf("%+v", r)
 	}
@@ -75,9 +72,6 @@ func TestRunComparesSystemsInTurn(t *testing.T) {
 		if c.Rate.Median <= 0 || len(c.PerRound) != 2 || c.Errors != 0 || c.Quantile(50) <= 0 || c.Yes == 0 || c.PeakResident == 0 {
 			t.Errorf("%+v", c)
 		}
-	}
-	if text, err := os.ReadFile(page); err != nil || !strings.Contains(string(text), "redis-fsync") {
-		t.Errorf("page: %v", err)
 	}
 }
 
@@ -196,39 +190,6 @@ func TestCancelEndsARunAndCleansUp(t *testing.T) {
 	}
 }
 
-func TestVerdictsOfASuite(t *testing.T) {
-	cells := func(pairs map[string]float64) *report.Comparison {
-		c := &report.Comparison{}
-		for label, rate := range pairs {
-			c.Cells = append(c.Cells, report.Cell{Label: label, PerRound: []float64{rate, rate}})
-		}
-		return c
-	}
-	point := report.Point{Edges: 2_000_000, Ops: []report.OpCost{{Op: "add", P50: 140, Ratio: 1.4}}}
-	first := report.Point{Edges: 100, Ops: []report.OpCost{{Op: "add", P50: 100, Ratio: 1}}}
-	s := &suite{lab: &lab{cfg: &config{}, systems: map[string]*report.System{"liana": {PeakResident: 600 << 20}}}, plan: fullPlan(),
-		raw:     measure.Spread{Median: 150_000},
-		durable: cells(map[string]float64{"liana": 20_000, "redis-fsync": 30_000, "postgres": 5000, "liana, one note": 21_000}),
-		batches: cells(map[string]float64{"liana MutateEdges": 110_000, "liana StreamMutations": 90_000}),
-		has:     cells(map[string]float64{"liana HasEdges": 900, "redis SISMEMBER": 1000}),
-		user:    &report.Curve{Points: []report.Point{first, point}}, celebrity: &report.Curve{Points: []report.Point{point}},
-	}
-	s.report.Sizes = []report.Size{{Target: "liana", Name: "scattered", Likes: 5_000_000, PerLike: 60}, {Target: "redis-fsync", Name: "dense", PerLike: 1}}
-	s.report.Restarts = []report.Restart{{Target: "liana", Likes: 10_000_000, Seconds: 0.9}}
-	want := []report.Grade{report.Below, report.Least, report.Aim, report.Aim, report.Aim, report.Below, report.Absent, report.Aim, report.Least, report.Plain}
-	for i, v := range s.verdicts() {
-		if v.Grade != want[i] {
-			t.Errorf("%s: %s is graded %s, want %s", v.What, v.Measured, v.Grade, want[i])
-		}
-	}
-	empty := &suite{lab: &lab{cfg: &config{}, systems: map[string]*report.System{}}, plan: quickPlan()}
-	for _, v := range empty.verdicts() {
-		if v.Grade != report.Absent || v.Measured != "–" {
-			t.Errorf("nothing was measured: %+v", v)
-		}
-	}
-}
-
 // lyingSession gives wrong answers; probes must not time them.
 type lyingSession struct{ target.Session }
 
@@ -274,19 +235,19 @@ func TestCacheGoesThroughAllParts(t *testing.T) {
 	err = inLab(cfg, "tiny caches", &out, func(l *lab) error {
 		r := &cacheRun{lab: l, ids: ids, load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
 			hang: time.Second, feeds: time.Second}
-		if failed := r.run(t.Context()); failed > 0 {
-			t.Errorf("%d parts failed: %v", failed, l.report.Notes)
-		}
-		for _, v := range r.verdicts() {
-			t.Logf("%s: %s (%s)", v.What, v.Measured, v.Grade)
-			if v.Grade == report.Absent {
-				t.Errorf("%s: not measured", v.What)
-			}
-		}
-		return nil
+		return r.run(t.Context())
 	})
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v\n%s", err, &out)
+	}
+	r := decodeCompleteReport(t, out.Bytes())
+	if len(r.Loads) != 2 || len(r.Metrics) != 5 {
+		t.Fatalf("got %d comparisons and %d metrics, want 2 and 5", len(r.Loads), len(r.Metrics))
+	}
+	clientReads, backendReads := r.Metrics[0].Value.Median, r.Metrics[1].Value.Median+r.Metrics[2].Value.Median
+	outageRatio, saved := r.Metrics[3].Value.Median, r.Metrics[4].Value.Median
+	if min(clientReads, backendReads, outageRatio, saved) <= 0 {
+		t.Errorf("metrics = %+v, want positive values", r.Metrics)
 	}
 }
 
@@ -297,7 +258,7 @@ func TestSuiteGoesThroughAllParts(t *testing.T) {
 	if binary == "" {
 		t.Skip("LIANAD does not name a server binary")
 	}
-	cfg := &config{workDir: openDir(t), quiet: true, output: "json", html: filepath.Join(t.TempDir(), "suite.html"), ids: "scattered", seed: 1,
+	cfg := &config{workDir: openDir(t), quiet: true, output: "json", ids: "scattered", seed: 1,
 		liana: target.LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: target.APIMutate}}
 	ids, err := cfg.validate()
 	if err != nil {
@@ -309,23 +270,38 @@ func TestSuiteGoesThroughAllParts(t *testing.T) {
 	var out bytes.Buffer
 	err = inLab(cfg, "tiny suite", &out, func(l *lab) error {
 		s := &suite{lab: l, plan: tiny, ids: ids}
-		if failed := s.run(t.Context()); failed > 0 {
-			t.Errorf("%d parts failed: %v", failed, l.report.Notes)
-		}
-		l.report.Verdicts = s.verdicts()
-		return nil
+		return s.run(t.Context())
 	})
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v\n%s", err, &out)
 	}
-	var r report.Report
-	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
-		t.Fatal(err)
+	r := decodeCompleteReport(t, out.Bytes())
+	if len(r.Loads) != 7 || len(r.Curves) != 2 || len(r.Sizes) != 4 || len(r.Restarts) != 3 {
+		t.Fatalf("want 7 comparisons, 2 curves, 4 sizes and 3 restarts, got:\n%s", &out)
 	}
-	for _, v := range r.Verdicts {
-		t.Logf("%s: %s (%s)", v.What, v.Measured, v.Grade)
-		if v.Grade == report.Absent {
-			t.Errorf("%s: not measured", v.What)
+	for _, c := range r.Curves {
+		if last := c.Points[len(c.Points)-1]; last.Edges != 1000 || last.WorstRatio() <= 0 {
+			t.Errorf("%s: last point = %+v, want latencies at 1000 edges", c.Name, last)
 		}
 	}
+	if r.Sizes[0].PerLike <= 0 || r.Sizes[1].PerLike <= 0 || r.Restarts[0].Seconds <= 0 || r.Systems[0].PeakResident == 0 {
+		t.Errorf("want Liana's disk usage, restart time and peak memory, got:\n%s", &out)
+	}
+}
+
+// decodeCompleteReport decodes a JSON report and checks that every system completed some calls.
+func decodeCompleteReport(t *testing.T, data []byte) *report.Report {
+	t.Helper()
+	var r report.Report
+	if err := json.Unmarshal(data, &r); err != nil {
+		t.Fatal(err)
+	}
+	for _, load := range r.Loads {
+		for _, cell := range load.Cells {
+			if cell.Rate.Median <= 0 {
+				t.Errorf("%s, %s: rate = %v, want > 0", load.Name, cell.Label, cell.Rate.Median)
+			}
+		}
+	}
+	return &r
 }

@@ -30,11 +30,6 @@ type cacheRun struct {
 	hang   time.Duration
 	calm   time.Duration // after it: a gateway leaves a server alone for up to 5 s, and then finds it well
 	feeds  time.Duration // how long a feed is read, after one and a half times that to fill Redis
-
-	has, count *report.Comparison
-	hotNote    [2]float64     // calls a second for one note: of Redis, of the storage
-	down       measure.Spread // p99 over that without a Redis, by round
-	saved      float64        // share of the questions that the storage was spared
 }
 
 func newCacheCommand() *cobra.Command {
@@ -62,17 +57,10 @@ the storage is spared. About three minutes.`,
 			// Messages are garbage here as in any client, but this program holds nothing else:
 			// it would collect all the time, beside a bare client that allocates nothing.
 			debug.SetGCPercent(1000)
-			failed := 0
-			err = inLab(&c, "Liana benchmark: the cache", cmd.OutOrStdout(), func(l *lab) error {
+			return inLab(&c, "Liana benchmark: the cache", cmd.OutOrStdout(), func(l *lab) error {
 				run.lab, run.ids = l, ids
-				failed = run.run(cmd.Context())
-				l.report.Verdicts = run.verdicts()
-				return cmd.Context().Err()
+				return run.run(cmd.Context())
 			})
-			if err == nil && failed > 0 {
-				return fmt.Errorf("%d parts failed; the report names them", failed)
-			}
-			return err
 		},
 	}
 	c.addFlags(cmd, nil)
@@ -86,7 +74,7 @@ the storage is spared. About three minutes.`,
 }
 
 // run goes through the parts and returns how many failed.
-func (r *cacheRun) run(ctx context.Context) int {
+func (r *cacheRun) run(ctx context.Context) error {
 	return r.lab.parts(ctx, []part{{"reads through gateways", r.gateways}, {"a feed", r.feed}})
 }
 
@@ -222,7 +210,7 @@ func (r *cacheRun) askAll(ctx context.Context, s *subject) error {
 }
 
 // hits compares the bare client and the tiers, where all that is asked for is cached.
-func (r *cacheRun) hits(ctx context.Context, has *workload.Mix, redis, fromRedis, fromMemory *subject) (err error) {
+func (r *cacheRun) hits(ctx context.Context, has *workload.Mix, redis, fromRedis, fromMemory *subject) error {
 	count, err := workload.NewMix("count", r.cfg.seed, r.users, r.notes, r.ids)
 	if err != nil {
 		return err
@@ -235,7 +223,7 @@ func (r *cacheRun) hits(ctx context.Context, has *workload.Mix, redis, fromRedis
 			{label: memoryTier, subject: fromMemory, mix: mix, callers: cacheCallers},
 		}
 	}
-	r.has, err = r.compare(ctx, &contest{name: "HasEdges, 100 a call", unit: "answers", rounds: r.rounds, load: r.load, about: about + "GETBIT", entries: entries(has, nil)})
+	err = r.compare(ctx, &contest{name: "HasEdges, 100 a call", unit: "answers", rounds: r.rounds, load: r.load, about: about + "GETBIT", entries: entries(has, nil)})
 	if err != nil {
 		return err
 	}
@@ -243,8 +231,7 @@ func (r *cacheRun) hits(ctx context.Context, has *workload.Mix, redis, fromRedis
 	if err != nil {
 		return err
 	}
-	r.count, err = r.compare(ctx, &contest{name: "CountEdgesBatch, 100 a call", unit: "answers", rounds: r.rounds, load: r.load, about: about + "GET", entries: entries(count, bare)})
-	return err
+	return r.compare(ctx, &contest{name: "CountEdgesBatch, 100 a call", unit: "answers", rounds: r.rounds, load: r.load, about: about + "GET", entries: entries(count, bare)})
 }
 
 // bareCounter is a bare client that counts likes: a measure.Worker.
@@ -316,8 +303,9 @@ func (r *cacheRun) oneNote(ctx context.Context, gateway *subject) error {
 	}
 	took := time.Since(begun).Seconds()
 	more := func(figure string) float64 { return (after[figure] - before[figure]) / took }
-	r.hotNote = [2]float64{more("redis hits_total") + more("redis misses_total"), more("reader storage_reads_total")}
-	r.progress.say("one note, %d callers: %s answers/s, %.1f entries a second asked of Redis, %.1f questions of the storage", readers, report.Number(result.Rate()), r.hotNote[0], r.hotNote[1])
+	r.Record("hot note: client reads", "per second", result.Rate())
+	r.Record("hot note: Redis reads", "per second", more("redis hits_total")+more("redis misses_total"))
+	r.Record("hot note: storage reads", "per second", more("reader storage_reads_total"))
 	return nil
 }
 
@@ -361,7 +349,7 @@ func (r *cacheRun) redisDown(ctx context.Context, redis *subject, mix *workload.
 			return err
 		}
 	}
-	r.down = measure.SpreadOf(ratios)
+	r.Record("read p99 with Redis suspended / without Redis", "ratio", ratios...)
 	return nil
 }
 
@@ -414,37 +402,10 @@ func (r *cacheRun) feed(ctx context.Context) error {
 	more := func(figure string) float64 { return after[figure] - before[figure] }
 	loads := more("redis fills_total") + more("redis fills_rejected_total")
 	questions := more("reader hits_total") + more("reader storage_reads_total")
-	r.saved = 1 - (more("reader storage_reads_total")+loads)/questions
+	if questions == 0 {
+		return errors.New("the gateway reported no reads")
+	}
+	r.Record("feed: storage reads saved", "%", 100*(1-(more("reader storage_reads_total")+loads)/questions))
 	r.progress.say("a feed: %s questions, of which the storage answered %s, beside %s entries that it gave", report.Number(questions), report.Number(more("reader storage_reads_total")), report.Number(loads))
 	return nil
-}
-
-// verdicts compares with the targets.
-func (r *cacheRun) verdicts() []report.Verdict {
-	var rows []report.Verdict
-	for _, c := range []struct {
-		name string
-		*report.Comparison
-	}{{"HasEdges, 100 a call", r.has}, {"CountEdgesBatch, 100 a call", r.count}} {
-		redis, memory := rates(c.Comparison, redisTier), rates(c.Comparison, memoryTier)
-		toBare, toRedis := measure.RatioOf(redis, rates(c.Comparison, bareLabel)), measure.RatioOf(memory, redis)
-		rows = append(rows, report.Verdict{
-			What: c.name + ", from Redis, to a bare pipelined client of it", Least: "0.5 ×", Aim: "0.8 ×",
-			Measured: fmt.Sprintf("%s/s: %s", report.Number(measure.SpreadOf(redis).Median), times(toBare)),
-			Grade:    report.Judgement{Value: toBare.Median, Least: 0.5, Aim: 0.8}.Grade(),
-		}, report.Verdict{
-			What: c.name + ", from memory, to that from Redis", Least: "3 ×", Aim: "10 ×",
-			Measured: fmt.Sprintf("%s/s: %s", report.Number(measure.SpreadOf(memory).Median), times(toRedis)),
-			Grade:    report.Judgement{Value: toRedis.Median, Least: 3, Aim: 10}.Grade(),
-		})
-	}
-	return absent(append(rows,
-		report.Verdict{What: "one note, 64 callers: entries asked of Redis and questions of the storage, a second", Least: "2", Aim: "2",
-			Measured: fmt.Sprintf("%.1f and %.1f", r.hotNote[0], r.hotNote[1]),
-			Grade:    report.Judgement{Value: r.hotNote[0] + r.hotNote[1], Least: 2, Aim: 2, Lower: true}.Grade()},
-		report.Verdict{What: "reads while Redis hangs, p99 to that without one", Least: "1.5 ×", Aim: "1.1 ×", Measured: times(r.down),
-			Grade: report.Judgement{Value: r.down.Median, Least: 1.5, Aim: 1.1, Lower: true}.Grade()},
-		report.Verdict{What: "questions of a feed that the storage was spared", Least: "70 %", Aim: "90 %", Measured: fmt.Sprintf("%.1f %%", 100*r.saved),
-			Grade: report.Judgement{Value: r.saved, Least: 0.7, Aim: 0.9}.Grade()},
-	))
 }

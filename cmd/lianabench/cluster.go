@@ -37,11 +37,6 @@ type clusterRun struct {
 	plan clusterPlan
 	only []string // names of parts
 	ids  workload.IDs
-
-	writes    *report.Comparison
-	failover  measure.Spread // seconds
-	moves     measure.Spread // p99 during a move over p99 at rest
-	idleShare measure.Spread // of a core, by node
 }
 
 func newClusterCommand() *cobra.Command {
@@ -69,23 +64,16 @@ About six minutes; --only takes a part of it.`,
 			if err := run.validate(); err != nil {
 				return err
 			}
-			failed := 0
-			err = inLab(&c, "Liana benchmark: three nodes", cmd.OutOrStdout(), func(l *lab) error {
+			return inLab(&c, "Liana benchmark: three nodes", cmd.OutOrStdout(), func(l *lab) error {
 				run.lab, run.ids = l, ids
 				run.plan.load = measure.Load{Warmup: time.Second, Duration: 5 * time.Second}
-				failed = run.run(cmd.Context())
-				l.report.Verdicts = run.verdicts()
-				return cmd.Context().Err()
+				return run.run(cmd.Context())
 			})
-			if err == nil && failed > 0 {
-				return fmt.Errorf("%d parts failed; the report names them", failed)
-			}
-			return err
 		},
 	}
 	c.addFlags(cmd, nil)
 	f := cmd.Flags()
-	f.StringSliceVar(&run.only, "only", nil, "parts to measure: "+strings.Join(clusterParts, ", ")+" (default all)")
+	f.StringSliceVar(&run.only, "only", nil, "parts to measure: "+strings.Join(clusterParts(), ", ")+" (default all)")
 	f.IntVar(&run.plan.rounds, "rounds", run.plan.rounds, "turns of each cluster under writes")
 	f.IntVar(&run.plan.failovers, "failovers", run.plan.failovers, "how often a leader is killed")
 	f.IntVar(&run.plan.moves, "moves", run.plan.moves, "how often a node is drained and filled again")
@@ -94,22 +82,22 @@ About six minutes; --only takes a part of it.`,
 }
 
 // clusterParts are the names of what --only takes, in the order of run.
-var clusterParts = []string{"writes", "failover", "moves", "idle"}
+func clusterParts() []string { return []string{"writes", "failover", "moves", "idle"} }
 
 func (r *clusterRun) validate() error {
 	for _, name := range r.only {
-		if !slices.Contains(clusterParts, name) {
-			return fmt.Errorf("--only: %q is none of %v", name, clusterParts)
+		if !slices.Contains(clusterParts(), name) {
+			return fmt.Errorf("--only: %q is none of %v", name, clusterParts())
 		}
 	}
 	return nil
 }
 
 // run goes through the parts that are wanted and returns how many failed.
-func (r *clusterRun) run(ctx context.Context) int {
+func (r *clusterRun) run(ctx context.Context) error {
 	var wanted []part
 	for i, do := range []func(context.Context) error{r.voters, r.failOver, r.readsInMove, r.idle} {
-		if name := clusterParts[i]; len(r.only) == 0 || slices.Contains(r.only, name) {
+		if name := clusterParts()[i]; len(r.only) == 0 || slices.Contains(r.only, name) {
 			wanted = append(wanted, part{name, do})
 		}
 	}
@@ -154,8 +142,7 @@ func (r *clusterRun) voters(ctx context.Context) error {
 		}
 		c.entries = append(c.entries, &entry{label: of.name, subject: s, mix: mix, callers: writers})
 	}
-	r.writes, err = r.compare(ctx, c)
-	return err
+	return r.compare(ctx, c)
 }
 
 // probers of a failover write for as many users, so that every shard is asked.
@@ -180,7 +167,7 @@ func (r *clusterRun) failOver(ctx context.Context) error {
 			return err
 		}
 	}
-	r.failover = measure.SpreadOf(seconds)
+	r.Record("failover time after kill -9", "s", seconds...)
 	return nil
 }
 
@@ -271,17 +258,11 @@ func (r *clusterRun) readsInMove(ctx context.Context) error {
 		}
 		ratios = append(ratios, ratio)
 	}
-	r.moves = measure.SpreadOf(ratios)
+	r.Record("read p99 during replica moves / baseline", "ratio", ratios...)
 	return nil
 }
 
-// cpuOf is the processor time that a system has taken.
-func cpuOf(s *subject) (total time.Duration) {
-	for _, pid := range s.PIDs() {
-		total += measure.UsageOf(pid).CPU
-	}
-	return total
-}
+func cpuOf(s *subject) time.Duration { return measure.UsageOf(s.PIDs()...).CPU }
 
 // awayAndBack drains a node and fills it again.
 func awayAndBack(ctx context.Context, c *target.Cluster, id string) error {
@@ -327,30 +308,8 @@ func (r *clusterRun) idle(ctx context.Context) error {
 	}
 	var shares []float64
 	for i, pid := range pids {
-		shares = append(shares, (measure.UsageOf(pid).CPU-before[i]).Seconds()/r.plan.idleTime.Seconds())
+		shares = append(shares, 100*(measure.UsageOf(pid).CPU-before[i]).Seconds()/r.plan.idleTime.Seconds())
 	}
-	r.idleShare = measure.SpreadOf(shares)
+	r.Record(fmt.Sprintf("CPU per node with %d idle shards", r.plan.idleShards), "% of a core", shares...)
 	return nil
-}
-
-// verdicts compares with the targets. What replicas cost shows beside the same three nodes with
-// one voter a shard; a node alone has the machine, which they share, for itself.
-func (r *clusterRun) verdicts() []report.Verdict {
-	three, one, spread := rates(r.writes, "three voters"), rates(r.writes, "one voter, one node"), rates(r.writes, "one voter, three nodes")
-	ratio := measure.RatioOf(three, spread)
-	rows := []report.Verdict{
-		{What: "AddEdge, 64 callers, three nodes: three voters a shard to one", Least: "0.3 ×", Aim: "0.5 ×",
-			Measured: fmt.Sprintf("%s/s: %s; %s one node alone", report.Number(measure.SpreadOf(three).Median), times(ratio), times(measure.RatioOf(three, one))),
-			Grade:    report.Judgement{Value: ratio.Median, Least: 0.3, Aim: 0.5}.Grade()},
-		{What: "kill -9 of a leader until its shards take writes", Least: "3 s", Aim: "1.5 s",
-			Measured: report.SpreadText(r.failover) + " s",
-			Grade:    report.Judgement{Value: r.failover.Median, Least: 3, Aim: 1.5, Lower: true}.Grade()},
-		{What: "reads during moves, p99 to that at rest", Least: "2 ×", Aim: "1.2 ×",
-			Measured: times(r.moves),
-			Grade:    report.Judgement{Value: r.moves.Median, Least: 2, Aim: 1.2, Lower: true}.Grade()},
-		{What: fmt.Sprintf("idle cost of %d shards a node, share of a core", r.plan.idleShards), Least: "5 %", Aim: "2 %",
-			Measured: fmt.Sprintf("%.1f %% (%.1f–%.1f)", 100*r.idleShare.Median, 100*r.idleShare.Min, 100*r.idleShare.Max),
-			Grade:    report.Judgement{Value: r.idleShare.Median, Least: 0.05, Aim: 0.02, Lower: true}.Grade()},
-	}
-	return absent(rows)
 }

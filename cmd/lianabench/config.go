@@ -22,7 +22,6 @@ type config struct {
 	seed    uint64
 	workDir string
 	output  string
-	html    string
 	quiet   bool
 	liana   target.LianaOptions
 }
@@ -37,7 +36,6 @@ func (c *config) addFlags(cmd *cobra.Command, targets []string) {
 	f.Uint64Var(&c.seed, "seed", 1, "seed of all operations")
 	f.StringVar(&c.workDir, "work-dir", os.TempDir(), "where the servers' data goes; the disk that is measured")
 	f.StringVarP(&c.output, "output", "o", "table", "table or json, to standard output")
-	f.StringVar(&c.html, "html", "", "also write the report as an HTML page to this file")
 	f.BoolVarP(&c.quiet, "quiet", "q", false, "no progress on standard error")
 	f.StringVar(&c.liana.Binary, "lianad", defaultLianad(), "path of the server binary")
 	f.StringVar(&c.liana.Addr, "liana-addr", "", "measure the running server at this gRPC address instead of starting one")
@@ -79,7 +77,7 @@ func (c *config) validate() (workload.IDs, error) {
 	if strings.Contains(c.liana.Addr, "@") {
 		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
 	}
-	err := errors.Join(localpath.Check("--work-dir", c.workDir), localpath.Check("--html", c.html), localpath.Check("--lianad", c.liana.Binary))
+	err := errors.Join(localpath.Check("--work-dir", c.workDir), localpath.Check("--lianad", c.liana.Binary))
 	if err != nil {
 		return workload.IDs{}, err
 	}

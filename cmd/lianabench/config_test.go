@@ -8,7 +8,7 @@ import (
 )
 
 func TestConfigRejectsURLs(t *testing.T) {
-	for _, flag := range []string{"work-dir", "html", "lianad", "liana-addr"} {
+	for _, flag := range []string{"work-dir", "lianad", "liana-addr"} {
 		c, cmd := new(config), new(cobra.Command)
 		c.addFlags(cmd, nil)
 		if err := cmd.Flags().Set(flag, "s3://app:12/s3cr@bucket/x"); err != nil {

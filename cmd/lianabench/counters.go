@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
-	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
@@ -22,8 +21,6 @@ type countersRun struct {
 	clients int
 	depth   int
 	keys    uint64
-
-	single, piped *report.Comparison
 }
 
 func newCountersCommand() *cobra.Command {
@@ -37,7 +34,7 @@ func newCountersCommand() *cobra.Command {
 keys and all on one, beside a Redis with appendfsync always on the same disk.
 About a minute and a half.`,
 		Example: `  lianabench counters
-  lianabench counters --rounds 5 --seconds 5 -o json`,
+  lianabench counters --rounds 5 --seconds 5s -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := c.validate(); err != nil {
@@ -46,17 +43,10 @@ About a minute and a half.`,
 			if c.liana.Addr != "" {
 				return errors.New("--liana-addr: this command asks the Redis-protocol port, so it starts its own server")
 			}
-			failed := 0
-			err := inLab(&c, "Liana benchmark: counters over the Redis protocol", cmd.OutOrStdout(), func(l *lab) error {
+			return inLab(&c, "Liana benchmark: counters over the Redis protocol", cmd.OutOrStdout(), func(l *lab) error {
 				run.lab, run.load = l, load
-				failed = l.parts(cmd.Context(), []part{{"INCRBY", run.measure}})
-				l.report.Verdicts = run.verdicts()
-				return cmd.Context().Err()
+				return l.parts(cmd.Context(), []part{{"INCRBY", run.measure}})
 			})
-			if err == nil && failed > 0 {
-				return fmt.Errorf("%d parts failed; the report names them", failed)
-			}
-			return err
 		},
 	}
 	c.addFlags(cmd, nil)
@@ -110,60 +100,26 @@ func (r *countersRun) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.single, err = r.contest(ctx, "INCRBY, one a call", 1, liana, redis); err != nil {
+	if err := r.contest(ctx, "INCRBY, one a call", 1, liana, redis); err != nil {
 		return err
 	}
-	r.piped, err = r.contest(ctx, fmt.Sprintf("INCRBY, pipelined by %d", r.depth), r.depth, liana, redis)
-	return err
+	return r.contest(ctx, fmt.Sprintf("INCRBY, pipelined by %d", r.depth), r.depth, liana, redis)
 }
 
-const (
-	spreadLabel = "liana"
-	hotLabel    = "liana, one key"
-	redisLabel  = "redis-fsync"
-)
-
 // contest compares the systems with pipelines of a depth.
-func (r *countersRun) contest(ctx context.Context, name string, depth int, liana, redis *subject) (*report.Comparison, error) {
+func (r *countersRun) contest(ctx context.Context, name string, depth int, liana, redis *subject) error {
 	c := &contest{name: name, unit: "increments", rounds: r.rounds, load: r.load,
 		about: fmt.Sprintf("%d connections, closed loop, %d keys, durable before the reply", r.clients, r.keys)}
 	for _, e := range []struct {
 		label   string
 		subject *subject
 		keys    uint64
-	}{{spreadLabel, liana, r.keys}, {hotLabel, liana, 1}, {redisLabel, redis, r.keys}} {
+	}{{"liana", liana, r.keys}, {"liana, one key", liana, 1}, {"redis-fsync", redis, r.keys}} {
 		crew, err := newIncrementers(ctx, e.subject, r.clients, depth, e.keys, r.cfg.seed)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		c.entries = append(c.entries, &entry{label: e.label, subject: e.subject, crew: crew})
 	}
 	return r.compare(ctx, c)
-}
-
-func (r *countersRun) verdicts() []report.Verdict {
-	return absent([]report.Verdict{
-		toRedis(r.piped, fmt.Sprintf("RESP INCRBY durable, %d clients, pipelined by %d", r.clients, r.depth), 1.2),
-		toRedis(r.single, fmt.Sprintf("RESP INCRBY durable, %d clients, one a call", r.clients), 1),
-		hotKey(r.piped, "all clients on one key, pipelined"),
-		hotKey(r.single, "all clients on one key, one a call"),
-	})
-}
-
-func toRedis(c *report.Comparison, what string, aim float64) report.Verdict {
-	ratio := measure.RatioOf(rates(c, spreadLabel), rates(c, redisLabel))
-	return report.Verdict{
-		What: what, Least: "0.5 × Redis with fsync always", Aim: fmt.Sprintf("%v ×", aim),
-		Measured: fmt.Sprintf("%s/s to %s/s: %s", report.Number(rate(c, spreadLabel)), report.Number(rate(c, redisLabel)), times(ratio)),
-		Grade:    report.Judgement{Value: ratio.Median, Least: 0.5, Aim: aim}.Grade(),
-	}
-}
-
-func hotKey(c *report.Comparison, what string) report.Verdict {
-	ratio := measure.RatioOf(rates(c, hotLabel), rates(c, spreadLabel))
-	return report.Verdict{
-		What: what, Least: "1 × the spread figure", Aim: "2 ×",
-		Measured: fmt.Sprintf("%s/s: %s", report.Number(rate(c, hotLabel)), times(ratio)),
-		Grade:    report.Judgement{Value: ratio.Median, Least: 1, Aim: 2}.Grade(),
-	}
 }

@@ -108,14 +108,5 @@ func (l *lab) friends(ctx context.Context, c *friendsConfig, ids workload.IDs) e
 		}
 		race.entries = append(race.entries, e)
 	}
-	if _, err := l.compare(ctx, race); err != nil {
-		return err
-	}
-	p50 := measure.Micros(race.entries[0].latency[0], 50) / 1000
-	l.report.Verdicts = []report.Verdict{{
-		What:  fmt.Sprintf("friends who liked a note with %s likes, %d followed, p50 of one caller", report.Number(float64(c.edges)), c.follows),
-		Least: "5 ms", Aim: "1 ms", Measured: report.Micros(1000 * p50),
-		Grade: report.Judgement{Value: p50, Least: 5, Aim: 1, Lower: true}.Grade(),
-	}}
-	return l.stop(s)
+	return l.compare(ctx, race)
 }

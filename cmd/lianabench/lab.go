@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sort"
 	"strings"
 	"time"
@@ -19,13 +20,14 @@ import (
 // lab is a run of the benchmark: the directory that its servers live in, the
 // servers, and the report that grows.
 type lab struct {
-	cfg      *config
-	dir      string
-	started  int
-	servers  []*subject
-	progress *progress
-	report   report.Report
-	systems  map[string]*report.System
+	cfg         *config
+	dir         string
+	started     int
+	failedSteps int
+	servers     []*subject
+	progress    *progress
+	report      report.Report
+	systems     map[string]*report.System
 }
 
 // subject is a running system under test.
@@ -57,6 +59,15 @@ func newLab(cfg *config, title string) (*lab, error) {
 	return l, nil
 }
 
+// Record adds a metric with the median and range of samples to the report. It does nothing if
+// there are no samples.
+func (l *lab) Record(name, unit string, samples ...float64) {
+	if len(samples) > 0 {
+		l.report.Metrics = append(l.report.Metrics, report.Metric{Name: name, Unit: unit, Value: measure.SpreadOf(samples)})
+	}
+}
+
+// Notef adds a note for the reader to the report.
 func (l *lab) note(format string, args ...any) {
 	l.report.Notes = append(l.report.Notes, fmt.Sprintf(format, args...))
 }
@@ -102,23 +113,22 @@ type part struct {
 
 // parts goes through the parts and returns how many failed. A part that fails is
 // noted, and the others are measured all the same. Systems of a part end with it.
-func (l *lab) parts(ctx context.Context, parts []part) int {
-	failed := 0
+func (l *lab) parts(ctx context.Context, parts []part) error {
 	for _, p := range parts {
 		err := p.do(ctx)
 		for len(l.servers) > 0 {
 			err = errors.Join(err, l.stop(l.servers[0]))
 		}
 		if ctx.Err() != nil {
-			return failed + 1
+			return ctx.Err()
 		}
 		if err != nil {
-			failed++
+			l.failedSteps++
 			l.progress.say("%s FAILED: %v", p.name, err)
 			l.note("Not measured, %s: %v", p.name, err)
 		}
 	}
-	return failed
+	return nil
 }
 
 // watch begins to sample the memory of the system's processes; unwatch ends it
@@ -154,12 +164,7 @@ func (l *lab) keepPeak(s *subject) uint64 {
 func (l *lab) stop(s *subject) error {
 	l.keepPeak(s)
 	err := s.Stop()
-	for i, other := range l.servers {
-		if other == s {
-			l.servers = append(l.servers[:i], l.servers[i+1:]...)
-			break
-		}
-	}
+	l.servers = slices.DeleteFunc(l.servers, func(other *subject) bool { return other == s })
 	return errors.Join(err, os.RemoveAll(s.dir))
 }
 
@@ -180,24 +185,10 @@ func (l *lab) finish(out io.Writer) error {
 		l.report.Systems = append(l.report.Systems, *s)
 	}
 	sort.Slice(l.report.Systems, func(i, j int) bool { return l.report.Systems[i].Name < l.report.Systems[j].Name })
-	if l.cfg.html != "" {
-		if err := l.writePage(l.cfg.html); err != nil {
-			return fmt.Errorf("write the HTML report: %w", err)
-		}
-		l.progress.say("report written to %s", l.cfg.html)
-	}
 	if l.cfg.output == "json" {
 		return l.report.WriteJSON(out)
 	}
 	return l.report.WriteTable(out)
-}
-
-func (l *lab) writePage(path string) error {
-	f, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(l.report.WriteHTML(f), f.Close())
 }
 
 // inLab runs an experiment in a lab of its own and writes the report. The lab
@@ -214,5 +205,11 @@ func inLab(cfg *config, title string, out io.Writer, experiment func(*lab) error
 	if err != nil {
 		return err
 	}
-	return l.finish(out)
+	if err := l.finish(out); err != nil {
+		return err
+	}
+	if l.failedSteps > 0 {
+		return fmt.Errorf("%d of the steps failed; see the notes in the report", l.failedSteps)
+	}
+	return nil
 }

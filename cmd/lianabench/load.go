@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
-
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -37,7 +35,6 @@ type entry struct {
 	crew      *crew // made by compare where there is none yet
 	rates     []float64
 	total     measure.Result
-	latency   map[int]*hdrhistogram.Histogram
 	serverCPU []float64
 	clientCPU []float64
 }
@@ -48,7 +45,7 @@ const settleTime = 3 * time.Second
 
 // compare runs a contest: all entries in turn, round by round, and adds the
 // result to the report.
-func (l *lab) compare(ctx context.Context, c *contest) (*report.Comparison, error) {
+func (l *lab) compare(ctx context.Context, c *contest) error {
 	defer func() {
 		for _, e := range c.entries {
 			if e.crew != nil {
@@ -59,25 +56,24 @@ func (l *lab) compare(ctx context.Context, c *contest) (*report.Comparison, erro
 	}()
 	for _, e := range c.entries {
 		var err error
-		e.latency = map[int]*hdrhistogram.Histogram{}
 		if e.crew != nil {
 			continue
 		}
 		if e.crew, err = newCrew(ctx, e.subject, e.mix, e.callers, e.batch, e.salt); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	for round := range c.rounds {
 		for _, e := range c.entries {
 			if err := l.round(ctx, c, e, round); err != nil {
-				return nil, fmt.Errorf("%s, %s: %w", c.name, e.label, err)
+				return fmt.Errorf("%s, %s: %w", c.name, e.label, err)
 			}
 		}
 	}
 	result := c.result()
 	l.report.Loads = append(l.report.Loads, result)
 	l.doubt(&result)
-	return &result, nil
+	return nil
 }
 
 // round drives one system once.
@@ -96,18 +92,7 @@ func (l *lab) round(ctx context.Context, c *contest, e *entry, round int) error 
 		return err
 	}
 	e.rates = append(e.rates, r.Rate())
-	e.total.Calls += r.Calls
-	e.total.Missed += r.Missed
-	e.total.Errors += r.Errors
-	if e.total.FirstError == nil {
-		e.total.FirstError = r.FirstError
-	}
-	for kind, h := range r.Kinds {
-		if e.latency[kind] == nil {
-			e.latency[kind] = measure.NewHistogram()
-		}
-		e.latency[kind].Merge(h)
-	}
+	e.total.Merge(r)
 	l.progress.say("%s · %s · round %d/%d: %s %s/s, p99 %s", c.name, e.label, round+1, c.rounds,
 		report.Number(r.Rate()), c.unit, report.Micros(measure.Micros(r.All(), 99)))
 	measure.Settle(e.subject.PIDs(), settleTime)
@@ -118,7 +103,6 @@ func (l *lab) round(ctx context.Context, c *contest, e *entry, round int) error 
 func (c *contest) result() report.Comparison {
 	out := report.Comparison{Name: c.name, About: c.about, Unit: c.unit, Rounds: c.rounds}
 	for _, e := range c.entries {
-		all := measure.NewHistogram()
 		cell := report.Cell{
 			Label: e.label, Target: e.subject.Name(), PerRound: e.rates, Rate: measure.SpreadOf(e.rates),
 			Ratio:     measure.RatioOf(c.entries[0].rates, e.rates),
@@ -129,15 +113,14 @@ func (c *contest) result() report.Comparison {
 		if e.total.FirstError != nil {
 			cell.FirstError = e.total.FirstError.Error()
 		}
-		for kind, h := range e.latency {
-			all.Merge(h)
-			if len(e.latency) > 1 {
+		for kind, h := range e.total.Kinds {
+			if len(e.total.Kinds) > 1 {
 				cell.Kinds = append(cell.Kinds, report.KindLatency{Kind: workload.Kind(kind).String(), Calls: h.TotalCount(),
 					P50: measure.Micros(h, 50), P99: measure.Micros(h, 99)})
 			}
 		}
 		sort.Slice(cell.Kinds, func(i, j int) bool { return cell.Kinds[i].Calls > cell.Kinds[j].Calls })
-		cell.Latency = measure.Quantiles(all)
+		cell.Latency = measure.Quantiles(e.total.All())
 		out.Cells = append(out.Cells, cell)
 	}
 	return out

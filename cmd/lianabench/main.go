@@ -38,9 +38,9 @@ Servers are private: started on free ports of 127.0.0.1 in a temporary
 directory, stopped and removed at the end, also after an error or Ctrl-C.`,
 		Example: `  lianabench run --mix write --targets liana,redis-fsync,postgres --callers 64
   lianabench run --mix write --batch 1000 --targets liana,liana-stream,redis-fsync
-  lianabench run --mix feed --rate 5000 --html feed.html
+  lianabench run --mix feed --rate 5000
   lianabench celebrity --edges 2000000
-  lianabench suite --quick --html suite.html
+  lianabench suite --quick
   lianabench cluster
   lianabench overload
   lianabench cache

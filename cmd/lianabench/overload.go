@@ -52,19 +52,11 @@ with a deadline of one second. The default run takes about four minutes.`,
 			if err := errors.Join(err, plan.validate(&c)); err != nil {
 				return err
 			}
-			failed := 0
-			err = inLab(&c, "Liana benchmark: overload", cmd.OutOrStdout(), func(l *lab) error {
-				failed = l.parts(cmd.Context(), plan.parts(l, ids))
+			return inLab(&c, "Liana benchmark: overload", cmd.OutOrStdout(), func(l *lab) error {
+				err := l.parts(cmd.Context(), plan.parts(l, ids))
 				setSharesOfPeak(l.report.Overload)
-				if failed == 0 {
-					l.report.Verdicts = overloadVerdicts(l.report.Overload)
-				}
-				return cmd.Context().Err()
+				return err
 			})
-			if err == nil && failed > 0 {
-				return fmt.Errorf("%d phases could not be measured; the report names them", failed)
-			}
-			return err
 		},
 	}
 	c.addFlags(cmd, nil)
@@ -130,46 +122,4 @@ func setSharesOfPeak(phases []report.OverloadPhase) {
 			phases[i].ShareOfPeak = p.Goodput / peak[p.Unit]
 		}
 	}
-}
-
-// overloadVerdicts grades the worst phase by each criterion. The first phase is the baseline.
-func overloadVerdicts(phases []report.OverloadPhase) []report.Verdict {
-	var shares, served []float64
-	changes, known := 0, true
-	for i, p := range phases {
-		if i > 0 && p.Unit == unitLikes {
-			shares = append(shares, p.ShareOfPeak)
-		}
-		served = append(served, p.Reads.SuccessRate())
-		if p.LeaderChanges == nil {
-			known = false
-		} else {
-			changes += *p.LeaderChanges
-		}
-	}
-	leaders := report.Verdict{What: "leader changes", Least: "0", Aim: "0", Measured: fmt.Sprint(changes), Grade: report.Aim}
-	if changes > 0 {
-		leaders.Grade = report.Below
-	} else if !known {
-		leaders.Measured, leaders.Grade = "unknown", report.Absent
-	}
-	return []report.Verdict{
-		lowestShareVerdict("goodput under overload, lowest share of peak", shares, 0.7, 0.9),
-		leaders,
-		lowestShareVerdict("point reads served, worst phase", served, 0.99, 1),
-	}
-}
-
-func lowestShareVerdict(what string, shares []float64, least, aim float64) report.Verdict {
-	percent := func(share float64) string { return fmt.Sprintf("%.1f%%", 100*share) }
-	v := report.Verdict{What: what, Least: percent(least), Aim: percent(aim), Grade: report.Absent}
-	if len(shares) == 0 {
-		return v
-	}
-	lowest := slices.Min(shares)
-	v.Measured, v.Grade = percent(lowest), report.Below
-	if lowest > 0 { // A Judgement takes zero for a missing measurement.
-		v.Grade = report.Judgement{Value: lowest, Least: least, Aim: aim}.Grade()
-	}
-	return v
 }

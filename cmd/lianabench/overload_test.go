@@ -8,27 +8,19 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 )
 
-func TestOverloadVerdicts(t *testing.T) {
-	healthy := report.OverloadPhase{Unit: unitLikes, Goodput: 28_000, Reads: report.Calls{Succeeded: 100}, LeaderChanges: new(0)}
-	for _, c := range []struct {
-		phase report.OverloadPhase
-		want  [3]report.Grade // goodput, leader changes, reads
-	}{
-		{healthy, [3]report.Grade{report.Aim, report.Aim, report.Aim}},
-		{report.OverloadPhase{Unit: unitLikes, LeaderChanges: new(2)}, [3]report.Grade{report.Below, report.Below, report.Below}},
-		{report.OverloadPhase{Unit: unitLikes, Goodput: 21_000, Reads: healthy.Reads}, [3]report.Grade{report.Least, report.Absent, report.Aim}},
-	} {
-		r := report.Report{Overload: []report.OverloadPhase{healthy, c.phase}}
-		setSharesOfPeak(r.Overload)
-		for i, v := range overloadVerdicts(r.Overload) {
-			if v.Grade != c.want[i] {
-				t.Errorf("%+v: want grade %q", v, c.want[i])
-			}
+func TestOverloadSharesOfPeak(t *testing.T) {
+	r := report.Report{Overload: []report.OverloadPhase{
+		{Unit: unitLikes, Goodput: 28_000}, {Unit: unitLikes, Goodput: 21_000}, {Unit: unitLikes}, {Unit: unitTraversals, Goodput: 40},
+	}}
+	setSharesOfPeak(r.Overload)
+	for i, want := range []float64{1, 0.75, 0, 1} {
+		if got := r.Overload[i].ShareOfPeak; got != want {
+			t.Errorf("phase %d: share of peak = %v, want %v", i, got, want)
 		}
-		var page strings.Builder
-		if err := r.WriteHTML(&page); err != nil || !strings.Contains(page.String(), "28,000 likes/s") {
-			t.Errorf("the HTML report lacks the phases (error %v)", err)
-		}
+	}
+	var table strings.Builder
+	if err := r.WriteTable(&table); err != nil || !strings.Contains(table.String(), "28,000 likes/s") {
+		t.Errorf("WriteTable = %q, %v; want a row per phase", table.String(), err)
 	}
 }
 
@@ -46,9 +38,15 @@ func TestOverloadCommand(t *testing.T) {
 		}
 		return
 	}
-	for _, v := range bench(t, args...).Verdicts {
-		if v.Grade == report.Below || v.Grade == report.Absent {
-			t.Errorf("%+v", v)
+	for i, p := range bench(t, args...).Overload {
+		if i > 0 && p.Unit == unitLikes && p.ShareOfPeak < 0.7 {
+			t.Errorf("%s: share of peak = %v, want at least 0.7", p.Name, p.ShareOfPeak)
+		}
+		if p.LeaderChanges == nil || *p.LeaderChanges > 0 {
+			t.Errorf("%s: leader changes are nonzero or unknown, want 0", p.Name)
+		}
+		if got := p.Reads.SuccessRate(); got < 0.99 {
+			t.Errorf("%s: point read success rate = %v, want at least 0.99", p.Name, got)
 		}
 	}
 }

@@ -47,8 +47,7 @@ store on this engine can do with one writer.`,
 				return err
 			}
 			return inLab(&c.config, "Liana benchmark: the bare engine", cmd.OutOrStdout(), func(l *lab) error {
-				_, err := l.raw(cmd.Context(), ids, c.rounds, c.duration)
-				return err
+				return l.raw(cmd.Context(), ids, c.rounds, c.duration)
 			})
 		},
 	}
@@ -59,14 +58,14 @@ store on this engine can do with one writer.`,
 }
 
 // raw measures the engine and adds it to the report.
-func (l *lab) raw(ctx context.Context, ids workload.IDs, rounds int, duration time.Duration) (measure.Spread, error) {
+func (l *lab) raw(ctx context.Context, ids workload.IDs, rounds int, duration time.Duration) error {
 	var rates []float64
 	all := measure.NewHistogram()
 	for round := range rounds {
 		dir := filepath.Join(l.dir, fmt.Sprintf("raw-%d", round))
 		store, err := pebblekv.Open(dir, pebblekv.Options{})
 		if err != nil {
-			return measure.Spread{}, err
+			return err
 		}
 		var live atomic.Int64
 		stop := l.progress.during(fmt.Sprintf("raw engine · round %d/%d", round+1, rounds), &live, 0)
@@ -74,7 +73,7 @@ func (l *lab) raw(ctx context.Context, ids workload.IDs, rounds int, duration ti
 		r, err := measure.Run(ctx, measure.Load{Duration: duration, Live: &live}, []measure.Worker{w})
 		stop()
 		if err := errors.Join(err, store.Close(), os.RemoveAll(dir)); err != nil {
-			return measure.Spread{}, fmt.Errorf("raw engine: %w", err)
+			return fmt.Errorf("raw engine: %w", err)
 		}
 		rates = append(rates, r.Rate())
 		all.Merge(r.All())
@@ -86,7 +85,7 @@ func (l *lab) raw(ctx context.Context, ids workload.IDs, rounds int, duration ti
 		About: fmt.Sprintf("Two Sets a like, batches of %d, one writer, never synced, %s ids", rawBatch, ids),
 		Cells: []report.Cell{{Label: "pebble", Target: "raw", PerRound: rates, Rate: rate, Latency: measure.Quantiles(all), Calls: all.TotalCount()}},
 	})
-	return rate, nil
+	return nil
 }
 
 // rawWriter writes batches of likes: a measure.Worker.

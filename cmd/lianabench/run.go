@@ -52,7 +52,7 @@ do, and latency runs from when a call was due.`,
 		Example: `  lianabench run --mix write --targets liana,redis-fsync,postgres --callers 64 --duration 10s
   lianabench run --mix has --targets liana,redis --callers 16 --users 8000
   lianabench run --mix write --batch 1000 --callers 16 --targets liana,liana-stream
-  lianabench run --mix linkbench --rate 2000 --arrivals poisson --html linkbench.html`,
+  lianabench run --mix linkbench --rate 2000 --arrivals poisson -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if c.mix == "celebrity" {
@@ -125,26 +125,23 @@ func (c *runConfig) run(cmd *cobra.Command) error {
 		return err
 	}
 	return inLab(&c.config, "Liana benchmark: "+c.mix, cmd.OutOrStdout(), func(l *lab) error {
-		_, err := l.mixContest(cmd.Context(), mix, c)
-		return err
+		return l.mixContest(cmd.Context(), mix, c)
 	})
 }
 
 // mixContest starts the systems, stores what the mix needs and compares them.
-func (l *lab) mixContest(ctx context.Context, mix *workload.Mix, c *runConfig) ([]*subject, error) {
+func (l *lab) mixContest(ctx context.Context, mix *workload.Mix, c *runConfig) error {
 	contest := &contest{
 		name: mix.Name, about: c.about(), unit: unitOf(mix.Name), rounds: c.rounds,
 		load: measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson"},
 	}
-	var subjects []*subject
 	for _, name := range c.targets {
 		s, err := l.start(ctx, name, mix.Lists)
 		if err != nil {
-			return subjects, err
+			return err
 		}
-		subjects = append(subjects, s)
 		if err := l.store(ctx, s, mix); err != nil {
-			return subjects, err
+			return err
 		}
 		// A salt of its own for a target that is named twice at one address.
 		salt := uint64(slices.Index(c.targets, name))
@@ -153,8 +150,7 @@ func (l *lab) mixContest(ctx context.Context, mix *workload.Mix, c *runConfig) (
 		}
 		contest.entries = append(contest.entries, &entry{label: name, subject: s, mix: mix, callers: c.callers, batch: c.batch, salt: salt})
 	}
-	_, err := l.compare(ctx, contest)
-	return subjects, err
+	return l.compare(ctx, contest)
 }
 
 // unitOf names what the rate of a mix counts.

@@ -49,7 +49,7 @@ func newCurveCommand() *cobra.Command {
 		Use:     "curve",
 		Short:   "Ask one list as it grows from 100 to 10,000,000 edges",
 		Long:    "Ask one list as it grows, as celebrity does at each step. The HTML report draws the cost over the length.",
-		Example: "  lianabench curve --edges 100,10000,1000000 --html curve.html",
+		Example: "  lianabench curve --edges 100,10000,1000000",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return runStar(cmd, &c) },
 	}
@@ -113,7 +113,7 @@ func (l *lab) stars(ctx context.Context, name string, c *starConfig, ids workloa
 	}
 	for _, in := range []bool{false, true} {
 		if c.side == "both" || (c.side == "in") == in {
-			if _, err := l.star(ctx, s, c, ids, in); err != nil {
+			if err := l.star(ctx, s, c, ids, in); err != nil {
 				return err
 			}
 		}
@@ -122,7 +122,7 @@ func (l *lab) stars(ctx context.Context, name string, c *starConfig, ids workloa
 }
 
 // star grows and asks one list.
-func (l *lab) star(ctx context.Context, s *subject, c *starConfig, ids workload.IDs, in bool) (*report.Curve, error) {
+func (l *lab) star(ctx context.Context, s *subject, c *starConfig, ids workload.IDs, in bool) error {
 	side := "likes of one user"
 	if in {
 		side = "likers of one note"
@@ -131,23 +131,23 @@ func (l *lab) star(ctx context.Context, s *subject, c *starConfig, ids workload.
 		About: fmt.Sprintf("The cost of one call, one caller, beside a list of %d edges; %s ids", c.small, ids)}
 	session, err := s.Session(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { _ = session.Close() }()
 	big, small := &probe{star: workload.NewStar(in, 0, ids)}, &probe{star: workload.NewStar(in, 1, ids)}
 	if err := l.grow(ctx, s, small, c.small, time.Now().Add(time.Minute)); err != nil {
-		return nil, err
+		return err
 	}
 	deadline := time.Now().Add(c.budget)
 	for _, n := range c.edges {
 		if err := l.grow(ctx, s, big, n, deadline); err != nil {
-			return nil, err
+			return err
 		}
 		measure.Settle(s.PIDs(), settleTime)
 		p := &prober{ctx: ctx, session: session, pids: s.PIDs(), probes: c.probes, big: big, small: small}
 		point, err := p.run()
 		if err != nil {
-			return nil, fmt.Errorf("%s, list of %d edges: %w", s.Name(), big.edges, err)
+			return fmt.Errorf("%s, list of %d edges: %w", s.Name(), big.edges, err)
 		}
 		curve.Points = append(curve.Points, point)
 		l.progress.say("%s · %s · %s edges: worst ratio of p50 %s", side, s.Name(), report.Number(float64(big.edges)), report.Number(point.WorstRatio()))
@@ -157,7 +157,7 @@ func (l *lab) star(ctx context.Context, s *subject, c *starConfig, ids workload.
 		}
 	}
 	l.report.Curves = append(l.report.Curves, curve)
-	return &curve, nil
+	return nil
 }
 
 // grow adds edges to a star until it has n of them, or the deadline is over.

@@ -56,13 +56,6 @@ type suite struct {
 	*lab
 	plan plan
 	ids  workload.IDs
-
-	raw       measure.Spread
-	durable   *report.Comparison // liana, redis-fsync, postgres, liana on one note
-	batches   *report.Comparison // mutate, stream, redis-fsync, postgres
-	has       *report.Comparison // liana, redis
-	user      *report.Curve
-	celebrity *report.Curve
 }
 
 func newSuiteCommand() *cobra.Command {
@@ -76,7 +69,7 @@ in batches, one hot note, membership, mixes, an open loop, lists of up to ten
 million edges, space, memory, the return after kill -9. Up to 25 minutes; with
 --quick about three, at a small scale.`,
 		Example: `  lianabench suite --quick
-  lianabench suite --html suite.html -o json > suite.json`,
+  lianabench suite -o json > suite.json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ids, err := c.validate()
@@ -86,21 +79,14 @@ million edges, space, memory, the return after kill -9. Up to 25 minutes; with
 			if c.liana.Addr != "" {
 				return errors.New("--liana-addr: the suite kills and restarts the server, so it starts its own")
 			}
-			failed := 0
-			err = inLab(&c, "Liana benchmark suite", cmd.OutOrStdout(), func(l *lab) error {
+			return inLab(&c, "Liana benchmark suite", cmd.OutOrStdout(), func(l *lab) error {
 				s := &suite{lab: l, plan: fullPlan(), ids: ids}
 				if quick {
 					s.plan = quickPlan()
 				}
 				l.report.Scale = s.plan.scale
-				failed = s.run(cmd.Context())
-				l.report.Verdicts = s.verdicts()
-				return cmd.Context().Err()
+				return s.run(cmd.Context())
 			})
-			if err == nil && failed > 0 {
-				return fmt.Errorf("%d parts of the suite failed; the report names them", failed)
-			}
-			return err
 		},
 	}
 	c.addFlags(cmd, nil)
@@ -109,7 +95,7 @@ million edges, space, memory, the return after kill -9. Up to 25 minutes; with
 }
 
 // run goes through the parts and returns how many failed.
-func (s *suite) run(ctx context.Context) int {
+func (s *suite) run(ctx context.Context) error {
 	return s.parts(ctx, []part{
 		{"raw engine", s.rawEngine},
 		{"durable writes", s.durableWrites},
@@ -124,9 +110,8 @@ func (s *suite) run(ctx context.Context) int {
 	})
 }
 
-func (s *suite) rawEngine(ctx context.Context) (err error) {
-	s.raw, err = s.lab.raw(ctx, s.ids, min(s.plan.rounds, 3), s.plan.load.Duration)
-	return err
+func (s *suite) rawEngine(ctx context.Context) error {
+	return s.lab.raw(ctx, s.ids, min(s.plan.rounds, 3), s.plan.load.Duration)
 }
 
 // startAll starts systems with empty stores.
@@ -172,11 +157,10 @@ func (s *suite) durableWrites(ctx context.Context) error {
 	single := func(label string, on *subject, mix *workload.Mix) *entry {
 		return &entry{label: label, subject: on, mix: mix, callers: writers}
 	}
-	s.durable, err = s.compare(ctx, s.contest("Durable likes, one a call",
+	return s.compare(ctx, s.contest("Durable likes, one a call",
 		fmt.Sprintf("%d callers, closed loop, notes by Zipf 0.99 or all on one note, %s ids", writers, s.ids), "likes",
 		single("liana", all[0], write), single("redis-fsync", all[1], write), single("postgres", all[2], write),
 		single("liana, one note", all[0], hot), single("redis, one note", all[1], hot), single("postgres, one note", all[2], hot)))
-	return err
 }
 
 func (s *suite) durableBatches(ctx context.Context) error {
@@ -193,9 +177,8 @@ func (s *suite) durableBatches(ctx context.Context) error {
 	for i, label := range []string{"liana MutateEdges", "liana StreamMutations", "redis-fsync, pipelined", "postgres, batched"} {
 		entries = append(entries, &entry{label: label, subject: all[i], mix: write, callers: callers, batch: size})
 	}
-	s.batches, err = s.compare(ctx, s.contest("Durable likes, in batches",
+	return s.compare(ctx, s.contest("Durable likes, in batches",
 		fmt.Sprintf("%d callers, %d likes a call (Redis: pipelines of 50), closed loop, %s ids", callers, size, s.ids), "likes", entries...))
-	return err
 }
 
 func (s *suite) membership(ctx context.Context) error {
@@ -208,11 +191,10 @@ func (s *suite) membership(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.has, err = s.compare(ctx, s.contest("Membership, 100 a call",
+	return s.compare(ctx, s.contest("Membership, 100 a call",
 		fmt.Sprintf("%d callers, warm, %d users with 128 likes each, half of the answers are yes (Redis: SISMEMBER in pipelines of 50, nothing durable), %s ids", callers, s.plan.hasUsers, s.ids), "tests",
 		&entry{label: "liana HasEdges", subject: all[0], mix: mix, callers: callers},
 		&entry{label: "redis SISMEMBER", subject: all[1], mix: mix, callers: callers}))
-	return err
 }
 
 // filled starts systems and stores what the mix needs.
@@ -246,8 +228,7 @@ func (s *suite) mixed(ctx context.Context, name string) error {
 	for _, one := range all {
 		c.entries = append(c.entries, &entry{label: one.Name(), subject: one, mix: mix, callers: callers})
 	}
-	_, err = s.compare(ctx, c)
-	return err
+	return s.compare(ctx, c)
 }
 
 // openLoop shows latency at a rate that all systems can serve.
@@ -267,8 +248,7 @@ func (s *suite) openLoop(ctx context.Context) error {
 	for _, one := range all {
 		c.entries = append(c.entries, &entry{label: one.Name(), subject: one, mix: write, callers: writers})
 	}
-	_, err = s.compare(ctx, c)
-	return err
+	return s.compare(ctx, c)
 }
 
 // starPlan is the suite's way of asking lists.
@@ -281,8 +261,7 @@ func (s *suite) userList(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.user, err = s.star(ctx, one, s.starPlan(s.plan.curve), s.ids, false)
-	return err
+	return s.star(ctx, one, s.starPlan(s.plan.curve), s.ids, false)
 }
 
 func (s *suite) noteList(ctx context.Context) error {
@@ -290,8 +269,7 @@ func (s *suite) noteList(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.celebrity, err = s.star(ctx, one, s.starPlan([]int{s.plan.celebrity}), s.ids, true)
-	return err
+	return s.star(ctx, one, s.starPlan([]int{s.plan.celebrity}), s.ids, true)
 }
 
 // space measures bytes a like and the return after kill -9: Liana with both

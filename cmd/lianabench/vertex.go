@@ -52,9 +52,7 @@ p99 of these writes with that before the deletion, round by round.`,
 			title := fmt.Sprintf("Liana benchmark: a note with %s likes is deleted", report.Number(float64(c.edges)))
 			return inLab(&c.config, title, cmd.OutOrStdout(), func(l *lab) error {
 				run := vertexRun{lab: l, c: &c, ids: ids}
-				err := run.run(cmd.Context())
-				l.report.Verdicts = run.verdicts()
-				return err
+				return run.run(cmd.Context())
 			})
 		},
 	}
@@ -95,7 +93,9 @@ func (r *vertexRun) run(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.stop(s)
+	r.Record("write p99 during deletion / baseline", "ratio", r.p99...)
+	r.Record("deletion rate", "edges per second", r.speed...)
+	return nil
 }
 
 // round measures writes at rest, and then while a note is deleted.
@@ -105,7 +105,7 @@ func (r *vertexRun) round(ctx context.Context, i int, writers *crew, deleter tar
 		return err
 	}
 	during, err := r.loadFor(ctx, r.c.rate, writers, "writes during a deletion", func(ctx context.Context) error {
-		return deleter.DeleteNote(ctx, note, func(uint64, uint64) {})
+		return deleter.DeleteNote(ctx, note)
 	})
 	if err != nil {
 		return err
@@ -119,13 +119,4 @@ func (r *vertexRun) round(ctx context.Context, i int, writers *crew, deleter tar
 	}
 	r.p99, r.speed = append(r.p99, after/before), append(r.speed, speed)
 	return nil
-}
-
-func (r *vertexRun) verdicts() []report.Verdict {
-	ratio, speed := measure.SpreadOf(r.p99), measure.SpreadOf(r.speed)
-	return absent([]report.Verdict{{
-		What:  fmt.Sprintf("writes while a note with %s likes is deleted, p99 to that at rest", report.Number(float64(r.c.edges))),
-		Least: "2 ×", Aim: "1.3 ×", Measured: fmt.Sprintf("%s; %s edges/s", times(ratio), report.Number(speed.Median)),
-		Grade: report.Judgement{Value: ratio.Median, Least: 2, Aim: 1.3, Lower: true}.Grade(),
-	}})
 }

@@ -33,8 +33,7 @@ type watchRun struct {
 	c   *watchConfig
 	ids workload.IDs
 
-	p99  []float64 // µs, by round
-	peak uint64    // bytes
+	p99 []float64 // lag per round, in milliseconds
 }
 
 func newWatchCommand() *cobra.Command {
@@ -58,9 +57,7 @@ where the one that stopped is not cut with a place to go on from.`,
 			}
 			return inLab(&c.config, fmt.Sprintf("Liana benchmark: %d watchers", c.watchers), cmd.OutOrStdout(), func(l *lab) error {
 				run := watchRun{lab: l, c: &c, ids: ids}
-				err := run.run(cmd.Context())
-				l.report.Verdicts = run.verdicts()
-				return err
+				return run.run(cmd.Context())
 			})
 		},
 	}
@@ -102,8 +99,8 @@ func (r *watchRun) run(ctx context.Context) error {
 			return err
 		}
 	}
-	r.peak = r.keepPeak(s)
-	return r.stop(s)
+	r.Record(fmt.Sprintf("p99 lag of %d watchers at %s likes/s", r.c.watchers, report.Number(r.c.rate)), "ms", r.p99...)
+	return nil
 }
 
 // stamper is a caller that gives likes the time at which they are sent.
@@ -211,7 +208,7 @@ func (r *watchRun) settle(ctx context.Context, followers []*follower, likes int6
 	}
 	p99 := measure.Micros(lag, 99)
 	r.progress.say("lag p50 %s, p99 %s, most %s", report.Micros(measure.Micros(lag, 50)), report.Micros(p99), report.Micros(measure.Micros(lag, 100)))
-	r.p99 = append(r.p99, p99)
+	r.p99 = append(r.p99, p99/1000)
 	return nil
 }
 
@@ -230,14 +227,4 @@ func (r *watchRun) cut(ctx context.Context, ended <-chan error) error {
 		}
 	}
 	return nil
-}
-
-func (r *watchRun) verdicts() []report.Verdict {
-	lag := measure.SpreadOf(r.p99)
-	return absent([]report.Verdict{{
-		What:  fmt.Sprintf("lag of %d watchers at %s likes/s, p99", r.c.watchers, report.Number(r.c.rate)),
-		Least: "1 s", Aim: "100 ms",
-		Measured: fmt.Sprintf("%s (%s–%s); %s of memory", report.Micros(lag.Median), report.Micros(lag.Min), report.Micros(lag.Max), report.Bytes(r.peak)),
-		Grade:    report.Judgement{Value: lag.Median, Least: 1e6, Aim: 1e5, Lower: true}.Grade(),
-	}})
 }

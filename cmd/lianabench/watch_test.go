@@ -3,8 +3,6 @@ package main
 import (
 	"os"
 	"testing"
-
-	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 )
 
 // CASES 38: one watcher has stopped reading, and a hundred follow 5,000 writes a second for ten
@@ -19,14 +17,14 @@ func TestWatchersFollowWrites(t *testing.T) {
 	args := []string{"watch", "--rounds", "1", "--lianad", binary}
 	if os.Getenv("LIANA_LONG") == "" {
 		r := bench(t, append(args, "--watchers", "5", "--stalled", "0", "--rate", "500", "--duration", "1s")...)
-		if len(r.Verdicts) != 1 || r.Verdicts[0].Grade == report.Absent {
-			t.Errorf("%+v", r.Verdicts)
+		if len(r.Metrics) != 1 || r.Metrics[0].Value.Median <= 0 {
+			t.Errorf("metrics = %+v, want one positive lag", r.Metrics)
 		}
 		return
 	}
 	r := bench(t, append(args, "--duration", "10m")...)
-	if r.Verdicts[0].Grade == report.Below {
-		t.Errorf("%+v", r.Verdicts[0])
+	if lag := r.Metrics[0].Value.Median; lag > 1000 {
+		t.Errorf("p99 lag = %v ms, want at most 1000", lag)
 	}
 	if most := r.Systems[0].PeakResident; most > 1<<30 {
 		t.Errorf("the server took %d bytes", most)

@@ -5,64 +5,6 @@ import (
 	"math"
 )
 
-// Grade says how a figure stands to its targets.
-type Grade string
-
-// The grades, and what is said where there is nothing to grade.
-const (
-	Aim    Grade = "aim"
-	Least  Grade = "least"
-	Below  Grade = "below"
-	Absent Grade = "not measured"
-	Plain  Grade = "shown"
-)
-
-// Verdict is one row of the table of targets.
-type Verdict struct {
-	What     string `json:"what"`
-	Least    string `json:"least"`
-	Aim      string `json:"aim"`
-	Measured string `json:"measured"`
-	Grade    Grade  `json:"grade"`
-}
-
-// Judgement is a measured figure beside its two targets.
-type Judgement struct {
-	Value, Least, Aim float64
-	// Lower says that less is better.
-	Lower bool
-}
-
-// Grade compares. A value that is no number was not measured.
-func (j Judgement) Grade() Grade {
-	v, least, aim := j.Value, j.Least, j.Aim
-	if math.IsNaN(v) || v <= 0 {
-		return Absent
-	}
-	if j.Lower {
-		v, least, aim = -v, -least, -aim
-	}
-	switch {
-	case v >= aim:
-		return Aim
-	case v >= least:
-		return Least
-	}
-	return Below
-}
-
-// Worst returns the least good of some grades.
-func Worst(grades ...Grade) Grade {
-	rank := map[Grade]int{Absent: 0, Below: 1, Least: 2, Aim: 3, Plain: 4}
-	worst := Plain
-	for _, g := range grades {
-		if rank[g] < rank[worst] {
-			worst = g
-		}
-	}
-	return worst
-}
-
 // Number writes a figure with three digits that say something, and thousands
 // set apart.
 func Number(v float64) string {

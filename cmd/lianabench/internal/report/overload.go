@@ -35,11 +35,6 @@ func (c Calls) SuccessRate() float64 {
 	return float64(c.Succeeded) / float64(max(c.Succeeded+c.Rejected+c.Failed, 1))
 }
 
-// OverloadHeader returns the column names for OverloadPhase.Row.
-func (*Report) OverloadHeader() []string {
-	return []string{"load", "goodput", "of peak", "p99", "rejected", "failed", "leader changes", "reads served", "read p50", "read p99"}
-}
-
 // Row formats the phase as a table row.
 func (p OverloadPhase) Row() []string {
 	changes := "unknown"
@@ -53,10 +48,10 @@ func (p OverloadPhase) Row() []string {
 	}
 }
 
-func (t *tables) overload(r *Report) {
+func (t *tables) overload(phases []OverloadPhase) {
 	var rows []string
-	for _, p := range r.Overload {
+	for _, p := range phases {
 		rows = append(rows, strings.Join(p.Row(), "\t"))
 	}
-	t.table("Overload", strings.Join(r.OverloadHeader(), "\t"), rows)
+	t.table("Overload", "load\tgoodput\tof peak\tp99\trejected\tfailed\tleader changes\treads served\tread p50\tread p99", rows)
 }

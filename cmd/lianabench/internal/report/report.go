@@ -20,7 +20,7 @@ type Report struct {
 	Machine measure.Machine `json:"machine"`
 	// Scale tells how far a run is from the full one; empty for a full run.
 	Scale    string          `json:"scale,omitempty"`
-	Verdicts []Verdict       `json:"verdicts,omitempty"`
+	Metrics  []Metric        `json:"metrics,omitempty"`
 	Loads    []Comparison    `json:"loads,omitempty"`
 	Curves   []Curve         `json:"curves,omitempty"`
 	Sizes    []Size          `json:"sizes,omitempty"`
@@ -28,6 +28,13 @@ type Report struct {
 	Overload []OverloadPhase `json:"overload,omitempty"`
 	Systems  []System        `json:"systems,omitempty"`
 	Notes    []string        `json:"notes,omitempty"`
+}
+
+// Metric is a named result that is not part of a comparison, such as the failover time.
+type Metric struct {
+	Name  string         `json:"name"`
+	Unit  string         `json:"unit"`
+	Value measure.Spread `json:"value"`
 }
 
 // System is a system that was measured.

@@ -25,9 +25,9 @@ func (r *Report) WriteTable(w io.Writer) error {
 	}
 	t.sizes(r.Sizes)
 	t.restarts(r.Restarts)
-	t.overload(r)
+	t.overload(r.Overload)
+	t.writeMetrics(r.Metrics)
 	t.systems(r.Systems)
-	t.verdicts(r.Verdicts)
 	for _, n := range r.Notes {
 		t.line("Note: %s", n)
 	}
@@ -71,9 +71,6 @@ func (t *tables) table(title, header string, rows []string) {
 
 // SpreadText writes a median with its bounds, where they differ.
 func SpreadText(s measure.Spread) string {
-	if s == (measure.Spread{}) {
-		return "–"
-	}
 	if s.Min == s.Max {
 		return Number(s.Median)
 	}
@@ -86,7 +83,10 @@ func (t *tables) load(c *Comparison) {
 		cell := &c.Cells[i]
 		ratio := "1"
 		if i > 0 {
-			ratio = SpreadText(cell.Ratio)
+			ratio = "–"
+			if cell.Rate.Max > 0 {
+				ratio = SpreadText(cell.Ratio)
+			}
 		}
 		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.2f\t%s\t%s", cell.Label, SpreadText(cell.Rate), ratio,
 			Micros(cell.Quantile(50)), Micros(cell.Quantile(99)), Micros(cell.Quantile(99.9)),
@@ -164,10 +164,10 @@ func (t *tables) systems(systems []System) {
 	t.table("Systems", "name\tpeak memory\tas measured", rows)
 }
 
-func (t *tables) verdicts(verdicts []Verdict) {
+func (t *tables) writeMetrics(metrics []Metric) {
 	var rows []string
-	for _, v := range verdicts {
-		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s", v.What, v.Least, v.Aim, v.Measured, v.Grade))
+	for _, m := range metrics {
+		rows = append(rows, fmt.Sprintf("%s\t%s\t%s", m.Name, SpreadText(m.Value), m.Unit))
 	}
-	t.table("Targets", "what\tat least\taim\tmeasured\treached", rows)
+	t.table("Results", "metric\tmedian (range)\tunit", rows)
 }

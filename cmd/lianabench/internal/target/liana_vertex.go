@@ -11,16 +11,15 @@ import (
 type VertexDeleter interface {
 	// DeleteNote returns once the job has ended. progress is told its edges, and those
 	// that it has passed.
-	DeleteNote(ctx context.Context, note uint64, progress func(total, done uint64)) error
+	DeleteNote(ctx context.Context, note uint64) error
 }
 
 // DeleteNote implements VertexDeleter.
-func (s *lianaServer) DeleteNote(ctx context.Context, note uint64, progress func(total, done uint64)) error {
+func (s *lianaServer) DeleteNote(ctx context.Context, note uint64) error {
 	graph := lianav1.NewGraphClient(s.conns[0])
 	v := &lianav1.Vertex{Type: noteType, Id: note}
 	job, err := graph.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 	for err == nil && job.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
-		progress(job.GetTotal(), job.GetDone())
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
