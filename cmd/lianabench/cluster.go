@@ -192,22 +192,17 @@ func (r *clusterRun) failOnce(ctx context.Context, c *target.Cluster, round uint
 // until the last one was through.
 func (r *clusterRun) allWrite(ctx context.Context, c *target.Cluster, gateway int, note uint64) (time.Duration, error) {
 	begun := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
 	errs := make([]error, probers)
 	var wg sync.WaitGroup
 	for i := range probers {
 		wg.Go(func() {
-			session, err := c.SessionAt(ctx, gateway)
-			for err == nil {
-				_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: int64(note)})
-				if err == nil || ctx.Err() != nil {
-					break
+			errs[i] = target.Poll(ctx, 10*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
+				session, err := c.SessionAt(ctx, gateway)
+				if err == nil {
+					_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: int64(note)})
 				}
-				err = nil
-				time.Sleep(10 * time.Millisecond)
-			}
-			errs[i] = err
+				return err
+			})
 		})
 	}
 	wg.Wait()

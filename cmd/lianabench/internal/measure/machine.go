@@ -3,11 +3,12 @@ package measure
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // Machine is what a figure depends on besides the program.
@@ -27,10 +28,19 @@ const fsyncProbes = 200
 
 // Inspect describes the machine and measures the disk under dir.
 func Inspect(dir string) (Machine, error) {
-	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), CPU: cpuModel(), FileSystem: fileSystem(dir)}
-	m.MemoryMiB = values("/proc/meminfo", "MemTotal")[0] >> 10
-	if release, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
-		m.Kernel = strings.TrimSpace(string(release))
+	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), CPU: runtime.GOARCH, FileSystem: fileSystem(dir)}
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return m, err
+	}
+	if cpus, err := proc.CPUInfo(); err == nil && len(cpus) > 0 && cpus[0].ModelName != "" {
+		m.CPU = cpus[0].ModelName
+	}
+	if mem, err := proc.Meminfo(); err == nil && mem.MemTotalBytes != nil {
+		m.MemoryMiB = *mem.MemTotalBytes >> 20
+	}
+	if release, err := proc.SysctlStrings("kernel.osrelease"); err == nil {
+		m.Kernel = strings.Join(release, " ")
 	}
 	h := NewHistogram()
 	f, err := os.CreateTemp(dir, "fsync-")
@@ -56,19 +66,6 @@ func Inspect(dir string) (Machine, error) {
 	return m, nil
 }
 
-func cpuModel() string {
-	text, err := os.ReadFile("/proc/cpuinfo")
-	if err != nil {
-		return runtime.GOARCH
-	}
-	for line := range strings.Lines(string(text)) {
-		if name, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == "model name" {
-			return strings.TrimSpace(value)
-		}
-	}
-	return runtime.GOARCH
-}
-
 // fileSystem names the file system under dir. On tmpfs an fsync costs nothing,
 // and durable writes of every target look far better than they are.
 func fileSystem(dir string) string {
@@ -81,13 +78,4 @@ func fileSystem(dir string) string {
 		return name
 	}
 	return fmt.Sprintf("%#x", st.Type)
-}
-
-// FreeBytes is the space left on the file system of dir.
-func FreeBytes(dir string) (uint64, error) {
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(filepath.Clean(dir), &st); err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", dir, err)
-	}
-	return st.Bavail * uint64(st.Bsize), nil
 }

@@ -210,7 +210,7 @@ func TestUsageOfAFamily(t *testing.T) {
 	}
 	watch := Watch(cmd.Process.Pid)
 	defer func() {
-		for _, pid := range family([]int{cmd.Process.Pid})[1:] {
+		for _, pid := range ProcessTree([]int{cmd.Process.Pid})[1:] {
 			if p, err := os.FindProcess(pid); err == nil {
 				_ = p.Kill()
 			}
@@ -242,7 +242,7 @@ func TestUsageOfAFamily(t *testing.T) {
 	if all := UsageOf(os.Getpid()).CPU; own <= 0 || all < child+own/2 {
 		t.Errorf("own time %v, the child's %v, together %v", own, child, all)
 	}
-	if PeakResident(os.Getpid()) < 1<<20 {
+	if UsageOf(os.Getpid()).Resident < 1<<20 {
 		t.Error("this test takes less than 1 MiB")
 	}
 }
@@ -251,8 +251,5 @@ func TestInspect(t *testing.T) {
 	m, err := Inspect(t.TempDir())
 	if err != nil || m.Cores < 1 || m.MemoryMiB == 0 || m.Kernel == "" || m.FsyncP50us <= 0 || m.FileSystem == "" {
 		t.Errorf("%+v (error %v)", m, err)
-	}
-	if free, err := FreeBytes(t.TempDir()); err != nil || free == 0 {
-		t.Errorf("free %d (error %v)", free, err)
 	}
 }

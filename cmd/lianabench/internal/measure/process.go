@@ -1,7 +1,6 @@
 package measure
 
 import (
-	"bufio"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +10,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // Usage is what a process and those it started use, as /proc tells.
@@ -32,15 +33,21 @@ const clockTick = 10 * time.Millisecond
 func UsageOf(pids ...int) Usage {
 	var u Usage
 	var file, shared uint64
-	for _, p := range family(pids) {
-		u.CPU += cpuTime(p)
-		m := memory(p)
-		u.Resident += m.anon
-		// Processes of one program map the same files and segments.
-		file, shared = max(file, m.file), max(shared, m.shared)
-		read, written := diskBytes(p)
-		u.DiskRead += read
-		u.DiskWritten += written
+	for _, pid := range ProcessTree(pids) {
+		proc, err := procfs.NewProc(pid)
+		if err != nil {
+			continue
+		}
+		u.CPU += cpuTime(proc)
+		if status, err := proc.NewStatus(); err == nil {
+			u.Resident += status.RssAnon
+			// The processes of one server map the same files and shared segments.
+			file, shared = max(file, status.RssFile), max(shared, status.RssShmem)
+		}
+		if disk, err := proc.IO(); err == nil {
+			u.DiskRead += disk.ReadBytes
+			u.DiskWritten += disk.WriteBytes
+		}
 	}
 	u.Resident += file + shared
 	return u
@@ -57,7 +64,7 @@ func SelfCPU() time.Duration {
 }
 
 // family returns the processes and their descendants.
-func family(pids []int) []int {
+func ProcessTree(pids []int) []int {
 	all := slices.Clone(pids)
 	for i := 0; i < len(all); i++ {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", all[i]))
@@ -76,69 +83,18 @@ func family(pids []int) []int {
 // cpuTime is the greater of two accounts: that of the scheduler, to the
 // nanosecond, which forgets threads that ended, and that of the process, in
 // ticks, which forgets none and adds children that were waited for.
-func cpuTime(pid int) time.Duration {
-	total := uint64(0)
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	for _, path := range threads {
-		text, _ := os.ReadFile(path)
-		if fields := strings.Fields(string(text)); len(fields) > 0 {
-			ns, _ := strconv.ParseUint(fields[0], 10, 64)
-			total += ns
+func cpuTime(proc procfs.Proc) time.Duration {
+	var scheduled, ticks time.Duration
+	threads, _ := procfs.AllThreads(proc.PID) // The process may have exited.
+	for _, thread := range threads {
+		if s, err := thread.Schedstat(); err == nil {
+			scheduled += time.Duration(s.RunningNanoseconds)
 		}
 	}
-	return max(time.Duration(total), tickTime(pid))
-}
-
-func tickTime(pid int) time.Duration {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0
+	if s, err := proc.Stat(); err == nil {
+		ticks = time.Duration(int(s.UTime+s.STime)+s.CUTime+s.CSTime) * clockTick
 	}
-	// The second field is a name in brackets that may hold anything.
-	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
-	const utime = 11 // field 14, counted from field 3
-	total := 0
-	for i := utime; i < utime+4 && i < len(fields); i++ {
-		n, _ := strconv.Atoi(fields[i])
-		total += n
-	}
-	return time.Duration(total) * clockTick
-}
-
-type memoryParts struct{ anon, file, shared uint64 }
-
-func memory(pid int) memoryParts {
-	v := values(fmt.Sprintf("/proc/%d/status", pid), "RssAnon", "RssFile", "RssShmem")
-	return memoryParts{anon: v[0] << 10, file: v[1] << 10, shared: v[2] << 10}
-}
-
-// PeakResident is the most memory that pid itself ever had, as the kernel keeps it.
-func PeakResident(pid int) uint64 {
-	return values(fmt.Sprintf("/proc/%d/status", pid), "VmHWM")[0] << 10
-}
-
-func diskBytes(pid int) (read, written uint64) {
-	v := values(fmt.Sprintf("/proc/%d/io", pid), "read_bytes", "write_bytes")
-	return v[0], v[1]
-}
-
-// values reads numbers from a file of lines "name: number …"; absent ones are 0.
-func values(path string, names ...string) []uint64 {
-	out := make([]uint64, len(names))
-	f, err := os.Open(path)
-	if err != nil {
-		return out
-	}
-	defer func() { _ = f.Close() }()
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		name, rest, _ := strings.Cut(lines.Text(), ":")
-		for i, want := range names {
-			if fields := strings.Fields(rest); name == want && len(fields) > 0 {
-				out[i], _ = strconv.ParseUint(fields[0], 10, 64)
-			}
-		}
-	}
-	return out
+	return max(scheduled, ticks)
 }
 
 // Sampler watches the memory of processes from Watch to Stop.

@@ -106,20 +106,13 @@ func (c *Cluster) operate(ctx context.Context, node int, do func(context.Context
 // WaitAtRest waits until every shard has a leader and its voters, all of them
 // well, and nothing moves.
 func (c *Cluster) WaitAtRest(ctx context.Context, within time.Duration) error {
-	for end := time.Now().Add(within); ; {
+	return Poll(ctx, 200*time.Millisecond, within, func(ctx context.Context) error {
 		overview, err := c.Overview(ctx, 0)
-		if err == nil && c.atRest(overview) {
-			return nil
+		if err == nil && !c.atRest(overview) {
+			return fmt.Errorf("cluster is not stable: %v", overview)
 		}
-		if time.Now().After(end) {
-			return errors.Join(fmt.Errorf("the cluster does not come to rest within %v: %v", within, overview), err)
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(200 * time.Millisecond):
-		}
-	}
+		return err
+	})
 }
 
 func (c *Cluster) atRest(o *lianav1.GetClusterResponse) bool {

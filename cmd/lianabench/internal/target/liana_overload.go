@@ -92,19 +92,13 @@ func (s *lianaServer) metrics(ctx context.Context) (string, error) {
 // WaitBalanced waits until the leaders of the data shards are spread evenly over the nodes. Until
 // then, a new cluster transfers leaderships on its own.
 func (c *Cluster) WaitBalanced(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, formTime)
-	defer cancel()
-	for {
+	return Poll(ctx, 200*time.Millisecond, formTime, func(ctx context.Context) error {
 		o, err := c.Overview(ctx, 0)
-		if err == nil && c.atRest(o) && balanced(o) {
-			return nil
+		if err == nil && (!c.atRest(o) || !balanced(o)) {
+			return errors.New("shard leaders are not balanced")
 		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait for balanced leaders: %w", errors.Join(ctx.Err(), err))
-		case <-time.After(200 * time.Millisecond):
-		}
-	}
+		return err
+	})
 }
 
 func balanced(o *lianav1.GetClusterResponse) bool {

@@ -12,8 +12,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/server/freeport"
 )
 
@@ -134,27 +136,22 @@ func (p *postgresServer) Restart(ctx context.Context) error {
 }
 
 func (p *postgresServer) createTables(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	for {
+	tables := postgresTables
+	if p.lists {
+		tables += postgresLists
+	}
+	return Poll(ctx, 20*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
+		if p.proc.gone() {
+			return backoff.Permanent(fmt.Errorf("postgres exited: %s", p.proc.out))
+		}
 		conn, err := p.connect(ctx)
-		if err == nil {
-			defer func() { _ = conn.Close(ctx) }()
-			tables := postgresTables
-			if p.lists {
-				tables += postgresLists
-			}
-			_, err = conn.Exec(ctx, tables)
+		if err != nil {
 			return err
 		}
-		select {
-		case <-p.proc.exited:
-			return fmt.Errorf("postgres ended: %s", p.proc.out)
-		case <-ctx.Done():
-			return fmt.Errorf("postgres is not reachable: %w", err)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
+		defer func() { _ = conn.Close(ctx) }()
+		_, err = conn.Exec(ctx, tables)
+		return backoff.Permanent(err)
+	})
 }
 
 func (p *postgresServer) connect(ctx context.Context) (*pgx.Conn, error) {
@@ -175,7 +172,7 @@ func (p *postgresServer) PIDs() []int { return []int{p.proc.pid()} }
 
 // Crash kills the first process; the others see its end and leave.
 func (p *postgresServer) Crash() error {
-	children := childProcesses(p.proc.pid())
+	children := measure.ProcessTree(p.PIDs())[1:]
 	p.proc.kill()
 	for _, pid := range children {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -220,22 +217,4 @@ func (p *postgresServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 		parts = append(parts, DiskPart{Name: q.name, Bytes: uint64(bytes)})
 	}
 	return parts, nil
-}
-
-// childProcesses returns the ids of the direct children of a process.
-func childProcesses(pid int) []int {
-	var children []int
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
-	for _, path := range threads {
-		list, err := os.ReadFile(path)
-		if err != nil {
-			continue
-		}
-		for _, word := range strings.Fields(string(list)) {
-			if child, err := strconv.Atoi(word); err == nil {
-				children = append(children, child)
-			}
-		}
-	}
-	return children
 }

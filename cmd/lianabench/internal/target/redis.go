@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"github.com/lianadb/liana/server/freeport"
 )
 
@@ -84,19 +85,16 @@ func (r *redisServer) Restart(ctx context.Context) error {
 
 // reachable waits until the port answers; that may be long before data is loaded.
 func (r *redisServer) reachable(ctx context.Context) error {
-	for {
+	return Poll(ctx, 5*time.Millisecond, startTimeout, func(ctx context.Context) error {
+		if r.proc.gone() {
+			return backoff.Permanent(fmt.Errorf("redis-server exited: %s", r.proc.out))
+		}
 		c, err := dialRESP(ctx, r.addr)
-		if err == nil {
-			return c.Close()
+		if err != nil {
+			return err
 		}
-		select {
-		case <-r.proc.exited:
-			return fmt.Errorf("redis-server ended: %s", r.proc.out)
-		case <-ctx.Done():
-			return fmt.Errorf("redis-server is not reachable: %w", ctx.Err())
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
+		return c.Close()
+	})
 }
 
 func (r *redisServer) loadScripts(ctx context.Context) error {

@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strconv"
-	"time"
 )
 
 // respConn is a lean client of the Redis protocol for one goroutine: commands
@@ -69,10 +69,7 @@ func (c *respConn) length(n int) {
 
 // send writes all commands begun since the last send.
 func (c *respConn) send(ctx context.Context) error {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		deadline = time.Time{}
-	}
+	deadline, _ := ctx.Deadline() // The zero time clears the deadline.
 	if err := c.conn.SetDeadline(deadline); err != nil {
 		return err
 	}
@@ -149,12 +146,8 @@ func (c *respConn) text() (string, error) {
 		return "", err
 	}
 	body := make([]byte, n+2)
-	for read := 0; read < len(body); {
-		m, err := c.in.Read(body[read:])
-		if err != nil {
-			return "", err
-		}
-		read += m
+	if _, err := io.ReadFull(c.in, body); err != nil {
+		return "", err
 	}
 	return string(body[:n]), nil
 }

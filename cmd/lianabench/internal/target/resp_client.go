@@ -26,13 +26,9 @@ type Pipe struct{ conn *respConn }
 
 // OpenPipe connects to a system that speaks the Redis protocol.
 func OpenPipe(ctx context.Context, s Server) (*Pipe, error) {
-	r, ok := s.(respServer)
-	if !ok {
-		return nil, fmt.Errorf("%s does not speak the Redis protocol", s.Name())
-	}
-	addr, err := r.respAddr()
+	addr, err := RedisAddr(s)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", s.Name(), err)
+		return nil, err
 	}
 	conn, err := dialRESP(ctx, addr)
 	if err != nil {

@@ -6,8 +6,11 @@ package target
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
@@ -122,19 +125,28 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 // returns how long that took.
 func WaitReady(ctx context.Context, s Server, within time.Duration, ask func(context.Context, Session) error) (time.Duration, error) {
 	start := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	for {
-		err := tryOnce(ctx, s, ask)
-		if err == nil {
-			return time.Since(start), nil
-		}
-		select {
-		case <-ctx.Done():
-			return 0, fmt.Errorf("%s does not serve after %v: %w", s.Name(), within, err)
-		case <-time.After(5 * time.Millisecond):
-		}
+	err := Poll(ctx, 5*time.Millisecond, within, func(ctx context.Context) error { return tryOnce(ctx, s, ask) })
+	if err != nil {
+		return 0, fmt.Errorf("wait up to %v for %s to become ready: %w", within, s.Name(), err)
 	}
+	return time.Since(start), nil
+}
+
+// Poll calls check until it returns nil or a backoff.Permanent error. On timeout or cancellation,
+// the result includes the last error of check. The interval is constant, because growing delays
+// would inflate the measured restart and failover times.
+func Poll(ctx context.Context, interval, timeout time.Duration, check func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var last error
+	_, err := backoff.Retry(ctx, func() (struct{}, error) {
+		last = check(ctx)
+		return struct{}{}, last
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(interval)), backoff.WithMaxElapsedTime(0))
+	if err != nil && !errors.Is(last, err) {
+		return fmt.Errorf("%w: %w", err, last)
+	}
+	return err
 }
 
 func tryOnce(ctx context.Context, s Server, ask func(context.Context, Session) error) error {
