@@ -42,16 +42,16 @@ type Load struct {
 	// Poisson spaces the due times of an open loop exponentially, else evenly.
 	Poisson bool
 	Seed    uint64
-	// Live, where set, counts measured units as they are done.
-	Live *atomic.Int64
+	// Progress, where set, counts measured units as they are done.
+	Progress *atomic.Int64
 }
 
 // errorLimit is how many failed operations end a run: a target that is down
 // should not be measured failing.
 const errorLimit = 100
 
-// patience is how long after its end a load waits for the last answers.
-const patience = time.Minute
+// drainTimeout is how long after its end a load waits for the last answers.
+const drainTimeout = time.Minute
 
 // ErrTooManyErrors is wrapped by Run's error when it gave up.
 var ErrTooManyErrors = errors.New("too many failed operations")
@@ -59,18 +59,18 @@ var ErrTooManyErrors = errors.New("too many failed operations")
 // Run drives the workers and returns what was measured. Operations that are
 // answered after the measured time are waited for and not counted.
 func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
-	ctx, cancel := context.WithTimeout(parent, l.Warmup+2*l.Duration+patience)
+	ctx, cancel := context.WithTimeout(parent, l.Warmup+2*l.Duration+drainTimeout)
 	defer cancel()
-	r := &run{load: l, cancel: cancel, begin: time.Now().Add(l.Warmup)}
-	r.end = r.begin.Add(l.Duration)
+	r := &run{load: l, cancel: cancel, start: time.Now().Add(l.Warmup)}
+	r.end = r.start.Add(l.Duration)
 	if l.Rate > 0 {
-		r.schedule = newSchedule(l, r.begin.Add(-l.Warmup))
+		r.schedule = newSchedule(l, r.start.Add(-l.Warmup))
 	}
 	parts := make([]*Result, len(workers))
 	var wg sync.WaitGroup
 	for i, w := range workers {
 		parts[i] = newResult()
-		wg.Go(func() { r.drive(ctx, w, parts[i]) })
+		wg.Go(func() { r.runWorker(ctx, w, parts[i]) })
 	}
 	wg.Wait()
 	total := newResult()
@@ -88,7 +88,7 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 		return total, err
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return total, fmt.Errorf("no end %v after the load's: %w", patience, ctx.Err())
+		return total, fmt.Errorf("no end %v after the load's: %w", drainTimeout, ctx.Err())
 	}
 	return total, nil
 }
@@ -97,7 +97,7 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 type run struct {
 	load       Load
 	cancel     context.CancelFunc
-	begin, end time.Time
+	start, end time.Time
 	schedule   *schedule
 	measured   atomic.Int64 // operations given out after warm-up
 	finished   atomic.Int64 // when Count was reached, in ns after begin
@@ -112,8 +112,8 @@ func (r *run) elapsed() time.Duration {
 	return r.load.Duration
 }
 
-// drive is one worker's loop.
-func (r *run) drive(ctx context.Context, w Worker, out *Result) {
+// runWorker is one worker's loop.
+func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 	for ctx.Err() == nil {
 		w.Prepare()
 		due, ok := r.next(ctx)
@@ -123,25 +123,25 @@ func (r *run) drive(ctx context.Context, w Worker, out *Result) {
 		outcome, err := w.Run(ctx)
 		now := time.Now()
 		switch {
-		case err != nil && over(ctx):
+		case err != nil && contextEnded(ctx):
 			return
 		case err != nil:
-			out.fail(err)
+			out.recordError(err)
 			if r.failed.Add(1) >= errorLimit {
 				r.cancel()
 			}
-		case now.After(r.begin) && !due.Before(r.begin) && now.Before(r.end.Add(r.grace())):
+		case now.After(r.start) && !due.Before(r.start) && now.Before(r.end.Add(r.grace())):
 			out.record(outcome, now.Sub(due))
-			if r.load.Live != nil {
-				r.load.Live.Add(int64(outcome.Units))
+			if r.load.Progress != nil {
+				r.load.Progress.Add(int64(outcome.Units))
 			}
 		}
 	}
 }
 
-// over tells whether ctx has ended. A connection's deadline may fire a moment
+// contextEnded tells whether ctx has ended. A connection's deadline may fire a moment
 // before the context's; such an error is the end, not a failure of the target.
-func over(ctx context.Context) bool {
+func contextEnded(ctx context.Context) bool {
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
 		<-ctx.Done()
 	}
@@ -170,8 +170,8 @@ func (r *run) next(ctx context.Context) (time.Time, bool) {
 	} else if !due.Before(r.end) {
 		return due, false
 	}
-	if r.load.Count > 0 && !due.Before(r.begin) && r.measured.Add(1) > r.load.Count {
-		r.finished.CompareAndSwap(0, max(int64(time.Since(r.begin)), 1))
+	if r.load.Count > 0 && !due.Before(r.start) && r.measured.Add(1) > r.load.Count {
+		r.finished.CompareAndSwap(0, max(int64(time.Since(r.start)), 1))
 		return due, false
 	}
 	return due, true

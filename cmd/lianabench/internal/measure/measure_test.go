@@ -44,7 +44,7 @@ func TestClosedLoopMeasuresAfterWarmup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeWorker{delay: constant(2 * time.Millisecond)}
 		var live atomic.Int64
-		r, err := Run(t.Context(), Load{Warmup: 100 * time.Millisecond, Duration: 200 * time.Millisecond, Live: &live}, []Worker{w})
+		r, err := Run(t.Context(), Load{Warmup: 100 * time.Millisecond, Duration: 200 * time.Millisecond, Progress: &live}, []Worker{w})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,18 +75,18 @@ func TestCountEndsTheLoad(t *testing.T) {
 
 // A target that stands still for 300 ms delays all operations that were due
 // meanwhile. A closed loop would show one slow call out of many.
-func TestOpenLoopCountsTheWaitOfAStall(t *testing.T) {
+func TestOpenLoopIncludesQueueingDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		begun := time.Now()
-		gate := func(int) time.Duration {
-			if at := time.Since(begun); at > 100*time.Millisecond && at < 400*time.Millisecond {
+		start := time.Now()
+		stall := func(int) time.Duration {
+			if at := time.Since(start); at > 100*time.Millisecond && at < 400*time.Millisecond {
 				return 400*time.Millisecond - at
 			}
 			return 0
 		}
 		workers := make([]Worker, 4)
 		for i := range workers {
-			workers[i] = &fakeWorker{delay: gate}
+			workers[i] = &fakeWorker{delay: stall}
 		}
 		r, err := Run(t.Context(), Load{Duration: time.Second, Rate: 1000}, workers)
 		if err != nil {
@@ -105,7 +105,7 @@ func TestOpenLoopCountsTheWaitOfAStall(t *testing.T) {
 	})
 }
 
-func TestOpenLoopReportsWhatItNeverBegan(t *testing.T) {
+func TestOpenLoopReportsMissedCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeWorker{delay: constant(20 * time.Millisecond)}
 		r, err := Run(t.Context(), Load{Duration: 200 * time.Millisecond, Rate: 1000}, []Worker{w})
@@ -115,8 +115,8 @@ func TestOpenLoopReportsWhatItNeverBegan(t *testing.T) {
 		if r.Missed < 150 || r.Calls+r.Missed < 190 || r.Calls+r.Missed > 201 {
 			t.Errorf("%d calls and %d missed of 200 due", r.Calls, r.Missed)
 		}
-		if top := Micros(r.All(), 100); top < 150_000 {
-			t.Errorf("slowest operation waited %.0f µs", top)
+		if slowest := Micros(r.All(), 100); slowest < 150_000 {
+			t.Errorf("slowest operation waited %.0f µs", slowest)
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestErrorsAreCountedAndEndTheLoad(t *testing.T) {
 	})
 }
 
-func TestCancelledLoadSaysSo(t *testing.T) {
+func TestCanceledLoadReturnsContextError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 		defer cancel()
@@ -196,19 +196,19 @@ func TestQuantiles(t *testing.T) {
 		}
 	}
 	RecordLatency(h, time.Hour)
-	if top, want := Micros(h, 100), float64(latencyMax)/1000; math.Abs(top-want) > want/100 {
-		t.Errorf("a latency beyond the range counts as %v µs, want %v", top, want)
+	if slowest, want := Micros(h, 100), float64(latencyMax)/1000; math.Abs(slowest-want) > want/100 {
+		t.Errorf("a latency beyond the range counts as %v µs, want %v", slowest, want)
 	}
 }
 
-func TestUsageOfAFamily(t *testing.T) {
+func TestUsageIncludesChildProcesses(t *testing.T) {
 	// The shell's child burns processor time; head bounds it.
 	cmd := exec.Command("/bin/sh", "-c", "head -c 1000000000 /dev/zero | cksum >/dev/null; sleep 60 & wait")
 	self := SelfCPU()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	watch := Watch(cmd.Process.Pid)
+	sampler := StartSampler(cmd.Process.Pid)
 	defer func() {
 		for _, pid := range ProcessTree([]int{cmd.Process.Pid})[1:] {
 			if p, err := os.FindProcess(pid); err == nil {
@@ -217,7 +217,7 @@ func TestUsageOfAFamily(t *testing.T) {
 		}
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		if peak := watch.Stop(); peak < 100<<10 || peak > 1<<30 {
+		if peak := sampler.Stop(); peak < 100<<10 || peak > 1<<30 {
 			t.Errorf("peak resident %d bytes", peak)
 		}
 		if u := UsageOf(cmd.Process.Pid); u != (Usage{}) {
@@ -231,13 +231,13 @@ func TestUsageOfAFamily(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	for watch.Peak() < 100<<10 { // it first looked before the shell was there
+	for sampler.Peak() < 100<<10 { // it first looked before the shell was there
 		if time.Now().After(deadline) {
-			t.Fatalf("peak resident %d bytes", watch.Peak())
+			t.Fatalf("peak resident %d bytes", sampler.Peak())
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	Settle([]int{cmd.Process.Pid}, 5*time.Second)
+	WaitIdle([]int{cmd.Process.Pid}, 5*time.Second)
 	child, own := UsageOf(cmd.Process.Pid).CPU, SelfCPU()-self
 	if all := UsageOf(os.Getpid()).CPU; own <= 0 || all < child+own/2 {
 		t.Errorf("own time %v, the child's %v, together %v", own, child, all)

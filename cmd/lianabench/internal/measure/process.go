@@ -103,17 +103,17 @@ type Sampler struct {
 	peak       atomic.Uint64
 }
 
-// sampleEvery is far shorter than memory takes to grow by a share that matters, and so
+// sampleInterval is far shorter than memory takes to grow by a share that matters, and so
 // long that reading /proc of three nodes takes no processor time that counts: at five times
 // a second that was 4 % of what two cores did.
-const sampleEvery = time.Second
+const sampleInterval = time.Second
 
-// Watch starts a sampler. It needs a Stop.
-func Watch(pids ...int) *Sampler {
+// StartSampler starts a sampler. It needs a Stop.
+func StartSampler(pids ...int) *Sampler {
 	s := &Sampler{quit: make(chan struct{}), done: make(chan struct{})}
 	go func() {
 		defer close(s.done)
-		tick := time.NewTicker(sampleEvery)
+		tick := time.NewTicker(sampleInterval)
 		defer tick.Stop()
 		for {
 			s.peak.Store(max(s.peak.Load(), UsageOf(pids...).Resident))
@@ -137,16 +137,16 @@ func (s *Sampler) Stop() uint64 {
 // Peak is the most resident memory seen so far, in bytes.
 func (s *Sampler) Peak() uint64 { return s.peak.Load() }
 
-// Settle waits until the processes use less than a twentieth of a processor, so
+// WaitIdle waits until the processes use less than a twentieth of a processor, so
 // that work it does behind its load is not charged to the next target; at most
 // for the given time.
-func Settle(pids []int, atMost time.Duration) {
-	const look = 100 * time.Millisecond
+func WaitIdle(pids []int, timeout time.Duration) {
+	const interval = 100 * time.Millisecond
 	last := UsageOf(pids...).CPU
-	for end := time.Now().Add(atMost); time.Now().Before(end); {
-		time.Sleep(look)
+	for end := time.Now().Add(timeout); time.Now().Before(end); {
+		time.Sleep(interval)
 		now := UsageOf(pids...).CPU
-		if now-last <= look/20 {
+		if now-last <= interval/20 {
 			return
 		}
 		last = now

@@ -50,7 +50,7 @@ func (r *Result) record(o Outcome, d time.Duration) {
 	r.Units += int64(o.Units)
 }
 
-func (r *Result) fail(err error) {
+func (r *Result) recordError(err error) {
 	r.Errors++
 	if r.FirstError == nil {
 		r.FirstError = err

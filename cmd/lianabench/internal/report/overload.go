@@ -35,8 +35,8 @@ func (c Calls) SuccessRate() float64 {
 	return float64(c.Succeeded) / float64(max(c.Succeeded+c.Rejected+c.Failed, 1))
 }
 
-// Row formats the phase as a table row.
-func (p OverloadPhase) Row() []string {
+// row formats the phase as a table row.
+func (p OverloadPhase) row() []string {
 	changes := "unknown"
 	if p.LeaderChanges != nil {
 		changes = fmt.Sprint(*p.LeaderChanges)
@@ -48,10 +48,10 @@ func (p OverloadPhase) Row() []string {
 	}
 }
 
-func (t *tables) overload(phases []OverloadPhase) {
+func (t *tableWriter) writeOverload(phases []OverloadPhase) {
 	var rows []string
 	for _, p := range phases {
-		rows = append(rows, strings.Join(p.Row(), "\t"))
+		rows = append(rows, strings.Join(p.row(), "\t"))
 	}
-	t.table("Overload", "load\tgoodput\tof peak\tp99\trejected\tfailed\tleader changes\treads served\tread p50\tread p99", rows)
+	t.writeTable("Overload", "load\tgoodput\tof peak\tp99\trejected\tfailed\tleader changes\treads served\tread p50\tread p99", rows)
 }

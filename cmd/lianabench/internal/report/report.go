@@ -39,19 +39,19 @@ type Metric struct {
 
 // System is a system that was measured.
 type System struct {
-	Name  string   `json:"name"`
-	Facts []string `json:"facts"`
+	Name     string   `json:"name"`
+	Settings []string `json:"facts"`
 	// PeakResident is the most memory it took under all loads of the run.
 	PeakResident uint64 `json:"peak_resident_bytes,omitempty"`
 }
 
 // Comparison is one load, given to several systems in turn.
 type Comparison struct {
-	Name   string `json:"name"`
-	About  string `json:"about"`
-	Unit   string `json:"unit"` // what a rate counts: "likes", "tests", "operations"
-	Rounds int    `json:"rounds"`
-	Cells  []Cell `json:"cells"`
+	Name        string `json:"name"`
+	Description string `json:"about"`
+	Unit        string `json:"unit"` // what a rate counts: "likes", "tests", "operations"
+	Rounds      int    `json:"rounds"`
+	Cells       []Cell `json:"cells"`
 }
 
 // Cell is one system under one load.
@@ -68,14 +68,14 @@ type Cell struct {
 	// ServerCPU and ClientCPU are processors in use, on average.
 	ServerCPU float64 `json:"server_cpu"`
 	ClientCPU float64 `json:"client_cpu"`
-	// Yes is the share of answers that were "yes" (there, new, deleted); it is
+	// PositiveShare is the share of answers that were "yes" (there, new, deleted); it is
 	// alike for systems that hold the same data.
-	Yes          float64 `json:"yes_share"`
-	PeakResident uint64  `json:"peak_resident_bytes,omitempty"`
-	Calls        int64   `json:"calls"`
-	Errors       int64   `json:"errors,omitempty"`
-	FirstError   string  `json:"first_error,omitempty"`
-	Missed       int64   `json:"missed,omitempty"`
+	PositiveShare float64 `json:"yes_share"`
+	PeakResident  uint64  `json:"peak_resident_bytes,omitempty"`
+	Calls         int64   `json:"calls"`
+	Errors        int64   `json:"errors,omitempty"`
+	FirstError    string  `json:"first_error,omitempty"`
+	Missed        int64   `json:"missed,omitempty"`
 }
 
 // KindLatency is the latency of one kind of operation in a mix.
@@ -98,10 +98,10 @@ func (c *Cell) Quantile(percent float64) float64 {
 
 // Curve is what operations on one list cost as it grows.
 type Curve struct {
-	Name   string  `json:"name"`
-	Target string  `json:"target"`
-	About  string  `json:"about"`
-	Points []Point `json:"points"`
+	Name        string  `json:"name"`
+	Target      string  `json:"target"`
+	Description string  `json:"about"`
+	Points      []Point `json:"points"`
 }
 
 // Point is a list of N edges, and a list that stays small, asked alike.
@@ -143,9 +143,9 @@ type Size struct {
 
 // Part is a part of the space on disk.
 type Part struct {
-	Name  string `json:"name"`
-	Bytes uint64 `json:"bytes"`
-	Apart bool   `json:"apart,omitempty"`
+	Name     string `json:"name"`
+	Bytes    uint64 `json:"bytes"`
+	Excluded bool   `json:"apart,omitempty"`
 }
 
 // Restart is a return to service after kill -9.

@@ -11,9 +11,9 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 )
 
-// sample is a report with something in every part, and with characters that
+// sampleReport is a report with something in every part, and with characters that
 // must not reach a page as they are.
-func sample() *Report {
+func sampleReport() *Report {
 	quantiles := func(f float64) []measure.Quantile {
 		return []measure.Quantile{{Percent: 0, Micros: 100 * f}, {Percent: 50, Micros: 800 * f}, {Percent: 99, Micros: 5000 * f},
 			{Percent: 99.9, Micros: 20_000 * f}, {Percent: 99.99, Micros: 30_000 * f}, {Percent: 100, Micros: 90_000 * f}}
@@ -26,28 +26,28 @@ func sample() *Report {
 		Machine: measure.Machine{Cores: 2, CPU: "test", MemoryMiB: 4096, Kernel: "6.1", Go: "go1.26", FileSystem: "ext4", FsyncP50us: 500, FsyncP99us: 900},
 		Scale:   "A quick run.",
 		Metrics: []Metric{{Name: "failover time", Unit: "s", Value: measure.Spread{Median: 4, Min: 3, Max: 5}}},
-		Loads: []Comparison{{Name: "write", About: "64 callers", Unit: "likes", Rounds: 3, Cells: []Cell{
+		Loads: []Comparison{{Name: "write", Description: "64 callers", Unit: "likes", Rounds: 3, Cells: []Cell{
 			{Label: "liana", Target: "liana", PerRound: []float64{20_000, 21_000, 22_000}, Rate: measure.Spread{Median: 21_000, Min: 20_000, Max: 22_000},
 				Ratio: measure.Spread{Median: 1, Min: 1, Max: 1}, Latency: quantiles(1), ServerCPU: 1.1, ClientCPU: 0.5, PeakResident: 300 << 20,
 				Kinds: []KindLatency{{Kind: "add", Calls: 12_345, P50: 800, P99: 5000}}},
 			{Label: "<script>", Target: "x", Rate: measure.Spread{Median: 7000, Min: 6500, Max: 7100}, Ratio: measure.Spread{Median: 3, Min: 2.9, Max: 3.1},
 				Latency: quantiles(3), Errors: 2, FirstError: "boom <b>", Missed: 7},
 		}}},
-		Curves: []Curve{{Name: "One list grows", Target: "liana", About: "one caller", Points: []Point{
+		Curves: []Curve{{Name: "One list grows", Target: "liana", Description: "one caller", Points: []Point{
 			{Edges: 100, Small: 100, Ops: []OpCost{op("add", 100), op("count", 80)}},
 			{Edges: 2_000_000, Small: 100, Ops: []OpCost{op("add", 140), op("count", 90)}},
 		}}},
 		Sizes: []Size{{Name: "dense", Target: "liana", Likes: 1000, LoadRate: 50_000, PerLike: 30,
-			Parts: []Part{{Name: "state", Bytes: 30_000}, {Name: "change log", Bytes: 9000, Apart: true}}}},
+			Parts: []Part{{Name: "state", Bytes: 30_000}, {Name: "change log", Bytes: 9000, Excluded: true}}}},
 		Restarts: []Restart{{Target: "liana", Likes: 1000, Seconds: 0.82, Resident: 1 << 30}},
-		Systems:  []System{{Name: "liana", Facts: []string{"4 shards"}, PeakResident: 400 << 20}},
+		Systems:  []System{{Name: "liana", Settings: []string{"4 shards"}, PeakResident: 400 << 20}},
 		Notes:    []string{"a note"},
 	}
 }
 
-func TestTableTellsTheSame(t *testing.T) {
+func TestWriteTable(t *testing.T) {
 	var b bytes.Buffer
-	if err := sample().WriteTable(&b); err != nil {
+	if err := sampleReport().WriteTable(&b); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"21,000 (20,000–22,000)", "3.00 (2.90–3.10)", "2 errors: boom <b>; 7 due and never begun", "2,000,000",
@@ -63,27 +63,27 @@ type brokenWriter struct{}
 func (brokenWriter) Write([]byte) (int, error) { return 0, errors.New("broken") }
 
 func TestTableReportsAWriteError(t *testing.T) {
-	if err := sample().WriteTable(brokenWriter{}); err == nil {
+	if err := sampleReport().WriteTable(brokenWriter{}); err == nil {
 		t.Error("no error")
 	}
 }
 
-func TestJSONComesBack(t *testing.T) {
+func TestJSONRoundTrip(t *testing.T) {
 	var b bytes.Buffer
-	if err := sample().WriteJSON(&b); err != nil {
+	if err := sampleReport().WriteJSON(&b); err != nil {
 		t.Fatal(err)
 	}
-	var back Report
-	if err := json.Unmarshal(b.Bytes(), &back); err != nil {
+	var decoded Report
+	if err := json.Unmarshal(b.Bytes(), &decoded); err != nil {
 		t.Fatal(err)
 	}
-	if back.Loads[0].Cells[0].Rate.Median != 21_000 || back.Curves[0].Points[1].Edges != 2_000_000 ||
-		back.Metrics[0].Value.Median != 4 {
-		t.Errorf("%+v", back)
+	if decoded.Loads[0].Cells[0].Rate.Median != 21_000 || decoded.Curves[0].Points[1].Edges != 2_000_000 ||
+		decoded.Metrics[0].Value.Median != 4 {
+		t.Errorf("%+v", decoded)
 	}
 }
 
-func TestNumbersForPeople(t *testing.T) {
+func TestNumberFormatting(t *testing.T) {
 	for v, want := range map[float64]string{0: "0", 0.5: "0.50", 12.34: "12.3", 123.4: "123", 1234: "1,234", 1234567: "1,234,567", -1234: "-1,234"} {
 		if got := Number(v); got != want {
 			t.Errorf("Number(%v) = %q, want %q", v, got, want)

@@ -16,20 +16,20 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// form says what a system can be asked.
-type form struct {
+// capabilities says what a system can be asked.
+type capabilities struct {
 	lists bool // lists by time
 	out   bool // by user: counts, lists
 }
 
 func TestRedisConforms(t *testing.T) {
 	testenv.Program(t, "redis-server")
-	for name, f := range map[string]form{"redis-fsync": {lists: true, out: true}, "redis": {lists: true, out: true}, "redis-bitmap": {}} {
+	for name, f := range map[string]capabilities{"redis-fsync": {lists: true, out: true}, "redis": {lists: true, out: true}, "redis-bitmap": {}} {
 		t.Run(name, func(t *testing.T) {
-			s := start(t, name, Options{Lists: f.lists})
-			conforms(t, s, f)
+			s := startServer(t, name, Options{Lists: f.lists})
+			testConformance(t, s, f)
 			if name == "redis-fsync" {
-				survivesCrash(t, s)
+				testCrashRecovery(t, s)
 			}
 		})
 	}
@@ -40,17 +40,17 @@ func TestPostgresConforms(t *testing.T) {
 	if _, err := postgresBin(); err != nil {
 		t.Skip(err)
 	}
-	s := start(t, "postgres", Options{Lists: true})
-	conforms(t, s, form{lists: true, out: true})
-	survivesCrash(t, s)
+	s := startServer(t, "postgres", Options{Lists: true})
+	testConformance(t, s, capabilities{lists: true, out: true})
+	testCrashRecovery(t, s)
 }
 
 func TestLianaSessionConforms(t *testing.T) {
 	for _, api := range []string{APIMutate, APIStream} {
 		t.Run(api, func(t *testing.T) {
 			addr := serveFake(t)
-			s := start(t, "liana", Options{Liana: LianaOptions{Addr: addr, Conns: 2, API: api}})
-			conforms(t, s, form{lists: true, out: true})
+			s := startServer(t, "liana", Options{Liana: LianaOptions{Addr: addr, Conns: 2, API: api}})
+			testConformance(t, s, capabilities{lists: true, out: true})
 		})
 	}
 }
@@ -61,12 +61,12 @@ func TestLianadConforms(t *testing.T) {
 	if binary == "" {
 		t.Skip("LIANAD does not name a server binary")
 	}
-	s := start(t, "liana", Options{Liana: LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: APIStream}})
-	conforms(t, s, form{lists: true, out: true})
-	survivesCrash(t, s)
+	s := startServer(t, "liana", Options{Liana: LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: APIStream}})
+	testConformance(t, s, capabilities{lists: true, out: true})
+	testCrashRecovery(t, s)
 }
 
-func TestStartNamesTheFault(t *testing.T) {
+func TestStartErrors(t *testing.T) {
 	if _, err := Start(t.Context(), "mysql", t.TempDir(), Options{}); err == nil {
 		t.Error("an unknown system started")
 	}
@@ -76,8 +76,8 @@ func TestStartNamesTheFault(t *testing.T) {
 	}
 }
 
-// start runs a system in a directory that other accounts may enter.
-func start(t *testing.T, name string, o Options) Server {
+// startServer runs a system in a directory that other accounts may enter.
+func startServer(t *testing.T, name string, o Options) Server {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "lianabench-test-")
 	if err != nil {
@@ -99,7 +99,7 @@ func start(t *testing.T, name string, o Options) Server {
 	return s
 }
 
-func open(t *testing.T, s Server) Session {
+func openSession(t *testing.T, s Server) Session {
 	t.Helper()
 	session, err := s.Session(t.Context())
 	if err != nil {
@@ -109,30 +109,30 @@ func open(t *testing.T, s Server) Session {
 	return session
 }
 
-// must fails the test where a write did not do what it should.
-func must(t *testing.T, what string, got, want bool, err error) {
+// checkChanged fails the test where a write did not do what it should.
+func checkChanged(t *testing.T, label string, got, want bool, err error) {
 	t.Helper()
 	if err != nil || got != want {
-		t.Fatalf("%s: changed %v, want %v (error %v)", what, got, want, err)
+		t.Fatalf("%s: changed %v, want %v (error %v)", label, got, want, err)
 	}
 }
 
-// conforms asks a system everything, beginning with an empty store.
-func conforms(t *testing.T, s Server, f form) {
+// testConformance asks a system everything, beginning with an empty store.
+func testConformance(t *testing.T, s Server, f capabilities) {
 	t.Helper()
-	if s.Name() == "" || len(s.Facts()) == 0 {
+	if s.Name() == "" || len(s.Settings()) == 0 {
 		t.Error("the system does not say what it is")
 	}
-	ctx, c := t.Context(), open(t, s)
+	ctx, c := t.Context(), openSession(t, s)
 	at := func(i int) int64 { return 1_700_000_000_000_000 + int64(i)*1_000_000 }
 	edge := func(user, note uint64, i int) workload.Edge { return workload.Edge{Src: user, Dst: note, Time: at(i)} }
 
 	changed, err := c.AddEdge(ctx, edge(1, 10, 0))
-	must(t, "first add", changed, true, err)
+	checkChanged(t, "first add", changed, true, err)
 	changed, err = c.AddEdge(ctx, edge(1, 10, 5))
-	must(t, "second add", changed, false, err)
+	checkChanged(t, "second add", changed, false, err)
 	changed, err = c.DeleteEdge(ctx, edge(2, 10, 0))
-	must(t, "delete of an absent edge", changed, false, err)
+	checkChanged(t, "delete of an absent edge", changed, false, err)
 
 	// 120 users like note 10, two of them twice in the batch: beyond one pipeline.
 	var batch []workload.Edge
@@ -155,21 +155,21 @@ func conforms(t *testing.T, s Server, f form) {
 			break
 		}
 	}
-	counts(t, c, true, []uint64{10, 99, 11, 10}, []uint64{120, 0, 2, 120})
+	checkCounts(t, c, true, []uint64{10, 99, 11, 10}, []uint64{120, 0, 2, 120})
 	changed, err = c.DeleteEdge(ctx, edge(120, 10, 0))
-	must(t, "delete", changed, true, err)
-	counts(t, c, true, []uint64{10}, []uint64{119})
+	checkChanged(t, "delete", changed, true, err)
+	checkCounts(t, c, true, []uint64{10}, []uint64{119})
 	if f.out {
-		counts(t, c, false, []uint64{1, 120, 50}, []uint64{3, 0, 2})
+		checkCounts(t, c, false, []uint64{1, 120, 50}, []uint64{3, 0, 2})
 	}
 	if f.lists {
-		listsConform(t, c, edge, at)
+		testLists(t, c, edge, at)
 	} else if _, err := c.ListNewest(ctx, List{Vertex: 10, In: true}, 0, 10, nil); err == nil {
 		t.Error("a list without lists")
 	}
 }
 
-func counts(t *testing.T, c Session, in bool, ids, want []uint64) {
+func checkCounts(t *testing.T, c Session, in bool, ids, want []uint64) {
 	t.Helper()
 	got := make([]uint64, len(ids))
 	if err := c.CountEdges(t.Context(), in, ids, got); err != nil {
@@ -183,57 +183,57 @@ func counts(t *testing.T, c Session, in bool, ids, want []uint64) {
 	}
 }
 
-// listsConform looks at note 10 (users 1 … 119) and user 1 (notes 10, 11, 12).
+// testLists looks at note 10 (users 1 … 119) and user 1 (notes 10, 11, 12).
 // The batch that came after the first add did not move user 1 in time.
-func listsConform(t *testing.T, c Session, edge func(uint64, uint64, int) workload.Edge, at func(int) int64) {
+func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.Edge, at func(int) int64) {
 	t.Helper()
 	ctx := t.Context()
 	likers := List{Vertex: 10, In: true}
 	page, err := c.ListNewest(ctx, likers, 0, 3, nil)
-	samePage(t, "newest", page, err, Peer{119, at(119)}, Peer{118, at(118)}, Peer{117, at(117)})
+	checkPage(t, "newest", page, err, Peer{119, at(119)}, Peer{118, at(118)}, Peer{117, at(117)})
 	page, err = c.ListNewest(ctx, likers, 117, 5, page[:0])
-	samePage(t, "the end", page, err, Peer{2, at(2)}, Peer{1, at(0)})
+	checkPage(t, "the end", page, err, Peer{2, at(2)}, Peer{1, at(0)})
 	page, err = c.ListNewest(ctx, List{Vertex: 1}, 1, 1, nil)
-	samePage(t, "of a user", page, err, Peer{11, at(201)})
+	checkPage(t, "of a user", page, err, Peer{11, at(201)})
 	page, err = c.ListNewest(ctx, List{Vertex: 777}, 0, 10, nil)
-	samePage(t, "of nobody", page, err)
+	checkPage(t, "of nobody", page, err)
 
 	n, err := c.CountWindow(ctx, likers, at(10), at(20))
 	if err != nil || n != 10 {
 		t.Errorf("count in a window = %d, want 10 (error %v)", n, err)
 	}
 	changed, err := c.UpdateEdge(ctx, edge(5, 10, 300))
-	must(t, "update", changed, true, err)
+	checkChanged(t, "update", changed, true, err)
 	changed, err = c.UpdateEdge(ctx, edge(120, 10, 300))
-	must(t, "update of an absent edge", changed, false, err)
+	checkChanged(t, "update of an absent edge", changed, false, err)
 	page, err = c.ListNewest(ctx, likers, 0, 2, nil)
-	samePage(t, "after an update", page, err, Peer{5, at(300)}, Peer{119, at(119)})
+	checkPage(t, "after an update", page, err, Peer{5, at(300)}, Peer{119, at(119)})
 }
 
-func samePage(t *testing.T, what string, got []Peer, err error, want ...Peer) {
+func checkPage(t *testing.T, label string, got []Peer, err error, want ...Peer) {
 	t.Helper()
 	if err != nil {
-		t.Fatalf("%s: %v", what, err)
+		t.Fatalf("%s: %v", label, err)
 	}
 	if len(got) != len(want) {
-		t.Fatalf("%s: page %v, want %v", what, got, want)
+		t.Fatalf("%s: page %v, want %v", label, got, want)
 	}
 	for i := range want {
 		if got[i] != want[i] {
-			t.Fatalf("%s: page %v, want %v", what, got, want)
+			t.Fatalf("%s: page %v, want %v", label, got, want)
 		}
 	}
 }
 
-// survivesCrash kills the server after an acknowledged write and finds the
+// testCrashRecovery kills the server after an acknowledged write and finds the
 // write again; then it measures the disk.
-func survivesCrash(t *testing.T, s Server) {
+func testCrashRecovery(t *testing.T, s Server) {
 	t.Helper()
 	ctx := t.Context()
-	c := open(t, s)
+	c := openSession(t, s)
 	e := workload.Edge{Src: 4711, Dst: 10, Time: 1_700_000_000_000_000}
 	changed, err := c.AddEdge(ctx, e)
-	must(t, "add before the crash", changed, true, err)
+	checkChanged(t, "add before the crash", changed, true, err)
 	_ = c.Close()
 	if err := s.Crash(); err != nil {
 		t.Fatal(err)
@@ -241,7 +241,7 @@ func survivesCrash(t *testing.T, s Server) {
 	if err := s.Restart(ctx); err != nil {
 		t.Fatal(err)
 	}
-	took, err := WaitReady(ctx, s, 2*time.Minute, func(ctx context.Context, c Session) error {
+	elapsed, err := WaitReady(ctx, s, 2*time.Minute, func(ctx context.Context, c Session) error {
 		exists := make([]bool, 1)
 		if err := c.HasEdges(ctx, e.Src, []uint64{e.Dst}, exists); err != nil {
 			return err
@@ -258,7 +258,7 @@ func survivesCrash(t *testing.T, s Server) {
 	if err != nil || len(parts) == 0 {
 		t.Fatalf("disk usage %v (error %v)", parts, err)
 	}
-	t.Logf("served again after %v; disk %v", took, parts)
+	t.Logf("served again after %v; disk %v", elapsed, parts)
 }
 
 func TestProcessesAreStopped(t *testing.T) {
@@ -272,7 +272,7 @@ func TestProcessesAreStopped(t *testing.T) {
 	if err := p.stop(15, 50*time.Millisecond); err == nil {
 		t.Error("a process that does not listen was stopped without an error")
 	}
-	if !p.gone() {
+	if !p.hasExited() {
 		t.Error("the process is still there")
 	}
 	if err := p.stop(15, time.Second); err != nil {

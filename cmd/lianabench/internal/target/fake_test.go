@@ -48,20 +48,20 @@ func (f *fakeGraph) apply(op lianav1.MutationOp, src, dst uint64, at int64) bool
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	key := [2]uint64{src, dst}
-	_, there := f.likes[key]
+	_, exists := f.likes[key]
 	switch {
-	case op == lianav1.MutationOp_ADD && !there, op == lianav1.MutationOp_UPDATE && there:
+	case op == lianav1.MutationOp_ADD && !exists, op == lianav1.MutationOp_UPDATE && exists:
 		f.likes[key] = at
 		return true
-	case op == lianav1.MutationOp_DELETE && there:
+	case op == lianav1.MutationOp_DELETE && exists:
 		delete(f.likes, key)
 		return true
 	}
 	return false
 }
 
-// kinds refuses an edge that is not a like between a user and a note.
-func kinds(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error {
+// validateTypes refuses an edge that is not a like between a user and a note.
+func validateTypes(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error {
 	if src.GetType() != "user" || kind != "like" || dst.GetType() != "note" {
 		return status.Error(codes.InvalidArgument, "not a like")
 	}
@@ -71,12 +71,12 @@ func kinds(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error {
 func (f *fakeGraph) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lianav1.AddEdgeResponse, error) {
 	e := r.GetEdge()
 	changed := f.apply(lianav1.MutationOp_ADD, e.GetSrc().GetId(), e.GetDst().GetId(), e.GetTime())
-	return &lianav1.AddEdgeResponse{Changed: changed}, kinds(e.GetSrc(), e.GetType(), e.GetDst())
+	return &lianav1.AddEdgeResponse{Changed: changed}, validateTypes(e.GetSrc(), e.GetType(), e.GetDst())
 }
 
 func (f *fakeGraph) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest) (*lianav1.DeleteEdgeResponse, error) {
 	changed := f.apply(lianav1.MutationOp_DELETE, r.GetSrc().GetId(), r.GetDst().GetId(), 0)
-	return &lianav1.DeleteEdgeResponse{Changed: changed}, kinds(r.GetSrc(), r.GetType(), r.GetDst())
+	return &lianav1.DeleteEdgeResponse{Changed: changed}, validateTypes(r.GetSrc(), r.GetType(), r.GetDst())
 }
 
 func (f *fakeGraph) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest) (*lianav1.UpdateEdgeResponse, error) {
@@ -112,8 +112,8 @@ func (f *fakeGraph) StreamMutations(s lianav1.Graph_StreamMutationsServer) error
 		if err != nil {
 			return err
 		}
-		answer := &lianav1.StreamMutationsResponse{Sequence: r.GetSequence(), Outcomes: f.outcomes(r.GetMutations())}
-		if err := s.Send(answer); err != nil {
+		response := &lianav1.StreamMutationsResponse{Sequence: r.GetSequence(), Outcomes: f.outcomes(r.GetMutations())}
+		if err := s.Send(response); err != nil {
 			return err
 		}
 	}
@@ -124,8 +124,8 @@ func (f *fakeGraph) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*li
 	defer f.mu.Unlock()
 	out := &lianav1.HasEdgesResponse{}
 	for _, dst := range r.GetDstIds() {
-		_, there := f.likes[[2]uint64{r.GetSrcIds()[0], dst}]
-		out.Exists = append(out.Exists, there)
+		_, exists := f.likes[[2]uint64{r.GetSrcIds()[0], dst}]
+		out.Exists = append(out.Exists, exists)
 	}
 	return out, nil
 }

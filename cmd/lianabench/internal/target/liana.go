@@ -28,12 +28,12 @@ const (
 
 // LianaOptions say how lianad is started, or reached, and called.
 type LianaOptions struct {
-	Binary  string // path of lianad
-	Addr    string // gRPC address of a running server; then none is started
-	Shards  int    // 0: what lianad chooses
-	Conns   int    // gRPC connections, shared by all callers
-	API     string // APIMutate or APIStream
-	Forward bool   // writes wait for the edge only, not for its inverse
+	Binary      string // path of lianad
+	Addr        string // gRPC address of a running server; then none is started
+	Shards      int    // 0: what lianad chooses
+	Conns       int    // gRPC connections, shared by all callers
+	API         string // APIMutate or APIStream
+	WaitForward bool   // writes wait for the edge only, not for its inverse
 	// Linearizable makes every read confirm the leader.
 	Linearizable bool
 	// Args are further arguments of a started lianad.
@@ -53,7 +53,7 @@ type lianaServer struct {
 	peer        string // address for the other nodes
 	shards      string // how many it has, as it says
 	conns       []*grpc.ClientConn
-	nextOne     atomic.Uint64
+	roundRobin  atomic.Uint64
 }
 
 // startTimeout bounds the time until the start-up line, recovery included.
@@ -68,7 +68,7 @@ func startLiana(ctx context.Context, name, dir string, o LianaOptions) (Server, 
 	if err := s.Restart(ctx); err != nil {
 		return nil, err
 	}
-	if _, err := WaitReady(ctx, s, startTimeout, askAnything); err != nil {
+	if _, err := WaitReady(ctx, s, startTimeout, checkReady); err != nil {
 		return nil, errors.Join(err, s.Stop())
 	}
 	return s, nil
@@ -78,7 +78,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.opts.Addr != "" {
 		return errors.New("a server that was not started here is not restarted")
 	}
-	args := []string{"start", "--data-dir", s.data()}
+	args := []string{"start", "--data-dir", s.dataDir()}
 	for _, port := range []string{"grpc", "http", "resp"} {
 		args = append(args, "--"+port+"-addr", "127.0.0.1:0")
 	}
@@ -92,7 +92,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		args = append(args, "--join", s.join)
 	}
 	args = append(args, s.opts.Args...)
-	line := newLineWatch(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
+	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
 	proc, err := startProcess(s.opts.Binary, args, nil, line)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("lianad is not there (make build, or --lianad PATH): %w", err)
@@ -116,7 +116,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	return err
 }
 
-func (s *lianaServer) data() string { return filepath.Join(s.dir, "data") }
+func (s *lianaServer) dataDir() string { return filepath.Join(s.dir, "data") }
 
 func (s *lianaServer) connect() error {
 	s.disconnect()
@@ -139,20 +139,20 @@ func (s *lianaServer) disconnect() {
 
 func (s *lianaServer) Name() string { return s.name }
 
-func (s *lianaServer) Facts() []string {
+func (s *lianaServer) Settings() []string {
 	wait := "both directions durable before the answer"
-	if s.opts.Forward {
+	if s.opts.WaitForward {
 		wait = "forward direction durable before the answer"
 	}
-	where := s.shards + " shards, one voter each"
+	topology := s.shards + " shards, one voter each"
 	if s.opts.Addr != "" {
-		where = "a running server at " + s.opts.Addr
+		topology = "a running server at " + s.opts.Addr
 	}
-	facts := []string{where, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1), s.opts.API)}
+	settings := []string{topology, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1), s.opts.API)}
 	if s.opts.Linearizable {
-		facts = append(facts, "linearizable reads")
+		settings = append(settings, "linearizable reads")
 	}
-	return facts
+	return settings
 }
 
 func (s *lianaServer) PIDs() []int {
@@ -183,23 +183,23 @@ func (s *lianaServer) Session(context.Context) (Session, error) {
 	if len(s.conns) == 0 {
 		return nil, errors.New("liana: not connected")
 	}
-	conn := s.conns[s.nextOne.Add(1)%uint64(len(s.conns))]
+	conn := s.conns[s.roundRobin.Add(1)%uint64(len(s.conns))]
 	return newLianaSession(lianav1.NewGraphClient(conn), s.opts), nil
 }
 
-// lineWatch looks for a pattern in what a process prints.
-type lineWatch struct {
+// lineMatcher looks for a pattern in what a process prints.
+type lineMatcher struct {
 	pattern *regexp.Regexp
 	found   chan []string
 	once    sync.Once
 	buf     []byte
 }
 
-func newLineWatch(pattern *regexp.Regexp) *lineWatch {
-	return &lineWatch{pattern: pattern, found: make(chan []string, 1)}
+func newLineMatcher(pattern *regexp.Regexp) *lineMatcher {
+	return &lineMatcher{pattern: pattern, found: make(chan []string, 1)}
 }
 
-func (w *lineWatch) Write(p []byte) (int, error) {
+func (w *lineMatcher) Write(p []byte) (int, error) {
 	w.buf = append(w.buf, p...)
 	for {
 		end := bytes.IndexByte(w.buf, '\n')

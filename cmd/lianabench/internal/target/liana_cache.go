@@ -19,7 +19,7 @@ func StartGateway(ctx context.Context, name, dir string, storage Server, o Liana
 	if err := s.Restart(ctx); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	if _, err := WaitReady(ctx, s, startTimeout, askAnything); err != nil {
+	if _, err := WaitReady(ctx, s, startTimeout, checkReady); err != nil {
 		return nil, errors.Join(fmt.Errorf("start %s: %w", name, err), s.Stop())
 	}
 	return s, nil
@@ -34,15 +34,15 @@ func RedisAddr(s Server) (string, error) {
 	return r.respAddr()
 }
 
-// CacheTeller tells the figures of its caches, as only Liana does.
-type CacheTeller interface {
-	// CacheFigures are those of all its nodes together, by tier and name, as in
+// CacheStatsProvider tells the figures of its caches, as only Liana does.
+type CacheStatsProvider interface {
+	// CacheStats are those of all its nodes together, by tier and name, as in
 	// "redis hits_total". Misses are summed over their reasons.
-	CacheFigures(ctx context.Context) (map[string]float64, error)
+	CacheStats(ctx context.Context) (map[string]float64, error)
 }
 
-// CacheFigures implements CacheTeller.
-func (s *lianaServer) CacheFigures(ctx context.Context) (map[string]float64, error) {
+// CacheStats implements CacheStatsProvider.
+func (s *lianaServer) CacheStats(ctx context.Context) (map[string]float64, error) {
 	stats, err := lianav1.NewCacheClient(s.conns[0]).GetCacheStats(ctx, &lianav1.GetCacheStatsRequest{})
 	if err != nil {
 		return nil, err

@@ -24,21 +24,21 @@ type Cluster struct {
 	opts        LianaOptions
 	replication int
 	nodes       []*lianaServer
-	nextOne     atomic.Uint64
+	roundRobin  atomic.Uint64
 }
 
-// formTime bounds the time until all shards of a cluster have their replicas.
-const formTime = 3 * time.Minute
+// bootstrapTimeout bounds the time until all shards of a cluster have their replicas.
+const bootstrapTimeout = 3 * time.Minute
 
 // StartCluster starts nodes with empty stores and waits until each shard has its voters.
 func StartCluster(ctx context.Context, name, dir string, nodes, replication int, o LianaOptions) (*Cluster, error) {
 	c := &Cluster{name: name, dir: dir, opts: o, replication: replication}
 	for range nodes {
-		if err := c.AddNode(ctx); err != nil {
+		if err := c.addNode(ctx); err != nil {
 			return nil, errors.Join(fmt.Errorf("start %s: %w", name, err), c.Stop())
 		}
 	}
-	if err := c.WaitAtRest(ctx, formTime); err != nil {
+	if err := c.WaitStable(ctx, bootstrapTimeout); err != nil {
 		return nil, errors.Join(fmt.Errorf("start %s: %w", name, err), c.Stop())
 	}
 	for _, node := range c.nodes {
@@ -63,8 +63,8 @@ func (s *lianaServer) awaitServing(ctx context.Context) error {
 	}
 }
 
-// AddNode starts one more node; the first founds the cluster.
-func (c *Cluster) AddNode(ctx context.Context) error {
+// addNode starts one more node; the first founds the cluster.
+func (c *Cluster) addNode(ctx context.Context) error {
 	n := len(c.nodes)
 	node := &lianaServer{name: fmt.Sprintf("%s-%d", c.name, n+1), dir: filepath.Join(c.dir, strconv.Itoa(n+1)), opts: c.opts}
 	if err := os.Mkdir(node.dir, 0o755); err != nil {
@@ -82,17 +82,17 @@ func (c *Cluster) AddNode(ctx context.Context) error {
 	return nil
 }
 
-// Overview is what the cluster says of itself, asked of the node numbered from 0.
-func (c *Cluster) Overview(ctx context.Context, node int) (*lianav1.GetClusterResponse, error) {
+// overview is what the cluster says of itself, asked of the node numbered from 0.
+func (c *Cluster) overview(ctx context.Context, node int) (*lianav1.GetClusterResponse, error) {
 	var out *lianav1.GetClusterResponse
-	err := c.operate(ctx, node, func(ctx context.Context, cluster lianav1.ClusterClient) (err error) {
+	err := c.withClient(ctx, node, func(ctx context.Context, cluster lianav1.ClusterClient) (err error) {
 		out, err = cluster.GetCluster(ctx, &lianav1.GetClusterRequest{})
 		return err
 	})
 	return out, err
 }
 
-func (c *Cluster) operate(ctx context.Context, node int, do func(context.Context, lianav1.ClusterClient) error) error {
+func (c *Cluster) withClient(ctx context.Context, node int, do func(context.Context, lianav1.ClusterClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	conn, err := grpc.NewClient(c.nodes[node].addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -103,19 +103,19 @@ func (c *Cluster) operate(ctx context.Context, node int, do func(context.Context
 	return do(ctx, lianav1.NewClusterClient(conn))
 }
 
-// WaitAtRest waits until every shard has a leader and its voters, all of them
+// WaitStable waits until every shard has a leader and its voters, all of them
 // well, and nothing moves.
-func (c *Cluster) WaitAtRest(ctx context.Context, within time.Duration) error {
-	return Poll(ctx, 200*time.Millisecond, within, func(ctx context.Context) error {
-		overview, err := c.Overview(ctx, 0)
-		if err == nil && !c.atRest(overview) {
+func (c *Cluster) WaitStable(ctx context.Context, timeout time.Duration) error {
+	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
+		overview, err := c.overview(ctx, 0)
+		if err == nil && !c.isStable(overview) {
 			return fmt.Errorf("cluster is not stable: %v", overview)
 		}
 		return err
 	})
 }
 
-func (c *Cluster) atRest(o *lianav1.GetClusterResponse) bool {
+func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 	for _, n := range o.GetNodes() {
 		if n.GetState() == "draining" && n.GetReplicas() > 0 {
 			return false
@@ -141,9 +141,9 @@ func (c *Cluster) atRest(o *lianav1.GetClusterResponse) bool {
 	return shards > 0
 }
 
-// ID is the id of the node numbered from 0.
-func (c *Cluster) ID(ctx context.Context, node int) (string, error) {
-	o, err := c.Overview(ctx, 0)
+// NodeID is the id of the node numbered from 0.
+func (c *Cluster) NodeID(ctx context.Context, node int) (string, error) {
+	o, err := c.overview(ctx, 0)
 	if err != nil {
 		return "", err
 	}
@@ -157,7 +157,7 @@ func (c *Cluster) ID(ctx context.Context, node int) (string, error) {
 
 // Drain begins to move all replicas off a node, Activate gives it replicas again.
 func (c *Cluster) Drain(ctx context.Context, id string) error {
-	return c.operate(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
+	return c.withClient(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
 		_, err := cluster.DrainNode(ctx, &lianav1.DrainNodeRequest{Node: id})
 		return err
 	})
@@ -165,23 +165,23 @@ func (c *Cluster) Drain(ctx context.Context, id string) error {
 
 // Activate ends a drain and evens out the replicas.
 func (c *Cluster) Activate(ctx context.Context, id string) error {
-	return c.operate(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
+	return c.withClient(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
 		_, err := cluster.ActivateNode(ctx, &lianav1.ActivateNodeRequest{Node: id})
 		return err
 	})
 }
 
-// LeaderOfMost is the number of the node that leads most shards.
-func (c *Cluster) LeaderOfMost(ctx context.Context) (int, error) {
-	best, leads := 0, -1
-	o, err := c.Overview(ctx, 0)
+// NodeWithMostLeaders is the number of the node that leads most shards.
+func (c *Cluster) NodeWithMostLeaders(ctx context.Context) (int, error) {
+	best, leaders := 0, -1
+	o, err := c.overview(ctx, 0)
 	if err != nil {
 		return 0, err
 	}
 	for _, n := range o.GetNodes() {
-		for i, own := range c.nodes {
-			if n.GetPeerAddr() == own.peer && int(n.GetLeaders()) > leads {
-				best, leads = i, int(n.GetLeaders())
+		for i, node := range c.nodes {
+			if n.GetPeerAddr() == node.peer && int(n.GetLeaders()) > leaders {
+				best, leaders = i, int(n.GetLeaders())
 			}
 		}
 	}
@@ -201,12 +201,12 @@ func (c *Cluster) SessionAt(ctx context.Context, node int) (Session, error) {
 
 func (c *Cluster) Name() string { return c.name }
 
-func (c *Cluster) Facts() []string {
-	return append([]string{fmt.Sprintf("%d nodes, each shard with %d voters", len(c.nodes), c.replication)}, c.nodes[0].Facts()[1:]...)
+func (c *Cluster) Settings() []string {
+	return append([]string{fmt.Sprintf("%d nodes, each shard with %d voters", len(c.nodes), c.replication)}, c.nodes[0].Settings()[1:]...)
 }
 
 func (c *Cluster) Session(ctx context.Context) (Session, error) {
-	return c.SessionAt(ctx, int(c.nextOne.Add(1)%uint64(len(c.nodes))))
+	return c.SessionAt(ctx, int(c.roundRobin.Add(1)%uint64(len(c.nodes))))
 }
 
 func (c *Cluster) PIDs() []int {
@@ -218,11 +218,11 @@ func (c *Cluster) PIDs() []int {
 }
 
 func (c *Cluster) Crash() error {
-	return c.each(func(n *lianaServer) error { return n.Crash() })
+	return c.forEachNode(func(n *lianaServer) error { return n.Crash() })
 }
 
 func (c *Cluster) Restart(ctx context.Context) error {
-	return c.each(func(n *lianaServer) error { return n.Restart(ctx) })
+	return c.forEachNode(func(n *lianaServer) error { return n.Restart(ctx) })
 }
 
 // DiskUsage is measured of one node only: see the target liana.
@@ -231,10 +231,10 @@ func (c *Cluster) DiskUsage(context.Context) ([]DiskPart, error) {
 }
 
 func (c *Cluster) Stop() error {
-	return c.each(func(n *lianaServer) error { return n.Stop() })
+	return c.forEachNode(func(n *lianaServer) error { return n.Stop() })
 }
 
-func (c *Cluster) each(do func(*lianaServer) error) error {
+func (c *Cluster) forEachNode(do func(*lianaServer) error) error {
 	var errs []error
 	for _, n := range c.nodes {
 		errs = append(errs, do(n))

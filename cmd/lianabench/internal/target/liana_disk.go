@@ -35,7 +35,7 @@ func (s *lianaServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 }
 
 func (s *lianaServer) measureDisk() (parts []DiskPart, err error) {
-	dir, err := datadir.Open(s.data(), datadir.Options{})
+	dir, err := datadir.Open(s.dataDir(), datadir.Options{})
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (s *lianaServer) measureDisk() (parts []DiskPart, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(parts, DiskPart{Name: "Raft log", Bytes: log, Apart: true}), nil
+	return append(parts, DiskPart{Name: "Raft log", Bytes: log, Excluded: true}), nil
 }
 
 // stateParts compacts a state store and returns what its parts take.
@@ -62,7 +62,7 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 		err = errors.Join(err, store.Close())
 		if files, sizeErr := dirBytes(path); err == nil {
 			// Logs for reuse and other files whose size does not follow the data.
-			parts = append(parts, DiskPart{Name: "other files of the engine", Bytes: files - min(tables, files), Apart: true})
+			parts = append(parts, DiskPart{Name: "other files of the engine", Bytes: files - min(tables, files), Excluded: true})
 			err = sizeErr
 		}
 	}()
@@ -88,6 +88,6 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	return []DiskPart{
 		{Name: "lists and counters", Bytes: data},
 		{Name: "streams between shards", Bytes: rest - min(changes, rest)},
-		{Name: "change log", Bytes: changes, Apart: true},
+		{Name: "change log", Bytes: changes, Excluded: true},
 	}, nil
 }

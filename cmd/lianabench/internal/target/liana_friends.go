@@ -7,12 +7,12 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Friends answers who of those that a user follows liked a note, as only Liana does.
-type Friends interface {
+// FriendsQuerier answers who of those that a user follows liked a note, as only Liana does.
+type FriendsQuerier interface {
 	// Follow has a user follow others, at most 10,000.
 	Follow(ctx context.Context, user uint64, others []uint64) error
-	// WhoLiked returns how many of those whom a user follows like a note.
-	WhoLiked(ctx context.Context, user, note uint64) (int, error)
+	// CountFriendsWhoLiked returns how many of those whom a user follows like a note.
+	CountFriendsWhoLiked(ctx context.Context, user, note uint64) (int, error)
 }
 
 // Follow implements Friends.
@@ -28,9 +28,9 @@ func (s *lianaServer) Follow(ctx context.Context, user uint64, others []uint64) 
 	return err
 }
 
-// WhoLiked implements Friends.
-func (s *lianaServer) WhoLiked(ctx context.Context, user, note uint64) (int, error) {
-	conn := s.conns[s.nextOne.Add(1)%uint64(len(s.conns))]
+// CountFriendsWhoLiked implements Friends.
+func (s *lianaServer) CountFriendsWhoLiked(ctx context.Context, user, note uint64) (int, error) {
+	conn := s.conns[s.roundRobin.Add(1)%uint64(len(s.conns))]
 	resp, err := lianav1.NewGraphClient(conn).Intersect(ctx, &lianav1.IntersectRequest{
 		A:        &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: userType, Id: user}, Type: "follow"},
 		B:        &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: noteType, Id: note}, Type: likeType, Direction: lianav1.Direction_IN},

@@ -28,8 +28,8 @@ func RetryDelay(err error) (time.Duration, bool) {
 // Traverse walks four hops from a user through any node, alternating between liked notes and
 // their likers, with the largest result that the API allows.
 func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
-	node := c.nodes[c.nextOne.Add(1)%uint64(len(c.nodes))]
-	conn := node.conns[node.nextOne.Add(1)%uint64(len(node.conns))]
+	node := c.nodes[c.roundRobin.Add(1)%uint64(len(c.nodes))]
+	conn := node.conns[node.roundRobin.Add(1)%uint64(len(node.conns))]
 	out, in := &lianav1.Step{Type: likeType}, &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
 	stream, err := lianav1.NewGraphClient(conn).Traverse(ctx, &lianav1.TraverseRequest{
 		Start: userVertex(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
@@ -92,25 +92,25 @@ func (s *lianaServer) metrics(ctx context.Context) (string, error) {
 // WaitBalanced waits until the leaders of the data shards are spread evenly over the nodes. Until
 // then, a new cluster transfers leaderships on its own.
 func (c *Cluster) WaitBalanced(ctx context.Context) error {
-	return Poll(ctx, 200*time.Millisecond, formTime, func(ctx context.Context) error {
-		o, err := c.Overview(ctx, 0)
-		if err == nil && (!c.atRest(o) || !balanced(o)) {
+	return Poll(ctx, 200*time.Millisecond, bootstrapTimeout, func(ctx context.Context) error {
+		o, err := c.overview(ctx, 0)
+		if err == nil && (!c.isStable(o) || !isBalanced(o)) {
 			return errors.New("shard leaders are not balanced")
 		}
 		return err
 	})
 }
 
-func balanced(o *lianav1.GetClusterResponse) bool {
-	leads := map[string]int{}
+func isBalanced(o *lianav1.GetClusterResponse) bool {
+	leaders := map[string]int{}
 	for _, s := range o.GetShards() {
 		if !s.GetCatalog() {
-			leads[s.GetLeader()]++
+			leaders[s.GetLeader()]++
 		}
 	}
-	least, most := len(o.GetShards()), 0
+	minLeaders, maxLeaders := len(o.GetShards()), 0
 	for _, n := range o.GetNodes() {
-		least, most = min(least, leads[n.GetId()]), max(most, leads[n.GetId()])
+		minLeaders, maxLeaders = min(minLeaders, leaders[n.GetId()]), max(maxLeaders, leaders[n.GetId()])
 	}
-	return most-least <= 1
+	return maxLeaders-minLeaders <= 1
 }

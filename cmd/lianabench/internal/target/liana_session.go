@@ -34,7 +34,7 @@ type lianaSession struct {
 
 func newLianaSession(graph lianav1.GraphClient, o LianaOptions) *lianaSession {
 	s := &lianaSession{graph: graph, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1)}
-	if o.Forward {
+	if o.WaitForward {
 		s.wait = lianav1.Wait_FORWARD
 	}
 	if o.Linearizable {
@@ -136,24 +136,24 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 	if len(outcomes) != want {
 		return 0, fmt.Errorf("liana: %d outcomes for %d mutations", len(outcomes), want)
 	}
-	changed, bad := 0, 0
+	changed, failed := 0, 0
 	for _, o := range outcomes {
 		switch o {
 		case lianav1.Outcome_CHANGED:
 			changed++
 		case lianav1.Outcome_UNCHANGED:
 		default:
-			bad++
+			failed++
 		}
 	}
-	if bad == 0 {
+	if failed == 0 {
 		return changed, nil
 	}
 	reason := "no reason given"
 	if len(errs) > 0 {
 		reason = errs[0].GetReason() + ": " + errs[0].GetMessage()
 	}
-	return changed, fmt.Errorf("liana: %d of %d mutations failed: %s", bad, want, reason)
+	return changed, fmt.Errorf("liana: %d of %d mutations failed: %s", failed, want, reason)
 }
 
 func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
@@ -206,11 +206,11 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 		return page, err
 	}
 	for _, e := range r.GetEdges() {
-		far := e.GetDst()
+		peer := e.GetDst()
 		if l.In {
-			far = e.GetSrc()
+			peer = e.GetSrc()
 		}
-		page = append(page, Peer{ID: far.GetId(), Time: e.GetTime()})
+		page = append(page, Peer{ID: peer.GetId(), Time: e.GetTime()})
 	}
 	return page, nil
 }

@@ -19,11 +19,11 @@ import (
 type LikeWatcher interface {
 	// WatchLikes follows likes over a connection of its own, until ctx ends or the server
 	// ends it. tell is called with the times of the likes of each message, at first with none.
-	WatchLikes(ctx context.Context, tell func(times []int64)) error
+	WatchLikes(ctx context.Context, onLikes func(times []int64)) error
 }
 
 // WatchLikes implements LikeWatcher.
-func (s *lianaServer) WatchLikes(ctx context.Context, tell func(times []int64)) error {
+func (s *lianaServer) WatchLikes(ctx context.Context, onLikes func(times []int64)) error {
 	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.ForceCodec(timesCodec{})))
 	if err != nil {
@@ -41,7 +41,7 @@ func (s *lianaServer) WatchLikes(ctx context.Context, tell func(times []int64)) 
 		if err := stream.RecvMsg(&times); err != nil {
 			return err
 		}
-		tell(times)
+		onLikes(times)
 	}
 }
 
@@ -98,9 +98,9 @@ func eachField(b []byte, want protowire.Number, do func([]byte, uint64) error) e
 	return nil
 }
 
-// CutAsSlow reports whether a server ended a watch since it was not read, with a place to go
+// IsSlowWatcherError reports whether a server ended a watch since it was not read, with a place to go
 // on from.
-func CutAsSlow(err error) bool {
+func IsSlowWatcherError(err error) bool {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
 			return info.GetReason() == "SLOW_WATCHER" && info.GetMetadata()["resume_token"] != ""

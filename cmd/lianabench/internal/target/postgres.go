@@ -57,12 +57,12 @@ func startPostgres(ctx context.Context, dir string, lists bool) (Server, error) 
 	if err != nil {
 		return nil, fmt.Errorf("ask postgres for its version: %w", err)
 	}
-	account, err := unprivileged("postgres", "nobody")
+	account, err := unprivilegedAccount("postgres", "nobody")
 	if err != nil {
 		return nil, err
 	}
 	p := &postgresServer{dir: dir, lists: lists, bin: bin, account: account, version: strings.TrimSpace(string(version))}
-	if err := p.initialise(ctx); err != nil {
+	if err := p.initDataDir(ctx); err != nil {
 		return nil, err
 	}
 	if err := p.Restart(ctx); err != nil {
@@ -95,20 +95,20 @@ func postgresBin() (string, error) {
 	return "", errors.New("PostgreSQL is not installed: initdb not found")
 }
 
-func (p *postgresServer) data() string { return filepath.Join(p.dir, "data") }
+func (p *postgresServer) dataDir() string { return filepath.Join(p.dir, "data") }
 
-// initialise makes the data directory, as the account that the server runs under.
-func (p *postgresServer) initialise(ctx context.Context) error {
-	if err := os.Mkdir(p.data(), 0o700); err != nil {
+// initDataDir makes the data directory, as the account that the server runs under.
+func (p *postgresServer) initDataDir(ctx context.Context) error {
+	if err := os.Mkdir(p.dataDir(), 0o700); err != nil {
 		return err
 	}
 	if p.account != nil {
-		if err := os.Chown(p.data(), int(p.account.Uid), int(p.account.Gid)); err != nil {
+		if err := os.Chown(p.dataDir(), int(p.account.Uid), int(p.account.Gid)); err != nil {
 			return err
 		}
 	}
 	initdb, err := startProcess(filepath.Join(p.bin, "initdb"),
-		[]string{"-D", p.data(), "-U", "bench", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"}, p.account, nil)
+		[]string{"-D", p.dataDir(), "-U", "bench", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"}, p.account, nil)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (p *postgresServer) initialise(ctx context.Context) error {
 
 func (p *postgresServer) Restart(ctx context.Context) error {
 	p.port = freeport.Port()
-	args := []string{"-D", p.data(), "-p", strconv.Itoa(p.port)}
+	args := []string{"-D", p.dataDir(), "-p", strconv.Itoa(p.port)}
 	for _, s := range postgresSettings() {
 		args = append(args, "-c", s)
 	}
@@ -141,7 +141,7 @@ func (p *postgresServer) createTables(ctx context.Context) error {
 		tables += postgresLists
 	}
 	return Poll(ctx, 20*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
-		if p.proc.gone() {
+		if p.proc.hasExited() {
 			return backoff.Permanent(fmt.Errorf("postgres exited: %s", p.proc.out))
 		}
 		conn, err := p.connect(ctx)
@@ -160,12 +160,12 @@ func (p *postgresServer) connect(ctx context.Context) (*pgx.Conn, error) {
 
 func (p *postgresServer) Name() string { return "postgres" }
 
-func (p *postgresServer) Facts() []string {
-	form := "a like: INSERT … ON CONFLICT DO NOTHING with the count's update in one statement, prepared"
+func (p *postgresServer) Settings() []string {
+	layout := "a like: INSERT … ON CONFLICT DO NOTHING with the count's update in one statement, prepared"
 	if p.lists {
-		form += "; an index by time on both sides"
+		layout += "; an index by time on both sides"
 	}
-	return []string{p.version, strings.Join(postgresSettings()[:5], ", "), form}
+	return []string{p.version, strings.Join(postgresSettings()[:5], ", "), layout}
 }
 
 func (p *postgresServer) PIDs() []int { return []int{p.proc.pid()} }

@@ -87,8 +87,8 @@ func (s *postgresSession) AddEdges(ctx context.Context, edges []workload.Edge) (
 	return changed, err
 }
 
-// positions indexes a batch by id.
-func (s *postgresSession) positions(ids []uint64) []int64 {
+// indexBatch indexes a batch by id.
+func (s *postgresSession) indexBatch(ids []uint64) []int64 {
 	clear(s.index)
 	args := make([]int64, len(ids))
 	for i, id := range ids {
@@ -100,7 +100,7 @@ func (s *postgresSession) positions(ids []uint64) []int64 {
 
 func (s *postgresSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	clear(exists)
-	args := s.positions(dsts)
+	args := s.indexBatch(dsts)
 	rows, err := s.conn.Query(ctx, "has", int64(src), args)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64,
 	if in {
 		statement = "countIn"
 	}
-	args := s.positions(ids)
+	args := s.indexBatch(ids)
 	rows, err := s.conn.Query(ctx, statement, args)
 	if err != nil {
 		return err

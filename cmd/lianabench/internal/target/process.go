@@ -21,19 +21,19 @@ import (
 type process struct {
 	cmd    *exec.Cmd
 	exited chan struct{}
-	out    *tail
+	out    *tailBuffer
 }
 
 // startProcess runs path with args. The output goes to a bounded buffer, and to
 // watch where one is given.
-func startProcess(path string, args []string, as *syscall.Credential, watch io.Writer) (*process, error) {
-	p := &process{cmd: exec.Command(path, args...), exited: make(chan struct{}), out: &tail{}}
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: as}
+func startProcess(path string, args []string, account *syscall.Credential, stdout io.Writer) (*process, error) {
+	p := &process{cmd: exec.Command(path, args...), exited: make(chan struct{}), out: &tailBuffer{}}
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
 	p.cmd.Dir = "/"
 	p.cmd.Stderr = p.out
 	p.cmd.Stdout = p.out
-	if watch != nil {
-		p.cmd.Stdout = io.MultiWriter(p.out, watch)
+	if stdout != nil {
+		p.cmd.Stdout = io.MultiWriter(p.out, stdout)
 	}
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", path, err)
@@ -49,7 +49,7 @@ func (p *process) pid() int { return p.cmd.Process.Pid }
 
 // stop sends sig, and SIGKILL where the process is still there after grace.
 func (p *process) stop(sig syscall.Signal, grace time.Duration) error {
-	if p.gone() {
+	if p.hasExited() {
 		return nil
 	}
 	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -66,14 +66,14 @@ func (p *process) stop(sig syscall.Signal, grace time.Duration) error {
 
 // kill ends the process group at once and waits.
 func (p *process) kill() {
-	if p.gone() {
+	if p.hasExited() {
 		return
 	}
 	_ = syscall.Kill(-p.pid(), syscall.SIGKILL)
 	<-p.exited
 }
 
-func (p *process) gone() bool {
+func (p *process) hasExited() bool {
 	select {
 	case <-p.exited:
 		return true
@@ -82,15 +82,15 @@ func (p *process) gone() bool {
 	}
 }
 
-// tail keeps the last lines that a process wrote, for error messages.
-type tail struct {
+// tailBuffer keeps the last lines that a process wrote, for error messages.
+type tailBuffer struct {
 	mu  sync.Mutex
 	buf []byte
 }
 
 const tailBytes = 4096
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *tailBuffer) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.buf = append(t.buf, p...)
@@ -100,15 +100,15 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (t *tail) String() string {
+func (t *tailBuffer) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return string(bytes.TrimSpace(t.buf))
 }
 
-// unprivileged returns the account to run a server under that refuses to run
+// unprivilegedAccount returns the account to run a server under that refuses to run
 // as root: nil where we are not root.
-func unprivileged(names ...string) (*syscall.Credential, error) {
+func unprivilegedAccount(names ...string) (*syscall.Credential, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
 	}

@@ -80,13 +80,13 @@ func (r *redisServer) Restart(ctx context.Context) error {
 	if r.proc, err = startProcess(r.binary, r.args(port), nil, nil); err != nil {
 		return err
 	}
-	return r.reachable(ctx)
+	return r.waitForListener(ctx)
 }
 
-// reachable waits until the port answers; that may be long before data is loaded.
-func (r *redisServer) reachable(ctx context.Context) error {
+// waitForListener waits until the port answers; that may be long before data is loaded.
+func (r *redisServer) waitForListener(ctx context.Context) error {
 	return Poll(ctx, 5*time.Millisecond, startTimeout, func(ctx context.Context) error {
-		if r.proc.gone() {
+		if r.proc.hasExited() {
 			return backoff.Permanent(fmt.Errorf("redis-server exited: %s", r.proc.out))
 		}
 		c, err := dialRESP(ctx, r.addr)
@@ -114,19 +114,19 @@ func (r *redisServer) loadScripts(ctx context.Context) error {
 
 func (r *redisServer) Name() string { return r.name }
 
-func (r *redisServer) Facts() []string {
+func (r *redisServer) Settings() []string {
 	durability := "appendonly no"
 	if r.mode.fsync {
 		durability = "appendonly yes, appendfsync always"
 	}
-	form := "a like: one script of SISMEMBER, SADD (set of the user), INCR (count of the note)"
+	layout := "a like: one script of SISMEMBER, SADD (set of the user), INCR (count of the note)"
 	if r.mode.bitmap {
-		form = "a like: one script of SETBIT (bitmap of the note), INCR (count of the note)"
+		layout = "a like: one script of SETBIT (bitmap of the note), INCR (count of the note)"
 	}
 	if r.mode.lists {
-		form += ", ZADD on both sides"
+		layout += ", ZADD on both sides"
 	}
-	return []string{r.version, durability, form}
+	return []string{r.version, durability, layout}
 }
 
 func (r *redisServer) PIDs() []int { return []int{r.proc.pid()} }

@@ -60,50 +60,50 @@ func (s *redisSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, e
 }
 
 func (s *redisSession) write(ctx context.Context, script string, e workload.Edge) (bool, error) {
-	if err := s.put(script, e); err != nil {
+	if err := s.appendScriptCall(script, e); err != nil {
 		return false, err
 	}
 	if err := s.conn.send(ctx); err != nil {
 		return false, err
 	}
-	n, err := s.conn.int()
+	n, err := s.conn.readInt()
 	return n == 1, err
 }
 
-// put begins the call of a script.
-func (s *redisSession) put(script string, e workload.Edge) error {
+// appendScriptCall begins the call of a script.
+func (s *redisSession) appendScriptCall(script string, e workload.Edge) error {
 	c := s.conn
 	if s.mode.bitmap {
 		if e.Src >= 1<<32 {
 			return errBigID
 		}
-		c.begin(6)
-		c.arg("EVALSHA")
-		c.arg(script)
-		c.arg("2")
-		c.key("b:", e.Dst)
-		c.key("c:", e.Dst)
-		c.uint(e.Src)
+		c.startCommand(6)
+		c.appendString("EVALSHA")
+		c.appendString(script)
+		c.appendString("2")
+		c.appendKey("b:", e.Dst)
+		c.appendKey("c:", e.Dst)
+		c.appendUint(e.Src)
 		return nil
 	}
 	keys, args := 2, 2
 	if s.mode.lists {
 		keys, args = 4, 3
 	}
-	c.begin(3 + keys + args)
-	c.arg("EVALSHA")
-	c.arg(script)
-	c.uint(uint64(keys))
-	c.key("s:", e.Src)
-	c.key("c:", e.Dst)
+	c.startCommand(3 + keys + args)
+	c.appendString("EVALSHA")
+	c.appendString(script)
+	c.appendUint(uint64(keys))
+	c.appendKey("s:", e.Src)
+	c.appendKey("c:", e.Dst)
 	if s.mode.lists {
-		c.key("u:", e.Src)
-		c.key("n:", e.Dst)
+		c.appendKey("u:", e.Src)
+		c.appendKey("n:", e.Dst)
 	}
-	c.uint(e.Src)
-	c.uint(e.Dst)
+	c.appendUint(e.Src)
+	c.appendUint(e.Dst)
 	if s.mode.lists {
-		c.uint(uint64(timeOrNow(e.Time)))
+		c.appendUint(uint64(timeOrNow(e.Time)))
 	}
 	return nil
 }
@@ -118,17 +118,17 @@ func timeOrNow(t int64) int64 {
 func (s *redisSession) AddEdges(ctx context.Context, edges []workload.Edge) (int, error) {
 	changed := 0
 	err := s.pipeline(ctx, len(edges),
-		func(i int) error { return s.put(s.script.add, edges[i]) },
+		func(i int) error { return s.appendScriptCall(s.script.add, edges[i]) },
 		func(_ int, n int64) { changed += int(n) })
 	return changed, err
 }
 
 // pipeline sends n commands, pipelineDepth at a time, and reads their numbers.
-func (s *redisSession) pipeline(ctx context.Context, n int, put func(int) error, got func(int, int64)) error {
+func (s *redisSession) pipeline(ctx context.Context, n int, appendCommand func(int) error, onReply func(int, int64)) error {
 	for first := 0; first < n; first += pipelineDepth {
 		end := min(first+pipelineDepth, n)
 		for i := first; i < end; i++ {
-			if err := put(i); err != nil {
+			if err := appendCommand(i); err != nil {
 				return err
 			}
 		}
@@ -136,11 +136,11 @@ func (s *redisSession) pipeline(ctx context.Context, n int, put func(int) error,
 			return err
 		}
 		for i := first; i < end; i++ {
-			v, err := s.conn.int()
+			v, err := s.conn.readInt()
 			if err != nil {
 				return err
 			}
-			got(i, v)
+			onReply(i, v)
 		}
 	}
 	return nil
@@ -148,16 +148,16 @@ func (s *redisSession) pipeline(ctx context.Context, n int, put func(int) error,
 
 func (s *redisSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	return s.pipeline(ctx, len(dsts), func(i int) error {
-		s.conn.begin(3)
+		s.conn.startCommand(3)
 		if s.mode.bitmap {
-			s.conn.arg("GETBIT")
-			s.conn.key("b:", dsts[i])
-			s.conn.uint(src)
+			s.conn.appendString("GETBIT")
+			s.conn.appendKey("b:", dsts[i])
+			s.conn.appendUint(src)
 			return nil
 		}
-		s.conn.arg("SISMEMBER")
-		s.conn.key("s:", src)
-		s.conn.uint(dsts[i])
+		s.conn.appendString("SISMEMBER")
+		s.conn.appendKey("s:", src)
+		s.conn.appendUint(dsts[i])
 		return nil
 	}, func(i int, v int64) { exists[i] = v == 1 })
 }
@@ -169,25 +169,25 @@ func (s *redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 			return errNoOut
 		}
 		return s.pipeline(ctx, len(ids), func(i int) error {
-			c.begin(2)
-			c.arg("SCARD")
-			c.key("s:", ids[i])
+			c.startCommand(2)
+			c.appendString("SCARD")
+			c.appendKey("s:", ids[i])
 			return nil
 		}, func(i int, v int64) { counts[i] = uint64(v) })
 	}
-	c.begin(1 + len(ids))
-	c.arg("MGET")
+	c.startCommand(1 + len(ids))
+	c.appendString("MGET")
 	for _, id := range ids {
-		c.key("c:", id)
+		c.appendKey("c:", id)
 	}
 	if err := c.send(ctx); err != nil {
 		return err
 	}
-	if _, err := c.array(); err != nil {
+	if _, err := c.readArrayLen(); err != nil {
 		return err
 	}
 	for i := range ids {
-		v, err := c.int()
+		v, err := c.readInt()
 		if err != nil {
 			return err
 		}
@@ -196,42 +196,42 @@ func (s *redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	return nil
 }
 
-// list begins a command on the sorted set of a list.
-func (s *redisSession) list(args int, command string, l List) error {
+// startListCommand begins a command on the sorted set of a list.
+func (s *redisSession) startListCommand(args int, command string, l List) error {
 	if !s.mode.lists {
 		return errNoLists
 	}
-	s.conn.begin(args)
-	s.conn.arg(command)
+	s.conn.startCommand(args)
+	s.conn.appendString(command)
 	if l.In {
-		s.conn.key("n:", l.Vertex)
+		s.conn.appendKey("n:", l.Vertex)
 	} else {
-		s.conn.key("u:", l.Vertex)
+		s.conn.appendKey("u:", l.Vertex)
 	}
 	return nil
 }
 
 func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
-	if err := s.list(5, "ZREVRANGE", l); err != nil {
+	if err := s.startListCommand(5, "ZREVRANGE", l); err != nil {
 		return page, err
 	}
 	c := s.conn
-	c.uint(uint64(skip))
-	c.uint(uint64(skip + limit - 1))
-	c.arg("WITHSCORES")
+	c.appendUint(uint64(skip))
+	c.appendUint(uint64(skip + limit - 1))
+	c.appendString("WITHSCORES")
 	if err := c.send(ctx); err != nil {
 		return page, err
 	}
-	n, err := c.array()
+	n, err := c.readArrayLen()
 	if err != nil {
 		return page, err
 	}
 	for ; n >= 2; n -= 2 {
-		id, err := c.int()
+		id, err := c.readInt()
 		if err != nil {
 			return page, err
 		}
-		at, err := c.int()
+		at, err := c.readInt()
 		if err != nil {
 			return page, err
 		}
@@ -241,14 +241,14 @@ func (s *redisSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 }
 
 func (s *redisSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
-	if err := s.list(4, "ZCOUNT", l); err != nil {
+	if err := s.startListCommand(4, "ZCOUNT", l); err != nil {
 		return 0, err
 	}
-	s.conn.uint(uint64(since))
-	s.conn.uint(uint64(until - 1))
+	s.conn.appendUint(uint64(since))
+	s.conn.appendUint(uint64(until - 1))
 	if err := s.conn.send(ctx); err != nil {
 		return 0, err
 	}
-	n, err := s.conn.int()
+	n, err := s.conn.readInt()
 	return uint64(n), err
 }

@@ -36,32 +36,32 @@ func dialRESP(ctx context.Context, addr string) (*respConn, error) {
 
 func (c *respConn) Close() error { return c.conn.Close() }
 
-// begin starts a command of n arguments; arg and uint add them.
-func (c *respConn) begin(n int) {
+// startCommand starts a command of n arguments; arg and uint add them.
+func (c *respConn) startCommand(n int) {
 	c.out = append(c.out, '*')
 	c.out = strconv.AppendInt(c.out, int64(n), 10)
 	c.out = append(c.out, '\r', '\n')
 }
 
-func (c *respConn) arg(s string) {
-	c.length(len(s))
+func (c *respConn) appendString(s string) {
+	c.appendLength(len(s))
 	c.out = append(c.out, s...)
 	c.out = append(c.out, '\r', '\n')
 }
 
-func (c *respConn) uint(v uint64) { c.key("", v) }
+func (c *respConn) appendUint(v uint64) { c.appendKey("", v) }
 
-// key adds the argument prefix + decimal v.
-func (c *respConn) key(prefix string, v uint64) {
+// appendKey adds the argument prefix + decimal v.
+func (c *respConn) appendKey(prefix string, v uint64) {
 	var digits [20]byte
 	d := strconv.AppendUint(digits[:0], v, 10)
-	c.length(len(prefix) + len(d))
+	c.appendLength(len(prefix) + len(d))
 	c.out = append(c.out, prefix...)
 	c.out = append(c.out, d...)
 	c.out = append(c.out, '\r', '\n')
 }
 
-func (c *respConn) length(n int) {
+func (c *respConn) appendLength(n int) {
 	c.out = append(c.out, '$')
 	c.out = strconv.AppendInt(c.out, int64(n), 10)
 	c.out = append(c.out, '\r', '\n')
@@ -78,8 +78,8 @@ func (c *respConn) send(ctx context.Context) error {
 	return err
 }
 
-// line reads a reply's first line: its kind and the rest.
-func (c *respConn) line() (byte, []byte, error) {
+// readLine reads a reply's first line: its kind and the rest.
+func (c *respConn) readLine() (byte, []byte, error) {
 	l, err := c.in.ReadSlice('\n')
 	if err != nil {
 		return 0, nil, err
@@ -94,9 +94,9 @@ func (c *respConn) line() (byte, []byte, error) {
 	return kind, rest, nil
 }
 
-// int reads a number: an integer, or a bulk string of digits. An absent bulk is 0.
-func (c *respConn) int() (int64, error) {
-	kind, rest, err := c.line()
+// readInt reads a number: an integer, or a bulk string of digits. An absent bulk is 0.
+func (c *respConn) readInt() (int64, error) {
+	kind, rest, err := c.readLine()
 	if err != nil {
 		return 0, err
 	}
@@ -119,9 +119,9 @@ func (c *respConn) int() (int64, error) {
 	return 0, fmt.Errorf("redis: unexpected reply %q", string(kind)+string(rest))
 }
 
-// array reads the header of an array and returns its length.
-func (c *respConn) array() (int, error) {
-	kind, rest, err := c.line()
+// readArrayLen reads the header of an array and returns its length.
+func (c *respConn) readArrayLen() (int, error) {
+	kind, rest, err := c.readLine()
 	if err != nil {
 		return 0, err
 	}
@@ -132,9 +132,9 @@ func (c *respConn) array() (int, error) {
 	return int(n), err
 }
 
-// text reads a simple or bulk string.
-func (c *respConn) text() (string, error) {
-	kind, rest, err := c.line()
+// readString reads a simple or bulk string.
+func (c *respConn) readString() (string, error) {
+	kind, rest, err := c.readLine()
 	if err != nil {
 		return "", err
 	}
@@ -154,14 +154,14 @@ func (c *respConn) text() (string, error) {
 
 // call sends one command of string arguments and returns its text reply.
 func (c *respConn) call(ctx context.Context, args ...string) (string, error) {
-	c.begin(len(args))
+	c.startCommand(len(args))
 	for _, a := range args {
-		c.arg(a)
+		c.appendString(a)
 	}
 	if err := c.send(ctx); err != nil {
 		return "", err
 	}
-	return c.text()
+	return c.readString()
 }
 
 // parseInt reads a decimal number, without a copy. Scores of sorted sets come

@@ -20,12 +20,12 @@ func (s *lianaServer) respAddr() (string, error) {
 	return s.resp, nil
 }
 
-// Pipe is a caller's bare connection of the Redis protocol. It is used by one
+// RESPClient is a caller's bare connection of the Redis protocol. It is used by one
 // goroutine.
-type Pipe struct{ conn *respConn }
+type RESPClient struct{ conn *respConn }
 
-// OpenPipe connects to a system that speaks the Redis protocol.
-func OpenPipe(ctx context.Context, s Server) (*Pipe, error) {
+// NewRESPClient connects to a system that speaks the Redis protocol.
+func NewRESPClient(ctx context.Context, s Server) (*RESPClient, error) {
 	addr, err := RedisAddr(s)
 	if err != nil {
 		return nil, err
@@ -34,38 +34,38 @@ func OpenPipe(ctx context.Context, s Server) (*Pipe, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.Name(), err)
 	}
-	return &Pipe{conn}, nil
+	return &RESPClient{conn}, nil
 }
 
 // IncrBy adds 1 to each of keys, with a command each in one pipeline.
-func (p *Pipe) IncrBy(ctx context.Context, keys []uint64) error {
+func (p *RESPClient) IncrBy(ctx context.Context, keys []uint64) error {
 	for _, k := range keys {
-		p.conn.begin(3)
-		p.conn.arg("INCRBY")
-		p.conn.key("counter:", k)
-		p.conn.arg("1")
+		p.conn.startCommand(3)
+		p.conn.appendString("INCRBY")
+		p.conn.appendKey("counter:", k)
+		p.conn.appendString("1")
 	}
 	if err := p.conn.send(ctx); err != nil {
 		return err
 	}
 	for range keys {
-		if v, err := p.conn.int(); err != nil || v < 1 {
+		if v, err := p.conn.readInt(); err != nil || v < 1 {
 			return fmt.Errorf("INCRBY answered %d: %w", v, err)
 		}
 	}
 	return nil
 }
 
-// Likes asks a Redis that keeps likes for the counts of notes, with a GET each in pipelines.
-func (p *Pipe) Likes(ctx context.Context, notes []uint64) error {
+// ReadLikeCounts asks a Redis that keeps likes for the counts of notes, with a GET each in pipelines.
+func (p *RESPClient) ReadLikeCounts(ctx context.Context, notes []uint64) error {
 	s := redisSession{conn: p.conn}
 	return s.pipeline(ctx, len(notes), func(i int) error {
-		p.conn.begin(2)
-		p.conn.arg("GET")
-		p.conn.key("c:", notes[i])
+		p.conn.startCommand(2)
+		p.conn.appendString("GET")
+		p.conn.appendKey("c:", notes[i])
 		return nil
 	}, func(int, int64) {})
 }
 
 // Close ends the connection.
-func (p *Pipe) Close() error { return p.conn.Close() }
+func (p *RESPClient) Close() error { return p.conn.Close() }

@@ -18,8 +18,8 @@ import (
 // Server is a system under test that runs.
 type Server interface {
 	Name() string
-	// Facts are lines for the report: version, configuration that matters.
-	Facts() []string
+	// Settings are lines for the report: version, configuration that matters.
+	Settings() []string
 	// Session opens what one caller needs. Sessions are independent.
 	Session(ctx context.Context) (Session, error)
 	// PIDs are the server's first processes; none where they are not ours to look at.
@@ -41,9 +41,9 @@ type Server interface {
 type DiskPart struct {
 	Name  string `json:"name"`
 	Bytes uint64 `json:"bytes"`
-	// Apart parts are shown and not summed: what a deployment may switch off
+	// Excluded parts are shown and not summed: what a deployment may switch off
 	// or bound by itself.
-	Apart bool `json:"apart,omitempty"`
+	Excluded bool `json:"apart,omitempty"`
 }
 
 // Session is a caller's connection. It is used by one goroutine.
@@ -123,11 +123,11 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 
 // WaitReady tries until a session of the server answers a question, and
 // returns how long that took.
-func WaitReady(ctx context.Context, s Server, within time.Duration, ask func(context.Context, Session) error) (time.Duration, error) {
+func WaitReady(ctx context.Context, s Server, timeout time.Duration, check func(context.Context, Session) error) (time.Duration, error) {
 	start := time.Now()
-	err := Poll(ctx, 5*time.Millisecond, within, func(ctx context.Context) error { return tryOnce(ctx, s, ask) })
+	err := Poll(ctx, 5*time.Millisecond, timeout, func(ctx context.Context) error { return tryOnce(ctx, s, check) })
 	if err != nil {
-		return 0, fmt.Errorf("wait up to %v for %s to become ready: %w", within, s.Name(), err)
+		return 0, fmt.Errorf("wait up to %v for %s to become ready: %w", timeout, s.Name(), err)
 	}
 	return time.Since(start), nil
 }
@@ -149,7 +149,7 @@ func Poll(ctx context.Context, interval, timeout time.Duration, check func(conte
 	return err
 }
 
-func tryOnce(ctx context.Context, s Server, ask func(context.Context, Session) error) error {
+func tryOnce(ctx context.Context, s Server, check func(context.Context, Session) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	session, err := s.Session(ctx)
@@ -157,10 +157,10 @@ func tryOnce(ctx context.Context, s Server, ask func(context.Context, Session) e
 		return err
 	}
 	defer func() { _ = session.Close() }()
-	return ask(ctx, session)
+	return check(ctx, session)
 }
 
-// askAnything is a question that every ready server answers.
-func askAnything(ctx context.Context, s Session) error {
+// checkReady is a question that every ready server answers.
+func checkReady(ctx context.Context, s Session) error {
 	return s.HasEdges(ctx, 1, []uint64{1}, make([]bool, 1))
 }

@@ -39,9 +39,9 @@ func (c *CDF) Quantile(p float64) float64 {
 		return c.points[i-1].Value
 	}
 	a, b := c.points[i-1], c.points[i]
-	part := (p - a.P) / (b.P - a.P)
+	fraction := (p - a.P) / (b.P - a.P)
 	if c.geometric {
-		return a.Value * math.Pow(b.Value/a.Value, part)
+		return a.Value * math.Pow(b.Value/a.Value, fraction)
 	}
-	return a.Value + part*(b.Value-a.Value)
+	return a.Value + fraction*(b.Value-a.Value)
 }

@@ -18,8 +18,8 @@ func NewLinkBenchGraph(seed uint64, users, notes int) *Graph {
 	return newGraph(seed, users, notes, func(rng *rand.Rand) int { return degree.Draw(rng) })
 }
 
-// NewEvenGraph gives each of users the same number of likes.
-func NewEvenGraph(seed uint64, users, notes, degree int) *Graph {
+// NewUniformGraph gives each of users the same number of likes.
+func NewUniformGraph(seed uint64, users, notes, degree int) *Graph {
 	return newGraph(seed, users, notes, func(*rand.Rand) int { return degree })
 }
 

@@ -66,11 +66,11 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	case "hot":
 		m.next = (*Stream).nextHot
 	case "has":
-		m.Graph = NewEvenGraph(seed, users, notes, hasDegree)
+		m.Graph = NewUniformGraph(seed, users, notes, hasDegree)
 		m.readers = NewZipf(users, linkReadShape)
 		m.next = (*Stream).nextHas
 	case "count":
-		m.Graph = NewEvenGraph(seed, users, notes, hasDegree)
+		m.Graph = NewUniformGraph(seed, users, notes, hasDegree)
 		m.popular = NewZipf(notes, notePopularity)
 		m.next = (*Stream).nextCount
 	case "feed":
@@ -132,7 +132,7 @@ func (s *Stream) nextHot(op *Op) {
 
 func (s *Stream) nextHas(op *Op) {
 	user := s.mix.readers.Draw(s.rng)
-	s.has(op, user, hasBatch, s.unrelated)
+	s.fillHas(op, user, hasBatch, s.uniformNote)
 }
 
 func (s *Stream) nextCount(op *Op) {
@@ -143,20 +143,20 @@ func (s *Stream) nextCount(op *Op) {
 }
 
 func (s *Stream) nextFeed(op *Op) {
-	op.Kind = s.kind()
+	op.Kind = s.drawKind()
 	reader := s.mix.readers.Draw(s.rng)
 	switch op.Kind {
 	case Has:
-		s.has(op, reader, s.mix.batch.Draw(s.rng), s.popularNote)
+		s.fillHas(op, reader, s.mix.batch.Draw(s.rng), s.popularNote)
 	case Count:
 		op.In = true
 		for range s.mix.batch.Draw(s.rng) {
 			op.IDs = append(op.IDs, s.noteID(s.popularNote()))
 		}
 	case Add:
-		s.write(op, addExists)
+		s.fillWrite(op, addExists)
 	case Delete:
-		s.write(op, deleteExists)
+		s.fillWrite(op, deleteExists)
 	default:
 		// Half of the pages are "who likes this", half "what I liked".
 		op.Limit = 20
@@ -172,14 +172,14 @@ func (s *Stream) nextFeed(op *Op) {
 }
 
 func (s *Stream) nextLink(op *Op) {
-	op.Kind = s.kind()
+	op.Kind = s.drawKind()
 	switch op.Kind {
 	case Add:
-		s.write(op, addExists)
+		s.fillWrite(op, addExists)
 	case Delete:
-		s.write(op, deleteExists)
+		s.fillWrite(op, deleteExists)
 	case Update:
-		s.write(op, updateExists)
+		s.fillWrite(op, updateExists)
 	case Count:
 		op.IDs = append(op.IDs, s.userID(s.mix.readers.Draw(s.rng)))
 	case Has:
@@ -187,7 +187,7 @@ func (s *Stream) nextLink(op *Op) {
 		for size < multigetMax && s.rng.Float64() >= multigetP {
 			size++
 		}
-		s.has(op, s.mix.readers.Draw(s.rng), size, s.unrelated)
+		s.fillHas(op, s.mix.readers.Draw(s.rng), size, s.uniformNote)
 	case ListNewest:
 		op.Vertex, op.Limit = s.userID(s.mix.readers.Draw(s.rng)), linkPageLimit
 		if s.rng.Float64() < linkTailShare {
@@ -196,8 +196,8 @@ func (s *Stream) nextLink(op *Op) {
 	}
 }
 
-// kind draws a kind by the mix's shares.
-func (s *Stream) kind() Kind {
+// drawKind draws a kind by the mix's shares.
+func (s *Stream) drawKind() Kind {
 	x := s.rng.Float64() * 100
 	for _, sh := range s.mix.shares {
 		if x -= sh.percent; x < 0 {
@@ -207,20 +207,20 @@ func (s *Stream) kind() Kind {
 	return s.mix.shares[0].kind
 }
 
-// write picks the edge of a write: one of the stored graph with the given
+// fillWrite picks the edge of a write: one of the stored graph with the given
 // probability, otherwise a new pair.
-func (s *Stream) write(op *Op, exists float64) {
+func (s *Stream) fillWrite(op *Op, exists float64) {
 	user := s.mix.writers.Draw(s.rng)
 	note := s.mix.popular.Draw(s.rng)
 	if s.rng.Float64() < exists {
-		user, note = s.stored(user, note)
+		user, note = s.existingEdge(user, note)
 	}
 	op.Edge = s.edge(user, note)
 }
 
-// stored returns an edge of the graph, of user where it has any, or of the next
+// existingEdge returns an edge of the graph, of user where it has any, or of the next
 // user that has.
-func (s *Stream) stored(user, note int) (int, int) {
+func (s *Stream) existingEdge(user, note int) (int, int) {
 	g := s.mix.Graph
 	for range g.Users() {
 		if likes := g.Likes(user); len(likes) > 0 {
@@ -231,9 +231,9 @@ func (s *Stream) stored(user, note int) (int, int) {
 	return user, note
 }
 
-// has asks about size notes of user: a liked one with LinkBench's probability,
+// fillHas asks about size notes of user: a liked one with LinkBench's probability,
 // as far as the user likes any, or one that other gives.
-func (s *Stream) has(op *Op, user, size int, other func() int) {
+func (s *Stream) fillHas(op *Op, user, size int, other func() int) {
 	op.Kind, op.Vertex = Has, s.userID(user)
 	likes := s.mix.Graph.Likes(user)
 	for range size {
@@ -247,7 +247,7 @@ func (s *Stream) has(op *Op, user, size int, other func() int) {
 	}
 }
 
-func (s *Stream) unrelated() int   { return s.rng.IntN(s.mix.Notes) }
+func (s *Stream) uniformNote() int { return s.rng.IntN(s.mix.Notes) }
 func (s *Stream) popularNote() int { return s.mix.popular.Draw(s.rng) }
 
 func (s *Stream) userID(rank int) uint64 { return s.mix.userIDs.ID(rank) }

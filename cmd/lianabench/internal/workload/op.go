@@ -19,7 +19,7 @@ const (
 	Count                  // the likes of each of IDs, on side In
 	ListNewest             // the newest page of list (Vertex, In)
 	ListOlder              // a later page of it
-	Kinds                  // how many kinds there are
+	NumKinds               // how many kinds there are
 )
 
 func (k Kind) String() string {

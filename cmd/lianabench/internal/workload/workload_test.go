@@ -15,7 +15,7 @@ func mustIDs(t *testing.T, s string) IDs {
 	return ids
 }
 
-func TestZipfFrequenciesFollowTheLaw(t *testing.T) {
+func TestZipfFrequencies(t *testing.T) {
 	for _, shape := range []float64{0.741, 0.9, 0.99, 1, 1.2} {
 		const n, draws = 1000, 400_000
 		rng := rand.New(rand.NewPCG(1, 2))
@@ -47,7 +47,7 @@ func TestZipfOfOneRank(t *testing.T) {
 	}
 }
 
-func TestLinearCDFMeetsItsPointsAndTheMean(t *testing.T) {
+func TestLinearCDF(t *testing.T) {
 	c := LinearCDF(linkBenchOutDegree())
 	if got := c.Quantile(0.9991872365); math.Abs(got-400) > 1e-6 {
 		t.Errorf("quantile of a point = %v, want 400", got)
@@ -68,15 +68,15 @@ func TestLinearCDFMeetsItsPointsAndTheMean(t *testing.T) {
 			big++
 		}
 	}
-	near(t, "share of empty lists", float64(zero)/draws, 0.4533, 0.002)
-	near(t, "share of lists of one", float64(one)/draws, 0.3213, 0.002)
-	near(t, "share of lists over 1000", float64(big)/draws, 0.000493, 0.0001)
+	checkNear(t, "share of empty lists", float64(zero)/draws, 0.4533, 0.002)
+	checkNear(t, "share of lists of one", float64(one)/draws, 0.3213, 0.002)
+	checkNear(t, "share of lists over 1000", float64(big)/draws, 0.000493, 0.0001)
 }
 
 func TestGeometricCDFOfFeedBatches(t *testing.T) {
 	c := GeometricCDF(feedBatch())
 	for _, p := range []struct{ q, want float64 }{{0, 1}, {0.5, 4}, {0.9, 49}, {0.99, 241}, {1, 500}, {0.25, 2}} {
-		near(t, "quantile", c.Quantile(p.q), p.want, 1e-9)
+		checkNear(t, "quantile", c.Quantile(p.q), p.want, 1e-9)
 	}
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 10_000 {
@@ -105,38 +105,38 @@ func TestIDsAreOneToOne(t *testing.T) {
 	}
 }
 
-func TestParseIDsRefusesOtherWords(t *testing.T) {
+func TestParseIDsRejectsUnknownKind(t *testing.T) {
 	if _, err := ParseIDs("sparse"); err == nil {
 		t.Fatal("accepted")
 	}
 }
 
-func TestStreamsRepeatAndDiffer(t *testing.T) {
+func TestStreamsAreDeterministic(t *testing.T) {
 	for _, name := range Names() {
 		m, err := NewMix(name, 7, 500, 2000, mustIDs(t, "scattered"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		base := digest(m.Stream(3, 8, 0))
-		if digest(m.Stream(3, 8, 0)) != base {
+		base := hashStream(m.Stream(3, 8, 0))
+		if hashStream(m.Stream(3, 8, 0)) != base {
 			t.Errorf("%s: the same caller got another stream", name)
 		}
 		again, _ := NewMix(name, 7, 500, 2000, mustIDs(t, "scattered"))
-		if digest(again.Stream(3, 8, 0)) != base {
+		if hashStream(again.Stream(3, 8, 0)) != base {
 			t.Errorf("%s: the same seed made another mix", name)
 		}
 		other, _ := NewMix(name, 8, 500, 2000, mustIDs(t, "scattered"))
-		if name != "hot" && digest(other.Stream(3, 8, 0)) == base {
+		if name != "hot" && hashStream(other.Stream(3, 8, 0)) == base {
 			t.Errorf("%s: another seed made the same stream", name)
 		}
-		if digest(m.Stream(4, 8, 0)) == base || digest(m.Stream(3, 8, 1)) == base {
+		if hashStream(m.Stream(4, 8, 0)) == base || hashStream(m.Stream(3, 8, 1)) == base {
 			t.Errorf("%s: another caller or salt got the same stream", name)
 		}
 	}
 }
 
-// digest folds 2,000 operations into a number.
-func digest(s *Stream) uint64 {
+// hashStream folds 2,000 operations into a number.
+func hashStream(s *Stream) uint64 {
 	h := uint64(14695981039346656037)
 	mixIn := func(x uint64) { h = (h ^ x) * 1099511628211 }
 	var op Op
@@ -161,7 +161,7 @@ func TestSharesOfMixes(t *testing.T) {
 			t.Fatal(err)
 		}
 		const draws = 100_000
-		var got [Kinds]float64
+		var got [NumKinds]float64
 		var op Op
 		s := m.Stream(0, 1, 0)
 		for range draws {
@@ -170,16 +170,16 @@ func TestSharesOfMixes(t *testing.T) {
 		}
 		// LinkBench's share of older pages is a part of its listings.
 		if name == "linkbench" {
-			near(t, "linkbench: older pages", got[ListOlder]/(got[ListOlder]+got[ListNewest]), linkTailShare, 0.002)
+			checkNear(t, "linkbench: older pages", got[ListOlder]/(got[ListOlder]+got[ListNewest]), linkTailShare, 0.002)
 			got[ListNewest] += got[ListOlder]
 		}
 		for _, sh := range shares {
-			near(t, name+" "+sh.kind.String(), got[sh.kind], sh.percent, 0.6)
+			checkNear(t, name+" "+sh.kind.String(), got[sh.kind], sh.percent, 0.6)
 		}
 	}
 }
 
-func TestHalfOfHasExists(t *testing.T) {
+func TestHasMixFindsHalfOfEdges(t *testing.T) {
 	m, err := NewMix("has", 1, 200, 100_000, mustIDs(t, "scattered"))
 	if err != nil {
 		t.Fatal(err)
@@ -191,7 +191,7 @@ func TestHalfOfHasExists(t *testing.T) {
 	if len(stored) != 200*hasDegree || m.Graph.Edges() != len(stored) {
 		t.Fatalf("%d distinct edges loaded, graph says %d", len(stored), m.Graph.Edges())
 	}
-	asked, there := 0, 0
+	total, found := 0, 0
 	var op Op
 	s := m.Stream(0, 1, 0)
 	for range 500 {
@@ -200,39 +200,39 @@ func TestHalfOfHasExists(t *testing.T) {
 			t.Fatalf("operation %v of %d", op.Kind, len(op.IDs))
 		}
 		for _, id := range op.IDs {
-			asked++
+			total++
 			if stored[Edge{Src: op.Vertex, Dst: id}] {
-				there++
+				found++
 			}
 		}
 	}
-	near(t, "share that exists", float64(there)/float64(asked), 0.5, 0.01)
+	checkNear(t, "share that exists", float64(found)/float64(total), 0.5, 0.01)
 }
 
-func TestWritesMeetStoredEdgesAsOftenAsTheyShould(t *testing.T) {
+func TestShareOfWritesToExistingEdges(t *testing.T) {
 	m, err := NewMix("linkbench", 1, 3000, 100_000, mustIDs(t, "dense"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	stored := map[Edge]bool{}
 	_ = m.Graph.Load(m.IDs, func(e Edge) error { stored[Edge{Src: e.Src, Dst: e.Dst}] = true; return nil })
-	var all, there [Kinds]float64
+	var all, found [NumKinds]float64
 	var op Op
 	s := m.Stream(0, 1, 0)
 	for range 100_000 {
 		s.Next(&op)
 		all[op.Kind]++
 		if stored[op.Edge] {
-			there[op.Kind]++
+			found[op.Kind]++
 		}
 	}
 	for kind, want := range map[Kind]float64{Add: addExists, Delete: deleteExists, Update: updateExists} {
 		// A new pair may exist by chance, seldom.
-		near(t, kind.String(), there[kind]/all[kind], want, 0.03)
+		checkNear(t, kind.String(), found[kind]/all[kind], want, 0.03)
 	}
 }
 
-func TestHotIsOneNoteAndNeverTheSameUser(t *testing.T) {
+func TestHotMixUsesOneNoteAndDistinctUsers(t *testing.T) {
 	m, err := NewMix("hot", 1, 100, 100, mustIDs(t, "dense"))
 	if err != nil {
 		t.Fatal(err)
@@ -256,7 +256,7 @@ func TestHotIsOneNoteAndNeverTheSameUser(t *testing.T) {
 	}
 }
 
-func TestNewMixRefusesBadSizes(t *testing.T) {
+func TestNewMixRejectsInvalidArguments(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		users, notes int
@@ -267,7 +267,7 @@ func TestNewMixRefusesBadSizes(t *testing.T) {
 	}
 }
 
-func TestClockRisesThroughTheYear(t *testing.T) {
+func TestClockIncreasesOverOneYear(t *testing.T) {
 	const n = 10_000
 	c := NewClock(n)
 	first, last := int64(0), int64(0)
@@ -286,7 +286,7 @@ func TestClockRisesThroughTheYear(t *testing.T) {
 	if last > yearEnd || last-first < 360*86400*1_000_000 {
 		t.Fatalf("from %d to %d", first, last)
 	}
-	near(t, "odd times", float64(odd)/n, 0.5, 0.05)
+	checkNear(t, "odd times", float64(odd)/n, 0.5, 0.05)
 }
 
 func TestLikesAndStars(t *testing.T) {
@@ -318,9 +318,9 @@ func TestLikesAndStars(t *testing.T) {
 	}
 }
 
-func near(t *testing.T, what string, got, want, within float64) {
+func checkNear(t *testing.T, label string, got, want, tolerance float64) {
 	t.Helper()
-	if math.Abs(got-want) > within {
-		t.Errorf("%s = %v, want %v within %v", what, got, want, within)
+	if math.Abs(got-want) > tolerance {
+		t.Errorf("%s = %v, want %v within %v", label, got, want, tolerance)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
@@ -16,15 +17,15 @@ import (
 
 // vertexConfig is the flags of vertex.
 type vertexConfig struct {
-	config
+	harness.Config
 	edges, rounds int
 	rate          float64 // writes a second
-	rest          time.Duration
+	baselineTime  time.Duration
 }
 
-// vertexRun measures deletions of notes.
-type vertexRun struct {
-	*lab
+// vertexScenario measures deletions of notes.
+type vertexScenario struct {
+	h   *harness.Harness
 	c   *vertexConfig
 	ids workload.IDs
 
@@ -42,7 +43,7 @@ p99 of these writes with that before the deletion, round by round.`,
 		Example: "  lianabench vertex --edges 1000000\n  lianabench vertex --edges 100000 --rounds 5",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.validate()
+			ids, err := c.Validate()
 			if err != nil {
 				return err
 			}
@@ -50,27 +51,27 @@ p99 of these writes with that before the deletion, round by round.`,
 				return errors.New("--edges: at least 1,000; --rounds: at least 1; --rate: above 0")
 			}
 			title := fmt.Sprintf("Liana benchmark: a note with %s likes is deleted", report.Number(float64(c.edges)))
-			return inLab(&c.config, title, cmd.OutOrStdout(), func(l *lab) error {
-				run := vertexRun{lab: l, c: &c, ids: ids}
+			return harness.Run(&c.Config, title, cmd.OutOrStdout(), func(h *harness.Harness) error {
+				run := vertexScenario{h: h, c: &c, ids: ids}
 				return run.run(cmd.Context())
 			})
 		},
 	}
-	c.addFlags(cmd, nil)
+	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
 	f.IntVar(&c.edges, "edges", 1_000_000, "likes of the note")
 	f.IntVar(&c.rounds, "rounds", 3, "notes that are deleted")
 	f.Float64Var(&c.rate, "rate", 1000, "writes a second")
-	f.DurationVar(&c.rest, "rest", 10*time.Second, "how long writes are measured before a deletion")
+	f.DurationVar(&c.baselineTime, "rest", 10*time.Second, "how long writes are measured before a deletion")
 	return cmd
 }
 
-func (r *vertexRun) run(ctx context.Context) error {
-	mix, err := workload.NewMix("write", r.cfg.seed, 1_000_000, 1_000_000, r.ids)
+func (r *vertexScenario) run(ctx context.Context) error {
+	mix, err := workload.NewMix("write", r.h.Config.Seed, 1_000_000, 1_000_000, r.ids)
 	if err != nil {
 		return err
 	}
-	s, err := r.start(ctx, "liana", true)
+	s, err := r.h.Start(ctx, "liana", true)
 	if err != nil {
 		return err
 	}
@@ -78,44 +79,44 @@ func (r *vertexRun) run(ctx context.Context) error {
 	if !ok {
 		return fmt.Errorf("%s deletes no vertices", s.Name())
 	}
-	writers, err := newCrew(ctx, s, mix, 64, 0, 0)
+	writers, err := harness.NewPool(ctx, s, mix, 64, 0, 0)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = writers.close() }()
+	defer func() { _ = writers.Close() }()
 	for i := range r.c.rounds {
-		note := &probe{star: workload.NewStar(true, 100+i, r.ids)}
-		if err := r.grow(ctx, s, note, r.c.edges, time.Now().Add(30*time.Minute)); err != nil {
+		note := &probedList{star: workload.NewStar(true, 100+i, r.ids)}
+		if err := growList(ctx, r.h, s, note, r.c.edges, time.Now().Add(30*time.Minute)); err != nil {
 			return err
 		}
-		measure.Settle(s.PIDs(), 10*time.Second)
-		if err := r.round(ctx, i, writers, deleter, note.star.Center); err != nil {
+		measure.WaitIdle(s.PIDs(), 10*time.Second)
+		if err := r.runRound(ctx, i, writers, deleter, note.star.Center); err != nil {
 			return err
 		}
 	}
-	r.Record("write p99 during deletion / baseline", "ratio", r.p99...)
-	r.Record("deletion rate", "edges per second", r.speed...)
+	r.h.Record("write p99 during deletion / baseline", "ratio", r.p99...)
+	r.h.Record("deletion rate", "edges per second", r.speed...)
 	return nil
 }
 
-// round measures writes at rest, and then while a note is deleted.
-func (r *vertexRun) round(ctx context.Context, i int, writers *crew, deleter target.VertexDeleter, note uint64) error {
-	rest, err := r.loadFor(ctx, r.c.rate, writers, "writes at rest", func(ctx context.Context) error { return sleep(ctx, r.c.rest) })
+// runRound measures writes at rest, and then while a note is deleted.
+func (r *vertexScenario) runRound(ctx context.Context, i int, writers *harness.Pool, deleter target.VertexDeleter, note uint64) error {
+	baseline, err := r.h.MeasureDuring(ctx, r.c.rate, writers, "writes at rest", func(ctx context.Context) error { return sleep(ctx, r.c.baselineTime) })
 	if err != nil {
 		return err
 	}
-	during, err := r.loadFor(ctx, r.c.rate, writers, "writes during a deletion", func(ctx context.Context) error {
+	during, err := r.h.MeasureDuring(ctx, r.c.rate, writers, "writes during a deletion", func(ctx context.Context) error {
 		return deleter.DeleteNote(ctx, note)
 	})
 	if err != nil {
 		return err
 	}
-	before, after := measure.Micros(rest.All(), 99), measure.Micros(during.All(), 99)
+	before, after := measure.Micros(baseline.All(), 99), measure.Micros(during.All(), 99)
 	speed := float64(r.c.edges) / during.Elapsed.Seconds()
-	r.progress.say("round %d: p99 of writes at rest %s, during a deletion %s: × %s (%d and %d calls; %s edges/s)", i+1,
-		report.Micros(before), report.Micros(after), report.Number(after/before), rest.Calls, during.Calls, report.Number(speed))
+	r.h.Progress.Logf("round %d: p99 of writes at rest %s, during a deletion %s: × %s (%d and %d calls; %s edges/s)", i+1,
+		report.Micros(before), report.Micros(after), report.Number(after/before), baseline.Calls, during.Calls, report.Number(speed))
 	if during.Errors > 0 {
-		r.note("During a deletion %d writes failed: %v", during.Errors, during.FirstError)
+		r.h.Notef("During a deletion %d writes failed: %v", during.Errors, during.FirstError)
 	}
 	r.p99, r.speed = append(r.p99, after/before), append(r.speed, speed)
 	return nil

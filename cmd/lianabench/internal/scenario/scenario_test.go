@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
@@ -20,20 +21,20 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// bench runs the command line and returns its report. Nothing may stay behind.
-func bench(t *testing.T, args ...string) *report.Report {
+// runCommand runs the command line and returns its report. Nothing may stay behind.
+func runCommand(t *testing.T, args ...string) *report.Report {
 	t.Helper()
-	dir := openDir(t)
-	root := newRoot()
+	dir := publicTempDir(t)
+	root := NewRootCommand()
 	var out bytes.Buffer
 	root.SetOut(&out)
 	root.SetArgs(append(args, "-q", "-o", "json", "--work-dir", dir))
 	if err := root.ExecuteContext(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	left, err := os.ReadDir(dir)
-	if err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v (error %v)", left, err)
+	leftovers, err := os.ReadDir(dir)
+	if err != nil || len(leftovers) > 0 {
+		t.Errorf("left behind: %v (error %v)", leftovers, err)
 	}
 	var r report.Report
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
@@ -42,8 +43,8 @@ func bench(t *testing.T, args ...string) *report.Report {
 	return &r
 }
 
-// openDir makes a directory that PostgreSQL's account may pass through.
-func openDir(t *testing.T) string {
+// publicTempDir makes a directory that PostgreSQL's account may pass through.
+func publicTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "lianabench-test-")
 	if err == nil {
@@ -56,29 +57,29 @@ func openDir(t *testing.T) string {
 	return dir
 }
 
-func needRedis(t *testing.T) {
+func requireRedis(t *testing.T) {
 	t.Helper()
 	testenv.Program(t, "redis-server")
 }
 
-func TestRunComparesSystemsInTurn(t *testing.T) {
-	needRedis(t)
-	r := bench(t, "run", "--mix", "write", "--targets", "redis-fsync,redis", "--callers", "4", "--rounds", "2",
+func TestRunComparesSystems(t *testing.T) {
+	requireRedis(t)
+	r := runCommand(t, "run", "--mix", "write", "--targets", "redis-fsync,redis", "--callers", "4", "--rounds", "2",
 		"--duration", "500ms", "--warmup", "20ms", "--users", "1000", "--notes", "1000")
 	if len(r.Loads) != 1 || len(r.Loads[0].Cells) != 2 || len(r.Systems) != 2 {
 		t.Fatalf("%+v", r)
 	}
 	for _, c := range r.Loads[0].Cells {
-		if c.Rate.Median <= 0 || len(c.PerRound) != 2 || c.Errors != 0 || c.Quantile(50) <= 0 || c.Yes == 0 || c.PeakResident == 0 {
+		if c.Rate.Median <= 0 || len(c.PerRound) != 2 || c.Errors != 0 || c.Quantile(50) <= 0 || c.PositiveShare == 0 || c.PeakResident == 0 {
 			t.Errorf("%+v", c)
 		}
 	}
 }
 
-func TestRunAnswersTheMixesOfReads(t *testing.T) {
-	needRedis(t)
+func TestRunReadMixes(t *testing.T) {
+	requireRedis(t)
 	for _, mix := range []string{"has", "feed", "linkbench"} {
-		r := bench(t, "run", "--mix", mix, "--targets", "redis", "--callers", "2", "--rounds", "1",
+		r := runCommand(t, "run", "--mix", mix, "--targets", "redis", "--callers", "2", "--rounds", "1",
 			"--duration", "20s", "--count", "60", "--warmup", "10ms", "--users", "200", "--notes", "2000", "--ids", "dense")
 		if c := r.Loads[0].Cells[0]; c.Calls != 60 || c.Errors != 0 {
 			t.Errorf("%s: %+v", mix, c)
@@ -87,18 +88,18 @@ func TestRunAnswersTheMixesOfReads(t *testing.T) {
 }
 
 func TestBatchesAndOpenLoop(t *testing.T) {
-	needRedis(t)
-	r := bench(t, "run", "--mix", "hot", "--targets", "redis", "--callers", "4", "--rounds", "1", "--batch", "50",
+	requireRedis(t)
+	r := runCommand(t, "run", "--mix", "hot", "--targets", "redis", "--callers", "4", "--rounds", "1", "--batch", "50",
 		"--rate", "20", "--duration", "2s", "--warmup", "0s")
 	c := r.Loads[0].Cells[0]
-	if c.Calls+c.Missed < 39 || c.Calls+c.Missed > 41 || c.Rate.Median < 10*50 || c.Yes != 1 {
+	if c.Calls+c.Missed < 39 || c.Calls+c.Missed > 41 || c.Rate.Median < 10*50 || c.PositiveShare != 1 {
 		t.Errorf("%+v", c)
 	}
 }
 
 func TestCelebrityChecksAndCompares(t *testing.T) {
-	needRedis(t)
-	r := bench(t, "celebrity", "--edges", "100,3000", "--targets", "redis", "--probes", "20")
+	requireRedis(t)
+	r := runCommand(t, "celebrity", "--edges", "100,3000", "--targets", "redis", "--probes", "20")
 	if len(r.Curves) != 2 || len(r.Curves[0].Points) != 2 {
 		t.Fatalf("%+v", r.Curves)
 	}
@@ -111,22 +112,22 @@ func TestCelebrityChecksAndCompares(t *testing.T) {
 	}
 }
 
-func TestSizeAndReturn(t *testing.T) {
-	needRedis(t)
-	r := bench(t, "size", "--likes", "3000", "--restart", "4000", "--targets", "redis-fsync")
+func TestSizeAndRestart(t *testing.T) {
+	requireRedis(t)
+	r := runCommand(t, "size", "--likes", "3000", "--restart", "4000", "--targets", "redis-fsync")
 	if len(r.Sizes) != 1 || r.Sizes[0].PerLike < 5 || len(r.Restarts) != 1 || r.Restarts[0].Likes < 3500 || r.Restarts[0].Seconds <= 0 {
 		t.Errorf("%+v %+v", r.Sizes, r.Restarts)
 	}
 }
 
 func TestRawEngine(t *testing.T) {
-	r := bench(t, "raw", "--rounds", "1", "--duration", "1s")
+	r := runCommand(t, "raw", "--rounds", "1", "--duration", "1s")
 	if r.Loads[0].Cells[0].Rate.Median < 1000 {
 		t.Errorf("%+v", r.Loads[0])
 	}
 }
 
-func TestFlagsAreChecked(t *testing.T) {
+func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{
 		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "mysql"}, {"run", "--api", "x"},
 		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"}, {"run", "--batch", "0"},
@@ -134,7 +135,7 @@ func TestFlagsAreChecked(t *testing.T) {
 		{"celebrity", "--edges", "5"}, {"curve", "--edges", "1000,100"}, {"celebrity", "--side", "up"}, {"celebrity", "--probes", "1"}, {"curve", "--small", "3"},
 		{"size", "--likes", "0"}, {"raw", "--rounds", "0"}, {"suite", "--liana-addr", "127.0.0.1:1"},
 	} {
-		root := newRoot()
+		root := NewRootCommand()
 		root.SetOut(&bytes.Buffer{})
 		root.SetErr(&bytes.Buffer{})
 		root.SetArgs(append(args, "-q", "--work-dir", t.TempDir()))
@@ -146,13 +147,13 @@ func TestFlagsAreChecked(t *testing.T) {
 
 // Whatever goes wrong, the servers that were started are stopped and their
 // data is removed.
-func TestLabCleansUpAfterAnError(t *testing.T) {
-	needRedis(t)
+func TestCleanupAfterError(t *testing.T) {
+	requireRedis(t)
 	work := t.TempDir()
 	boom := errors.New("boom")
 	var pids []int
-	err := inLab(&config{workDir: work, quiet: true, output: "table"}, "test", &bytes.Buffer{}, func(l *lab) error {
-		s, err := l.start(t.Context(), "redis", false)
+	err := harness.Run(&harness.Config{WorkDir: work, Quiet: true, Output: "table"}, "test", &bytes.Buffer{}, func(h *harness.Harness) error {
+		s, err := h.Start(t.Context(), "redis", false)
 		if err != nil {
 			return err
 		}
@@ -165,76 +166,76 @@ func TestLabCleansUpAfterAnError(t *testing.T) {
 	if u := measure.UsageOf(pids...); u != (measure.Usage{}) {
 		t.Error("the server still runs")
 	}
-	if left, _ := os.ReadDir(work); len(left) > 0 {
-		t.Errorf("left behind: %v", left)
+	if leftovers, _ := os.ReadDir(work); len(leftovers) > 0 {
+		t.Errorf("left behind: %v", leftovers)
 	}
 }
 
-func TestCancelEndsARunAndCleansUp(t *testing.T) {
-	needRedis(t)
+func TestCleanupAfterCancellation(t *testing.T) {
+	requireRedis(t)
 	work := t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	root := newRoot()
+	root := NewRootCommand()
 	root.SetOut(&bytes.Buffer{})
 	root.SetArgs([]string{"run", "--targets", "redis", "--duration", "1m", "-q", "--work-dir", work})
 	start := time.Now()
 	if err := root.ExecuteContext(ctx); err == nil {
 		t.Error("no error")
 	}
-	if took := time.Since(start); took > 45*time.Second {
-		t.Errorf("ended after %v", took)
+	if elapsed := time.Since(start); elapsed > 45*time.Second {
+		t.Errorf("ended after %v", elapsed)
 	}
-	if left, _ := os.ReadDir(work); len(left) > 0 {
-		t.Errorf("left behind: %v", left)
+	if leftovers, _ := os.ReadDir(work); len(leftovers) > 0 {
+		t.Errorf("left behind: %v", leftovers)
 	}
 }
 
-// lyingSession gives wrong answers; probes must not time them.
-type lyingSession struct{ target.Session }
+// incorrectSession gives wrong answers; probes must not time them.
+type incorrectSession struct{ target.Session }
 
-func (lyingSession) HasEdges(context.Context, uint64, []uint64, []bool) error { return nil }
-func (lyingSession) CountEdges(_ context.Context, _ bool, _ []uint64, n []uint64) error {
+func (incorrectSession) HasEdges(context.Context, uint64, []uint64, []bool) error { return nil }
+func (incorrectSession) CountEdges(_ context.Context, _ bool, _ []uint64, n []uint64) error {
 	n[0] = 7
 	return nil
 }
-func (lyingSession) ListNewest(_ context.Context, _ target.List, _, _ int, page []target.Peer) ([]target.Peer, error) {
+func (incorrectSession) ListNewest(_ context.Context, _ target.List, _, _ int, page []target.Peer) ([]target.Peer, error) {
 	return append(page, target.Peer{ID: 1}), nil
 }
-func (lyingSession) CountWindow(context.Context, target.List, int64, int64) (uint64, error) {
+func (incorrectSession) CountWindow(context.Context, target.List, int64, int64) (uint64, error) {
 	return 0, nil
 }
-func (lyingSession) AddEdge(context.Context, workload.Edge) (bool, error)    { return false, nil }
-func (lyingSession) DeleteEdge(context.Context, workload.Edge) (bool, error) { return false, nil }
+func (incorrectSession) AddEdge(context.Context, workload.Edge) (bool, error)    { return false, nil }
+func (incorrectSession) DeleteEdge(context.Context, workload.Edge) (bool, error) { return false, nil }
 
-func TestProbesRefuseWrongAnswers(t *testing.T) {
+func TestProbesRejectIncorrectResults(t *testing.T) {
 	ids, _ := workload.ParseIDs("dense")
-	p := &prober{ctx: t.Context(), session: lyingSession{}, probes: 10,
-		big: &probe{star: workload.NewStar(false, 0, ids), edges: 1000}, small: &probe{star: workload.NewStar(false, 1, ids), edges: 100}}
-	for _, q := range p.questions() {
+	p := &prober{ctx: t.Context(), session: incorrectSession{}, probes: 10,
+		large: &probedList{star: workload.NewStar(false, 0, ids), edges: 1000}, small: &probedList{star: workload.NewStar(false, 1, ids), edges: 100}}
+	for _, q := range p.operations() {
 		if _, err := p.measure(&q); err == nil {
 			t.Errorf("%s: a wrong answer was taken", q.name)
 		}
 	}
 }
 
-// TestCacheGoesThroughAllParts measures caches at a tiny scale, where LIANAD names a server
+// TestCacheRunsAllSteps measures caches at a tiny scale, where LIANAD names a server
 // binary.
-func TestCacheGoesThroughAllParts(t *testing.T) {
-	needRedis(t)
-	cfg := &config{workDir: openDir(t), quiet: true, output: "json", ids: "dense", seed: 1,
-		liana: target.LianaOptions{Binary: os.Getenv("LIANAD"), Shards: 4, Conns: 2, API: target.APIMutate}}
-	if cfg.liana.Binary == "" {
+func TestCacheRunsAllSteps(t *testing.T) {
+	requireRedis(t)
+	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "dense", Seed: 1,
+		Liana: target.LianaOptions{Binary: os.Getenv("LIANAD"), Shards: 4, Conns: 2, API: target.APIMutate}}
+	if cfg.Liana.Binary == "" {
 		t.Skip("LIANAD does not name a server binary")
 	}
-	ids, err := cfg.validate()
+	ids, err := cfg.Validate()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out bytes.Buffer
-	err = inLab(cfg, "tiny caches", &out, func(l *lab) error {
-		r := &cacheRun{lab: l, ids: ids, load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
-			hang: time.Second, feeds: time.Second}
+	err = harness.Run(cfg, "tiny caches", &out, func(h *harness.Harness) error {
+		r := &cacheScenario{h: h, ids: ids, load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
+			outageTime: time.Second, feedTime: time.Second}
 		return r.run(t.Context())
 	})
 	if err != nil {
@@ -251,25 +252,25 @@ func TestCacheGoesThroughAllParts(t *testing.T) {
 	}
 }
 
-// TestSuiteGoesThroughAllParts runs the whole suite at a tiny scale, where
+// TestSuiteRunsAllSteps runs the whole suite at a tiny scale, where
 // LIANAD names a server binary.
-func TestSuiteGoesThroughAllParts(t *testing.T) {
+func TestSuiteRunsAllSteps(t *testing.T) {
 	binary := os.Getenv("LIANAD")
 	if binary == "" {
 		t.Skip("LIANAD does not name a server binary")
 	}
-	cfg := &config{workDir: openDir(t), quiet: true, output: "json", ids: "scattered", seed: 1,
-		liana: target.LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: target.APIMutate}}
-	ids, err := cfg.validate()
+	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "scattered", Seed: 1,
+		Liana: target.LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: target.APIMutate}}
+	ids, err := cfg.Validate()
 	if err != nil {
 		t.Fatal(err)
 	}
-	tiny := plan{scale: "tiny", rounds: 1, load: measure.Load{Warmup: 50 * time.Millisecond, Duration: time.Second},
+	tiny := suitePlan{scale: "tiny", rounds: 1, load: measure.Load{Warmup: 50 * time.Millisecond, Duration: time.Second},
 		hasUsers: 20, graphUsers: 200, openRate: 100, curve: []int{100, 500, 1000}, celebrity: 1000,
-		likes: 2000, restart: 3000, others: 1000, budget: 20 * time.Second}
+		likes: 2000, restartLikes: 3000, baselineLikes: 1000, budget: 20 * time.Second}
 	var out bytes.Buffer
-	err = inLab(cfg, "tiny suite", &out, func(l *lab) error {
-		s := &suite{lab: l, plan: tiny, ids: ids}
+	err = harness.Run(cfg, "tiny suite", &out, func(h *harness.Harness) error {
+		s := &suite{h: h, plan: tiny, ids: ids}
 		return s.run(t.Context())
 	})
 	if err != nil {

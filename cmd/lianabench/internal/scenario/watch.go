@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
@@ -19,7 +20,7 @@ import (
 
 // watchConfig is the flags of watch.
 type watchConfig struct {
-	config
+	harness.Config
 	watchers, stalled int
 	rate              float64 // likes a second
 	batch             int
@@ -27,9 +28,9 @@ type watchConfig struct {
 	rounds            int
 }
 
-// watchRun measures how late watchers hear of likes.
-type watchRun struct {
-	*lab
+// watchScenario measures how late watchers hear of likes.
+type watchScenario struct {
+	h   *harness.Harness
 	c   *watchConfig
 	ids workload.IDs
 
@@ -48,20 +49,20 @@ where the one that stopped is not cut with a place to go on from.`,
 		Example: "  lianabench watch\n  lianabench watch --duration 10m --rounds 1\n  lianabench watch --watchers 10 --rate 1000 --batch 1",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.validate()
+			ids, err := c.Validate()
 			if err != nil {
 				return err
 			}
 			if c.watchers < 1 || c.stalled < 0 || c.rate <= 0 || c.batch < 1 || c.rounds < 1 || c.duration < time.Second {
 				return errors.New("--watchers, --batch, --rounds: at least 1; --stalled: at least 0; --rate: above 0; --duration: at least 1s")
 			}
-			return inLab(&c.config, fmt.Sprintf("Liana benchmark: %d watchers", c.watchers), cmd.OutOrStdout(), func(l *lab) error {
-				run := watchRun{lab: l, c: &c, ids: ids}
+			return harness.Run(&c.Config, fmt.Sprintf("Liana benchmark: %d watchers", c.watchers), cmd.OutOrStdout(), func(h *harness.Harness) error {
+				run := watchScenario{h: h, c: &c, ids: ids}
 				return run.run(cmd.Context())
 			})
 		},
 	}
-	c.addFlags(cmd, nil)
+	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
 	f.IntVar(&c.watchers, "watchers", 100, "watchers that read")
 	f.IntVar(&c.stalled, "stalled", 1, "watchers that stop reading")
@@ -72,55 +73,55 @@ where the one that stopped is not cut with a place to go on from.`,
 	return cmd
 }
 
-func (r *watchRun) run(ctx context.Context) error {
-	mix, err := workload.NewMix("write", r.cfg.seed, 1_000_000, 1_000_000, r.ids)
+func (r *watchScenario) run(ctx context.Context) error {
+	mix, err := workload.NewMix("write", r.h.Config.Seed, 1_000_000, 1_000_000, r.ids)
 	if err != nil {
 		return err
 	}
-	s, err := r.start(ctx, "liana", true)
+	s, err := r.h.Start(ctx, "liana", true)
 	if err != nil {
 		return err
 	}
-	from, ok := s.Server.(target.LikeWatcher)
+	source, ok := s.Server.(target.LikeWatcher)
 	if !ok {
 		return fmt.Errorf("%s has no watches", s.Name())
 	}
 	for i := range r.c.rounds {
-		writers, err := newCrew(ctx, s, mix, 16, max(r.c.batch, 2), uint64(i))
+		writers, err := harness.NewPool(ctx, s, mix, 16, max(r.c.batch, 2), uint64(i))
 		if err != nil {
 			return err
 		}
-		for j, c := range writers.callers {
-			c.batch = c.batch[:r.c.batch]
-			writers.workers[j] = stamper{c}
+		for j, c := range writers.Callers {
+			c.Batch = c.Batch[:r.c.batch]
+			writers.Workers[j] = timestampingCaller{c}
 		}
-		err = errors.Join(r.round(ctx, i, writers, from), writers.close())
+		err = errors.Join(r.runRound(ctx, i, writers, source), writers.Close())
 		if err != nil {
 			return err
 		}
 	}
-	r.Record(fmt.Sprintf("p99 lag of %d watchers at %s likes/s", r.c.watchers, report.Number(r.c.rate)), "ms", r.p99...)
+	r.h.Record(fmt.Sprintf("p99 lag of %d watchers at %s likes/s", r.c.watchers, report.Number(r.c.rate)), "ms", r.p99...)
 	return nil
 }
 
-// stamper is a caller that gives likes the time at which they are sent.
-type stamper struct{ *caller }
+// timestampingCaller is a caller that gives likes the time at which they are sent.
+type timestampingCaller struct{ *harness.Caller }
 
-func (s stamper) Run(ctx context.Context) (measure.Outcome, error) {
+func (s timestampingCaller) Run(ctx context.Context) (measure.Outcome, error) {
 	now := time.Now().UnixMicro()
-	for i := range s.batch {
-		s.batch[i].Time = now
+	for i := range s.Batch {
+		s.Batch[i].Time = now
 	}
-	return s.caller.Run(ctx)
+	return s.Caller.Run(ctx)
 }
 
-// follower is a watcher that reads.
-type follower struct {
+// watcher is a watcher that reads.
+type watcher struct {
 	lag  *hdrhistogram.Histogram
 	seen atomic.Int64
 }
 
-func (f *follower) tell(times []int64) {
+func (f *watcher) record(times []int64) {
 	now := time.Now()
 	for _, at := range times {
 		measure.RecordLatency(f.lag, now.Sub(time.UnixMicro(at)))
@@ -128,32 +129,32 @@ func (f *follower) tell(times []int64) {
 	f.seen.Add(int64(len(times)))
 }
 
-// round follows one load.
-func (r *watchRun) round(ctx context.Context, i int, writers *crew, from target.LikeWatcher) error {
+// runRound follows one load.
+func (r *watchScenario) runRound(ctx context.Context, i int, writers *harness.Pool, source target.LikeWatcher) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer cancel()
 	var open sync.WaitGroup
 	ended := make(chan error, r.c.watchers+r.c.stalled)
-	watch := func(tell func([]int64)) {
+	watch := func(onLikes func([]int64)) {
 		open.Add(1)
 		all.Go(func() {
 			begin := sync.OnceFunc(open.Done)
 			defer begin()
-			err := from.WatchLikes(ctx, func(times []int64) {
+			err := source.WatchLikes(ctx, func(times []int64) {
 				begin()
-				tell(times)
+				onLikes(times)
 			})
 			if ctx.Err() == nil {
 				ended <- err
 			}
 		})
 	}
-	followers := make([]*follower, r.c.watchers)
-	for j := range followers {
-		followers[j] = &follower{lag: measure.NewHistogram()}
-		watch(followers[j].tell)
+	watchers := make([]*watcher, r.c.watchers)
+	for j := range watchers {
+		watchers[j] = &watcher{lag: measure.NewHistogram()}
+		watch(watchers[j].record)
 	}
 	stalled := make(chan struct{})
 	release := sync.OnceFunc(func() { close(stalled) })
@@ -162,40 +163,40 @@ func (r *watchRun) round(ctx context.Context, i int, writers *crew, from target.
 		watch(func([]int64) { <-stalled })
 	}
 	open.Wait()
-	began := time.Now()
+	start := time.Now()
 	var live atomic.Int64
-	stop := r.progress.during("likes written", &live, 0)
-	wrote, err := measure.Run(ctx, measure.Load{Duration: r.c.duration, Rate: r.c.rate / float64(r.c.batch), Live: &live, Seed: uint64(i)}, writers.workers)
+	stop := r.h.Progress.Track("likes written", &live, 0)
+	result, err := measure.Run(ctx, measure.Load{Duration: r.c.duration, Rate: r.c.rate / float64(r.c.batch), Progress: &live, Seed: uint64(i)}, writers.Workers)
 	stop()
 	if err != nil {
 		return err
 	}
 	likes := int64(0)
-	for _, c := range writers.callers {
-		likes += c.yes
+	for _, c := range writers.Callers {
+		likes += c.Positive
 	}
-	r.progress.say("round %d: %s likes/s to %d watchers", i+1, report.Number(wrote.Rate()), len(followers))
-	if wrote.Missed > 0 {
-		r.note("Round %d: %d calls were due and not begun: the machine does not manage the rate.", i+1, wrote.Missed)
+	r.h.Progress.Logf("round %d: %s likes/s to %d watchers", i+1, report.Number(result.Rate()), len(watchers))
+	if result.Missed > 0 {
+		r.h.Notef("Round %d: %d calls were due and not begun: the machine does not manage the rate.", i+1, result.Missed)
 	}
-	if err := r.settle(ctx, followers, likes); err != nil || r.c.stalled == 0 {
+	if err := r.waitForDelivery(ctx, watchers, likes); err != nil || r.c.stalled == 0 {
 		return err
 	}
-	if err := sleep(ctx, patience-time.Since(began)); err != nil {
+	if err := sleep(ctx, minStallTime-time.Since(start)); err != nil {
 		return err
 	}
 	release()
-	return r.cut(ctx, ended)
+	return r.waitForDisconnects(ctx, ended)
 }
 
-// patience is how long watchers stop reading at least: a little more than the server's
+// minStallTime is how long watchers stop reading at least: a little more than the server's
 // limits.request_timeout, after which it cuts them.
-const patience = 35 * time.Second
+const minStallTime = 35 * time.Second
 
-// settle waits until all followers have all likes, and notes how late they were.
-func (r *watchRun) settle(ctx context.Context, followers []*follower, likes int64) error {
+// waitForDelivery waits until all followers have all likes, and notes how late they were.
+func (r *watchScenario) waitForDelivery(ctx context.Context, watchers []*watcher, likes int64) error {
 	lag := measure.NewHistogram()
-	for j, f := range followers {
+	for j, f := range watchers {
 		for end := time.Now().Add(time.Minute); f.seen.Load() < likes; {
 			if time.Now().After(end) {
 				return fmt.Errorf("watcher %d has %d of %d likes a minute after the last", j, f.seen.Load(), likes)
@@ -207,17 +208,17 @@ func (r *watchRun) settle(ctx context.Context, followers []*follower, likes int6
 		lag.Merge(f.lag)
 	}
 	p99 := measure.Micros(lag, 99)
-	r.progress.say("lag p50 %s, p99 %s, most %s", report.Micros(measure.Micros(lag, 50)), report.Micros(p99), report.Micros(measure.Micros(lag, 100)))
+	r.h.Progress.Logf("lag p50 %s, p99 %s, most %s", report.Micros(measure.Micros(lag, 50)), report.Micros(p99), report.Micros(measure.Micros(lag, 100)))
 	r.p99 = append(r.p99, p99/1000)
 	return nil
 }
 
-// cut waits until the watchers that stopped reading are ended as they should be.
-func (r *watchRun) cut(ctx context.Context, ended <-chan error) error {
+// waitForDisconnects waits until the watchers that stopped reading are ended as they should be.
+func (r *watchScenario) waitForDisconnects(ctx context.Context, ended <-chan error) error {
 	for range r.c.stalled {
 		select {
 		case err := <-ended:
-			if !target.CutAsSlow(err) {
+			if !target.IsSlowWatcherError(err) {
 				return fmt.Errorf("a watcher ended: %w", err)
 			}
 		case <-time.After(time.Minute):

@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"os"
@@ -32,13 +32,13 @@ func TestOverloadCommand(t *testing.T) {
 	}
 	args := []string{"overload", "--lianad", binary}
 	if os.Getenv("LIANA_LONG") == "" {
-		r := bench(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "0", "--warmup", "0s", "--duration", "2s")...)
+		r := runCommand(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "0", "--warmup", "0s", "--duration", "2s")...)
 		if len(r.Overload) != 1 || r.Overload[0].LeaderChanges == nil {
 			t.Errorf("phases %+v, notes %q", r.Overload, r.Notes)
 		}
 		return
 	}
-	for i, p := range bench(t, args...).Overload {
+	for i, p := range runCommand(t, args...).Overload {
 		if i > 0 && p.Unit == unitLikes && p.ShareOfPeak < 0.7 {
 			t.Errorf("%s: share of peak = %v, want at least 0.7", p.Name, p.ShareOfPeak)
 		}

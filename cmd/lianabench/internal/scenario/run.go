@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"context"
@@ -10,13 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
 // runConfig is the flags of the command run.
 type runConfig struct {
-	config
+	harness.Config
 	mix      string
 	users    int
 	notes    int
@@ -56,13 +57,13 @@ do, and latency runs from when a call was due.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if c.mix == "celebrity" {
-				star := starConfig{config: c.config, edges: []int{1_000_000}, side: "both", small: 100, probes: 500}
-				return runStar(cmd, &star)
+				star := listConfig{Config: c.Config, edges: []int{1_000_000}, side: "both", small: 100, probes: 500}
+				return runListScenario(cmd, &star)
 			}
 			return c.run(cmd)
 		},
 	}
-	c.addFlags(cmd, []string{"liana", "redis-fsync", "postgres"})
+	c.AddFlags(cmd, []string{"liana", "redis-fsync", "postgres"})
 	f := cmd.Flags()
 	f.StringVar(&c.mix, "mix", "write", "operations: "+strings.Join(append(workload.Names(), "celebrity"), ", "))
 	f.IntVar(&c.users, "users", 0, "number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed and linkbench)")
@@ -98,8 +99,8 @@ func (c *runConfig) check() error {
 	return nil
 }
 
-// sizes fills in the numbers of users and notes that were not given.
-func (c *runConfig) sizes() {
+// setDefaultSizes fills in the numbers of users and notes that were not given.
+func (c *runConfig) setDefaultSizes() {
 	if c.users == 0 {
 		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000, "linkbench": 100_000}[c.mix]
 	}
@@ -112,45 +113,45 @@ func (c *runConfig) sizes() {
 }
 
 func (c *runConfig) run(cmd *cobra.Command) error {
-	ids, err := c.validate()
+	ids, err := c.Validate()
 	if err == nil {
 		err = c.check()
 	}
 	if err != nil {
 		return err
 	}
-	c.sizes()
-	mix, err := workload.NewMix(c.mix, c.seed, c.users, c.notes, ids)
+	c.setDefaultSizes()
+	mix, err := workload.NewMix(c.mix, c.Seed, c.users, c.notes, ids)
 	if err != nil {
 		return err
 	}
-	return inLab(&c.config, "Liana benchmark: "+c.mix, cmd.OutOrStdout(), func(l *lab) error {
-		return l.mixContest(cmd.Context(), mix, c)
+	return harness.Run(&c.Config, "Liana benchmark: "+c.mix, cmd.OutOrStdout(), func(h *harness.Harness) error {
+		return compareMix(cmd.Context(), h, mix, c)
 	})
 }
 
-// mixContest starts the systems, stores what the mix needs and compares them.
-func (l *lab) mixContest(ctx context.Context, mix *workload.Mix, c *runConfig) error {
-	contest := &contest{
-		name: mix.Name, about: c.about(), unit: unitOf(mix.Name), rounds: c.rounds,
-		load: measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson"},
+// compareMix starts the systems, stores what the mix needs and compares them.
+func compareMix(ctx context.Context, h *harness.Harness, mix *workload.Mix, c *runConfig) error {
+	comparison := &harness.Comparison{
+		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
+		Load: measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate, Poisson: c.arrivals == "poisson"},
 	}
-	for _, name := range c.targets {
-		s, err := l.start(ctx, name, mix.Lists)
+	for _, name := range c.Targets {
+		s, err := h.Start(ctx, name, mix.Lists)
 		if err != nil {
 			return err
 		}
-		if err := l.store(ctx, s, mix); err != nil {
+		if err := h.Preload(ctx, s, mix); err != nil {
 			return err
 		}
 		// A salt of its own for a target that is named twice at one address.
-		salt := uint64(slices.Index(c.targets, name))
-		if c.liana.Addr == "" {
+		salt := uint64(slices.Index(c.Targets, name))
+		if c.Liana.Addr == "" {
 			salt = 0
 		}
-		contest.entries = append(contest.entries, &entry{label: name, subject: s, mix: mix, callers: c.callers, batch: c.batch, salt: salt})
+		comparison.Entries = append(comparison.Entries, &harness.Entry{Label: name, System: s, Mix: mix, Callers: c.callers, BatchSize: c.batch, Salt: salt})
 	}
-	return l.compare(ctx, contest)
+	return h.Compare(ctx, comparison)
 }
 
 // unitOf names what the rate of a mix counts.
@@ -164,7 +165,7 @@ func unitOf(mix string) string {
 	return "answers"
 }
 
-func (c *runConfig) about() string {
+func (c *runConfig) description() string {
 	loop := "closed loop"
 	if c.rate > 0 {
 		loop = fmt.Sprintf("open loop at %g calls/s (%s)", c.rate, c.arrivals)
@@ -173,5 +174,5 @@ func (c *runConfig) about() string {
 	if c.batch > 1 {
 		size = fmt.Sprintf(", %d likes a call", c.batch)
 	}
-	return fmt.Sprintf("%d callers, %s%s, %s ids, %v a round", c.callers, loop, size, c.ids, c.duration)
+	return fmt.Sprintf("%d callers, %s%s, %s ids, %v a round", c.callers, loop, size, c.IDs, c.duration)
 }

@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
@@ -40,13 +41,13 @@ type overloadPhase struct {
 	retry               string
 
 	plan    *overloadPlan
-	lab     *lab
+	h       *harness.Harness
 	ids     workload.Space
 	cluster *target.Cluster
 }
 
 func (p *overloadPhase) run(ctx context.Context) (err error) {
-	if _, p.cluster, err = p.lab.startCluster(ctx, "overload", 3, 3, p.lab.cfg.liana.Shards); err != nil {
+	if _, p.cluster, err = p.h.StartCluster(ctx, "overload", 3, 3, p.h.Config.Liana.Shards); err != nil {
 		return err
 	}
 	if err := p.cluster.WaitBalanced(ctx); err != nil {
@@ -61,15 +62,15 @@ func (p *overloadPhase) run(ctx context.Context) (err error) {
 		return err
 	}
 	if after, err := p.cluster.Terms(ctx); err != nil || beforeErr != nil {
-		p.lab.note("%s: leader changes are unknown: %v", p.name, cmp.Or(beforeErr, err))
+		p.h.Notef("%s: leader changes are unknown: %v", p.name, cmp.Or(beforeErr, err))
 	} else {
 		result.LeaderChanges = new(after - before)
 	}
 	if first := strings.TrimSpace(result.Calls.FirstError + " " + result.Reads.FirstError); first != "" {
-		p.lab.note("%s: first failure: %s", p.name, first)
+		p.h.Notef("%s: first failure: %s", p.name, first)
 	}
-	p.lab.progress.say("%s: %s %s/s", p.name, report.Number(result.Goodput), result.Unit)
-	p.lab.report.Overload = append(p.lab.report.Overload, result)
+	p.h.Progress.Logf("%s: %s %s/s", p.name, report.Number(result.Goodput), result.Unit)
+	p.h.Report.Overload = append(p.h.Report.Overload, result)
 	return nil
 }
 
@@ -78,7 +79,7 @@ func (p *overloadPhase) seed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	rng := rand.New(rand.NewPCG(p.lab.cfg.seed, 0))
+	rng := rand.New(rand.NewPCG(p.h.Config.Seed, 0))
 	var edges []workload.Edge
 	for user := range seedUsers {
 		edges = append(edges, workload.Edge{Src: p.ids.ID(user), Dst: p.ids.ID(user)})
@@ -95,16 +96,16 @@ func (p *overloadPhase) seed(ctx context.Context) error {
 }
 
 func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, error) {
-	begin := time.Now().Add(p.plan.warmup)
-	end := begin.Add(p.plan.duration)
-	calls, reads := newCallRecorder(begin, end), newCallRecorder(begin, end)
+	start := time.Now().Add(p.plan.warmup)
+	end := start.Add(p.plan.duration)
+	calls, reads := newCallRecorder(start, end), newCallRecorder(start, end)
 	// A deadline on this context would shorten the deadlines of the last calls.
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	defer time.AfterFunc(time.Until(end), cancel).Stop()
 	var group errgroup.Group
 	for i := range p.writers + p.traversers {
-		rng := rand.New(rand.NewPCG(p.lab.cfg.seed, uint64(i+1)))
+		rng := rand.New(rand.NewPCG(p.h.Config.Seed, uint64(i+1)))
 		if p.writers > 0 {
 			group.Go(func() error { return p.write(ctx, rng, calls) })
 		} else {
@@ -194,15 +195,15 @@ func (p *overloadPhase) readPoint(ctx context.Context, i int) error {
 
 // callRecorder counts the calls that finish between begin and end.
 type callRecorder struct {
-	begin, end time.Time
+	start, end time.Time
 
 	mu      sync.Mutex
 	calls   report.Calls
 	latency *hdrhistogram.Histogram
 }
 
-func newCallRecorder(begin, end time.Time) *callRecorder {
-	return &callRecorder{begin: begin, end: end, latency: measure.NewHistogram()}
+func newCallRecorder(start, end time.Time) *callRecorder {
+	return &callRecorder{start: start, end: end, latency: measure.NewHistogram()}
 }
 
 // do makes a call whose timeout and latency count from due, and records its result.
@@ -215,7 +216,7 @@ func (r *callRecorder) do(ctx context.Context, due time.Time, timeout time.Durat
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case now.Before(r.begin) || !now.Before(r.end):
+	case now.Before(r.start) || !now.Before(r.end):
 	case err == nil:
 		r.calls.Succeeded++
 		measure.RecordLatency(r.latency, now.Sub(due))

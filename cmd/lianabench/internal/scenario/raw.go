@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -24,7 +25,7 @@ const rawBatch = 100
 
 // rawConfig is the flags of the command raw.
 type rawConfig struct {
-	config
+	harness.Config
 	rounds   int
 	duration time.Duration
 }
@@ -39,51 +40,51 @@ direction, in batches of 100 that are not synced. It is the ceiling for what a
 store on this engine can do with one writer.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.validate()
+			ids, err := c.Validate()
 			if err == nil && (c.rounds < 1 || c.duration <= 0) {
 				err = errors.New("--rounds and --duration must be positive")
 			}
 			if err != nil {
 				return err
 			}
-			return inLab(&c.config, "Liana benchmark: the bare engine", cmd.OutOrStdout(), func(l *lab) error {
-				return l.raw(cmd.Context(), ids, c.rounds, c.duration)
+			return harness.Run(&c.Config, "Liana benchmark: the bare engine", cmd.OutOrStdout(), func(h *harness.Harness) error {
+				return measureRawEngine(cmd.Context(), h, ids, c.rounds, c.duration)
 			})
 		},
 	}
-	c.addFlags(cmd, nil)
+	c.AddFlags(cmd, nil)
 	cmd.Flags().IntVar(&c.rounds, "rounds", 3, "rounds, each on an empty store")
 	cmd.Flags().DurationVar(&c.duration, "duration", 5*time.Second, "measured time of a round")
 	return cmd
 }
 
-// raw measures the engine and adds it to the report.
-func (l *lab) raw(ctx context.Context, ids workload.IDs, rounds int, duration time.Duration) error {
+// measureRawEngine measures the engine and adds it to the report.
+func measureRawEngine(ctx context.Context, h *harness.Harness, ids workload.IDs, rounds int, duration time.Duration) error {
 	var rates []float64
 	all := measure.NewHistogram()
 	for round := range rounds {
-		dir := filepath.Join(l.dir, fmt.Sprintf("raw-%d", round))
+		dir := filepath.Join(h.Dir, fmt.Sprintf("raw-%d", round))
 		store, err := pebblekv.Open(dir, pebblekv.Options{})
 		if err != nil {
 			return err
 		}
 		var live atomic.Int64
-		stop := l.progress.during(fmt.Sprintf("raw engine · round %d/%d", round+1, rounds), &live, 0)
-		w := &rawWriter{store: store, likes: workload.NewLikes(l.cfg.seed, 5_000_000, 0.9, ids)}
-		r, err := measure.Run(ctx, measure.Load{Duration: duration, Live: &live}, []measure.Worker{w})
+		stop := h.Progress.Track(fmt.Sprintf("raw engine · round %d/%d", round+1, rounds), &live, 0)
+		w := &rawWriter{store: store, likes: workload.NewLikes(h.Config.Seed, 5_000_000, 0.9, ids)}
+		r, err := measure.Run(ctx, measure.Load{Duration: duration, Progress: &live}, []measure.Worker{w})
 		stop()
 		if err := errors.Join(err, store.Close(), os.RemoveAll(dir)); err != nil {
 			return fmt.Errorf("raw engine: %w", err)
 		}
 		rates = append(rates, r.Rate())
 		all.Merge(r.All())
-		l.progress.say("raw engine · round %d/%d: %s likes/s", round+1, rounds, report.Number(r.Rate()))
+		h.Progress.Logf("raw engine · round %d/%d: %s likes/s", round+1, rounds, report.Number(r.Rate()))
 	}
 	rate := measure.SpreadOf(rates)
-	l.report.Loads = append(l.report.Loads, report.Comparison{
+	h.Report.Loads = append(h.Report.Loads, report.Comparison{
 		Name: "raw engine", Unit: "likes", Rounds: rounds,
-		About: fmt.Sprintf("Two Sets a like, batches of %d, one writer, never synced, %s ids", rawBatch, ids),
-		Cells: []report.Cell{{Label: "pebble", Target: "raw", PerRound: rates, Rate: rate, Latency: measure.Quantiles(all), Calls: all.TotalCount()}},
+		Description: fmt.Sprintf("Two Sets a like, batches of %d, one writer, never synced, %s ids", rawBatch, ids),
+		Cells:       []report.Cell{{Label: "pebble", Target: "raw", PerRound: rates, Rate: rate, Latency: measure.Quantiles(all), Calls: all.TotalCount()}},
 	})
 	return nil
 }

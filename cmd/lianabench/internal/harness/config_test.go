@@ -1,4 +1,4 @@
-package main
+package harness
 
 import (
 	"strings"
@@ -9,12 +9,12 @@ import (
 
 func TestConfigRejectsURLs(t *testing.T) {
 	for _, flag := range []string{"work-dir", "lianad", "liana-addr"} {
-		c, cmd := new(config), new(cobra.Command)
-		c.addFlags(cmd, nil)
+		c, cmd := new(Config), new(cobra.Command)
+		c.AddFlags(cmd, nil)
 		if err := cmd.Flags().Set(flag, "s3://app:12/s3cr@bucket/x"); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.validate(); err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "s3cr") {
+		if _, err := c.Validate(); err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "s3cr") {
 			t.Errorf("--%s: got %v", flag, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
@@ -16,13 +17,13 @@ import (
 
 // friendsConfig is the flags of friends.
 type friendsConfig struct {
-	config
+	harness.Config
 	edges, follows, rounds int
 	load                   measure.Load
 }
 
-// friendShare is one in how many of those that are followed likes the note.
-const friendShare = 5
+// likingFriendInterval is one in how many of those that are followed likes the note.
+const likingFriendInterval = 5
 
 func newFriendsCommand() *cobra.Command {
 	c := friendsConfig{load: measure.Load{Warmup: 500 * time.Millisecond}}
@@ -35,18 +36,18 @@ checked.`,
 		Example: "  lianabench friends\n  lianabench friends --edges 100000 --follows 5000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.validate()
+			ids, err := c.Validate()
 			if err != nil {
 				return err
 			}
-			if c.follows < friendShare || c.follows > 5000 || c.edges < c.follows || c.rounds < 1 {
+			if c.follows < likingFriendInterval || c.follows > 5000 || c.edges < c.follows || c.rounds < 1 {
 				return errors.New("--follows: 5 to 5,000; --edges: at least as many; --rounds: at least 1")
 			}
 			title := fmt.Sprintf("Liana benchmark: friends who liked a note with %s likes", report.Number(float64(c.edges)))
-			return inLab(&c.config, title, cmd.OutOrStdout(), func(l *lab) error { return l.friends(cmd.Context(), &c, ids) })
+			return harness.Run(&c.Config, title, cmd.OutOrStdout(), func(h *harness.Harness) error { return runFriends(cmd.Context(), h, &c, ids) })
 		},
 	}
-	c.addFlags(cmd, nil)
+	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
 	f.IntVar(&c.edges, "edges", 1_000_000, "likes of the note")
 	f.IntVar(&c.follows, "follows", 500, "users that the user follows")
@@ -55,58 +56,58 @@ checked.`,
 	return cmd
 }
 
-// friendAsker asks one question again and again: a measure.Worker.
-type friendAsker struct {
-	target.Friends
+// friendsReader asks one question again and again: a measure.Worker.
+type friendsReader struct {
+	target.FriendsQuerier
 	user, note uint64
 	want       int
 }
 
-func (*friendAsker) Prepare() {}
+func (*friendsReader) Prepare() {}
 
-func (a *friendAsker) Run(ctx context.Context) (measure.Outcome, error) {
-	n, err := a.WhoLiked(ctx, a.user, a.note)
+func (a *friendsReader) Run(ctx context.Context) (measure.Outcome, error) {
+	n, err := a.CountFriendsWhoLiked(ctx, a.user, a.note)
 	if err == nil && n != a.want {
 		err = fmt.Errorf("%d friends, right are %d", n, a.want)
 	}
 	return measure.Outcome{Units: 1}, err
 }
 
-func (l *lab) friends(ctx context.Context, c *friendsConfig, ids workload.IDs) error {
-	s, err := l.start(ctx, "liana", true)
+func runFriends(ctx context.Context, h *harness.Harness, c *friendsConfig, ids workload.IDs) error {
+	s, err := h.Start(ctx, "liana", true)
 	if err != nil {
 		return err
 	}
-	server, ok := s.Server.(target.Friends)
+	server, ok := s.Server.(target.FriendsQuerier)
 	if !ok {
 		return fmt.Errorf("%s follows no users", s.Name())
 	}
-	note := &probe{star: workload.NewStar(true, 0, ids)}
-	if err := l.grow(ctx, s, note, c.edges, time.Now().Add(30*time.Minute)); err != nil {
+	note := &probedList{star: workload.NewStar(true, 0, ids)}
+	if err := growList(ctx, h, s, note, c.edges, time.Now().Add(30*time.Minute)); err != nil {
 		return err
 	}
 	// Likers from the whole length of the list, among users who never liked anything.
 	followed := make([]uint64, c.follows)
 	for i := range followed {
-		at := fresh + i
-		if i%friendShare == 0 {
+		at := firstExtraEdge + i
+		if i%likingFriendInterval == 0 {
 			at = i * (c.edges / c.follows)
 		}
 		followed[i] = note.star.Edge(at).Src
 	}
-	asker := &friendAsker{Friends: server, user: note.star.Edge(fresh + c.follows).Src, note: note.star.Center, want: (c.follows + friendShare - 1) / friendShare}
-	if err := server.Follow(ctx, asker.user, followed); err != nil {
+	reader := &friendsReader{FriendsQuerier: server, user: note.star.Edge(firstExtraEdge + c.follows).Src, note: note.star.Center, want: (c.follows + likingFriendInterval - 1) / likingFriendInterval}
+	if err := server.Follow(ctx, reader.user, followed); err != nil {
 		return err
 	}
-	measure.Settle(s.PIDs(), 10*time.Second)
-	race := &contest{name: "Friends who liked a note", unit: "answers", rounds: c.rounds, load: c.load,
-		about: fmt.Sprintf("Intersect of %d users followed and %s likers, %d in both", c.follows, report.Number(float64(c.edges)), asker.want)}
+	measure.WaitIdle(s.PIDs(), 10*time.Second)
+	comparison := &harness.Comparison{Name: "Friends who liked a note", Unit: "answers", Rounds: c.rounds, Load: c.load,
+		Description: fmt.Sprintf("Intersect of %d users followed and %s likers, %d in both", c.follows, report.Number(float64(c.edges)), reader.want)}
 	for _, callers := range []int{1, 16} {
-		e := &entry{label: fmt.Sprintf("callers: %d", callers), subject: s, crew: &crew{}}
+		e := &harness.Entry{Label: fmt.Sprintf("callers: %d", callers), System: s, Pool: &harness.Pool{}}
 		for range callers {
-			e.crew.workers = append(e.crew.workers, asker)
+			e.Pool.Workers = append(e.Pool.Workers, reader)
 		}
-		race.entries = append(race.entries, e)
+		comparison.Entries = append(comparison.Entries, e)
 	}
-	return l.compare(ctx, race)
+	return h.Compare(ctx, comparison)
 }

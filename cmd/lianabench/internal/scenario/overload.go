@@ -1,4 +1,4 @@
-package main
+package scenario
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -34,7 +35,7 @@ type overloadPlan struct {
 }
 
 func newOverloadCommand() *cobra.Command {
-	var c config
+	var c harness.Config
 	var plan overloadPlan
 	cmd := &cobra.Command{
 		Use:   "overload",
@@ -48,18 +49,18 @@ with a deadline of one second. The default run takes about four minutes.`,
   lianabench overload --duration 1m -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ids, err := c.validate()
+			ids, err := c.Validate()
 			if err := errors.Join(err, plan.validate(&c)); err != nil {
 				return err
 			}
-			return inLab(&c, "Liana benchmark: overload", cmd.OutOrStdout(), func(l *lab) error {
-				err := l.parts(cmd.Context(), plan.parts(l, ids))
-				setSharesOfPeak(l.report.Overload)
+			return harness.Run(&c, "Liana benchmark: overload", cmd.OutOrStdout(), func(h *harness.Harness) error {
+				err := h.RunSteps(cmd.Context(), plan.steps(h, ids))
+				setSharesOfPeak(h.Report.Overload)
 				return err
 			})
 		},
 	}
-	c.addFlags(cmd, nil)
+	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
 	f.IntSliceVar(&plan.writers, "writers", []int{8, 400, 1500}, "concurrent writers in each phase; the first number is the baseline")
 	f.StringSliceVar(&plan.retries, "retry", []string{retryBackoff, retryImmediate}, "how writers retry: backoff (honor RetryInfo), immediate, or both in turn")
@@ -71,13 +72,13 @@ with a deadline of one second. The default run takes about four minutes.`,
 	return cmd
 }
 
-func (p *overloadPlan) validate(c *config) error {
+func (p *overloadPlan) validate(c *harness.Config) error {
 	const maxCallers, maxBatch = 100_000, 10_000
 	unknownRetry := func(r string) bool { return r != retryBackoff && r != retryImmediate }
 	switch {
-	case c.liana.Addr != "":
+	case c.Liana.Addr != "":
 		return errors.New("--liana-addr: this command starts its own clusters; remove the flag")
-	case c.liana.API != target.APIMutate:
+	case c.Liana.API != target.APIMutate:
 		return errors.New("--api: this command needs a deadline per call (allowed: mutate)")
 	case len(p.writers) == 0 || slices.Min(p.writers) < 1 || slices.Max(p.writers) > maxCallers:
 		return fmt.Errorf("--writers: %v (allowed: 1 to %d each)", p.writers, maxCallers)
@@ -93,12 +94,12 @@ func (p *overloadPlan) validate(c *config) error {
 	return nil
 }
 
-// parts returns the phases of the plan. Each adds its result to the report of l.
-func (p *overloadPlan) parts(l *lab, ids workload.IDs) []part {
-	var parts []part
+// steps returns the phases of the plan. Each adds its result to the report of l.
+func (p *overloadPlan) steps(h *harness.Harness, ids workload.IDs) []harness.Step {
+	var steps []harness.Step
 	add := func(name string, phase overloadPhase) {
-		phase.name, phase.plan, phase.lab, phase.ids = name, p, l, ids.Space(overloadVertices)
-		parts = append(parts, part{name, phase.run})
+		phase.name, phase.plan, phase.h, phase.ids = name, p, h, ids.Space(overloadVertices)
+		steps = append(steps, harness.Step{Name: name, Run: phase.run})
 	}
 	add(fmt.Sprintf("%d writers", p.writers[0]), overloadPhase{writers: p.writers[0], retry: p.retries[0]})
 	for _, n := range p.writers[1:] {
@@ -109,7 +110,7 @@ func (p *overloadPlan) parts(l *lab, ids workload.IDs) []part {
 	if p.traversers > 0 {
 		add(fmt.Sprintf("%d traversers", p.traversers), overloadPhase{traversers: p.traversers, retry: retryBackoff})
 	}
-	return parts
+	return steps
 }
 
 func setSharesOfPeak(phases []report.OverloadPhase) {

@@ -1,0 +1,146 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+)
+
+// Caller carries the operations of a stream to a session: a measure.Worker.
+type Caller struct {
+	session target.Session
+	stream  *workload.Stream
+	op      workload.Op
+	Batch   []workload.Edge // adds of one call; nil for a call each
+
+	exists   []bool
+	counts   []uint64
+	page     []target.Peer
+	Positive int64 // answers that were "yes"
+	total    int64 // answers that could be
+}
+
+func (c *Caller) Prepare() {
+	c.stream.Next(&c.op)
+	for i := range c.Batch {
+		c.Batch[i] = c.op.Edge
+		if i < len(c.Batch)-1 {
+			c.stream.Next(&c.op)
+		}
+	}
+}
+
+func (c *Caller) Run(ctx context.Context) (measure.Outcome, error) {
+	if c.Batch != nil {
+		n, err := c.session.AddEdges(ctx, c.Batch)
+		c.recordResults(n, len(c.Batch))
+		return measure.Outcome{Kind: int(workload.Add), Units: len(c.Batch)}, err
+	}
+	return measure.Outcome{Kind: int(c.op.Kind), Units: c.op.Units()}, c.execute(ctx)
+}
+
+func (c *Caller) recordResults(positive, total int) {
+	c.Positive += int64(positive)
+	c.total += int64(total)
+}
+
+// execute makes the call of one operation.
+func (c *Caller) execute(ctx context.Context) error {
+	op := &c.op
+	switch op.Kind {
+	case workload.Add:
+		return c.recordWrite(c.session.AddEdge(ctx, op.Edge))
+	case workload.Delete:
+		return c.recordWrite(c.session.DeleteEdge(ctx, op.Edge))
+	case workload.Update:
+		return c.recordWrite(c.session.UpdateEdge(ctx, op.Edge))
+	case workload.Has:
+		c.exists = resize(c.exists, len(op.IDs))
+		if err := c.session.HasEdges(ctx, op.Vertex, op.IDs, c.exists); err != nil {
+			return err
+		}
+		found := 0
+		for _, e := range c.exists {
+			if e {
+				found++
+			}
+		}
+		c.recordResults(found, len(op.IDs))
+		return nil
+	case workload.Count:
+		c.counts = resize(c.counts, len(op.IDs))
+		return c.session.CountEdges(ctx, op.In, op.IDs, c.counts)
+	default:
+		var err error
+		c.page, err = c.session.ListNewest(ctx, target.List{Vertex: op.Vertex, In: op.In}, op.Skip, op.Limit, c.page[:0])
+		return err
+	}
+}
+
+func (c *Caller) recordWrite(changed bool, err error) error {
+	n := 0
+	if changed {
+		n = 1
+	}
+	c.recordResults(n, 1)
+	return err
+}
+
+// resize returns a slice of n elements, s itself where it is long enough.
+func resize[T any](s []T, n int) []T {
+	if cap(s) < n {
+		return make([]T, n)
+	}
+	return s[:n]
+}
+
+// Pool is the callers of one system under one load. Streams run on from round
+// to round, so that no round repeats the writes of the one before.
+type Pool struct {
+	Callers     []*Caller
+	Workers     []measure.Worker
+	RESPClients []*target.RESPClient // of workers that are no callers
+}
+
+// NewPool opens a session for each caller.
+func NewPool(ctx context.Context, s target.Server, mix *workload.Mix, callers, batch int, salt uint64) (*Pool, error) {
+	c := &Pool{}
+	for i := range callers {
+		session, err := s.Session(ctx)
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("%s: session %d: %w", s.Name(), i, err), c.Close())
+		}
+		caller := &Caller{session: session, stream: mix.Stream(i, callers, salt)}
+		if batch > 1 {
+			caller.Batch = make([]workload.Edge, batch)
+		}
+		c.Callers = append(c.Callers, caller)
+		c.Workers = append(c.Workers, caller)
+	}
+	return c, nil
+}
+
+func (c *Pool) Close() error {
+	var errs []error
+	for _, caller := range c.Callers {
+		errs = append(errs, caller.session.Close())
+	}
+	for _, p := range c.RESPClients {
+		errs = append(errs, p.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// positiveShare is the share of answers that were "yes", over all rounds.
+func (c *Pool) positiveShare() float64 {
+	positive, total := int64(0), int64(0)
+	for _, caller := range c.Callers {
+		positive += caller.Positive
+		total += caller.total
+	}
+	return float64(positive) / float64(max(total, 1))
+}

@@ -1,0 +1,107 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+)
+
+// loaders and FillBatchSize shape the filling of a store.
+const (
+	fillWorkers   = 8
+	FillBatchSize = 1000
+)
+
+// Fill adds edges to a system until next is at its end, and returns how many were new.
+func (h *Harness) Fill(ctx context.Context, s *System, label string, total int, next func(emit func(workload.Edge) error) error) (int, time.Duration, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var live, created atomic.Int64
+	defer h.Progress.Track(fmt.Sprintf("%s · %s", label, s.Name()), &live, int64(total))()
+	batches := make(chan []workload.Edge, fillWorkers)
+	errs := make([]error, fillWorkers)
+	start := time.Now()
+	var wg sync.WaitGroup
+	for i := range fillWorkers {
+		wg.Go(func() {
+			if errs[i] = writeBatches(ctx, s, batches, &live, &created); errs[i] != nil {
+				cancel()
+			}
+		})
+	}
+	sendErr := sendBatches(ctx, batches, next)
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return 0, 0, fmt.Errorf("fill %s: %w", s.Name(), err)
+	}
+	return int(created.Load()), time.Since(start), sendErr
+}
+
+// sendBatches cuts the edges of next into batches, and closes the channel.
+func sendBatches(ctx context.Context, batches chan<- []workload.Edge, next func(emit func(workload.Edge) error) error) error {
+	defer close(batches)
+	batch := make([]workload.Edge, 0, FillBatchSize)
+	send := func() error {
+		select {
+		case batches <- batch:
+			batch = make([]workload.Edge, 0, FillBatchSize)
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	err := next(func(e workload.Edge) error {
+		if batch = append(batch, e); len(batch) == FillBatchSize {
+			return send()
+		}
+		return nil
+	})
+	if err == nil && len(batch) > 0 {
+		err = send()
+	}
+	return err
+}
+
+// writeBatches is one loader.
+func writeBatches(ctx context.Context, s *System, batches <-chan []workload.Edge, live, created *atomic.Int64) error {
+	session, err := s.Session(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = session.Close() }()
+	for batch := range batches {
+		n, err := session.AddEdges(ctx, batch)
+		if err != nil {
+			return err
+		}
+		created.Add(int64(n))
+		live.Add(int64(len(batch)))
+	}
+	return nil
+}
+
+// Preload fills a system with the graph of a mix.
+func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error {
+	if m.Graph == nil {
+		return nil
+	}
+	n, elapsed, err := h.Fill(ctx, s, "filling", m.Graph.Edges(), func(emit func(workload.Edge) error) error {
+		return m.Graph.Load(m.IDs, emit)
+	})
+	if err != nil {
+		return err
+	}
+	if n != m.Graph.Edges() {
+		return fmt.Errorf("%s has %d of %d edges after filling", s.Name(), n, m.Graph.Edges())
+	}
+	h.Progress.Logf("filled %s with %s likes at %s/s", s.Name(), report.Number(float64(n)), report.Number(float64(n)/elapsed.Seconds()))
+	measure.WaitIdle(s.PIDs(), IdleTimeout)
+	return nil
+}

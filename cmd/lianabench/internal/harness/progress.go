@@ -1,0 +1,84 @@
+package harness
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+)
+
+// Progress tells on standard error what is going on: a line that is redrawn on
+// a terminal, a line for each finished step elsewhere.
+type Progress struct {
+	mu         sync.Mutex
+	out        io.Writer
+	isTerminal bool
+	start      time.Time
+}
+
+func newProgress(quiet bool) *Progress {
+	if quiet {
+		return &Progress{out: io.Discard, start: time.Now()}
+	}
+	info, err := os.Stderr.Stat()
+	return &Progress{out: os.Stderr, isTerminal: err == nil && info.Mode()&os.ModeCharDevice != 0, start: time.Now()}
+}
+
+// Logf prints a finished step.
+func (p *Progress) Logf(format string, args ...any) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.clear()
+	fmt.Fprintf(p.out, "%6.1f s  %s\n", time.Since(p.start).Seconds(), fmt.Sprintf(format, args...))
+}
+
+func (p *Progress) clear() {
+	if p.isTerminal {
+		fmt.Fprintf(p.out, "\r%s\r", strings.Repeat(" ", 78))
+	}
+}
+
+// Track shows what is being done, with a count and its rate, until the
+// returned function is called.
+func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop func()) {
+	if !p.isTerminal {
+		return func() {}
+	}
+	quit, stopped := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(stopped)
+		tick := time.NewTicker(200 * time.Millisecond)
+		defer tick.Stop()
+		start := time.Now()
+		for {
+			select {
+			case <-quit:
+				return
+			case <-tick.C:
+				p.draw(label, done.Load(), total, time.Since(start))
+			}
+		}
+	}()
+	return func() {
+		close(quit)
+		<-stopped
+	}
+}
+
+func (p *Progress) draw(label string, done, total int64, elapsed time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	text := fmt.Sprintf("%6.1f s  %s  %s", time.Since(p.start).Seconds(), label, report.Number(float64(done)))
+	if total > 0 {
+		const width = 20
+		full := int(min(done, total) * width / total)
+		text += fmt.Sprintf(" of %s [%s%s]", report.Number(float64(total)), strings.Repeat("#", full), strings.Repeat("·", width-full))
+	}
+	p.clear()
+	fmt.Fprintf(p.out, "%s  %s/s", text, report.Number(float64(done)/elapsed.Seconds()))
+}

@@ -1,0 +1,412 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+)
+
+// cacheScenario measures gateways with a Redis; fields stay zero for what failed.
+type cacheScenario struct {
+	h            *harness.Harness
+	ids          workload.IDs
+	load         measure.Load
+	rounds       int
+	users        int     // of the graph, 128 likes each
+	notes        int     // that are liked
+	rate         float64 // calls a second while Redis hangs
+	outageTime   time.Duration
+	recoveryTime time.Duration // after it: a gateway leaves a server alone for up to 5 s, and then finds it well
+	feedTime     time.Duration // how long a feed is read, after one and a half times that to fill Redis
+}
+
+func newCacheCommand() *cobra.Command {
+	var c harness.Config
+	run := cacheScenario{load: measure.Load{Warmup: 2 * time.Second}, outageTime: 8 * time.Second, recoveryTime: 6 * time.Second, feedTime: 10 * time.Second}
+	cmd := &cobra.Command{
+		Use:   "cache",
+		Short: "Measure reads through gateways with a Redis, beside a bare client of the same Redis",
+		Long: `Measure reads through gateways: 100 questions a call from Redis and from memory,
+beside a bare pipelined client that does GETBIT and GET on the same server; one hot
+note; a Redis that hangs, beside a gateway without one; and how many reads of a feed
+the storage is spared. About three minutes.`,
+		Example: `  lianabench cache
+  lianabench cache --rounds 5 --seconds 5s -o json`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c.IDs = "dense" // a bitmap of users has no others
+			ids, err := c.Validate()
+			if err != nil {
+				return err
+			}
+			if c.Liana.Addr != "" {
+				return errors.New("--liana-addr: this command stops the Redis of its gateways, so it starts its own")
+			}
+			// Messages are garbage here as in any client, but this program holds nothing else:
+			// it would collect all the time, beside a bare client that allocates nothing.
+			debug.SetGCPercent(1000)
+			return harness.Run(&c, "Liana benchmark: the cache", cmd.OutOrStdout(), func(h *harness.Harness) error {
+				run.h, run.ids = h, ids
+				return run.run(cmd.Context())
+			})
+		},
+	}
+	c.AddFlags(cmd, nil)
+	f := cmd.Flags()
+	f.IntVar(&run.rounds, "rounds", 3, "turns of each system")
+	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "length of a turn")
+	f.IntVar(&run.users, "users", 2000, "users of the stored graph, 128 likes each")
+	f.IntVar(&run.notes, "notes", 10_000, "notes that are liked and asked about")
+	f.Float64Var(&run.rate, "rate", 500, "calls a second while Redis hangs")
+	return cmd
+}
+
+// run goes through the parts and returns how many failed.
+func (r *cacheScenario) run(ctx context.Context) error {
+	return r.h.RunSteps(ctx, []harness.Step{{Name: "reads through gateways", Run: r.measureGateways}, {Name: "a feed", Run: r.measureFeed}})
+}
+
+// cacheBackends is a storage and its gateways before one Redis.
+type cacheBackends struct {
+	redis     *harness.System
+	storage   *harness.System
+	redisAddr string // of the Redis
+}
+
+// startBackends starts a Redis, which also holds what a bare client asks for, and a storage
+// that brings its changes there.
+func (r *cacheScenario) startBackends(ctx context.Context) (backends cacheBackends, err error) {
+	if backends.redis, err = r.h.Start(ctx, "redis-bitmap", false); err != nil {
+		return backends, err
+	}
+	if backends.redisAddr, err = target.RedisAddr(backends.redis.Server); err != nil {
+		return backends, err
+	}
+	liana := r.h.Config.Liana
+	r.h.Config.Liana.Args = []string{"--redis", backends.redisAddr}
+	backends.storage, err = r.h.Start(ctx, "liana", true)
+	r.h.Config.Liana = liana
+	return backends, err
+}
+
+// startGateway starts a gateway before the storage.
+func (r *cacheScenario) startGateway(ctx context.Context, backends *cacheBackends, name string, args ...string) (*harness.System, error) {
+	dir, err := r.h.NewDir(name)
+	if err != nil {
+		return nil, err
+	}
+	o := r.h.Config.Liana
+	o.Args = args
+	server, err := target.StartGateway(ctx, name, dir, backends.storage.Server, o)
+	if err != nil {
+		return nil, err
+	}
+	return r.h.Register(server, dir), nil
+}
+
+const (
+	directLabel = "bare client of Redis"
+	redisTier   = "gateway, from Redis"
+	memoryTier  = "gateway, from memory"
+)
+
+// measureGateways compares gateways that differ in what stands before the storage.
+func (r *cacheScenario) measureGateways(ctx context.Context) error {
+	backends, err := r.startBackends(ctx)
+	if err != nil {
+		return err
+	}
+	has, err := workload.NewMix("has", r.h.Config.Seed, r.users, r.notes, r.ids)
+	if err != nil {
+		return err
+	}
+	for _, s := range []*harness.System{backends.redis, backends.storage} {
+		if err := r.h.Preload(ctx, s, has); err != nil {
+			return err
+		}
+	}
+	noMemoryConfig := filepath.Join(backends.storage.Dir, "no-copies.yaml")
+	if err := os.WriteFile(noMemoryConfig, []byte("cache: {memory_bytes: 0}\n"), 0o600); err != nil {
+		return err
+	}
+	fromRedis, err := r.startGateway(ctx, &backends, redisTier, "--redis", backends.redisAddr, "--config", noMemoryConfig)
+	if err != nil {
+		return err
+	}
+	fromMemory, err := r.startGateway(ctx, &backends, memoryTier, "--redis", backends.redisAddr)
+	if err != nil {
+		return err
+	}
+	for _, s := range []*harness.System{fromRedis, fromMemory} {
+		if err := r.warm(ctx, s); err != nil {
+			return err
+		}
+	}
+	if err := r.measureHits(ctx, has, backends.redis, fromRedis, fromMemory); err != nil {
+		return err
+	}
+	if err := r.measureHotNote(ctx, fromMemory); err != nil {
+		return err
+	}
+	without, err := r.startGateway(ctx, &backends, "gateway without a Redis")
+	if err != nil {
+		return err
+	}
+	return r.measureRedisOutage(ctx, backends.redis, has, fromMemory, without)
+}
+
+// cacheCallers is how many read at once.
+const cacheCallers = 16
+
+// positionPollDelay is how long a gateway gets to ask the leaders of slots that it has not read before:
+// until then the storage answers.
+const positionPollDelay = time.Second
+
+// warm asks for each list and count until all is cached: a slot has to be known, then Redis
+// is filled, then memory.
+func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
+	for range 4 {
+		if err := errors.Join(r.readAll(ctx, s), sleep(ctx, positionPollDelay)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readAll asks for each list and count once.
+func (r *cacheScenario) readAll(ctx context.Context, s *harness.System) error {
+	session, err := s.Session(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = session.Close() }()
+	ids, counts := make([]uint64, 100), make([]uint64, 100)
+	for first := 0; first < r.notes; first += len(ids) {
+		for i := range ids {
+			ids[i] = r.ids.Space(r.notes).ID((first + i) % r.notes)
+		}
+		if err := session.CountEdges(ctx, true, ids, counts); err != nil {
+			return err
+		}
+	}
+	for user := range r.users {
+		if err := session.HasEdges(ctx, r.ids.Space(r.users).ID(user), ids[:1], make([]bool, 1)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measureHits compares the bare client and the tiers, where all that is asked for is cached.
+func (r *cacheScenario) measureHits(ctx context.Context, has *workload.Mix, redis, fromRedis, fromMemory *harness.System) error {
+	count, err := workload.NewMix("count", r.h.Config.Seed, r.users, r.notes, r.ids)
+	if err != nil {
+		return err
+	}
+	description := fmt.Sprintf("%d callers, closed loop, %d users with 128 likes each, %d notes; the bare client sends pipelines of 50 ", cacheCallers, r.users, r.notes)
+	entries := func(mix *workload.Mix, direct *harness.Pool) []*harness.Entry {
+		return []*harness.Entry{
+			{Label: directLabel, System: redis, Mix: mix, Callers: cacheCallers, Pool: direct},
+			{Label: redisTier, System: fromRedis, Mix: mix, Callers: cacheCallers},
+			{Label: memoryTier, System: fromMemory, Mix: mix, Callers: cacheCallers},
+		}
+	}
+	err = r.h.Compare(ctx, &harness.Comparison{Name: "HasEdges, 100 a call", Unit: "answers", Rounds: r.rounds, Load: r.load, Description: description + "GETBIT", Entries: entries(has, nil)})
+	if err != nil {
+		return err
+	}
+	direct, err := newRedisCountReaders(ctx, redis, count)
+	if err != nil {
+		return err
+	}
+	return r.h.Compare(ctx, &harness.Comparison{Name: "CountEdgesBatch, 100 a call", Unit: "answers", Rounds: r.rounds, Load: r.load, Description: description + "GET", Entries: entries(count, direct)})
+}
+
+// redisCountReader is a bare client that counts likes: a measure.Worker.
+type redisCountReader struct {
+	client *target.RESPClient
+	stream *workload.Stream
+	op     workload.Op
+}
+
+func (c *redisCountReader) Prepare() { c.stream.Next(&c.op) }
+
+func (c *redisCountReader) Run(ctx context.Context) (measure.Outcome, error) {
+	return measure.Outcome{Kind: int(c.op.Kind), Units: c.op.Units()}, c.client.ReadLikeCounts(ctx, c.op.IDs)
+}
+
+func newRedisCountReaders(ctx context.Context, s *harness.System, mix *workload.Mix) (*harness.Pool, error) {
+	c := &harness.Pool{}
+	for i := range cacheCallers {
+		p, err := target.NewRESPClient(ctx, s.Server)
+		if err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+		c.RESPClients = append(c.RESPClients, p)
+		c.Workers = append(c.Workers, &redisCountReader{client: p, stream: mix.Stream(i, cacheCallers, 0)})
+	}
+	return c, nil
+}
+
+// noteReader asks for the likes of one note: a measure.Worker.
+type noteReader struct {
+	session target.Session
+	note    uint64
+	count   [1]uint64
+}
+
+func (n *noteReader) Prepare() {}
+
+func (n *noteReader) Run(ctx context.Context) (measure.Outcome, error) {
+	return measure.Outcome{Units: 1}, n.session.CountEdges(ctx, true, []uint64{n.note}, n.count[:])
+}
+
+// measureHotNote counts what 64 callers of one note make a gateway ask of Redis and of the storage.
+func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.System) error {
+	const readers = 64
+	var workers []measure.Worker
+	for range readers {
+		s, err := gateway.Session(ctx)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = s.Close() }()
+		workers = append(workers, &noteReader{session: s, note: r.ids.Space(r.notes).ID(0)})
+	}
+	if _, err := measure.Run(ctx, measure.Load{Duration: r.load.Duration}, workers); err != nil { // until it is hot
+		return err
+	}
+	before, err := r.cacheStats(ctx, gateway)
+	if err != nil {
+		return err
+	}
+	start := time.Now()
+	result, err := measure.Run(ctx, measure.Load{Duration: 3 * r.load.Duration}, workers)
+	if err != nil {
+		return err
+	}
+	after, err := r.cacheStats(ctx, gateway)
+	if err != nil {
+		return err
+	}
+	elapsed := time.Since(start).Seconds()
+	delta := func(name string) float64 { return (after[name] - before[name]) / elapsed }
+	r.h.Record("hot note: client reads", "per second", result.Rate())
+	r.h.Record("hot note: Redis reads", "per second", delta("redis hits_total")+delta("redis misses_total"))
+	r.h.Record("hot note: storage reads", "per second", delta("reader storage_reads_total"))
+	return nil
+}
+
+func (r *cacheScenario) cacheStats(ctx context.Context, s *harness.System) (map[string]float64, error) {
+	provider, ok := s.Server.(target.CacheStatsProvider)
+	if !ok {
+		return nil, fmt.Errorf("%s tells no figures of caches", s.Name())
+	}
+	return provider.CacheStats(ctx)
+}
+
+// measureRedisOutage has Redis hang while a gateway reads, and compares with one that has none.
+func (r *cacheScenario) measureRedisOutage(ctx context.Context, redis *harness.System, mix *workload.Mix, with, without *harness.System) error {
+	var pools [2]*harness.Pool
+	for i, s := range []*harness.System{with, without} {
+		c, err := harness.NewPool(ctx, s, mix, cacheCallers, 0, 0)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = c.Close() }()
+		pools[i] = c
+	}
+	var ratios []float64
+	for i := range r.rounds {
+		baseline, err := r.h.MeasureDuring(ctx, r.rate, pools[1], "without a Redis", func(ctx context.Context) error { return sleep(ctx, r.outageTime) })
+		if err != nil {
+			return err
+		}
+		outage, err := r.h.MeasureDuring(ctx, r.rate, pools[0], "with a Redis that hangs", func(ctx context.Context) error { return suspend(ctx, redis, r.outageTime) })
+		if err != nil {
+			return err
+		}
+		ratio := measure.Micros(outage.All(), 99) / measure.Micros(baseline.All(), 99)
+		r.h.Progress.Logf("round %d: p99 of reads without a Redis %s, with one that hangs %s: × %s (%d and %d calls)", i+1,
+			report.Micros(measure.Micros(baseline.All(), 99)), report.Micros(measure.Micros(outage.All(), 99)), report.Number(ratio), baseline.Calls, outage.Calls)
+		if outage.Errors > 0 {
+			r.h.Notef("With a Redis that hangs %d reads failed: %v", outage.Errors, outage.FirstError)
+		}
+		ratios = append(ratios, ratio)
+		if err := sleep(ctx, r.recoveryTime); err != nil {
+			return err
+		}
+	}
+	r.h.Record("read p99 with Redis suspended / without Redis", "ratio", ratios...)
+	return nil
+}
+
+// suspend stops the processes of a system for a while, without ending them.
+func suspend(ctx context.Context, s *harness.System, duration time.Duration) error {
+	for _, pid := range s.PIDs() {
+		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+			return fmt.Errorf("stop %s: %w", s.Name(), err)
+		}
+		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
+	}
+	return sleep(ctx, duration)
+}
+
+// measureFeed reads and writes as the users of a feed do, and counts what reaches the storage.
+func (r *cacheScenario) measureFeed(ctx context.Context) error {
+	backends, err := r.startBackends(ctx)
+	if err != nil {
+		return err
+	}
+	mix, err := workload.NewMix("feed", r.h.Config.Seed, 10*r.users, r.notes, r.ids)
+	if err != nil {
+		return err
+	}
+	if err := r.h.Preload(ctx, backends.storage, mix); err != nil {
+		return err
+	}
+	gateway, err := r.startGateway(ctx, &backends, memoryTier, "--redis", backends.redisAddr)
+	if err != nil {
+		return err
+	}
+	readers, err := harness.NewPool(ctx, gateway, mix, cacheCallers, 0, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = readers.Close() }()
+	var before map[string]float64
+	for _, duration := range []time.Duration{r.feedTime * 3 / 2, r.feedTime} { // the first fills Redis
+		if before, err = r.cacheStats(ctx, gateway); err != nil {
+			return err
+		}
+		if _, err := measure.Run(ctx, measure.Load{Duration: duration}, readers.Workers); err != nil {
+			return err
+		}
+	}
+	after, err := r.cacheStats(ctx, gateway)
+	if err != nil {
+		return err
+	}
+	delta := func(name string) float64 { return after[name] - before[name] }
+	loads := delta("redis fills_total") + delta("redis fills_rejected_total")
+	reads := delta("reader hits_total") + delta("reader storage_reads_total")
+	if reads == 0 {
+		return errors.New("the gateway reported no reads")
+	}
+	r.h.Record("feed: storage reads saved", "%", 100*(1-(delta("reader storage_reads_total")+loads)/reads))
+	r.h.Progress.Logf("a feed: %s questions, of which the storage answered %s, beside %s entries that it gave", report.Number(reads), report.Number(delta("reader storage_reads_total")), report.Number(loads))
+	return nil
+}

@@ -1,0 +1,289 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+)
+
+// clusterPlan is the extent of the measurements of clusters.
+type clusterPlan struct {
+	rounds     int
+	load       measure.Load
+	failovers  int
+	readRate   float64 // calls a second of the reads during a move
+	graphUsers int     // of the graph that is read, 128 likes each
+	moves      int     // rounds of idle and move
+	idleShards int
+	idleTime   time.Duration
+}
+
+// clusterScenario measures clusters; fields stay zero for what failed.
+type clusterScenario struct {
+	h    *harness.Harness
+	plan clusterPlan
+	only []string // names of parts
+	ids  workload.IDs
+}
+
+func newClusterCommand() *cobra.Command {
+	var c harness.Config
+	run := clusterScenario{plan: clusterPlan{rounds: 5, failovers: 5, readRate: 500, graphUsers: 4000, moves: 3, idleShards: 64, idleTime: 20 * time.Second}}
+	cmd := &cobra.Command{
+		Use:   "cluster",
+		Short: "Measure three nodes: writes, failover, reads during moves, idle cost",
+		Long: `Measure three nodes on this machine: durable writes with three voters against one,
+the time from kill -9 of a leader until all its shards take writes, reads while a
+node is drained and filled again, and what 64 idle shards cost a node.
+About six minutes; --only takes a part of it.`,
+		Example: `  lianabench cluster
+  lianabench cluster --only moves --moves 6
+  lianabench cluster --rounds 3 --failovers 3 -o json`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ids, err := c.Validate()
+			if err != nil {
+				return err
+			}
+			if c.Liana.Addr != "" {
+				return errors.New("--liana-addr: this command kills and moves nodes, so it starts its own")
+			}
+			if err := run.validate(); err != nil {
+				return err
+			}
+			return harness.Run(&c, "Liana benchmark: three nodes", cmd.OutOrStdout(), func(h *harness.Harness) error {
+				run.h, run.ids = h, ids
+				run.plan.load = measure.Load{Warmup: time.Second, Duration: 5 * time.Second}
+				return run.run(cmd.Context())
+			})
+		},
+	}
+	c.AddFlags(cmd, nil)
+	f := cmd.Flags()
+	f.StringSliceVar(&run.only, "only", nil, "parts to measure: "+strings.Join(clusterStepNames(), ", ")+" (default all)")
+	f.IntVar(&run.plan.rounds, "rounds", run.plan.rounds, "turns of each cluster under writes")
+	f.IntVar(&run.plan.failovers, "failovers", run.plan.failovers, "how often a leader is killed")
+	f.IntVar(&run.plan.moves, "moves", run.plan.moves, "how often a node is drained and filled again")
+	f.DurationVar(&run.plan.idleTime, "idle-time", run.plan.idleTime, "how long idle nodes are watched")
+	return cmd
+}
+
+// clusterStepNames are the names of what --only takes, in the order of run.
+func clusterStepNames() []string { return []string{"writes", "failover", "moves", "idle"} }
+
+func (r *clusterScenario) validate() error {
+	for _, name := range r.only {
+		if !slices.Contains(clusterStepNames(), name) {
+			return fmt.Errorf("--only: %q is none of %v", name, clusterStepNames())
+		}
+	}
+	return nil
+}
+
+// run goes through the parts that are wanted and returns how many failed.
+func (r *clusterScenario) run(ctx context.Context) error {
+	var selected []harness.Step
+	for i, do := range []func(context.Context) error{r.measureWrites, r.measureFailover, r.measureMoves, r.measureIdleCPU} {
+		if name := clusterStepNames()[i]; len(r.only) == 0 || slices.Contains(r.only, name) {
+			selected = append(selected, harness.Step{Name: name, Run: do})
+		}
+	}
+	return r.h.RunSteps(ctx, selected)
+}
+
+// measureWrites compares durable writes with one voter and with three.
+func (r *clusterScenario) measureWrites(ctx context.Context) error {
+	mix, err := workload.NewMix("write", r.h.Config.Seed, 1_000_000, 1_000_000, r.ids)
+	if err != nil {
+		return err
+	}
+	c := &harness.Comparison{Name: "Durable likes, one a call", Unit: "likes", Rounds: r.plan.rounds, Load: r.plan.load,
+		Description: fmt.Sprintf("%d callers over all nodes, closed loop, notes by Zipf 0.99, %s ids", writeCallers, r.ids)}
+	for _, spec := range []struct {
+		name               string
+		nodes, replication int
+	}{{"three voters", 3, 3}, {"one voter, one node", 1, 1}, {"one voter, three nodes", 3, 1}} {
+		s, _, err := r.h.StartCluster(ctx, spec.name, spec.nodes, spec.replication, r.h.Config.Liana.Shards)
+		if err != nil {
+			return err
+		}
+		c.Entries = append(c.Entries, &harness.Entry{Label: spec.name, System: s, Mix: mix, Callers: writeCallers})
+	}
+	return r.h.Compare(ctx, c)
+}
+
+// failoverWriters of a failover write for as many users, so that every shard is asked.
+const failoverWriters = 64
+
+// measureFailover kills the node that leads most shards and waits until each of many users can
+// write again by another node, several times over.
+func (r *clusterScenario) measureFailover(ctx context.Context) error {
+	_, c, err := r.h.StartCluster(ctx, "failover", 3, 3, r.h.Config.Liana.Shards)
+	if err != nil {
+		return err
+	}
+	var seconds []float64
+	for i := range r.plan.failovers {
+		elapsed, err := r.timeFailover(ctx, c, uint64(i+1))
+		if err != nil {
+			return err
+		}
+		r.h.Progress.Logf("failover %d: all shards took writes after %.2f s", i+1, elapsed.Seconds())
+		seconds = append(seconds, elapsed.Seconds())
+		if err := c.WaitStable(ctx, time.Minute); err != nil {
+			return err
+		}
+	}
+	r.h.Record("failover time after kill -9", "s", seconds...)
+	return nil
+}
+
+func (r *clusterScenario) timeFailover(ctx context.Context, c *target.Cluster, round uint64) (time.Duration, error) {
+	// Writes go by another node than the one that dies. Asking it first opens what they need.
+	victim, err := c.NodeWithMostLeaders(ctx)
+	if err != nil {
+		return 0, err
+	}
+	gateway := (victim + 1) % 3
+	if _, err := r.writeToAllShards(ctx, c, gateway, 2*round); err != nil {
+		return 0, err
+	}
+	if err := c.CrashNode(victim); err != nil {
+		return 0, err
+	}
+	elapsed, err := r.writeToAllShards(ctx, c, gateway, 2*round+1)
+	return elapsed, errors.Join(err, c.RestartNode(ctx, victim))
+}
+
+// writeToAllShards has every prober write one like, as often as it takes, and returns the time
+// until the last one was through.
+func (r *clusterScenario) writeToAllShards(ctx context.Context, c *target.Cluster, gateway int, note uint64) (time.Duration, error) {
+	start := time.Now()
+	errs := make([]error, failoverWriters)
+	var wg sync.WaitGroup
+	for i := range failoverWriters {
+		wg.Go(func() {
+			errs[i] = target.Poll(ctx, 10*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
+				session, err := c.SessionAt(ctx, gateway)
+				if err == nil {
+					_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: int64(note)})
+				}
+				return err
+			})
+		})
+	}
+	wg.Wait()
+	return time.Since(start), errors.Join(errs...)
+}
+
+// measureMoves reads at a fixed rate while nothing moves, and while the replicas of a
+// fourth node go elsewhere and come back.
+func (r *clusterScenario) measureMoves(ctx context.Context) error {
+	mix, err := workload.NewMix("has", r.h.Config.Seed, r.plan.graphUsers, 1_000_000, r.ids)
+	if err != nil {
+		return err
+	}
+	s, c, err := r.h.StartCluster(ctx, "moves", 4, 3, 16)
+	if err != nil {
+		return err
+	}
+	if err := r.h.Preload(ctx, s, mix); err != nil {
+		return err
+	}
+	id, err := c.NodeID(ctx, 3)
+	if err != nil {
+		return err
+	}
+	readers, err := harness.NewPool(ctx, s, mix, 32, 0, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = readers.Close() }()
+	var ratios []float64
+	for i := range r.plan.moves {
+		start := cpuTime(s)
+		baseline, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "reads at rest", func(ctx context.Context) error { return sleep(ctx, 10*time.Second) })
+		if err != nil {
+			return err
+		}
+		moved := cpuTime(s)
+		moving, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "reads in a move", func(ctx context.Context) error { return drainAndActivate(ctx, c, id) })
+		if err != nil {
+			return err
+		}
+		ratio := measure.Micros(moving.All(), 99) / measure.Micros(baseline.All(), 99)
+		r.h.Progress.Logf("round %d: p99 of reads at rest %s, in a move %s: × %s (%d and %d calls, %.0f s of moving)", i+1, report.Micros(measure.Micros(baseline.All(), 99)),
+			report.Micros(measure.Micros(moving.All(), 99)), report.Number(ratio), baseline.Calls, moving.Calls, moving.Elapsed.Seconds())
+		r.h.Progress.Logf("round %d: the nodes took %.2f processors at rest, %.2f in a move", i+1, (moved-start).Seconds()/baseline.Elapsed.Seconds(), (cpuTime(s)-moved).Seconds()/moving.Elapsed.Seconds())
+		if moving.Errors > 0 {
+			r.h.Notef("Reads in a move: %d failed: %v", moving.Errors, moving.FirstError)
+		}
+		ratios = append(ratios, ratio)
+	}
+	r.h.Record("read p99 during replica moves / baseline", "ratio", ratios...)
+	return nil
+}
+
+func cpuTime(s *harness.System) time.Duration { return measure.UsageOf(s.PIDs()...).CPU }
+
+// drainAndActivate drains a node and fills it again.
+func drainAndActivate(ctx context.Context, c *target.Cluster, id string) error {
+	for _, step := range []func(context.Context, string) error{c.Drain, c.Activate} {
+		if err := step(ctx, id); err != nil {
+			return err
+		}
+		// The catalog's leader looks at its wishes twice a second.
+		if err := sleep(ctx, 2*time.Second); err != nil {
+			return err
+		}
+		if err := c.WaitStable(ctx, 5*time.Minute); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
+}
+
+// measureIdleCPU watches nodes that have nothing to do.
+func (r *clusterScenario) measureIdleCPU(ctx context.Context) error {
+	s, _, err := r.h.StartCluster(ctx, "idle", 3, 3, r.plan.idleShards)
+	if err != nil {
+		return err
+	}
+	measure.WaitIdle(s.PIDs(), 10*time.Second)
+	pids := s.PIDs()
+	before := make([]time.Duration, len(pids))
+	for i, pid := range pids {
+		before[i] = measure.UsageOf(pid).CPU
+	}
+	r.h.Progress.Logf("watching %d idle shards for %v", r.plan.idleShards, r.plan.idleTime)
+	if err := sleep(ctx, r.plan.idleTime); err != nil {
+		return err
+	}
+	var shares []float64
+	for i, pid := range pids {
+		shares = append(shares, 100*(measure.UsageOf(pid).CPU-before[i]).Seconds()/r.plan.idleTime.Seconds())
+	}
+	r.h.Record(fmt.Sprintf("CPU per node with %d idle shards", r.plan.idleShards), "% of a core", shares...)
+	return nil
+}

@@ -1,0 +1,242 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+)
+
+// probedList is a list that is asked.
+type probedList struct {
+	star  workload.Star
+	edges int
+	added int
+}
+
+func (p *probedList) list() target.List { return target.List{Vertex: p.star.Center, In: p.star.In} }
+
+// prober asks two lists in turn and checks the answers.
+type prober struct {
+	ctx          context.Context
+	session      target.Session
+	pids         []int
+	probes       int
+	large, small *probedList
+	page         []target.Peer
+}
+
+const (
+	// pageSize is that of the pages asked for.
+	pageSize = 20
+	// probeBlocks is how often the lists take turns within one kind of call.
+	probeBlocks = 10
+	// blockTime bounds one turn: calls that take long are made less often.
+	blockTime = 200 * time.Millisecond
+	// firstExtraEdge numbers the edges that probes add, beyond all that lists grow to.
+	firstExtraEdge = 1 << 27
+)
+
+// probeFunc is a call that is measured. It returns an error where the answer is wrong.
+type probeFunc func(list *probedList, rng *rand.Rand) error
+
+// probeOp is one kind of call. before and after, where set, are not timed: they
+// keep the list at its length around a write.
+type probeOp struct {
+	name    string
+	before  probeFunc
+	call    probeFunc
+	after   probeFunc
+	isWrite bool // asked together with its undoing: two calls
+}
+
+func (p *prober) operations() []probeOp {
+	all := []probeOp{
+		{name: "has edge", call: p.has},
+		{name: "count", call: p.count},
+		{name: "first page", call: p.firstPage},
+		{name: "page at rank n/2", call: p.middlePage},
+		{name: "count in a window", call: p.window},
+		{name: "add", call: p.add, after: p.del, isWrite: true},
+		{name: "delete", before: p.add, call: p.del, isWrite: true},
+	}
+	if p.large.star.In {
+		// Membership is asked of the user's list, which is short here.
+		return all[1:]
+	}
+	return all
+}
+
+// run asks all questions of both lists.
+func (p *prober) run() (report.Point, error) {
+	point := report.Point{Edges: p.large.edges, Small: p.small.edges}
+	for _, op := range p.operations() {
+		cost, err := p.measure(&op)
+		if err != nil {
+			return point, fmt.Errorf("%s: %w", op.name, err)
+		}
+		point.Ops = append(point.Ops, cost)
+	}
+	return point, nil
+}
+
+// measure asks one question of both lists, block by block in turn.
+func (p *prober) measure(op *probeOp) (report.OpCost, error) {
+	rng := rand.New(rand.NewPCG(uint64(p.large.edges), 0x70726f62))
+	large, small := measure.NewHistogram(), measure.NewHistogram()
+	var used measure.Usage
+	for block := range probeBlocks {
+		if block == 0 { // warm both
+			for range 20 {
+				for _, list := range []*probedList{p.small, p.large} {
+					if _, err := op.runOnce(list, rng); err != nil {
+						return report.OpCost{}, err
+					}
+				}
+			}
+		}
+		if err := p.runBlock(op, p.small, rng, small); err != nil {
+			return report.OpCost{}, err
+		}
+		before := measure.UsageOf(p.pids...)
+		if err := p.runBlock(op, p.large, rng, large); err != nil {
+			return report.OpCost{}, err
+		}
+		after := measure.UsageOf(p.pids...)
+		used.CPU += after.CPU - before.CPU
+		used.DiskWritten += after.DiskWritten - before.DiskWritten
+		used.DiskRead += after.DiskRead - before.DiskRead
+	}
+	calls := float64(large.TotalCount())
+	if op.isWrite {
+		calls *= 2
+	}
+	cost := report.OpCost{Op: op.name, Write: op.isWrite, Calls: large.TotalCount(),
+		P50: measure.Micros(large, 50), P99: measure.Micros(large, 99), SmallP50: measure.Micros(small, 50), SmallP99: measure.Micros(small, 99),
+		ServerCPU: float64(used.CPU.Nanoseconds()) / 1000 / calls, Written: float64(used.DiskWritten) / calls, Read: float64(used.DiskRead) / calls}
+	cost.Ratio = cost.P50 / cost.SmallP50
+	return cost, nil
+}
+
+func (p *prober) runBlock(op *probeOp, list *probedList, rng *rand.Rand, h *hdrhistogram.Histogram) error {
+	end := time.Now().Add(blockTime)
+	for i := 0; i < p.probes/probeBlocks && (i == 0 || time.Now().Before(end)); i++ {
+		elapsed, err := op.runOnce(list, rng)
+		if err != nil {
+			return err
+		}
+		measure.RecordLatency(h, elapsed)
+	}
+	return nil
+}
+
+// runOnce asks the question and returns the time of the call that counts.
+func (op *probeOp) runOnce(list *probedList, rng *rand.Rand) (time.Duration, error) {
+	if op.before != nil {
+		if err := op.before(list, rng); err != nil {
+			return 0, err
+		}
+	}
+	start := time.Now()
+	err := op.call(list, rng)
+	elapsed := time.Since(start)
+	if err == nil && op.after != nil {
+		err = op.after(list, rng)
+	}
+	return elapsed, err
+}
+
+// has asks by turns for an edge that exists and for one that does not.
+func (p *prober) has(list *probedList, rng *rand.Rand) error {
+	found := rng.IntN(2) == 0
+	e := list.star.Edge(rng.IntN(list.edges))
+	if !found {
+		e = list.star.Edge(firstExtraEdge + firstExtraEdge/2 + rng.IntN(firstExtraEdge/2))
+	}
+	var exists [1]bool
+	if err := p.session.HasEdges(p.ctx, e.Src, []uint64{e.Dst}, exists[:]); err != nil {
+		return err
+	}
+	if exists[0] != found {
+		return fmt.Errorf("answer %v for an edge where %v is right", exists[0], found)
+	}
+	return nil
+}
+
+func (p *prober) count(list *probedList, _ *rand.Rand) error {
+	var n [1]uint64
+	if err := p.session.CountEdges(p.ctx, list.star.In, []uint64{list.star.Center}, n[:]); err != nil {
+		return err
+	}
+	return checkCount(n[0], list.edges)
+}
+
+func checkCount(got uint64, want int) error {
+	if got != uint64(want) {
+		return fmt.Errorf("answer %d, right is %d", got, want)
+	}
+	return nil
+}
+
+func (p *prober) firstPage(list *probedList, _ *rand.Rand) error { return p.pageAt(list, 0) }
+
+func (p *prober) middlePage(list *probedList, _ *rand.Rand) error {
+	return p.pageAt(list, list.edges/2)
+}
+
+// pageAt reads a page, newest first, and checks its first edge.
+func (p *prober) pageAt(list *probedList, rank int) error {
+	var err error
+	p.page, err = p.session.ListNewest(p.ctx, list.list(), rank, pageSize, p.page[:0])
+	if err != nil {
+		return err
+	}
+	if len(p.page) != pageSize || p.page[0].Time != list.star.Time(list.edges-1-rank) {
+		return fmt.Errorf("page of %d at rank %d is not what was stored", len(p.page), rank)
+	}
+	return nil
+}
+
+// window counts the middle half of the list.
+func (p *prober) window(list *probedList, _ *rand.Rand) error {
+	from, to := list.edges/4, list.edges-list.edges/4
+	n, err := p.session.CountWindow(p.ctx, list.list(), list.star.Time(from), list.star.Time(to))
+	if err != nil {
+		return err
+	}
+	return checkCount(n, to-from)
+}
+
+// add puts a new edge of now, del takes it away again. Each adds at another
+// place of the order by id.
+func (p *prober) add(list *probedList, _ *rand.Rand) error {
+	changed, err := p.session.AddEdge(p.ctx, list.extraEdge(list.added))
+	if err == nil && !changed {
+		return errors.New("a new edge was there already")
+	}
+	return err
+}
+
+func (p *prober) del(list *probedList, _ *rand.Rand) error {
+	changed, err := p.session.DeleteEdge(p.ctx, list.extraEdge(list.added))
+	if err == nil && !changed {
+		return errors.New("an edge that was added is not there")
+	}
+	list.added++
+	return err
+}
+
+// extraEdge is an edge of now.
+func (p *probedList) extraEdge(i int) workload.Edge {
+	e := p.star.Edge(firstExtraEdge + i)
+	e.Time = 0
+	return e
+}
