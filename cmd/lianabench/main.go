@@ -1,6 +1,8 @@
-// Command lianabench measures Liana beside Redis and PostgreSQL: the same
-// operations, on the same machine, in turns. It starts private servers on
-// 127.0.0.1 and stops all that it started.
+// Command lianabench compares Liana with Redis and PostgreSQL by running the same operations
+// against each on one machine. It starts its own servers on 127.0.0.1 and stops them on exit.
+//
+// The subcommands are defined in internal/scenario. See docs/benchmarks.md for the method and
+// results.
 package main
 
 import (
@@ -15,7 +17,7 @@ import (
 )
 
 func main() {
-	// The first signal ends the run in an orderly way; a second one, at once.
+	// The first signal cancels the run and cleans up. A second signal exits immediately.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 	err := scenario.NewRootCommand().ExecuteContext(ctx)

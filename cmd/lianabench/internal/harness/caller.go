@@ -10,20 +10,21 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// Caller carries the operations of a stream to a session: a measure.Worker.
+// Caller is a measure.Worker that executes the operations of a stream on a session.
 type Caller struct {
 	session target.Session
 	stream  *workload.Stream
 	op      workload.Op
-	Batch   []workload.Edge // adds of one call; nil for a call each
+	Batch   []workload.Edge // edges to add in the next call; nil if calls are not batched
 
 	exists   []bool
 	counts   []uint64
 	page     []target.Peer
-	Positive int64 // answers that were "yes"
-	total    int64 // answers that could be
+	Positive int64 // lookups that found an edge, plus writes that changed one
+	total    int64 // all lookups and writes
 }
 
+// Prepare implements measure.Worker.
 func (c *Caller) Prepare() {
 	c.stream.Next(&c.op)
 	for i := range c.Batch {
@@ -34,6 +35,7 @@ func (c *Caller) Prepare() {
 	}
 }
 
+// Run implements measure.Worker.
 func (c *Caller) Run(ctx context.Context) (measure.Outcome, error) {
 	if c.Batch != nil {
 		n, err := c.session.AddEdges(ctx, c.Batch)
@@ -48,7 +50,6 @@ func (c *Caller) recordResults(positive, total int) {
 	c.total += int64(total)
 }
 
-// execute makes the call of one operation.
 func (c *Caller) execute(ctx context.Context) error {
 	op := &c.op
 	switch op.Kind {
@@ -90,7 +91,7 @@ func (c *Caller) recordWrite(changed bool, err error) error {
 	return err
 }
 
-// resize returns a slice of n elements, s itself where it is long enough.
+// resize returns a slice of length n, reusing s if it has enough capacity.
 func resize[T any](s []T, n int) []T {
 	if cap(s) < n {
 		return make([]T, n)
@@ -98,15 +99,16 @@ func resize[T any](s []T, n int) []T {
 	return s[:n]
 }
 
-// Pool is the callers of one system under one load. Streams run on from round
-// to round, so that no round repeats the writes of the one before.
+// Pool is a set of workers that load one system. Their streams continue across rounds, so that no
+// round repeats earlier writes.
 type Pool struct {
 	Callers     []*Caller
 	Workers     []measure.Worker
-	RESPClients []*target.RESPClient // of workers that are no callers
+	RESPClients []*target.RESPClient // connections of custom workers; closed with the pool
 }
 
-// NewPool opens a session for each caller.
+// NewPool opens one session per caller. If batch is greater than 1, each call adds that many edges.
+// The pool must be closed.
 func NewPool(ctx context.Context, s target.Server, mix *workload.Mix, callers, batch int, salt uint64) (*Pool, error) {
 	c := &Pool{}
 	for i := range callers {
@@ -124,6 +126,7 @@ func NewPool(ctx context.Context, s target.Server, mix *workload.Mix, callers, b
 	return c, nil
 }
 
+// Close closes all sessions and connections.
 func (c *Pool) Close() error {
 	var errs []error
 	for _, caller := range c.Callers {
@@ -135,7 +138,7 @@ func (c *Pool) Close() error {
 	return errors.Join(errs...)
 }
 
-// positiveShare is the share of answers that were "yes", over all rounds.
+// positiveShare returns the fraction of lookups and writes that found or changed an edge.
 func (c *Pool) positiveShare() float64 {
 	positive, total := int64(0), int64(0)
 	for _, caller := range c.Callers {

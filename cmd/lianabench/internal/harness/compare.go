@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// Comparison is a load that several systems get in turn.
+// Comparison describes a load that is applied to several systems in alternating rounds.
 type Comparison struct {
 	Name, Description, Unit string
 	Rounds                  int
@@ -21,33 +21,31 @@ type Comparison struct {
 	Entries                 []*Entry
 }
 
-// Entry is one system in a contest.
+// Entry is one system and its workload in a Comparison.
 type Entry struct {
 	Label     string
 	System    *System
 	Mix       *workload.Mix
 	Callers   int
-	BatchSize int    // likes a call; up to 1: one
-	Salt      uint64 // sets apart entries that write to the same system
+	BatchSize int    // likes per call; 0 or 1 disables batching
+	Salt      uint64 // separates the streams of entries that write to the same system
 
-	Pool      *Pool // made by compare where there is none yet
+	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
 	total     measure.Result
 	serverCPU []float64
 	clientCPU []float64
 }
 
-// IdleTimeout bounds the pause that a system gets to finish its own work before
-// the next one is measured.
+// IdleTimeout limits the wait for a system's background work before the next measurement.
 const IdleTimeout = 3 * time.Second
 
-// Compare runs a contest: all entries in turn, round by round, and adds the
-// result to the report.
+// Compare runs every entry once per round, adds the result to the report and closes the pools.
 func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	defer func() {
 		for _, e := range c.Entries {
 			if e.Pool != nil {
-				// A session that cannot be closed any more has done its work.
+				// An error here does not affect the results.
 				_ = e.Pool.Close()
 			}
 		}
@@ -74,7 +72,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	return nil
 }
 
-// runRound drives one system once.
+// runRound applies the load to one entry and accumulates the results.
 func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round int) error {
 	var live atomic.Int64
 	load := c.Load
@@ -97,7 +95,6 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	return nil
 }
 
-// result forms the comparison.
 func (c *Comparison) result() report.Comparison {
 	out := report.Comparison{Name: c.Name, Description: c.Description, Unit: c.Unit, Rounds: c.Rounds}
 	for _, e := range c.Entries {
@@ -124,19 +121,19 @@ func (c *Comparison) result() report.Comparison {
 	return out
 }
 
-// maxPositiveShareGap is how far the shares of "yes" answers may lie apart before the
-// systems cannot have held the same data.
+// maxPositiveShareGap is the largest difference in the share of positive results that is plausible
+// for systems with the same data.
 const maxPositiveShareGap = 0.1
 
-// addWarnings notes what a reader must know before believing a comparison.
+// addWarnings notes conditions that make a comparison unreliable.
 func (h *Harness) addWarnings(c *report.Comparison) {
 	for _, cell := range c.Cells {
 		if math.Abs(cell.PositiveShare-c.Cells[0].PositiveShare) > maxPositiveShareGap {
-			h.Notef("%s: %s answered “yes” to %.0f %% of the questions, %s to %.0f %%; they did not do the same work.",
+			h.Notef("%s: %s had %.0f%% positive results but %s had %.0f%%, so they did different work.",
 				c.Name, c.Cells[0].Label, 100*c.Cells[0].PositiveShare, cell.Label, 100*cell.PositiveShare)
 		}
 		if cell.Rate.Min == 0 {
-			h.Notef("%s: %s answered nothing within a round; the rounds are too short for it.", c.Name, cell.Label)
+			h.Notef("%s: %s completed no calls in one round; use longer rounds.", c.Name, cell.Label)
 		}
 		if cell.Errors > 0 {
 			h.Notef("%s: %s failed %d times: %s", c.Name, cell.Label, cell.Errors, cell.FirstError)
@@ -144,8 +141,10 @@ func (h *Harness) addWarnings(c *report.Comparison) {
 	}
 }
 
-// MeasureDuring puts so many calls a second on until do returns.
-func (h *Harness) MeasureDuring(ctx context.Context, rate float64, callers *Pool, label string, do func(context.Context) error) (*measure.Result, error) {
+// MeasureDuring runs an open loop at rate calls per second until do returns.
+func (h *Harness) MeasureDuring(
+	ctx context.Context, rate float64, callers *Pool, label string, do func(context.Context) error) (*measure.Result, error,
+) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var live atomic.Int64
@@ -153,9 +152,10 @@ func (h *Harness) MeasureDuring(ctx context.Context, rate float64, callers *Pool
 	return runLoadDuring(ctx, measure.Load{Duration: 2 * time.Second, Rate: rate, Progress: &live}, callers, do)
 }
 
-// runLoadDuring puts a load on until do returns, in slices of the load's duration, as nobody
-// knows beforehand how long do takes.
-func runLoadDuring(ctx context.Context, load measure.Load, callers *Pool, do func(context.Context) error) (*measure.Result, error) {
+// runLoadDuring repeats the load until do returns, and merges the results.
+func runLoadDuring(
+	ctx context.Context, load measure.Load, callers *Pool, do func(context.Context) error) (*measure.Result, error,
+) {
 	total := &measure.Result{}
 	done := make(chan error, 1)
 	go func() { done <- do(ctx) }()

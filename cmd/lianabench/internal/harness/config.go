@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/kv/localpath"
 )
 
-// Config is what all commands share.
+// Config holds the flags that all commands share.
 type Config struct {
 	Targets []string
 	IDs     string
@@ -26,28 +26,31 @@ type Config struct {
 	Liana   target.LianaOptions
 }
 
-// AddFlags adds the common flags. Without targets there is no choice of them.
+// AddFlags registers the shared flags. targets is the default of --targets, or nil to omit that
+// flag.
 func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f := cmd.Flags()
 	if targets != nil {
-		f.StringSliceVar(&c.Targets, "targets", targets, "systems to measure, the first is compared with the others: liana, liana-stream, redis-fsync, redis, redis-bitmap, postgres")
+		f.StringSliceVar(&c.Targets, "targets", targets,
+			"systems to measure, with ratios relative to the first: liana, liana-stream, redis-fsync, redis, redis-bitmap, postgres")
 	}
-	f.StringVar(&c.IDs, "ids", "scattered", "vertex ids: scattered (over 62 bits) or dense (1 … n)")
-	f.Uint64Var(&c.Seed, "seed", 1, "seed of all operations")
-	f.StringVar(&c.WorkDir, "work-dir", os.TempDir(), "where the servers' data goes; the disk that is measured")
-	f.StringVarP(&c.Output, "output", "o", "table", "table or json, to standard output")
-	f.BoolVarP(&c.Quiet, "quiet", "q", false, "no progress on standard error")
+	f.StringVar(&c.IDs, "ids", "scattered", "vertex IDs: scattered (over 62 bits) or dense (1 to n)")
+	f.Uint64Var(&c.Seed, "seed", 1, "random seed of the workload")
+	f.StringVar(&c.WorkDir, "work-dir", os.TempDir(), "directory for server data, on the disk that you want to measure")
+	f.StringVarP(&c.Output, "output", "o", "table", "output format: table or json")
+	f.BoolVarP(&c.Quiet, "quiet", "q", false, "do not print progress to standard error")
 	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the server binary")
 	f.StringVar(&c.Liana.Addr, "liana-addr", "", "measure the running server at this gRPC address instead of starting one")
-	f.IntVar(&c.Liana.Shards, "shards", 0, "shards of a started lianad (0: its own default; 4 in a cluster)")
+	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default, or 4 in a cluster)")
 	f.IntVar(&c.Liana.Conns, "conns", 4, "gRPC connections, shared by all callers")
-	f.StringVar(&c.Liana.API, "api", target.APIMutate, "call for batches: mutate (MutateEdges) or stream (StreamMutations)")
-	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false, "writes wait for the edge only, not for its inverse")
-	f.BoolVar(&c.Liana.Linearizable, "linearizable", false, "reads confirm the leader")
+	f.StringVar(&c.Liana.API, "api", target.APIMutate, "RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
+	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false,
+		"wait only for the forward edge of each write, not for the inverse edge")
+	f.BoolVar(&c.Liana.Linearizable, "linearizable", false, "use linearizable reads")
 }
 
-// defaultLianad is the server that was built beside this program, or, under "go
-// run", the one in bin.
+// defaultLianad returns the lianad binary next to this executable. If there is none, as under "go
+// run", it returns bin/lianad.
 func defaultLianad() string {
 	if self, err := os.Executable(); err == nil {
 		sibling := filepath.Join(filepath.Dir(self), "lianad")
@@ -58,20 +61,20 @@ func defaultLianad() string {
 	return filepath.Join("bin", "lianad")
 }
 
-// Validate checks what is common to all commands.
+// Validate checks the shared flags, makes the lianad path absolute and returns the parsed --ids.
 func (c *Config) Validate() (workload.IDs, error) {
 	if c.Output != "table" && c.Output != "json" {
-		return workload.IDs{}, fmt.Errorf("--output: %q is neither table nor json", c.Output)
+		return workload.IDs{}, fmt.Errorf("--output: unknown format %q (allowed: table, json)", c.Output)
 	}
 	if c.Liana.API != target.APIMutate && c.Liana.API != target.APIStream {
-		return workload.IDs{}, fmt.Errorf("--api: %q is neither mutate nor stream", c.Liana.API)
+		return workload.IDs{}, fmt.Errorf("--api: unknown value %q (allowed: mutate, stream)", c.Liana.API)
 	}
 	if c.Targets != nil && len(c.Targets) == 0 {
-		return workload.IDs{}, errors.New("--targets: name at least one")
+		return workload.IDs{}, errors.New("--targets: at least one system is required")
 	}
 	for _, name := range c.Targets {
 		if !slices.Contains(target.Names(), name) {
-			return workload.IDs{}, fmt.Errorf("--targets: %q is none of %v", name, target.Names())
+			return workload.IDs{}, fmt.Errorf("--targets: unknown system %q (allowed: %v)", name, target.Names())
 		}
 	}
 	if strings.Contains(c.Liana.Addr, "@") {

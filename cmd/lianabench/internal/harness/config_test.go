@@ -15,7 +15,7 @@ func TestConfigRejectsURLs(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := c.Validate(); err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "s3cr") {
-			t.Errorf("--%s: got %v", flag, err)
+			t.Errorf("--%s: got %v, want an error that names the flag and hides the password", flag, err)
 		}
 	}
 }

@@ -13,14 +13,17 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// loaders and FillBatchSize shape the filling of a store.
+// Concurrency and batch size of Fill.
 const (
 	fillWorkers   = 8
 	FillBatchSize = 1000
 )
 
-// Fill adds edges to a system until next is at its end, and returns how many were new.
-func (h *Harness) Fill(ctx context.Context, s *System, label string, total int, next func(emit func(workload.Edge) error) error) (int, time.Duration, error) {
+// Fill writes all edges that next emits to s. It returns the number of new edges and the elapsed
+// time. The label and total are used only to display progress.
+func (h *Harness) Fill(
+	ctx context.Context, s *System, label string, total int, next func(emit func(workload.Edge) error) error) (int, time.Duration, error,
+) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var live, created atomic.Int64
@@ -44,7 +47,7 @@ func (h *Harness) Fill(ctx context.Context, s *System, label string, total int, 
 	return int(created.Load()), time.Since(start), sendErr
 }
 
-// sendBatches cuts the edges of next into batches, and closes the channel.
+// sendBatches groups the edges of next into batches, sends them and closes the channel.
 func sendBatches(ctx context.Context, batches chan<- []workload.Edge, next func(emit func(workload.Edge) error) error) error {
 	defer close(batches)
 	batch := make([]workload.Edge, 0, FillBatchSize)
@@ -69,7 +72,7 @@ func sendBatches(ctx context.Context, batches chan<- []workload.Edge, next func(
 	return err
 }
 
-// writeBatches is one loader.
+// writeBatches writes batches on one session until the channel is closed.
 func writeBatches(ctx context.Context, s *System, batches <-chan []workload.Edge, live, created *atomic.Int64) error {
 	session, err := s.Session(ctx)
 	if err != nil {
@@ -87,7 +90,7 @@ func writeBatches(ctx context.Context, s *System, batches <-chan []workload.Edge
 	return nil
 }
 
-// Preload fills a system with the graph of a mix.
+// Preload writes the initial graph of a mix, if it has one, and verifies the edge count.
 func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error {
 	if m.Graph == nil {
 		return nil
@@ -101,7 +104,8 @@ func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error
 	if n != m.Graph.Edges() {
 		return fmt.Errorf("%s has %d of %d edges after filling", s.Name(), n, m.Graph.Edges())
 	}
-	h.Progress.Logf("filled %s with %s likes at %s/s", s.Name(), report.Number(float64(n)), report.Number(float64(n)/elapsed.Seconds()))
+	h.Progress.Logf("filled %s with %s likes at %s/s", s.Name(), report.Number(float64(n)),
+		report.Number(float64(n)/elapsed.Seconds()))
 	measure.WaitIdle(s.PIDs(), IdleTimeout)
 	return nil
 }

@@ -1,3 +1,11 @@
+// Package harness manages the servers, clients and report of a benchmark run.
+//
+// [Run] creates a [Harness] and cleans up after it. A typical scenario starts servers with
+// [Harness.Start], loads data with [Harness.Preload] and measures with [Harness.Compare].
+//
+// A shared machine can be slow for minutes at a time. Compare therefore alternates between systems
+// (A B C A B C) and computes ratios within each round. After its round, each system gets time to
+// finish background work, so that the next system does not pay for it.
 package harness
 
 import (
@@ -17,8 +25,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
-// Harness is a run of the benchmark: the directory that its servers live in, the
-// servers, and the report that grows.
+// Harness owns the servers, temporary directory and report of one benchmark run. It is not safe for
+// concurrent use.
 type Harness struct {
 	Config      *Config
 	Dir         string
@@ -37,14 +45,14 @@ type System struct {
 	sampler *measure.Sampler
 }
 
-// newHarness makes the directory, measures the machine and needs a close.
+// newHarness creates the temporary directory and inspects the machine. The caller must call close.
 func newHarness(cfg *Config, title string) (*Harness, error) {
 	dir, err := os.MkdirTemp(cfg.WorkDir, "lianabench-")
 	if err != nil {
-		return nil, fmt.Errorf("make a directory for the servers: %w", err)
+		return nil, fmt.Errorf("create the work directory: %w", err)
 	}
 	h := &Harness{Config: cfg, Dir: dir, Progress: newProgress(cfg.Quiet), systems: map[string]*report.System{}}
-	// PostgreSQL runs under another account, which must get through to its data.
+	// PostgreSQL may run under another account, which needs access to its data directory.
 	if err := os.Chmod(dir, 0o755); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -54,7 +62,7 @@ func newHarness(cfg *Config, title string) (*Harness, error) {
 	}
 	h.Report = report.Report{Title: title, Command: strings.Join(os.Args, " "), Started: time.Now(), Machine: machine}
 	if machine.FileSystem == "tmpfs" {
-		h.Notef("The data lies on tmpfs, where an fsync costs nothing: figures of durable writes mean nothing. Use --work-dir.")
+		h.Notef("The data is on tmpfs, where fsync does nothing, so results for durable writes are invalid. Use --work-dir.")
 	}
 	return h, nil
 }
@@ -72,7 +80,7 @@ func (h *Harness) Notef(format string, args ...any) {
 	h.Report.Notes = append(h.Report.Notes, fmt.Sprintf(format, args...))
 }
 
-// Start runs a system with an empty store.
+// Start starts and registers the named system with an empty store. See target.Options for lists.
 func (h *Harness) Start(ctx context.Context, name string, lists bool) (*System, error) {
 	dir, err := h.NewDir(name)
 	if err != nil {
@@ -85,14 +93,14 @@ func (h *Harness) Start(ctx context.Context, name string, lists bool) (*System, 
 	return h.Register(server, dir), nil
 }
 
-// NewDir makes a directory for a system that is about to start.
+// NewDir creates a data directory for a system.
 func (h *Harness) NewDir(name string) (string, error) {
 	h.dirCount++
 	dir := filepath.Join(h.Dir, fmt.Sprintf("%d-%s", h.dirCount, strings.NewReplacer(" ", "-", ",", "").Replace(name)))
 	return dir, os.Mkdir(dir, 0o755)
 }
 
-// Register takes a started system into the lab's care.
+// Register takes ownership of a running server and its directory, and starts sampling its memory.
 func (h *Harness) Register(server target.Server, dir string) *System {
 	s := &System{Server: server, Dir: dir}
 	s.StartSampling()
@@ -105,14 +113,14 @@ func (h *Harness) Register(server target.Server, dir string) *System {
 	return s
 }
 
-// Step is a part of a run that measures several things.
+// Step is an independent part of a scenario.
 type Step struct {
 	Name string
 	Run  func(context.Context) error
 }
 
-// steps goes through the parts and returns how many failed. A part that fails is
-// noted, and the others are measured all the same. Systems of a part end with it.
+// RunSteps runs the steps in order and stops all servers after each. A failed step is noted in the
+// report and makes Run fail, but later steps still run. RunSteps returns an error only if ctx ends.
 func (h *Harness) RunSteps(ctx context.Context, steps []Step) error {
 	for _, p := range steps {
 		err := p.Run(ctx)
@@ -125,14 +133,13 @@ func (h *Harness) RunSteps(ctx context.Context, steps []Step) error {
 		if err != nil {
 			h.failedSteps++
 			h.Progress.Logf("%s FAILED: %v", p.Name, err)
-			h.Notef("Not measured, %s: %v", p.Name, err)
+			h.Notef("Step %q failed: %v", p.Name, err)
 		}
 	}
 	return nil
 }
 
-// StartSampling begins to sample the memory of the system's processes; unwatch ends it
-// and returns the most that was seen.
+// StartSampling starts sampling the memory of the system's current processes.
 func (s *System) StartSampling() { s.sampler = measure.StartSampler(s.PIDs()...) }
 
 func (s *System) stopSampling() uint64 {
@@ -144,7 +151,7 @@ func (s *System) stopSampling() uint64 {
 	return peak
 }
 
-// PeakMemory tells the most memory that the system has taken since it was watched.
+// PeakMemory returns the peak resident memory since StartSampling, in bytes.
 func (s *System) PeakMemory() uint64 {
 	if s.sampler == nil {
 		return 0
@@ -152,7 +159,7 @@ func (s *System) PeakMemory() uint64 {
 	return s.sampler.Peak()
 }
 
-// RecordPeakMemory adds what the sampler saw to the system's line of the report.
+// RecordPeakMemory stops sampling s, adds its peak memory to the report and returns it in bytes.
 func (h *Harness) RecordPeakMemory(s *System) uint64 {
 	peak := s.stopSampling()
 	system := h.systems[s.Name()]
@@ -160,7 +167,7 @@ func (h *Harness) RecordPeakMemory(s *System) uint64 {
 	return peak
 }
 
-// Stop ends a system and removes its data.
+// Stop stops a system and removes its data.
 func (h *Harness) Stop(s *System) error {
 	h.RecordPeakMemory(s)
 	err := s.Stop()
@@ -168,7 +175,7 @@ func (h *Harness) Stop(s *System) error {
 	return errors.Join(err, os.RemoveAll(s.Dir))
 }
 
-// close stops what still runs and removes the directory, whatever happened before.
+// close stops the remaining servers and removes the temporary directory.
 func (h *Harness) close() error {
 	var errs []error
 	for len(h.running) > 0 {
@@ -177,7 +184,7 @@ func (h *Harness) close() error {
 	return errors.Join(append(errs, os.RemoveAll(h.Dir))...)
 }
 
-// writeReport completes the report and writes it where the flags say.
+// writeReport completes the report and writes it in the configured format.
 func (h *Harness) writeReport(out io.Writer) error {
 	h.Report.Seconds = time.Since(h.Report.Started).Seconds()
 	h.Report.Systems = nil
@@ -191,8 +198,8 @@ func (h *Harness) writeReport(out io.Writer) error {
 	return h.Report.WriteTable(out)
 }
 
-// Run runs an experiment in a lab of its own and writes the report. The lab
-// is closed in any case.
+// Run calls scenario with a new Harness and, if it returns nil, writes the report to out. Run
+// always stops the servers and removes their data.
 func Run(cfg *Config, title string, out io.Writer, scenario func(*Harness) error) error {
 	h, err := newHarness(cfg, title)
 	if err != nil {

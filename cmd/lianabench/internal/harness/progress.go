@@ -12,8 +12,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 )
 
-// Progress tells on standard error what is going on: a line that is redrawn on
-// a terminal, a line for each finished step elsewhere.
+// Progress prints progress messages to standard error. On a terminal, it also shows a status line.
 type Progress struct {
 	mu         sync.Mutex
 	out        io.Writer
@@ -29,7 +28,7 @@ func newProgress(quiet bool) *Progress {
 	return &Progress{out: os.Stderr, isTerminal: err == nil && info.Mode()&os.ModeCharDevice != 0, start: time.Now()}
 }
 
-// Logf prints a finished step.
+// Logf prints a message prefixed with the elapsed time.
 func (p *Progress) Logf(format string, args ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -43,8 +42,8 @@ func (p *Progress) clear() {
 	}
 }
 
-// Track shows what is being done, with a count and its rate, until the
-// returned function is called.
+// Track shows done and its rate in the status line until stop is called. If total is positive, it
+// adds a progress bar.
 func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop func()) {
 	if !p.isTerminal {
 		return func() {}
@@ -77,7 +76,8 @@ func (p *Progress) draw(label string, done, total int64, elapsed time.Duration) 
 	if total > 0 {
 		const width = 20
 		full := int(min(done, total) * width / total)
-		text += fmt.Sprintf(" of %s [%s%s]", report.Number(float64(total)), strings.Repeat("#", full), strings.Repeat("·", width-full))
+		text += fmt.Sprintf(" of %s [%s%s]", report.Number(float64(total)), strings.Repeat("#", full),
+			strings.Repeat("·", width-full))
 	}
 	p.clear()
 	fmt.Fprintf(p.out, "%s  %s/s", text, report.Number(float64(done)/elapsed.Seconds()))

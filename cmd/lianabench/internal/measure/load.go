@@ -1,6 +1,9 @@
-// Package measure drives load and takes measurements: closed and open loops,
-// histograms, ratios over rounds, processor time and memory of processes, and
-// the facts of the machine. It knows no target.
+// Package measure generates load and records latency, throughput and resource usage. It is
+// independent of the system under test.
+//
+// A closed loop measures throughput: each worker starts a call when its previous call returns. An
+// open loop measures latency at a fixed rate. It times each call from its scheduled start, so a
+// stall counts against every call that it delays. This avoids coordinated omission.
 package measure
 
 import (
@@ -13,51 +16,48 @@ import (
 	"time"
 )
 
-// Worker is one caller. It is used by one goroutine.
+// Worker issues operations from one goroutine.
 type Worker interface {
-	// Prepare readies the next operation; its time is not measured.
+	// Prepare generates the next operation. It is not timed.
 	Prepare()
-	// Run carries it out.
+	// Run executes the prepared operation.
 	Run(ctx context.Context) (Outcome, error)
 }
 
-// Outcome tells what an operation was: its kind, a small number, and how many
-// units of work it did.
+// Outcome describes a completed operation. Kind selects the latency histogram, and Units is the
+// amount of work, such as the number of edges in a batch.
 type Outcome struct {
 	Kind  int
 	Units int
 }
 
-// Load says how workers are driven.
+// Load configures Run.
 type Load struct {
-	// Warmup is driven like the rest and not measured.
+	// Warmup is how long the load runs before measurement starts.
 	Warmup time.Duration
-	// Duration bounds the measured time, Count (if > 0) the measured operations.
+	// Duration limits the measured time. Count, if positive, limits the measured operations.
 	Duration time.Duration
 	Count    int64
-	// Rate > 0 makes the loop open: so many operations a second are due, whether
-	// or not earlier ones are answered, and latency runs from when each was due.
-	// With 0 each worker begins an operation when its last one is answered.
+	// Rate is the number of operations per second in an open loop. Zero selects a closed loop.
 	Rate float64
-	// Poisson spaces the due times of an open loop exponentially, else evenly.
+	// Poisson selects exponentially distributed arrival intervals instead of constant ones.
 	Poisson bool
 	Seed    uint64
-	// Progress, where set, counts measured units as they are done.
+	// Progress, if non-nil, is increased by the units of each measured operation.
 	Progress *atomic.Int64
 }
 
-// errorLimit is how many failed operations end a run: a target that is down
-// should not be measured failing.
+// errorLimit is the number of failed operations that aborts a run.
 const errorLimit = 100
 
-// drainTimeout is how long after its end a load waits for the last answers.
+// drainTimeout limits the wait for outstanding calls after the load ends.
 const drainTimeout = time.Minute
 
-// ErrTooManyErrors is wrapped by Run's error when it gave up.
+// ErrTooManyErrors means that Run reached the error limit or that every operation failed.
 var ErrTooManyErrors = errors.New("too many failed operations")
 
-// Run drives the workers and returns what was measured. Operations that are
-// answered after the measured time are waited for and not counted.
+// Run applies the load with one goroutine per worker and waits for all outstanding calls. In a
+// closed loop, calls that finish after the measured time are not counted.
 func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 	ctx, cancel := context.WithTimeout(parent, l.Warmup+2*l.Duration+drainTimeout)
 	defer cancel()
@@ -82,13 +82,13 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 		total.Missed = r.schedule.missed(r.end)
 	}
 	if total.Errors > 0 && (total.Errors >= errorLimit || total.Calls == 0) {
-		return total, fmt.Errorf("%w: %d, the first: %w", ErrTooManyErrors, total.Errors, total.FirstError)
+		return total, fmt.Errorf("%w: %d; first error: %w", ErrTooManyErrors, total.Errors, total.FirstError)
 	}
 	if err := parent.Err(); err != nil {
 		return total, err
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return total, fmt.Errorf("no end %v after the load's: %w", drainTimeout, ctx.Err())
+		return total, fmt.Errorf("calls are still running %v after the load ended: %w", drainTimeout, ctx.Err())
 	}
 	return total, nil
 }
@@ -99,12 +99,12 @@ type run struct {
 	cancel     context.CancelFunc
 	start, end time.Time
 	schedule   *schedule
-	measured   atomic.Int64 // operations given out after warm-up
-	finished   atomic.Int64 // when Count was reached, in ns after begin
+	measured   atomic.Int64 // operations started after the warm-up
+	finished   atomic.Int64 // nanoseconds from start until Count was reached
 	failed     atomic.Int64
 }
 
-// elapsed is the measured time: shorter than Duration where Count came first.
+// elapsed returns the measured time, which is less than Duration if Count was reached first.
 func (r *run) elapsed() time.Duration {
 	if ns := r.finished.Load(); ns > 0 {
 		return min(time.Duration(ns), r.load.Duration)
@@ -112,7 +112,6 @@ func (r *run) elapsed() time.Duration {
 	return r.load.Duration
 }
 
-// runWorker is one worker's loop.
 func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 	for ctx.Err() == nil {
 		w.Prepare()
@@ -139,8 +138,8 @@ func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 	}
 }
 
-// contextEnded tells whether ctx has ended. A connection's deadline may fire a moment
-// before the context's; such an error is the end, not a failure of the target.
+// contextEnded reports whether ctx is done or past its deadline. A connection deadline can fire
+// just before the context does, and that error must not count as a server failure.
 func contextEnded(ctx context.Context) bool {
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
 		<-ctx.Done()
@@ -148,9 +147,8 @@ func contextEnded(ctx context.Context) bool {
 	return ctx.Err() != nil
 }
 
-// grace is how long after the end answers of an open loop still count: each
-// operation that was due within the time belongs to the distribution, above all
-// the late ones.
+// grace returns how long after the end a response still counts. An open loop must include late
+// responses, or it would understate tail latency.
 func (r *run) grace() time.Duration {
 	if r.schedule != nil {
 		return r.load.Duration
@@ -158,8 +156,8 @@ func (r *run) grace() time.Duration {
 	return 0
 }
 
-// next returns when the worker's next operation is due, having waited for it,
-// and false at the end of the load.
+// next waits until the next operation is due and returns its scheduled time. It returns false when
+// the load has ended.
 func (r *run) next(ctx context.Context) (time.Time, bool) {
 	due := time.Now()
 	if r.schedule != nil {
@@ -177,13 +175,12 @@ func (r *run) next(ctx context.Context) (time.Time, bool) {
 	return due, true
 }
 
-// schedule gives out the due times of an open loop, one after another, to
-// whichever worker is free.
+// schedule assigns the start times of an open loop to whichever worker is free.
 type schedule struct {
 	mu   sync.Mutex
 	next time.Time
-	gap  time.Duration // mean
-	rng  *rand.Rand    // nil: even gaps
+	gap  time.Duration // mean interval between operations
+	rng  *rand.Rand    // nil for constant intervals
 }
 
 func newSchedule(l Load, start time.Time) *schedule {
@@ -194,8 +191,8 @@ func newSchedule(l Load, start time.Time) *schedule {
 	return s
 }
 
-// take returns the next due time before end, once it has come. An operation
-// that is overdue is given out at once, until grace after the end.
+// take waits for the next scheduled time before end and returns it. Overdue times are returned
+// immediately, until the grace period is over.
 func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration) (time.Time, bool) {
 	if time.Now().After(end.Add(grace)) {
 		return time.Time{}, false
@@ -229,7 +226,7 @@ func (s *schedule) interval() time.Duration {
 	return time.Duration(s.rng.ExpFloat64() * float64(s.gap))
 }
 
-// missed is the number of operations that were due before end and never begun.
+// missed returns the number of operations that were due before end but never started.
 func (s *schedule) missed(end time.Time) int64 {
 	if !s.next.Before(end) {
 		return 0

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// Machine is what a figure depends on besides the program.
+// Machine describes the hardware and software that a benchmark ran on.
 type Machine struct {
 	Cores      int     `json:"cores"`
 	CPU        string  `json:"cpu"`
@@ -23,10 +23,10 @@ type Machine struct {
 	FsyncP99us float64 `json:"fsync_4k_p99_us"`
 }
 
-// fsyncProbes at a few milliseconds each on a slow disk take a second.
+// fsyncProbes is the number of timed fsync calls. They take about a second on a slow disk.
 const fsyncProbes = 200
 
-// Inspect describes the machine and measures the disk under dir.
+// Inspect describes the machine and measures fsync latency in dir.
 func Inspect(dir string) (Machine, error) {
 	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), CPU: runtime.GOARCH, FileSystem: fileSystem(dir)}
 	proc, err := procfs.NewDefaultFS()
@@ -66,14 +66,14 @@ func Inspect(dir string) (Machine, error) {
 	return m, nil
 }
 
-// fileSystem names the file system under dir. On tmpfs an fsync costs nothing,
-// and durable writes of every target look far better than they are.
+// fileSystem returns the type of the file system that contains dir.
 func fileSystem(dir string) string {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil {
 		return "unknown"
 	}
-	names := map[int64]string{0xef53: "ext4", 0x58465342: "xfs", 0x9123683e: "btrfs", 0x01021994: "tmpfs", 0x794c7630: "overlay", 0x2fc12fc1: "zfs"}
+	names := map[int64]string{0xef53: "ext4", 0x58465342: "xfs", 0x9123683e: "btrfs", 0x01021994: "tmpfs",
+		0x794c7630: "overlay", 0x2fc12fc1: "zfs"}
 	if name, ok := names[int64(st.Type)]; ok {
 		return name
 	}

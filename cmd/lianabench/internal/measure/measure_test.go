@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeWorker answers after what delay says.
+// fakeWorker takes the latency and error of its nth call from delay and err.
 type fakeWorker struct {
 	prepared, ran int
 	delay         func(n int) time.Duration
@@ -44,18 +44,20 @@ func TestClosedLoopMeasuresAfterWarmup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeWorker{delay: constant(2 * time.Millisecond)}
 		var live atomic.Int64
-		r, err := Run(t.Context(), Load{Warmup: 100 * time.Millisecond, Duration: 200 * time.Millisecond, Progress: &live}, []Worker{w})
+		r, err := Run(t.Context(), Load{Warmup: 100 * time.Millisecond, Duration: 200 * time.Millisecond, Progress: &live},
+			[]Worker{w})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if r.Calls < 5 || r.Calls > 100 || int64(w.ran) < r.Calls+3 {
-			t.Errorf("%d calls measured of %d", r.Calls, w.ran)
+			t.Errorf("measured %d of %d calls, want the warm-up excluded", r.Calls, w.ran)
 		}
 		if r.Units != 3*r.Calls || live.Load() != r.Units || len(r.Kinds) != 2 || r.All().TotalCount() != r.Calls {
-			t.Errorf("units %d, live %d, kinds %d, latencies %d of %d calls", r.Units, live.Load(), len(r.Kinds), r.All().TotalCount(), r.Calls)
+			t.Errorf("units %d, live %d, kinds %d, latencies %d of %d calls", r.Units, live.Load(), len(r.Kinds),
+				r.All().TotalCount(), r.Calls)
 		}
 		if p50 := Micros(r.All(), 50); p50 < 2000 || p50 > 50_000 {
-			t.Errorf("p50 %v µs of a call of 2 ms", p50)
+			t.Errorf("p50 = %v µs, want about 2 ms", p50)
 		}
 		if want := float64(r.Units) / 0.2; math.Abs(r.Rate()-want) > 1 {
 			t.Errorf("rate %v, want %v", r.Rate(), want)
@@ -68,13 +70,13 @@ func TestCountEndsTheLoad(t *testing.T) {
 		workers := []Worker{&fakeWorker{delay: constant(time.Millisecond)}, &fakeWorker{delay: constant(time.Millisecond)}}
 		r, err := Run(t.Context(), Load{Duration: time.Minute, Count: 40}, workers)
 		if err != nil || r.Calls != 40 || r.Elapsed > 5*time.Second || r.Elapsed < 20*time.Millisecond {
-			t.Errorf("%d calls in %v (error %v)", r.Calls, r.Elapsed, err)
+			t.Errorf("got %d calls in %v (error %v), want 40 in about 20ms", r.Calls, r.Elapsed, err)
 		}
 	})
 }
 
-// A target that stands still for 300 ms delays all operations that were due
-// meanwhile. A closed loop would show one slow call out of many.
+// A 300 ms stall delays all operations that are due during it. A closed loop would record only one
+// slow call per worker.
 func TestOpenLoopIncludesQueueingDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -93,14 +95,14 @@ func TestOpenLoopIncludesQueueingDelay(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r.Calls < 990 || r.Calls > 1001 || r.Missed != 0 {
-			t.Errorf("%d calls, %d missed, of 1000 due", r.Calls, r.Missed)
+			t.Errorf("got %d calls and %d missed, want about 1000 and 0", r.Calls, r.Missed)
 		}
-		// 300 of 1000 operations fell due in the stall: the slowest fifth waited over 100 ms.
+		// 300 of 1000 operations are due during the stall, so the slowest 20% wait over 100 ms.
 		if p80 := Micros(r.All(), 80); p80 < 80_000 {
-			t.Errorf("p80 = %.0f µs: the wait of operations that were due in the stall is missing", p80)
+			t.Errorf("p80 = %.0f µs, want at least 80 ms of queueing delay", p80)
 		}
 		if p50 := Micros(r.All(), 50); p50 > 60_000 {
-			t.Errorf("p50 = %.0f µs: operations after the stall wait too", p50)
+			t.Errorf("p50 = %.0f µs, want at most 60 ms", p50)
 		}
 	})
 }
@@ -113,19 +115,20 @@ func TestOpenLoopReportsMissedCalls(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r.Missed < 150 || r.Calls+r.Missed < 190 || r.Calls+r.Missed > 201 {
-			t.Errorf("%d calls and %d missed of 200 due", r.Calls, r.Missed)
+			t.Errorf("got %d calls and %d missed, want about 200 in total and at least 150 missed", r.Calls, r.Missed)
 		}
 		if slowest := Micros(r.All(), 100); slowest < 150_000 {
-			t.Errorf("slowest operation waited %.0f µs", slowest)
+			t.Errorf("max latency = %.0f µs, want at least 150 ms", slowest)
 		}
 	})
 }
 
 func TestPoissonArrivalsKeepTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, err := Run(t.Context(), Load{Duration: 500 * time.Millisecond, Rate: 4000, Poisson: true, Seed: 9}, []Worker{&fakeWorker{}, &fakeWorker{}})
+		r, err := Run(t.Context(), Load{Duration: 500 * time.Millisecond, Rate: 4000, Poisson: true, Seed: 9},
+			[]Worker{&fakeWorker{}, &fakeWorker{}})
 		if err != nil || r.Calls < 1800 || r.Calls > 2200 {
-			t.Errorf("%d calls of about 2000 (error %v)", r.Calls, err)
+			t.Errorf("got %d calls (error %v), want about 2000", r.Calls, err)
 		}
 	})
 }
@@ -158,7 +161,7 @@ func TestCanceledLoadReturnsContextError(t *testing.T) {
 		defer cancel()
 		_, err := Run(ctx, Load{Duration: time.Minute}, []Worker{&fakeWorker{delay: constant(time.Millisecond)}})
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("error %v", err)
+			t.Errorf("got unexpected error value %v", err)
 		}
 	})
 }
@@ -173,19 +176,19 @@ func TestSpreadAndRatio(t *testing.T) {
 	if s := SpreadOf(nil); s != (Spread{}) {
 		t.Errorf("none: %+v", s)
 	}
-	// The second round was slow for both: the ratio does not move.
+	// The second round is slow for both systems, which must not affect the ratio.
 	if s := RatioOf([]float64{200, 20, 300}, []float64{100, 10, 100}); s != (Spread{2, 2, 3}) {
 		t.Errorf("ratio: %+v", s)
 	}
 	if s := RatioOf([]float64{1}, []float64{0}); s != (Spread{}) {
-		t.Errorf("ratio to nothing: %+v", s)
+		t.Errorf("ratio with a zero denominator = %+v, want the zero Spread", s)
 	}
 }
 
 func TestQuantiles(t *testing.T) {
 	h := NewHistogram()
 	if Quantiles(h) != nil {
-		t.Error("quantiles of nothing")
+		t.Error("got quantiles for an empty histogram, want nil")
 	}
 	for i := 1; i <= 1000; i++ {
 		RecordLatency(h, time.Duration(i)*time.Millisecond)
@@ -202,7 +205,7 @@ func TestQuantiles(t *testing.T) {
 }
 
 func TestUsageIncludesChildProcesses(t *testing.T) {
-	// The shell's child burns processor time; head bounds it.
+	// The shell's children use a bounded amount of CPU time.
 	cmd := exec.Command("/bin/sh", "-c", "head -c 1000000000 /dev/zero | cksum >/dev/null; sleep 60 & wait")
 	self := SelfCPU()
 	if err := cmd.Start(); err != nil {
@@ -221,7 +224,7 @@ func TestUsageIncludesChildProcesses(t *testing.T) {
 			t.Errorf("peak resident %d bytes", peak)
 		}
 		if u := UsageOf(cmd.Process.Pid); u != (Usage{}) {
-			t.Errorf("usage of an ended process: %+v", u)
+			t.Errorf("usage of an exited process = %+v, want zero", u)
 		}
 	}()
 	deadline := time.Now().Add(time.Minute)
@@ -231,7 +234,7 @@ func TestUsageIncludesChildProcesses(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	for sampler.Peak() < 100<<10 { // it first looked before the shell was there
+	for sampler.Peak() < 100<<10 { // The first sample may precede the start of the shell.
 		if time.Now().After(deadline) {
 			t.Fatalf("peak resident %d bytes", sampler.Peak())
 		}
@@ -240,10 +243,10 @@ func TestUsageIncludesChildProcesses(t *testing.T) {
 	WaitIdle([]int{cmd.Process.Pid}, 5*time.Second)
 	child, own := UsageOf(cmd.Process.Pid).CPU, SelfCPU()-self
 	if all := UsageOf(os.Getpid()).CPU; own <= 0 || all < child+own/2 {
-		t.Errorf("own time %v, the child's %v, together %v", own, child, all)
+		t.Errorf("CPU time: self %v, child %v, total %v; want the total to include both", own, child, all)
 	}
 	if UsageOf(os.Getpid()).Resident < 1<<20 {
-		t.Error("this test takes less than 1 MiB")
+		t.Error("resident memory of the test is below 1 MiB")
 	}
 }
 

@@ -14,22 +14,21 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// Usage is what a process and those it started use, as /proc tells.
+// Usage is the resource usage of a process tree.
 type Usage struct {
-	// CPU is processor time, user and system together.
+	// CPU is the sum of user and system time.
 	CPU time.Duration
-	// Resident memory in bytes. Pages that several processes share count once.
+	// Resident is the resident memory in bytes. Shared pages count once.
 	Resident uint64
-	// DiskRead and DiskWritten are bytes that went from and to storage.
+	// DiskRead and DiskWritten count bytes of storage I/O.
 	DiskRead, DiskWritten uint64
 }
 
-// clockTick is the unit of processor time in /proc: USER_HZ, 100 a second on
-// every Linux that Go runs on.
+// clockTick is the unit of CPU time in /proc (1/USER_HZ).
 const clockTick = 10 * time.Millisecond
 
-// UsageOf sums over processes and their descendants. A process that is gone counts as
-// nothing, so the usage of an ended process is the zero Usage.
+// UsageOf returns the total usage of the processes and their descendants. It skips processes that
+// no longer exist.
 func UsageOf(pids ...int) Usage {
 	var u Usage
 	var file, shared uint64
@@ -53,8 +52,7 @@ func UsageOf(pids ...int) Usage {
 	return u
 }
 
-// SelfCPU is the processor time of this process alone, without the servers that
-// it started.
+// SelfCPU returns the CPU time of this process, excluding its children.
 func SelfCPU() time.Duration {
 	var r syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
@@ -63,7 +61,8 @@ func SelfCPU() time.Duration {
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// family returns the processes and their descendants.
+// ProcessTree returns pids followed by their descendants. It reads the kernel's lists of children,
+// because procfs can find them only by scanning every process on the machine.
 func ProcessTree(pids []int) []int {
 	all := slices.Clone(pids)
 	for i := 0; i < len(all); i++ {
@@ -80,9 +79,8 @@ func ProcessTree(pids []int) []int {
 	return all
 }
 
-// cpuTime is the greater of two accounts: that of the scheduler, to the
-// nanosecond, which forgets threads that ended, and that of the process, in
-// ticks, which forgets none and adds children that were waited for.
+// cpuTime returns the larger of two measurements. Scheduler statistics have nanosecond resolution
+// but omit exited threads. Process ticks are coarse but include exited threads and reaped children.
 func cpuTime(proc procfs.Proc) time.Duration {
 	var scheduled, ticks time.Duration
 	threads, _ := procfs.AllThreads(proc.PID) // The process may have exited.
@@ -97,18 +95,17 @@ func cpuTime(proc procfs.Proc) time.Duration {
 	return max(scheduled, ticks)
 }
 
-// Sampler watches the memory of processes from Watch to Stop.
+// Sampler tracks the peak resident memory of a process tree.
 type Sampler struct {
 	quit, done chan struct{}
 	peak       atomic.Uint64
 }
 
-// sampleInterval is far shorter than memory takes to grow by a share that matters, and so
-// long that reading /proc of three nodes takes no processor time that counts: at five times
-// a second that was 4 % of what two cores did.
+// sampleInterval keeps the overhead low. Sampling three nodes five times per second costs about 4%
+// of two cores.
 const sampleInterval = time.Second
 
-// StartSampler starts a sampler. It needs a Stop.
+// StartSampler starts sampling pids and their descendants. The caller must call Stop.
 func StartSampler(pids ...int) *Sampler {
 	s := &Sampler{quit: make(chan struct{}), done: make(chan struct{})}
 	go func() {
@@ -127,19 +124,18 @@ func StartSampler(pids ...int) *Sampler {
 	return s
 }
 
-// Stop ends the sampler and returns the most resident memory seen, in bytes.
+// Stop stops sampling and returns the peak resident memory in bytes.
 func (s *Sampler) Stop() uint64 {
 	close(s.quit)
 	<-s.done
 	return s.peak.Load()
 }
 
-// Peak is the most resident memory seen so far, in bytes.
+// Peak returns the peak resident memory so far, in bytes.
 func (s *Sampler) Peak() uint64 { return s.peak.Load() }
 
-// WaitIdle waits until the processes use less than a twentieth of a processor, so
-// that work it does behind its load is not charged to the next target; at most
-// for the given time.
+// WaitIdle waits until the processes use at most 5% of a core, or until the timeout. This keeps
+// background work such as compaction from slowing the next measurement.
 func WaitIdle(pids []int, timeout time.Duration) {
 	const interval = 100 * time.Millisecond
 	last := UsageOf(pids...).CPU

@@ -7,23 +7,23 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Range and precision of latencies: 1 µs to 2 minutes in nanoseconds, 3 digits.
+// Histograms hold nanoseconds, from 1 µs to 2 minutes, with three significant digits.
 const (
 	latencyMin    = int64(time.Microsecond)
 	latencyMax    = int64(2 * time.Minute)
 	latencyDigits = 3
 )
 
-// Result is what a load measured.
+// Result holds the measurements of a load.
 type Result struct {
 	Elapsed time.Duration
-	// Calls are operations that were answered in time, Units the work in them.
+	// Calls counts the measured operations that succeeded. Units is the sum of their Outcome.Units.
 	Calls, Units int64
 	Errors       int64
 	FirstError   error
-	// Missed operations of an open loop were due and never begun.
+	// Missed counts the operations of an open loop that were due but never started.
 	Missed int64
-	// Kinds are the latencies by kind of operation.
+	// Kinds holds a latency histogram for each Outcome.Kind.
 	Kinds map[int]*hdrhistogram.Histogram
 }
 
@@ -34,7 +34,7 @@ func NewHistogram() *hdrhistogram.Histogram {
 	return hdrhistogram.New(latencyMin, latencyMax, latencyDigits)
 }
 
-// RecordLatency adds a latency; one beyond the range counts as its limit.
+// RecordLatency adds d to h, clamped to the histogram's range.
 func RecordLatency(h *hdrhistogram.Histogram, d time.Duration) {
 	_ = h.RecordValue(min(max(int64(d), latencyMin), latencyMax))
 }
@@ -57,7 +57,8 @@ func (r *Result) recordError(err error) {
 	}
 }
 
-// Merge adds what another load measured, beside this one (then Elapsed is 0 in it) or after it.
+// Merge adds o to r. Elapsed times are summed, so o.Elapsed must be 0 if the loads ran
+// concurrently.
 func (r *Result) Merge(o *Result) {
 	if r.Kinds == nil {
 		r.Kinds = map[int]*hdrhistogram.Histogram{}
@@ -78,7 +79,7 @@ func (r *Result) Merge(o *Result) {
 	}
 }
 
-// Rate is units per second.
+// Rate returns the throughput in units per second.
 func (r *Result) Rate() float64 {
 	if r.Elapsed <= 0 {
 		return 0
@@ -95,15 +96,15 @@ func (r *Result) All() *hdrhistogram.Histogram {
 	return all
 }
 
-// Spread is the median of some values with the least and the greatest of them.
+// Spread is the median and range of a set of samples.
 type Spread struct {
 	Median float64 `json:"median"`
 	Min    float64 `json:"min"`
 	Max    float64 `json:"max"`
 }
 
-// SpreadOf returns the zero Spread for no values. The median of an even number
-// of values is the mean of the middle two.
+// SpreadOf returns the median and range of values, or the zero Spread if there are none. The median
+// of an even number of values is the mean of the middle two.
 func SpreadOf(values []float64) Spread {
 	if len(values) == 0 {
 		return Spread{}
@@ -118,8 +119,8 @@ func SpreadOf(values []float64) Spread {
 	return Spread{Median: median, Min: v[0], Max: v[len(v)-1]}
 }
 
-// RatioOf compares round by round, so that what slows the machine for a while
-// touches both sides: the spread of a[i]/b[i].
+// RatioOf returns the spread of a[i]/b[i], skipping zero denominators. Pairing rounds cancels out
+// temporary slowdowns that affect both systems.
 func RatioOf(a, b []float64) Spread {
 	var ratios []float64
 	for i := range min(len(a), len(b)) {
@@ -136,7 +137,7 @@ type Quantile struct {
 	Micros  float64 `json:"us"`
 }
 
-// Quantiles returns the points that reports show; none of an empty histogram.
+// Quantiles returns the percentiles that reports include, or nil if h is empty.
 func Quantiles(h *hdrhistogram.Histogram) []Quantile {
 	if h.TotalCount() == 0 {
 		return nil
@@ -148,7 +149,7 @@ func Quantiles(h *hdrhistogram.Histogram) []Quantile {
 	return out
 }
 
-// Micros is the latency at a percentile, in microseconds.
+// Micros returns the latency at a percentile, in microseconds.
 func Micros(h *hdrhistogram.Histogram, percent float64) float64 {
 	return float64(h.ValueAtPercentile(percent)) / 1000
 }

@@ -5,8 +5,7 @@ import (
 	"math"
 )
 
-// Number writes a figure with three digits that say something, and thousands
-// set apart.
+// Number formats v with thousands separators and up to two decimal places.
 func Number(v float64) string {
 	switch a := math.Abs(v); {
 	case a == 0:
@@ -28,7 +27,7 @@ func Number(v float64) string {
 	return digits + out
 }
 
-// Micros writes a time given in microseconds in a fitting unit.
+// Micros formats a number of microseconds as µs, ms or s. Zero is shown as a dash.
 func Micros(us float64) string {
 	switch {
 	case us == 0:
@@ -43,7 +42,7 @@ func Micros(us float64) string {
 	return fmt.Sprintf("%.1f s", us/1e6)
 }
 
-// Bytes writes a size in a fitting unit of 1024.
+// Bytes formats a size as KiB, MiB or GiB. Zero is shown as a dash.
 func Bytes(b uint64) string {
 	switch v := float64(b); {
 	case b == 0:

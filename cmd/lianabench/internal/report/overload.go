@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// OverloadPhase is one load of the overload benchmark, and the point reads that ran beside it.
+// OverloadPhase holds the results of one overload phase and its concurrent point reads.
 type OverloadPhase struct {
 	Name string `json:"name"`
 	// Goodput is in Unit per second. It counts only calls that succeeded completely and in time.
@@ -35,7 +35,6 @@ func (c Calls) SuccessRate() float64 {
 	return float64(c.Succeeded) / float64(max(c.Succeeded+c.Rejected+c.Failed, 1))
 }
 
-// row formats the phase as a table row.
 func (p OverloadPhase) row() []string {
 	changes := "unknown"
 	if p.LeaderChanges != nil {

@@ -1,5 +1,4 @@
-// Package report holds what a benchmark found and writes it: as tables for
-// people, as JSON, and as one HTML file with charts that needs nothing else.
+// Package report defines the results of a benchmark run and writes them as text tables or JSON.
 package report
 
 import (
@@ -10,15 +9,15 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 )
 
-// Report is everything that one run found. Rates are in units a second,
-// latencies in microseconds, sizes in bytes.
+// Report holds the results of one run. Unless a unit is given, rates are per second, latencies are
+// in microseconds and sizes are in bytes.
 type Report struct {
 	Title   string          `json:"title"`
 	Command string          `json:"command"`
 	Started time.Time       `json:"started"`
 	Seconds float64         `json:"seconds"`
 	Machine measure.Machine `json:"machine"`
-	// Scale tells how far a run is from the full one; empty for a full run.
+	// Scale describes how the run was scaled down. It is empty for a full run.
 	Scale    string          `json:"scale,omitempty"`
 	Metrics  []Metric        `json:"metrics,omitempty"`
 	Loads    []Comparison    `json:"loads,omitempty"`
@@ -37,40 +36,40 @@ type Metric struct {
 	Value measure.Spread `json:"value"`
 }
 
-// System is a system that was measured.
+// System describes a system under test.
 type System struct {
 	Name     string   `json:"name"`
-	Settings []string `json:"facts"`
-	// PeakResident is the most memory it took under all loads of the run.
+	Settings []string `json:"settings"`
+	// PeakResident is the peak memory usage over the whole run.
 	PeakResident uint64 `json:"peak_resident_bytes,omitempty"`
 }
 
-// Comparison is one load, given to several systems in turn.
+// Comparison holds the results of several systems under the same load.
 type Comparison struct {
 	Name        string `json:"name"`
-	Description string `json:"about"`
-	Unit        string `json:"unit"` // what a rate counts: "likes", "tests", "operations"
+	Description string `json:"description"`
+	Unit        string `json:"unit"` // unit of work, such as "likes" or "lookups"
 	Rounds      int    `json:"rounds"`
 	Cells       []Cell `json:"cells"`
 }
 
-// Cell is one system under one load.
+// Cell holds the results of one system in a Comparison.
 type Cell struct {
 	Label  string `json:"label"`
 	Target string `json:"target"`
-	// PerRound are the rates of the rounds, Rate their median and bounds.
+	// PerRound holds the throughput of each round. Rate is their median and range.
 	PerRound []float64      `json:"per_round"`
 	Rate     measure.Spread `json:"rate"`
-	// Ratio is the first cell of the comparison to this one, round by round.
+	// Ratio is the throughput of the first cell divided by that of this cell, per round.
 	Ratio   measure.Spread     `json:"first_to_this"`
 	Latency []measure.Quantile `json:"latency"`
 	Kinds   []KindLatency      `json:"kinds,omitempty"`
-	// ServerCPU and ClientCPU are processors in use, on average.
+	// ServerCPU and ClientCPU are the average numbers of busy cores.
 	ServerCPU float64 `json:"server_cpu"`
 	ClientCPU float64 `json:"client_cpu"`
-	// PositiveShare is the share of answers that were "yes" (there, new, deleted); it is
-	// alike for systems that hold the same data.
-	PositiveShare float64 `json:"yes_share"`
+	// PositiveShare is the fraction of lookups and writes that found or changed an edge. It is
+	// similar for systems that hold the same data.
+	PositiveShare float64 `json:"positive_share"`
 	PeakResident  uint64  `json:"peak_resident_bytes,omitempty"`
 	Calls         int64   `json:"calls"`
 	Errors        int64   `json:"errors,omitempty"`
@@ -86,7 +85,7 @@ type KindLatency struct {
 	P99   float64 `json:"p99_us"`
 }
 
-// Quantile returns the latency at a percentile that Quantiles gives, else 0.
+// Quantile returns the latency at a percentile, or 0 if that percentile was not recorded.
 func (c *Cell) Quantile(percent float64) float64 {
 	for _, q := range c.Latency {
 		if q.Percent == percent {
@@ -96,15 +95,15 @@ func (c *Cell) Quantile(percent float64) float64 {
 	return 0
 }
 
-// Curve is what operations on one list cost as it grows.
+// Curve holds the cost of list operations at several list lengths.
 type Curve struct {
 	Name        string  `json:"name"`
 	Target      string  `json:"target"`
-	Description string  `json:"about"`
+	Description string  `json:"description"`
 	Points      []Point `json:"points"`
 }
 
-// Point is a list of N edges, and a list that stays small, asked alike.
+// Point compares operations on a list of one length with those on a small reference list.
 type Point struct {
 	Edges int      `json:"edges"`
 	Small int      `json:"small_list_edges"`
@@ -118,41 +117,41 @@ type OpCost struct {
 	Calls int64   `json:"calls"`
 	P50   float64 `json:"p50_us"`
 	P99   float64 `json:"p99_us"`
-	// SmallP50 is the same on the small list, Ratio P50 over it.
+	// SmallP50 and SmallP99 are the latencies on the reference list. Ratio is P50 / SmallP50.
 	SmallP50 float64 `json:"small_p50_us"`
 	SmallP99 float64 `json:"small_p99_us"`
 	Ratio    float64 `json:"ratio"`
-	// ServerCPU is processor time of the server a call, in microseconds; what it
-	// does behind the call falls into it too. Disk is what it wrote to disk and read from it, in bytes a call.
+	// ServerCPU, Written and Read are the server's CPU time and disk I/O per call, including
+	// background work.
 	ServerCPU float64 `json:"server_cpu_us"`
 	Written   float64 `json:"disk_written_bytes"`
 	Read      float64 `json:"disk_read_bytes"`
 }
 
-// Size is the space that likes take.
+// Size is the disk usage of a system after compaction.
 type Size struct {
 	Name     string  `json:"name"`
 	Target   string  `json:"target"`
 	Likes    int     `json:"likes"`
 	LoadRate float64 `json:"load_rate"`
 	Parts    []Part  `json:"parts"`
-	// PerLike sums the parts that are not apart.
+	// PerLike is the total size of the parts that are not excluded, divided by Likes.
 	PerLike      float64 `json:"bytes_per_like"`
 	PeakResident uint64  `json:"peak_resident_bytes"`
 }
 
-// Part is a part of the space on disk.
+// Part is one component of disk usage.
 type Part struct {
 	Name     string `json:"name"`
 	Bytes    uint64 `json:"bytes"`
-	Excluded bool   `json:"apart,omitempty"`
+	Excluded bool   `json:"excluded,omitempty"`
 }
 
-// Restart is a return to service after kill -9.
+// Restart is the result of a restart after kill -9.
 type Restart struct {
 	Target string `json:"target"`
 	Likes  int    `json:"likes"`
-	// Seconds run from the start of the process to the first right answer.
+	// Seconds is the time from process start to the first correct read.
 	Seconds  float64 `json:"seconds"`
 	Resident uint64  `json:"resident_bytes"`
 }
@@ -164,7 +163,7 @@ func (r *Report) WriteJSON(w io.Writer) error {
 	return enc.Encode(r)
 }
 
-// WorstRatio is the greatest of the ratios of a point.
+// WorstRatio returns the highest Ratio of any operation.
 func (p *Point) WorstRatio() float64 {
 	worst := 0.0
 	for _, o := range p.Ops {

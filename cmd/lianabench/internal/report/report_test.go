@@ -11,26 +11,29 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 )
 
-// sampleReport is a report with something in every part, and with characters that
-// must not reach a page as they are.
 func sampleReport() *Report {
 	quantiles := func(f float64) []measure.Quantile {
 		return []measure.Quantile{{Percent: 0, Micros: 100 * f}, {Percent: 50, Micros: 800 * f}, {Percent: 99, Micros: 5000 * f},
 			{Percent: 99.9, Micros: 20_000 * f}, {Percent: 99.99, Micros: 30_000 * f}, {Percent: 100, Micros: 90_000 * f}}
 	}
 	op := func(name string, p50 float64) OpCost {
-		return OpCost{Op: name, Calls: 500, P50: p50, P99: 2 * p50, SmallP50: 100, SmallP99: 180, Ratio: p50 / 100, ServerCPU: 40, Written: 300, Write: name == "add"}
+		return OpCost{Op: name, Calls: 500, P50: p50, P99: 2 * p50, SmallP50: 100, SmallP99: 180, Ratio: p50 / 100,
+			ServerCPU: 40, Written: 300, Write: name == "add"}
 	}
 	return &Report{
 		Title: "A <report> & more", Command: `lianabench run --mix "write"`, Started: time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC), Seconds: 125.5,
-		Machine: measure.Machine{Cores: 2, CPU: "test", MemoryMiB: 4096, Kernel: "6.1", Go: "go1.26", FileSystem: "ext4", FsyncP50us: 500, FsyncP99us: 900},
+		Machine: measure.Machine{Cores: 2, CPU: "test", MemoryMiB: 4096, Kernel: "6.1", Go: "go1.26", FileSystem: "ext4",
+			FsyncP50us: 500, FsyncP99us: 900},
 		Scale:   "A quick run.",
 		Metrics: []Metric{{Name: "failover time", Unit: "s", Value: measure.Spread{Median: 4, Min: 3, Max: 5}}},
 		Loads: []Comparison{{Name: "write", Description: "64 callers", Unit: "likes", Rounds: 3, Cells: []Cell{
-			{Label: "liana", Target: "liana", PerRound: []float64{20_000, 21_000, 22_000}, Rate: measure.Spread{Median: 21_000, Min: 20_000, Max: 22_000},
-				Ratio: measure.Spread{Median: 1, Min: 1, Max: 1}, Latency: quantiles(1), ServerCPU: 1.1, ClientCPU: 0.5, PeakResident: 300 << 20,
-				Kinds: []KindLatency{{Kind: "add", Calls: 12_345, P50: 800, P99: 5000}}},
-			{Label: "<script>", Target: "x", Rate: measure.Spread{Median: 7000, Min: 6500, Max: 7100}, Ratio: measure.Spread{Median: 3, Min: 2.9, Max: 3.1},
+			{Label: "liana", Target: "liana", PerRound: []float64{20_000, 21_000, 22_000},
+				Rate:  measure.Spread{Median: 21_000, Min: 20_000, Max: 22_000},
+				Ratio: measure.Spread{Median: 1, Min: 1, Max: 1}, Latency: quantiles(1), ServerCPU: 1.1, ClientCPU: 0.5,
+				PeakResident: 300 << 20,
+				Kinds:        []KindLatency{{Kind: "add", Calls: 12_345, P50: 800, P99: 5000}}},
+			{Label: "<script>", Target: "x", Rate: measure.Spread{Median: 7000, Min: 6500, Max: 7100},
+				Ratio:   measure.Spread{Median: 3, Min: 2.9, Max: 3.1},
 				Latency: quantiles(3), Errors: 2, FirstError: "boom <b>", Missed: 7},
 		}}},
 		Curves: []Curve{{Name: "One list grows", Target: "liana", Description: "one caller", Points: []Point{
@@ -50,8 +53,9 @@ func TestWriteTable(t *testing.T) {
 	if err := sampleReport().WriteTable(&b); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"21,000 (20,000–22,000)", "3.00 (2.90–3.10)", "2 errors: boom <b>; 7 due and never begun", "2,000,000",
-		"state 30.0, change log 9.00 (apart)", "0.82 s", "4.00 (3.00–5.00)", "Note: a note", "fsync of 4 KiB 500 µs"} {
+	for _, want := range []string{"21,000 (20,000–22,000)", "3.00 (2.90–3.10)",
+		"2 errors: boom <b>; 7 scheduled calls missed", "2,000,000",
+		"state 30.0, change log 9.00 (excluded)", "0.82 s", "4.00 (3.00–5.00)", "Note: a note", "fsync of 4 KiB 500 µs"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
 		}
@@ -64,7 +68,7 @@ func (brokenWriter) Write([]byte) (int, error) { return 0, errors.New("broken") 
 
 func TestTableReportsAWriteError(t *testing.T) {
 	if err := sampleReport().WriteTable(brokenWriter{}); err == nil {
-		t.Error("no error")
+		t.Error("got nil, want an error")
 	}
 }
 
@@ -84,7 +88,8 @@ func TestJSONRoundTrip(t *testing.T) {
 }
 
 func TestNumberFormatting(t *testing.T) {
-	for v, want := range map[float64]string{0: "0", 0.5: "0.50", 12.34: "12.3", 123.4: "123", 1234: "1,234", 1234567: "1,234,567", -1234: "-1,234"} {
+	for v, want := range map[float64]string{0: "0", 0.5: "0.50", 12.34: "12.3", 123.4: "123", 1234: "1,234",
+		1234567: "1,234,567", -1234: "-1,234"} {
 		if got := Number(v); got != want {
 			t.Errorf("Number(%v) = %q, want %q", v, got, want)
 		}

@@ -34,14 +34,13 @@ func (r *Report) WriteTable(w io.Writer) error {
 	return t.err
 }
 
-// machineSummary describes the machine in one line.
 func (r *Report) machineSummary() string {
 	m := r.Machine
 	return fmt.Sprintf("%d cores (%s), %s, Linux %s, %s, %s; fsync of 4 KiB %s (p99 %s)", m.Cores, m.CPU,
 		Bytes(m.MemoryMiB<<20), m.Kernel, m.Go, m.FileSystem, Micros(m.FsyncP50us), Micros(m.FsyncP99us))
 }
 
-// tableWriter writes tables and keeps the first error.
+// tableWriter writes text tables and remembers the first write error.
 type tableWriter struct {
 	out io.Writer
 	err error
@@ -53,7 +52,7 @@ func (t *tableWriter) writeLine(format string, args ...any) {
 	}
 }
 
-// writeTable writes rows of cells separated by tabs under a title.
+// writeTable aligns tab-separated rows under a title. It writes nothing if there are no rows.
 func (t *tableWriter) writeTable(title, header string, rows []string) {
 	if len(rows) == 0 {
 		return
@@ -69,7 +68,7 @@ func (t *tableWriter) writeTable(title, header string, rows []string) {
 	}
 }
 
-// formatSpread writes a median with its bounds, where they differ.
+// formatSpread formats a median, followed by the range if the samples differ.
 func formatSpread(s measure.Spread) string {
 	if s.Min == s.Max {
 		return Number(s.Median)
@@ -97,24 +96,25 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 		first = c.Cells[0].Label
 	}
 	t.writeTable(fmt.Sprintf("%s: %s", c.Name, c.Description),
-		fmt.Sprintf("system\t%s/s\t%s is × this\tp50\tp99\tp99.9\tserver CPUs\tclient CPUs\tmemory\t", c.Unit, first), rows)
+		fmt.Sprintf("system\t%s/s\t%s / this\tp50\tp99\tp99.9\tserver cores\tclient cores\tmemory\t", c.Unit, first), rows)
 	rows = nil
 	for i := range c.Cells {
 		for _, k := range c.Cells[i].Kinds {
-			rows = append(rows, fmt.Sprintf("  %s\t%s\t%s\t%s\t%s", c.Cells[i].Label, k.Kind, Number(float64(k.Calls)), Micros(k.P50), Micros(k.P99)))
+			rows = append(rows, fmt.Sprintf("  %s\t%s\t%s\t%s\t%s", c.Cells[i].Label, k.Kind, Number(float64(k.Calls)),
+				Micros(k.P50), Micros(k.P99)))
 		}
 	}
 	t.writeTable("  by operation", "  system\toperation\tcalls\tp50\tp99", rows)
 }
 
-// errorSummary says what went wrong in a cell.
+// errorSummary describes failed and missed calls. It is empty if there were none.
 func (c *Cell) errorSummary() string {
 	var s []string
 	if c.Errors > 0 {
 		s = append(s, fmt.Sprintf("%d errors: %s", c.Errors, c.FirstError))
 	}
 	if c.Missed > 0 {
-		s = append(s, fmt.Sprintf("%d due and never begun", c.Missed))
+		s = append(s, fmt.Sprintf("%d scheduled calls missed", c.Missed))
 	}
 	return strings.Join(s, "; ")
 }
@@ -123,12 +123,13 @@ func (t *tableWriter) writeCurve(c *Curve) {
 	var rows []string
 	for _, p := range c.Points {
 		for _, o := range p.Ops {
-			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f µs\t%s", Number(float64(p.Edges)), o.Op, Micros(o.P50), Micros(o.P99),
+			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f µs\t%s", Number(float64(p.Edges)), o.Op,
+				Micros(o.P50), Micros(o.P99),
 				Micros(o.SmallP50), Micros(o.SmallP99), Number(o.Ratio), o.ServerCPU, Number(o.Written)))
 		}
 	}
 	t.writeTable(fmt.Sprintf("%s, %s: %s", c.Name, c.Target, c.Description),
-		"edges\toperation\tp50\tp99\tsmall list p50\tp99\tratio of p50\tserver CPU a call\tbytes written a call", rows)
+		"edges\toperation\tp50\tp99\tsmall list p50\tp99\tp50 ratio\tserver CPU/call\tbytes written/call", rows)
 }
 
 func (t *tableWriter) writeSizes(sizes []Size) {
@@ -138,14 +139,15 @@ func (t *tableWriter) writeSizes(sizes []Size) {
 		for _, p := range s.Parts {
 			text := fmt.Sprintf("%s %s", p.Name, Number(float64(p.Bytes)/float64(s.Likes)))
 			if p.Excluded {
-				text += " (apart)"
+				text += " (excluded)"
 			}
 			parts = append(parts, text)
 		}
 		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", s.Target, s.Name, Number(float64(s.Likes)), Number(s.PerLike),
 			strings.Join(parts, ", "), Number(s.LoadRate), Bytes(s.PeakResident)))
 	}
-	t.writeTable("Space on disk, compacted", "system\tids\tlikes\tbytes a like\tof which\tloaded at likes/s\tpeak memory", rows)
+	t.writeTable("Disk usage after compaction",
+		"system\tIDs\tlikes\tbytes/like\tbreakdown\tload rate (likes/s)\tpeak memory", rows)
 }
 
 func (t *tableWriter) writeRestarts(restarts []Restart) {
@@ -153,7 +155,7 @@ func (t *tableWriter) writeRestarts(restarts []Restart) {
 	for _, r := range restarts {
 		rows = append(rows, fmt.Sprintf("%s\t%s\t%.2f s\t%s", r.Target, Number(float64(r.Likes)), r.Seconds, Bytes(r.Resident)))
 	}
-	t.writeTable("Serving again after kill -9", "system\tlikes\tafter\tmemory then", rows)
+	t.writeTable("Restart after kill -9", "system\tlikes\ttime to first read\tmemory", rows)
 }
 
 func (t *tableWriter) writeSystems(systems []System) {
@@ -161,7 +163,7 @@ func (t *tableWriter) writeSystems(systems []System) {
 	for _, s := range systems {
 		rows = append(rows, fmt.Sprintf("%s\t%s\t%s", s.Name, Bytes(s.PeakResident), strings.Join(s.Settings, "; ")))
 	}
-	t.writeTable("Systems", "name\tpeak memory\tas measured", rows)
+	t.writeTable("Systems", "name\tpeak memory\tsettings", rows)
 }
 
 func (t *tableWriter) writeMetrics(metrics []Metric) {

@@ -19,46 +19,47 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// cacheScenario measures gateways with a Redis; fields stay zero for what failed.
+// cacheScenario measures reads through gateways that cache in Redis.
 type cacheScenario struct {
 	h            *harness.Harness
 	ids          workload.IDs
 	load         measure.Load
 	rounds       int
-	users        int     // of the graph, 128 likes each
-	notes        int     // that are liked
-	rate         float64 // calls a second while Redis hangs
+	users        int // each has 128 likes
+	notes        int
+	rate         float64 // calls per second during the Redis outage
 	outageTime   time.Duration
-	recoveryTime time.Duration // after it: a gateway leaves a server alone for up to 5 s, and then finds it well
-	feedTime     time.Duration // how long a feed is read, after one and a half times that to fill Redis
+	recoveryTime time.Duration // wait after an outage; the circuit breaker stays open for up to 5 s
+	feedTime     time.Duration // measured time of the feed mix; its warm-up is 1.5 times as long
 }
 
 func newCacheCommand() *cobra.Command {
 	var c harness.Config
-	run := cacheScenario{load: measure.Load{Warmup: 2 * time.Second}, outageTime: 8 * time.Second, recoveryTime: 6 * time.Second, feedTime: 10 * time.Second}
+	run := cacheScenario{load: measure.Load{Warmup: 2 * time.Second}, outageTime: 8 * time.Second,
+		recoveryTime: 6 * time.Second, feedTime: 10 * time.Second}
 	cmd := &cobra.Command{
 		Use:   "cache",
-		Short: "Measure reads through gateways with a Redis, beside a bare client of the same Redis",
-		Long: `Measure reads through gateways: 100 questions a call from Redis and from memory,
-beside a bare pipelined client that does GETBIT and GET on the same server; one hot
-note; a Redis that hangs, beside a gateway without one; and how many reads of a feed
-the storage is spared. About three minutes.`,
+		Short: "Compare cached reads through gateways with direct reads from Redis",
+		Long: `Compare batches of 100 reads from the Redis and memory tiers of a gateway with
+pipelined GETBIT and GET commands on the same Redis server. Also measure reads
+of one hot note, latency during a Redis outage, and the storage reads that the
+cache saves in the feed mix. The run takes about three minutes.`,
 		Example: `  lianabench cache
   lianabench cache --rounds 5 --seconds 5s -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c.IDs = "dense" // a bitmap of users has no others
+			c.IDs = "dense" // Redis bitmaps require dense IDs.
 			ids, err := c.Validate()
 			if err != nil {
 				return err
 			}
 			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: this command stops the Redis of its gateways, so it starts its own")
+				return errors.New("--liana-addr: this command starts its own gateways and Redis; remove the flag")
 			}
-			// Messages are garbage here as in any client, but this program holds nothing else:
-			// it would collect all the time, beside a bare client that allocates nothing.
+			// This process has a tiny live heap, so gRPC allocations would trigger constant garbage
+			// collection. The direct Redis client does not allocate and is unaffected.
 			debug.SetGCPercent(1000)
-			return harness.Run(&c, "Liana benchmark: the cache", cmd.OutOrStdout(), func(h *harness.Harness) error {
+			return harness.Run(&c, "Liana benchmark: cache", cmd.OutOrStdout(), func(h *harness.Harness) error {
 				run.h, run.ids = h, ids
 				return run.run(cmd.Context())
 			})
@@ -66,28 +67,28 @@ the storage is spared. About three minutes.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&run.rounds, "rounds", 3, "turns of each system")
-	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "length of a turn")
-	f.IntVar(&run.users, "users", 2000, "users of the stored graph, 128 likes each")
-	f.IntVar(&run.notes, "notes", 10_000, "notes that are liked and asked about")
-	f.Float64Var(&run.rate, "rate", 500, "calls a second while Redis hangs")
+	f.IntVar(&run.rounds, "rounds", 3, "number of rounds per system")
+	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
+	f.IntVar(&run.users, "users", 2000, "number of users to preload, with 128 likes each")
+	f.IntVar(&run.notes, "notes", 10_000, "number of notes")
+	f.Float64Var(&run.rate, "rate", 500, "calls per second while Redis is suspended")
 	return cmd
 }
 
-// run goes through the parts and returns how many failed.
 func (r *cacheScenario) run(ctx context.Context) error {
-	return r.h.RunSteps(ctx, []harness.Step{{Name: "reads through gateways", Run: r.measureGateways}, {Name: "a feed", Run: r.measureFeed}})
+	return r.h.RunSteps(ctx, []harness.Step{{Name: "reads through gateways", Run: r.measureGateways},
+		{Name: "feed mix", Run: r.measureFeed}})
 }
 
-// cacheBackends is a storage and its gateways before one Redis.
+// cacheBackends holds the Redis server and storage node that the gateways share.
 type cacheBackends struct {
 	redis     *harness.System
 	storage   *harness.System
-	redisAddr string // of the Redis
+	redisAddr string
 }
 
-// startBackends starts a Redis, which also holds what a bare client asks for, and a storage
-// that brings its changes there.
+// startBackends starts Redis and a storage node that publishes its changes to it. The same Redis
+// server holds the data of the direct client.
 func (r *cacheScenario) startBackends(ctx context.Context) (backends cacheBackends, err error) {
 	if backends.redis, err = r.h.Start(ctx, "redis-bitmap", false); err != nil {
 		return backends, err
@@ -102,8 +103,10 @@ func (r *cacheScenario) startBackends(ctx context.Context) (backends cacheBacken
 	return backends, err
 }
 
-// startGateway starts a gateway before the storage.
-func (r *cacheScenario) startGateway(ctx context.Context, backends *cacheBackends, name string, args ...string) (*harness.System, error) {
+// startGateway starts a gateway that joins the storage node.
+func (r *cacheScenario) startGateway(
+	ctx context.Context, backends *cacheBackends, name string, args ...string) (*harness.System, error,
+) {
 	dir, err := r.h.NewDir(name)
 	if err != nil {
 		return nil, err
@@ -118,12 +121,12 @@ func (r *cacheScenario) startGateway(ctx context.Context, backends *cacheBackend
 }
 
 const (
-	directLabel = "bare client of Redis"
+	directLabel = "direct Redis client"
 	redisTier   = "gateway, from Redis"
 	memoryTier  = "gateway, from memory"
 )
 
-// measureGateways compares gateways that differ in what stands before the storage.
+// measureGateways compares gateways with different cache tiers.
 func (r *cacheScenario) measureGateways(ctx context.Context) error {
 	backends, err := r.startBackends(ctx)
 	if err != nil {
@@ -138,7 +141,7 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 			return err
 		}
 	}
-	noMemoryConfig := filepath.Join(backends.storage.Dir, "no-copies.yaml")
+	noMemoryConfig := filepath.Join(backends.storage.Dir, "no-memory-tier.yaml")
 	if err := os.WriteFile(noMemoryConfig, []byte("cache: {memory_bytes: 0}\n"), 0o600); err != nil {
 		return err
 	}
@@ -161,22 +164,22 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 	if err := r.measureHotNote(ctx, fromMemory); err != nil {
 		return err
 	}
-	without, err := r.startGateway(ctx, &backends, "gateway without a Redis")
+	without, err := r.startGateway(ctx, &backends, "gateway without Redis")
 	if err != nil {
 		return err
 	}
 	return r.measureRedisOutage(ctx, backends.redis, has, fromMemory, without)
 }
 
-// cacheCallers is how many read at once.
+// cacheCallers is the number of concurrent readers.
 const cacheCallers = 16
 
-// positionPollDelay is how long a gateway gets to ask the leaders of slots that it has not read before:
-// until then the storage answers.
+// positionPollDelay gives a gateway time to fetch the positions of newly read slots from their
+// leaders. Until then, its reads bypass the cache.
 const positionPollDelay = time.Second
 
-// warm asks for each list and count until all is cached: a slot has to be known, then Redis
-// is filled, then memory.
+// warm fills the caches. It takes several passes: the gateway first learns the slot positions, then
+// fills Redis, and then fills its memory tier.
 func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	for range 4 {
 		if err := errors.Join(r.readAll(ctx, s), sleep(ctx, positionPollDelay)); err != nil {
@@ -186,7 +189,7 @@ func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	return nil
 }
 
-// readAll asks for each list and count once.
+// readAll reads each user's list and each note's count once.
 func (r *cacheScenario) readAll(ctx context.Context, s *harness.System) error {
 	session, err := s.Session(ctx)
 	if err != nil {
@@ -210,13 +213,15 @@ func (r *cacheScenario) readAll(ctx context.Context, s *harness.System) error {
 	return nil
 }
 
-// measureHits compares the bare client and the tiers, where all that is asked for is cached.
-func (r *cacheScenario) measureHits(ctx context.Context, has *workload.Mix, redis, fromRedis, fromMemory *harness.System) error {
+// measureHits compares the direct client with each cache tier when all data is cached.
+func (r *cacheScenario) measureHits(
+	ctx context.Context, has *workload.Mix, redis, fromRedis, fromMemory *harness.System,
+) error {
 	count, err := workload.NewMix("count", r.h.Config.Seed, r.users, r.notes, r.ids)
 	if err != nil {
 		return err
 	}
-	description := fmt.Sprintf("%d callers, closed loop, %d users with 128 likes each, %d notes; the bare client sends pipelines of 50 ", cacheCallers, r.users, r.notes)
+	description := fmt.Sprintf("%d callers, closed loop, %d users with 128 likes each, %d notes; the direct client pipelines 50 ", cacheCallers, r.users, r.notes)
 	entries := func(mix *workload.Mix, direct *harness.Pool) []*harness.Entry {
 		return []*harness.Entry{
 			{Label: directLabel, System: redis, Mix: mix, Callers: cacheCallers, Pool: direct},
@@ -224,7 +229,8 @@ func (r *cacheScenario) measureHits(ctx context.Context, has *workload.Mix, redi
 			{Label: memoryTier, System: fromMemory, Mix: mix, Callers: cacheCallers},
 		}
 	}
-	err = r.h.Compare(ctx, &harness.Comparison{Name: "HasEdges, 100 a call", Unit: "answers", Rounds: r.rounds, Load: r.load, Description: description + "GETBIT", Entries: entries(has, nil)})
+	err = r.h.Compare(ctx, &harness.Comparison{Name: "HasEdges, 100 per call", Unit: "results", Rounds: r.rounds,
+		Load: r.load, Description: description + "GETBIT", Entries: entries(has, nil)})
 	if err != nil {
 		return err
 	}
@@ -232,10 +238,11 @@ func (r *cacheScenario) measureHits(ctx context.Context, has *workload.Mix, redi
 	if err != nil {
 		return err
 	}
-	return r.h.Compare(ctx, &harness.Comparison{Name: "CountEdgesBatch, 100 a call", Unit: "answers", Rounds: r.rounds, Load: r.load, Description: description + "GET", Entries: entries(count, direct)})
+	return r.h.Compare(ctx, &harness.Comparison{Name: "CountEdgesBatch, 100 per call", Unit: "results", Rounds: r.rounds,
+		Load: r.load, Description: description + "GET", Entries: entries(count, direct)})
 }
 
-// redisCountReader is a bare client that counts likes: a measure.Worker.
+// redisCountReader is a measure.Worker that reads like counts directly from Redis.
 type redisCountReader struct {
 	client *target.RESPClient
 	stream *workload.Stream
@@ -261,7 +268,7 @@ func newRedisCountReaders(ctx context.Context, s *harness.System, mix *workload.
 	return c, nil
 }
 
-// noteReader asks for the likes of one note: a measure.Worker.
+// noteReader is a measure.Worker that reads the like count of one note.
 type noteReader struct {
 	session target.Session
 	note    uint64
@@ -274,7 +281,7 @@ func (n *noteReader) Run(ctx context.Context) (measure.Outcome, error) {
 	return measure.Outcome{Units: 1}, n.session.CountEdges(ctx, true, []uint64{n.note}, n.count[:])
 }
 
-// measureHotNote counts what 64 callers of one note make a gateway ask of Redis and of the storage.
+// measureHotNote counts the Redis and storage reads that 64 readers of one note cause.
 func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.System) error {
 	const readers = 64
 	var workers []measure.Worker
@@ -286,7 +293,8 @@ func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.Sys
 		defer func() { _ = s.Close() }()
 		workers = append(workers, &noteReader{session: s, note: r.ids.Space(r.notes).ID(0)})
 	}
-	if _, err := measure.Run(ctx, measure.Load{Duration: r.load.Duration}, workers); err != nil { // until it is hot
+	// Warm up, so that the gateway detects the hot key.
+	if _, err := measure.Run(ctx, measure.Load{Duration: r.load.Duration}, workers); err != nil {
 		return err
 	}
 	before, err := r.cacheStats(ctx, gateway)
@@ -313,13 +321,16 @@ func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.Sys
 func (r *cacheScenario) cacheStats(ctx context.Context, s *harness.System) (map[string]float64, error) {
 	provider, ok := s.Server.(target.CacheStatsProvider)
 	if !ok {
-		return nil, fmt.Errorf("%s tells no figures of caches", s.Name())
+		return nil, fmt.Errorf("%s does not report cache stats", s.Name())
 	}
 	return provider.CacheStats(ctx)
 }
 
-// measureRedisOutage has Redis hang while a gateway reads, and compares with one that has none.
-func (r *cacheScenario) measureRedisOutage(ctx context.Context, redis *harness.System, mix *workload.Mix, with, without *harness.System) error {
+// measureRedisOutage compares the read latency of a gateway whose Redis server is suspended with
+// that of a gateway without Redis.
+func (r *cacheScenario) measureRedisOutage(
+	ctx context.Context, redis *harness.System, mix *workload.Mix, with, without *harness.System,
+) error {
 	var pools [2]*harness.Pool
 	for i, s := range []*harness.System{with, without} {
 		c, err := harness.NewPool(ctx, s, mix, cacheCallers, 0, 0)
@@ -331,19 +342,24 @@ func (r *cacheScenario) measureRedisOutage(ctx context.Context, redis *harness.S
 	}
 	var ratios []float64
 	for i := range r.rounds {
-		baseline, err := r.h.MeasureDuring(ctx, r.rate, pools[1], "without a Redis", func(ctx context.Context) error { return sleep(ctx, r.outageTime) })
+		baseline, err := r.h.MeasureDuring(ctx, r.rate, pools[1], "without Redis", func(ctx context.Context) error {
+			return sleep(ctx, r.outageTime)
+		})
 		if err != nil {
 			return err
 		}
-		outage, err := r.h.MeasureDuring(ctx, r.rate, pools[0], "with a Redis that hangs", func(ctx context.Context) error { return suspend(ctx, redis, r.outageTime) })
+		outage, err := r.h.MeasureDuring(ctx, r.rate, pools[0], "with Redis suspended", func(ctx context.Context) error {
+			return suspend(ctx, redis, r.outageTime)
+		})
 		if err != nil {
 			return err
 		}
 		ratio := measure.Micros(outage.All(), 99) / measure.Micros(baseline.All(), 99)
-		r.h.Progress.Logf("round %d: p99 of reads without a Redis %s, with one that hangs %s: × %s (%d and %d calls)", i+1,
-			report.Micros(measure.Micros(baseline.All(), 99)), report.Micros(measure.Micros(outage.All(), 99)), report.Number(ratio), baseline.Calls, outage.Calls)
+		r.h.Progress.Logf("round %d: read p99 is %s without Redis and %s with Redis suspended, ratio %s (%d and %d calls)", i+1,
+			report.Micros(measure.Micros(baseline.All(), 99)), report.Micros(measure.Micros(outage.All(), 99)),
+			report.Number(ratio), baseline.Calls, outage.Calls)
 		if outage.Errors > 0 {
-			r.h.Notef("With a Redis that hangs %d reads failed: %v", outage.Errors, outage.FirstError)
+			r.h.Notef("%d reads failed while Redis was suspended: %v", outage.Errors, outage.FirstError)
 		}
 		ratios = append(ratios, ratio)
 		if err := sleep(ctx, r.recoveryTime); err != nil {
@@ -354,18 +370,18 @@ func (r *cacheScenario) measureRedisOutage(ctx context.Context, redis *harness.S
 	return nil
 }
 
-// suspend stops the processes of a system for a while, without ending them.
+// suspend pauses the processes of s with SIGSTOP for the given duration.
 func suspend(ctx context.Context, s *harness.System, duration time.Duration) error {
 	for _, pid := range s.PIDs() {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-			return fmt.Errorf("stop %s: %w", s.Name(), err)
+			return fmt.Errorf("suspend %s: %w", s.Name(), err)
 		}
 		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
 	}
 	return sleep(ctx, duration)
 }
 
-// measureFeed reads and writes as the users of a feed do, and counts what reaches the storage.
+// measureFeed runs the feed mix through a gateway and counts the reads that reach storage.
 func (r *cacheScenario) measureFeed(ctx context.Context) error {
 	backends, err := r.startBackends(ctx)
 	if err != nil {
@@ -388,7 +404,7 @@ func (r *cacheScenario) measureFeed(ctx context.Context) error {
 	}
 	defer func() { _ = readers.Close() }()
 	var before map[string]float64
-	for _, duration := range []time.Duration{r.feedTime * 3 / 2, r.feedTime} { // the first fills Redis
+	for _, duration := range []time.Duration{r.feedTime * 3 / 2, r.feedTime} { // The first run fills Redis.
 		if before, err = r.cacheStats(ctx, gateway); err != nil {
 			return err
 		}
@@ -407,6 +423,7 @@ func (r *cacheScenario) measureFeed(ctx context.Context) error {
 		return errors.New("the gateway reported no reads")
 	}
 	r.h.Record("feed: storage reads saved", "%", 100*(1-(delta("reader storage_reads_total")+loads)/reads))
-	r.h.Progress.Logf("a feed: %s questions, of which the storage answered %s, beside %s entries that it gave", report.Number(reads), report.Number(delta("reader storage_reads_total")), report.Number(loads))
+	r.h.Progress.Logf("feed mix: %s client reads, %s storage reads, %s cache fills", report.Number(reads),
+		report.Number(delta("reader storage_reads_total")), report.Number(loads))
 	return nil
 }

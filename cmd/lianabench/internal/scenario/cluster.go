@@ -18,36 +18,37 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// clusterPlan is the extent of the measurements of clusters.
+// clusterPlan holds the sizes and durations of the cluster scenario.
 type clusterPlan struct {
 	rounds     int
 	load       measure.Load
 	failovers  int
-	readRate   float64 // calls a second of the reads during a move
-	graphUsers int     // of the graph that is read, 128 likes each
-	moves      int     // rounds of idle and move
+	readRate   float64 // read calls per second during replica moves
+	graphUsers int     // preloaded users, with 128 likes each
+	moves      int     // number of times that a node is drained and reactivated
 	idleShards int
 	idleTime   time.Duration
 }
 
-// clusterScenario measures clusters; fields stay zero for what failed.
+// clusterScenario measures a cluster whose nodes all run on this machine.
 type clusterScenario struct {
 	h    *harness.Harness
 	plan clusterPlan
-	only []string // names of parts
+	only []string // steps to run; empty means all
 	ids  workload.IDs
 }
 
 func newClusterCommand() *cobra.Command {
 	var c harness.Config
-	run := clusterScenario{plan: clusterPlan{rounds: 5, failovers: 5, readRate: 500, graphUsers: 4000, moves: 3, idleShards: 64, idleTime: 20 * time.Second}}
+	run := clusterScenario{plan: clusterPlan{rounds: 5, failovers: 5, readRate: 500, graphUsers: 4000, moves: 3,
+		idleShards: 64, idleTime: 20 * time.Second}}
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Measure three nodes: writes, failover, reads during moves, idle cost",
-		Long: `Measure three nodes on this machine: durable writes with three voters against one,
-the time from kill -9 of a leader until all its shards take writes, reads while a
-node is drained and filled again, and what 64 idle shards cost a node.
-About six minutes; --only takes a part of it.`,
+		Short: "Measure replicated writes, failover, reads during replica moves and idle CPU",
+		Long: `Start clusters on this machine and measure write throughput with one and three
+voters, failover time after kill -9, read latency while a node is drained and
+reactivated, and the CPU usage of 64 idle shards. The run takes about six
+minutes. Use --only to select steps.`,
 		Example: `  lianabench cluster
   lianabench cluster --only moves --moves 6
   lianabench cluster --rounds 3 --failovers 3 -o json`,
@@ -58,7 +59,7 @@ About six minutes; --only takes a part of it.`,
 				return err
 			}
 			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: this command kills and moves nodes, so it starts its own")
+				return errors.New("--liana-addr: this command kills and drains nodes, so it starts its own; remove the flag")
 			}
 			if err := run.validate(); err != nil {
 				return err
@@ -72,27 +73,26 @@ About six minutes; --only takes a part of it.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.StringSliceVar(&run.only, "only", nil, "parts to measure: "+strings.Join(clusterStepNames(), ", ")+" (default all)")
-	f.IntVar(&run.plan.rounds, "rounds", run.plan.rounds, "turns of each cluster under writes")
-	f.IntVar(&run.plan.failovers, "failovers", run.plan.failovers, "how often a leader is killed")
-	f.IntVar(&run.plan.moves, "moves", run.plan.moves, "how often a node is drained and filled again")
-	f.DurationVar(&run.plan.idleTime, "idle-time", run.plan.idleTime, "how long idle nodes are watched")
+	f.StringSliceVar(&run.only, "only", nil, "steps to run: "+strings.Join(clusterStepNames(), ", ")+" (default all)")
+	f.IntVar(&run.plan.rounds, "rounds", run.plan.rounds, "number of write rounds per cluster")
+	f.IntVar(&run.plan.failovers, "failovers", run.plan.failovers, "number of times to kill a leader")
+	f.IntVar(&run.plan.moves, "moves", run.plan.moves, "number of times to drain and reactivate a node")
+	f.DurationVar(&run.plan.idleTime, "idle-time", run.plan.idleTime, "how long to measure idle CPU usage")
 	return cmd
 }
 
-// clusterStepNames are the names of what --only takes, in the order of run.
+// clusterStepNames returns the valid values of --only, in execution order.
 func clusterStepNames() []string { return []string{"writes", "failover", "moves", "idle"} }
 
 func (r *clusterScenario) validate() error {
 	for _, name := range r.only {
 		if !slices.Contains(clusterStepNames(), name) {
-			return fmt.Errorf("--only: %q is none of %v", name, clusterStepNames())
+			return fmt.Errorf("--only: unknown step %q (allowed: %v)", name, clusterStepNames())
 		}
 	}
 	return nil
 }
 
-// run goes through the parts that are wanted and returns how many failed.
 func (r *clusterScenario) run(ctx context.Context) error {
 	var selected []harness.Step
 	for i, do := range []func(context.Context) error{r.measureWrites, r.measureFailover, r.measureMoves, r.measureIdleCPU} {
@@ -103,14 +103,15 @@ func (r *clusterScenario) run(ctx context.Context) error {
 	return r.h.RunSteps(ctx, selected)
 }
 
-// measureWrites compares durable writes with one voter and with three.
+// measureWrites compares durable writes with one and three voters per shard. The three-node cluster
+// with one voter isolates the cost of replication from that of sharing the machine.
 func (r *clusterScenario) measureWrites(ctx context.Context) error {
 	mix, err := workload.NewMix("write", r.h.Config.Seed, 1_000_000, 1_000_000, r.ids)
 	if err != nil {
 		return err
 	}
-	c := &harness.Comparison{Name: "Durable likes, one a call", Unit: "likes", Rounds: r.plan.rounds, Load: r.plan.load,
-		Description: fmt.Sprintf("%d callers over all nodes, closed loop, notes by Zipf 0.99, %s ids", writeCallers, r.ids)}
+	c := &harness.Comparison{Name: "Durable likes, one per call", Unit: "likes", Rounds: r.plan.rounds, Load: r.plan.load,
+		Description: fmt.Sprintf("%d callers across all nodes, closed loop, notes by Zipf 0.99, %s IDs", writeCallers, r.ids)}
 	for _, spec := range []struct {
 		name               string
 		nodes, replication int
@@ -124,11 +125,11 @@ func (r *clusterScenario) measureWrites(ctx context.Context) error {
 	return r.h.Compare(ctx, c)
 }
 
-// failoverWriters of a failover write for as many users, so that every shard is asked.
+// failoverWriters is the number of users that write after a failover, enough to cover every shard.
 const failoverWriters = 64
 
-// measureFailover kills the node that leads most shards and waits until each of many users can
-// write again by another node, several times over.
+// measureFailover repeatedly kills the node that leads the most shards, and measures the time until
+// all shards accept writes again.
 func (r *clusterScenario) measureFailover(ctx context.Context) error {
 	_, c, err := r.h.StartCluster(ctx, "failover", 3, 3, r.h.Config.Liana.Shards)
 	if err != nil {
@@ -140,7 +141,7 @@ func (r *clusterScenario) measureFailover(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.h.Progress.Logf("failover %d: all shards took writes after %.2f s", i+1, elapsed.Seconds())
+		r.h.Progress.Logf("failover %d: all shards accepted writes after %.2f s", i+1, elapsed.Seconds())
 		seconds = append(seconds, elapsed.Seconds())
 		if err := c.WaitStable(ctx, time.Minute); err != nil {
 			return err
@@ -151,7 +152,7 @@ func (r *clusterScenario) measureFailover(ctx context.Context) error {
 }
 
 func (r *clusterScenario) timeFailover(ctx context.Context, c *target.Cluster, round uint64) (time.Duration, error) {
-	// Writes go by another node than the one that dies. Asking it first opens what they need.
+	// Writes go through a surviving node. The writes before the crash establish its connections.
 	victim, err := c.NodeWithMostLeaders(ctx)
 	if err != nil {
 		return 0, err
@@ -167,9 +168,11 @@ func (r *clusterScenario) timeFailover(ctx context.Context, c *target.Cluster, r
 	return elapsed, errors.Join(err, c.RestartNode(ctx, victim))
 }
 
-// writeToAllShards has every prober write one like, as often as it takes, and returns the time
-// until the last one was through.
-func (r *clusterScenario) writeToAllShards(ctx context.Context, c *target.Cluster, gateway int, note uint64) (time.Duration, error) {
+// writeToAllShards adds one like per writer, retrying on errors, and returns the time until the
+// last one succeeded.
+func (r *clusterScenario) writeToAllShards(
+	ctx context.Context, c *target.Cluster, gateway int, note uint64) (time.Duration, error,
+) {
 	start := time.Now()
 	errs := make([]error, failoverWriters)
 	var wg sync.WaitGroup
@@ -188,8 +191,8 @@ func (r *clusterScenario) writeToAllShards(ctx context.Context, c *target.Cluste
 	return time.Since(start), errors.Join(errs...)
 }
 
-// measureMoves reads at a fixed rate while nothing moves, and while the replicas of a
-// fourth node go elsewhere and come back.
+// measureMoves compares read latency at a fixed rate in a stable four-node cluster with the latency
+// while one node is drained and reactivated.
 func (r *clusterScenario) measureMoves(ctx context.Context) error {
 	mix, err := workload.NewMix("has", r.h.Config.Seed, r.plan.graphUsers, 1_000_000, r.ids)
 	if err != nil {
@@ -214,21 +217,27 @@ func (r *clusterScenario) measureMoves(ctx context.Context) error {
 	var ratios []float64
 	for i := range r.plan.moves {
 		start := cpuTime(s)
-		baseline, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "reads at rest", func(ctx context.Context) error { return sleep(ctx, 10*time.Second) })
+		baseline, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "baseline reads", func(ctx context.Context) error {
+			return sleep(ctx, 10*time.Second)
+		})
 		if err != nil {
 			return err
 		}
 		moved := cpuTime(s)
-		moving, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "reads in a move", func(ctx context.Context) error { return drainAndActivate(ctx, c, id) })
+		moving, err := r.h.MeasureDuring(ctx, r.plan.readRate, readers, "reads during moves", func(ctx context.Context) error {
+			return drainAndActivate(ctx, c, id)
+		})
 		if err != nil {
 			return err
 		}
 		ratio := measure.Micros(moving.All(), 99) / measure.Micros(baseline.All(), 99)
-		r.h.Progress.Logf("round %d: p99 of reads at rest %s, in a move %s: × %s (%d and %d calls, %.0f s of moving)", i+1, report.Micros(measure.Micros(baseline.All(), 99)),
-			report.Micros(measure.Micros(moving.All(), 99)), report.Number(ratio), baseline.Calls, moving.Calls, moving.Elapsed.Seconds())
-		r.h.Progress.Logf("round %d: the nodes took %.2f processors at rest, %.2f in a move", i+1, (moved-start).Seconds()/baseline.Elapsed.Seconds(), (cpuTime(s)-moved).Seconds()/moving.Elapsed.Seconds())
+		r.h.Progress.Logf("round %d: read p99 is %s before and %s during moves, ratio %s (%d and %d calls; moves took %.0f s)", i+1, report.Micros(measure.Micros(baseline.All(), 99)),
+			report.Micros(measure.Micros(moving.All(), 99)), report.Number(ratio), baseline.Calls, moving.Calls,
+			moving.Elapsed.Seconds())
+		r.h.Progress.Logf("round %d: the nodes used %.2f cores before and %.2f during moves", i+1,
+			(moved-start).Seconds()/baseline.Elapsed.Seconds(), (cpuTime(s)-moved).Seconds()/moving.Elapsed.Seconds())
 		if moving.Errors > 0 {
-			r.h.Notef("Reads in a move: %d failed: %v", moving.Errors, moving.FirstError)
+			r.h.Notef("%d reads failed during replica moves: %v", moving.Errors, moving.FirstError)
 		}
 		ratios = append(ratios, ratio)
 	}
@@ -238,13 +247,13 @@ func (r *clusterScenario) measureMoves(ctx context.Context) error {
 
 func cpuTime(s *harness.System) time.Duration { return measure.UsageOf(s.PIDs()...).CPU }
 
-// drainAndActivate drains a node and fills it again.
+// drainAndActivate moves all replicas off a node and back.
 func drainAndActivate(ctx context.Context, c *target.Cluster, id string) error {
 	for _, step := range []func(context.Context, string) error{c.Drain, c.Activate} {
 		if err := step(ctx, id); err != nil {
 			return err
 		}
-		// The catalog's leader looks at its wishes twice a second.
+		// Wait for the moves to start. The catalog leader plans them twice per second.
 		if err := sleep(ctx, 2*time.Second); err != nil {
 			return err
 		}
@@ -264,7 +273,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// measureIdleCPU watches nodes that have nothing to do.
+// measureIdleCPU measures the CPU usage of each node without client load.
 func (r *clusterScenario) measureIdleCPU(ctx context.Context) error {
 	s, _, err := r.h.StartCluster(ctx, "idle", 3, 3, r.plan.idleShards)
 	if err != nil {
@@ -276,7 +285,7 @@ func (r *clusterScenario) measureIdleCPU(ctx context.Context) error {
 	for i, pid := range pids {
 		before[i] = measure.UsageOf(pid).CPU
 	}
-	r.h.Progress.Logf("watching %d idle shards for %v", r.plan.idleShards, r.plan.idleTime)
+	r.h.Progress.Logf("measuring %d idle shards for %v", r.plan.idleShards, r.plan.idleTime)
 	if err := sleep(ctx, r.plan.idleTime); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
-// countersScenario measures INCRBY over the Redis protocol; fields stay nil for what failed.
+// countersScenario measures INCRBY over the Redis protocol.
 type countersScenario struct {
 	h       *harness.Harness
 	rounds  int
@@ -30,10 +30,10 @@ func newCountersCommand() *cobra.Command {
 	load := measure.Load{Warmup: 500 * time.Millisecond}
 	cmd := &cobra.Command{
 		Use:   "counters",
-		Short: "Measure INCRBY over the Redis protocol, beside a Redis with fsync always",
-		Long: `Measure durable INCRBY over the Redis protocol: one by one and pipelined, on many
-keys and all on one, beside a Redis with appendfsync always on the same disk.
-About a minute and a half.`,
+		Short: "Compare durable INCRBY on Liana and Redis",
+		Long: `Compare INCRBY on Liana and on Redis with appendfsync always, with and without
+pipelining. Liana is also measured with all clients on one key. The run takes
+about 90 seconds.`,
 		Example: `  lianabench counters
   lianabench counters --rounds 5 --seconds 5s -o json`,
 		Args: cobra.NoArgs,
@@ -42,25 +42,26 @@ About a minute and a half.`,
 				return err
 			}
 			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: this command asks the Redis-protocol port, so it starts its own server")
+				return errors.New("--liana-addr: this command needs the RESP port, so it starts its own server; remove the flag")
 			}
-			return harness.Run(&c, "Liana benchmark: counters over the Redis protocol", cmd.OutOrStdout(), func(h *harness.Harness) error {
-				run.h, run.load = h, load
-				return h.RunSteps(cmd.Context(), []harness.Step{{Name: "INCRBY", Run: run.measure}})
-			})
+			return harness.Run(&c, "Liana benchmark: counters over the Redis protocol", cmd.OutOrStdout(),
+				func(h *harness.Harness) error {
+					run.h, run.load = h, load
+					return h.RunSteps(cmd.Context(), []harness.Step{{Name: "INCRBY", Run: run.measure}})
+				})
 		},
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&run.rounds, "rounds", 3, "turns of each system")
-	f.DurationVar(&load.Duration, "seconds", 3*time.Second, "length of a turn")
-	f.IntVar(&run.clients, "clients", 50, "connections")
-	f.IntVar(&run.depth, "depth", 50, "commands of a pipeline")
-	f.Uint64Var(&run.keys, "keys", 100_000, "keys that are counted under")
+	f.IntVar(&run.rounds, "rounds", 3, "number of rounds per system")
+	f.DurationVar(&load.Duration, "seconds", 3*time.Second, "duration of each round")
+	f.IntVar(&run.clients, "clients", 50, "number of connections")
+	f.IntVar(&run.depth, "depth", 50, "commands per pipeline")
+	f.Uint64Var(&run.keys, "keys", 100_000, "number of distinct counter keys")
 	return cmd
 }
 
-// incrementer is a connection that counts: a measure.Worker.
+// incrementer is a measure.Worker that increments random counters.
 type incrementer struct {
 	client *target.RESPClient
 	rng    *rand.Rand
@@ -87,7 +88,8 @@ func newIncrementers(ctx context.Context, s *harness.System, clients, depth int,
 			return nil, errors.Join(err, c.Close())
 		}
 		c.RESPClients = append(c.RESPClients, p)
-		c.Workers = append(c.Workers, &incrementer{client: p, keys: keys, next: make([]uint64, depth), rng: rand.New(rand.NewPCG(seed, uint64(i)))})
+		c.Workers = append(c.Workers, &incrementer{client: p, keys: keys, next: make([]uint64, depth),
+			rng: rand.New(rand.NewPCG(seed, uint64(i)))})
 	}
 	return c, nil
 }
@@ -101,26 +103,26 @@ func (r *countersScenario) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.compare(ctx, "INCRBY, one a call", 1, liana, redis); err != nil {
+	if err := r.compare(ctx, "INCRBY, one per call", 1, liana, redis); err != nil {
 		return err
 	}
 	return r.compare(ctx, fmt.Sprintf("INCRBY, pipelined by %d", r.depth), r.depth, liana, redis)
 }
 
-// compare compares the systems with pipelines of a depth.
+// compare measures both systems at the given pipeline depth.
 func (r *countersScenario) compare(ctx context.Context, name string, depth int, liana, redis *harness.System) error {
 	c := &harness.Comparison{Name: name, Unit: "increments", Rounds: r.rounds, Load: r.load,
 		Description: fmt.Sprintf("%d connections, closed loop, %d keys, durable before the reply", r.clients, r.keys)}
 	for _, e := range []struct {
-		label   string
-		subject *harness.System
-		keys    uint64
+		label  string
+		system *harness.System
+		keys   uint64
 	}{{"liana", liana, r.keys}, {"liana, one key", liana, 1}, {"redis-fsync", redis, r.keys}} {
-		pool, err := newIncrementers(ctx, e.subject, r.clients, depth, e.keys, r.h.Config.Seed)
+		pool, err := newIncrementers(ctx, e.system, r.clients, depth, e.keys, r.h.Config.Seed)
 		if err != nil {
 			return err
 		}
-		c.Entries = append(c.Entries, &harness.Entry{Label: e.label, System: e.subject, Pool: pool})
+		c.Entries = append(c.Entries, &harness.Entry{Label: e.label, System: e.system, Pool: pool})
 	}
 	return r.h.Compare(ctx, c)
 }

@@ -15,24 +15,24 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// friendsConfig is the flags of friends.
+// friendsConfig holds the flags of the friends command.
 type friendsConfig struct {
 	harness.Config
 	edges, follows, rounds int
 	load                   measure.Load
 }
 
-// likingFriendInterval is one in how many of those that are followed likes the note.
+// likingFriendInterval makes every fifth followed user like the note.
 const likingFriendInterval = 5
 
 func newFriendsCommand() *cobra.Command {
 	c := friendsConfig{load: measure.Load{Warmup: 500 * time.Millisecond}}
 	cmd := &cobra.Command{
 		Use:   "friends",
-		Short: "Ask who of those a user follows liked a note with N likes",
-		Long: `Ask who of those that a user follows liked a note with N likes, through gRPC: one
-caller, and sixteen at once. One in five of those followed likes it; the answers are
-checked.`,
+		Short: "Measure the intersection of a user's follows with the likers of a popular note",
+		Long: `Find the followed users who liked a popular note, using the Intersect RPC with 1
+and 16 concurrent callers. One in five followed users likes the note. The size
+of every result is verified.`,
 		Example: "  lianabench friends\n  lianabench friends --edges 100000 --follows 5000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -41,22 +41,24 @@ checked.`,
 				return err
 			}
 			if c.follows < likingFriendInterval || c.follows > 5000 || c.edges < c.follows || c.rounds < 1 {
-				return errors.New("--follows: 5 to 5,000; --edges: at least as many; --rounds: at least 1")
+				return errors.New("--follows must be 5 to 5000, --edges at least --follows, and --rounds at least 1")
 			}
 			title := fmt.Sprintf("Liana benchmark: friends who liked a note with %s likes", report.Number(float64(c.edges)))
-			return harness.Run(&c.Config, title, cmd.OutOrStdout(), func(h *harness.Harness) error { return runFriends(cmd.Context(), h, &c, ids) })
+			return harness.Run(&c.Config, title, cmd.OutOrStdout(), func(h *harness.Harness) error {
+				return runFriends(cmd.Context(), h, &c, ids)
+			})
 		},
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&c.edges, "edges", 1_000_000, "likes of the note")
-	f.IntVar(&c.follows, "follows", 500, "users that the user follows")
-	f.IntVar(&c.rounds, "rounds", 3, "turns of each number of callers")
-	f.DurationVar(&c.load.Duration, "seconds", 3*time.Second, "length of a turn")
+	f.IntVar(&c.edges, "edges", 1_000_000, "number of likes on the note")
+	f.IntVar(&c.follows, "follows", 500, "number of users that the user follows")
+	f.IntVar(&c.rounds, "rounds", 3, "number of rounds per concurrency level")
+	f.DurationVar(&c.load.Duration, "seconds", 3*time.Second, "duration of each round")
 	return cmd
 }
 
-// friendsReader asks one question again and again: a measure.Worker.
+// friendsReader is a measure.Worker that repeats one intersection and checks its size.
 type friendsReader struct {
 	target.FriendsQuerier
 	user, note uint64
@@ -68,7 +70,7 @@ func (*friendsReader) Prepare() {}
 func (a *friendsReader) Run(ctx context.Context) (measure.Outcome, error) {
 	n, err := a.CountFriendsWhoLiked(ctx, a.user, a.note)
 	if err == nil && n != a.want {
-		err = fmt.Errorf("%d friends, right are %d", n, a.want)
+		err = fmt.Errorf("got %d friends, want %d", n, a.want)
 	}
 	return measure.Outcome{Units: 1}, err
 }
@@ -80,13 +82,13 @@ func runFriends(ctx context.Context, h *harness.Harness, c *friendsConfig, ids w
 	}
 	server, ok := s.Server.(target.FriendsQuerier)
 	if !ok {
-		return fmt.Errorf("%s follows no users", s.Name())
+		return fmt.Errorf("%s does not support follow edges", s.Name())
 	}
 	note := &probedList{star: workload.NewStar(true, 0, ids)}
 	if err := growList(ctx, h, s, note, c.edges, time.Now().Add(30*time.Minute)); err != nil {
 		return err
 	}
-	// Likers from the whole length of the list, among users who never liked anything.
+	// Follow likers from all parts of the list, mixed with users who have no likes.
 	followed := make([]uint64, c.follows)
 	for i := range followed {
 		at := firstExtraEdge + i
@@ -95,13 +97,15 @@ func runFriends(ctx context.Context, h *harness.Harness, c *friendsConfig, ids w
 		}
 		followed[i] = note.star.Edge(at).Src
 	}
-	reader := &friendsReader{FriendsQuerier: server, user: note.star.Edge(firstExtraEdge + c.follows).Src, note: note.star.Center, want: (c.follows + likingFriendInterval - 1) / likingFriendInterval}
+	reader := &friendsReader{FriendsQuerier: server, user: note.star.Edge(firstExtraEdge + c.follows).Src,
+		note: note.star.Center, want: (c.follows + likingFriendInterval - 1) / likingFriendInterval}
 	if err := server.Follow(ctx, reader.user, followed); err != nil {
 		return err
 	}
 	measure.WaitIdle(s.PIDs(), 10*time.Second)
-	comparison := &harness.Comparison{Name: "Friends who liked a note", Unit: "answers", Rounds: c.rounds, Load: c.load,
-		Description: fmt.Sprintf("Intersect of %d users followed and %s likers, %d in both", c.follows, report.Number(float64(c.edges)), reader.want)}
+	comparison := &harness.Comparison{Name: "Friends who liked a note", Unit: "queries", Rounds: c.rounds, Load: c.load,
+		Description: fmt.Sprintf("Intersect of %d users followed and %s likers, %d in both", c.follows,
+			report.Number(float64(c.edges)), reader.want)}
 	for _, callers := range []int{1, 16} {
 		e := &harness.Entry{Label: fmt.Sprintf("callers: %d", callers), System: s, Pool: &harness.Pool{}}
 		for range callers {

@@ -15,26 +15,25 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// listConfig is the flags of celebrity and curve: one list grows through the
-// steps of edges and is asked beside a small one at each.
+// listConfig holds the flags of the celebrity and curve commands.
 type listConfig struct {
 	harness.Config
 	edges  []int
 	side   string
 	small  int
 	probes int
-	budget time.Duration // for growing one list
+	budget time.Duration // time limit for growing one list
 }
 
 func newCelebrityCommand() *cobra.Command {
 	var c listConfig
 	cmd := &cobra.Command{
 		Use:   "celebrity",
-		Short: "Grow one list to N edges and ask it beside a list of 100",
-		Long: `Grow one list to N edges and ask it beside a list of 100, in turns: membership,
-add, delete, first page, page at rank N/2, count, count in a window of time. The
-answers are checked. Both kinds of lists are grown: a user who likes N notes (out)
-and a note that N users like (in).`,
+		Short: "Compare operations on a very large list and a list of 100 edges",
+		Long: `Grow a list to N edges and compare it with a list of 100. The operations are
+membership, add, delete, first page, page at rank N/2, count and count in a time
+window. All results are verified. By default, both a user's likes (out) and a
+note's likers (in) are measured.`,
 		Example: `  lianabench celebrity --edges 2000000
   lianabench celebrity --edges 100000 --targets liana,redis,postgres --side in`,
 		Args: cobra.NoArgs,
@@ -48,8 +47,8 @@ func newCurveCommand() *cobra.Command {
 	var c listConfig
 	cmd := &cobra.Command{
 		Use:     "curve",
-		Short:   "Ask one list as it grows from 100 to 10,000,000 edges",
-		Long:    "Ask one list as it grows, as celebrity does at each step. The HTML report draws the cost over the length.",
+		Short:   "Measure operations on a list as it grows from 100 to 10,000,000 edges",
+		Long:    "Grow one list, and run the measurements of the celebrity command at each length.",
 		Example: "  lianabench curve --edges 100,10000,1000000",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return runListScenario(cmd, &c) },
@@ -61,28 +60,29 @@ func newCurveCommand() *cobra.Command {
 func (c *listConfig) addListFlags(cmd *cobra.Command, edges []int, side string) {
 	c.AddFlags(cmd, []string{"liana"})
 	f := cmd.Flags()
-	f.IntSliceVar(&c.edges, "edges", edges, "lengths of the list, rising")
-	f.StringVar(&c.side, "side", side, "list that grows: out (of a user), in (of a note) or both")
-	f.IntVar(&c.small, "small", 100, "length of the small list beside it")
-	f.IntVar(&c.probes, "probes", 2000, "calls of each kind and list, as far as two seconds allow")
-	f.DurationVar(&c.budget, "budget", 15*time.Minute, "most time for growing a list; it stays shorter if that is not enough")
+	f.IntSliceVar(&c.edges, "edges", edges, "list lengths to measure, in increasing order")
+	f.StringVar(&c.side, "side", side, "list to grow: out (a user's likes), in (a note's likers) or both")
+	f.IntVar(&c.small, "small", 100, "length of the small reference list")
+	f.IntVar(&c.probes, "probes", 2000, "calls per operation and list, limited to two seconds")
+	f.DurationVar(&c.budget, "budget", 15*time.Minute,
+		"time limit for growing a list; the measurement uses the length reached by then")
 }
 
 func (c *listConfig) check() error {
 	for i, n := range c.edges {
 		if n < 100 || n > 1<<27 || i > 0 && n <= c.edges[i-1] {
-			return fmt.Errorf("--edges: %v must rise and be in 100 … 2^27", c.edges)
+			return fmt.Errorf("--edges: %v must be increasing and between 100 and 2^27", c.edges)
 		}
 	}
 	switch {
 	case len(c.edges) == 0:
-		return errors.New("--edges: name at least one length")
+		return errors.New("--edges: at least one length is required")
 	case c.side != "out" && c.side != "in" && c.side != "both":
-		return fmt.Errorf("--side: %q is none of out, in, both", c.side)
+		return fmt.Errorf("--side: unknown value %q (allowed: out, in, both)", c.side)
 	case c.small < pageSize || c.small > 1<<20:
-		return fmt.Errorf("--small: %d must be in %d … 2^20", c.small, pageSize)
+		return fmt.Errorf("--small: %d is out of range (allowed: %d to 2^20)", c.small, pageSize)
 	case c.probes < probeBlocks:
-		return fmt.Errorf("--probes: at least %d", probeBlocks)
+		return fmt.Errorf("--probes must be at least %d", probeBlocks)
 	}
 	return nil
 }
@@ -106,7 +106,7 @@ func runListScenario(cmd *cobra.Command, c *listConfig) error {
 	})
 }
 
-// measureLists measures one system.
+// measureLists starts one system and measures the lists that --side selects.
 func measureLists(ctx context.Context, h *harness.Harness, name string, c *listConfig, ids workload.IDs) error {
 	s, err := h.Start(ctx, name, true)
 	if err != nil {
@@ -122,14 +122,14 @@ func measureLists(ctx context.Context, h *harness.Harness, name string, c *listC
 	return h.Stop(s)
 }
 
-// measureList grows and asks one list.
+// measureList grows one list and measures it at each configured length.
 func measureList(ctx context.Context, h *harness.Harness, s *harness.System, c *listConfig, ids workload.IDs, in bool) error {
 	side := "likes of one user"
 	if in {
 		side = "likers of one note"
 	}
-	curve := report.Curve{Name: "One list grows: " + side, Target: s.Name(),
-		Description: fmt.Sprintf("The cost of one call, one caller, beside a list of %d edges; %s ids", c.small, ids)}
+	curve := report.Curve{Name: "Latency by list length: " + side, Target: s.Name(),
+		Description: fmt.Sprintf("one caller, compared with a list of %d edges, %s IDs", c.small, ids)}
 	session, err := s.Session(ctx)
 	if err != nil {
 		return err
@@ -151,9 +151,11 @@ func measureList(ctx context.Context, h *harness.Harness, s *harness.System, c *
 			return fmt.Errorf("%s, list of %d edges: %w", s.Name(), large.edges, err)
 		}
 		curve.Points = append(curve.Points, point)
-		h.Progress.Logf("%s · %s · %s edges: worst ratio of p50 %s", side, s.Name(), report.Number(float64(large.edges)), report.Number(point.WorstRatio()))
+		h.Progress.Logf("%s · %s · %s edges: worst ratio of p50 %s", side, s.Name(), report.Number(float64(large.edges)),
+			report.Number(point.WorstRatio()))
 		if large.edges < n {
-			h.Notef("%s: the list of %s reached %s of %s edges within %v.", s.Name(), side, report.Number(float64(large.edges)), report.Number(float64(n)), c.budget)
+			h.Notef("%s: the list of %s reached %s of %s edges within %v.", s.Name(), side,
+				report.Number(float64(large.edges)), report.Number(float64(n)), c.budget)
 			break
 		}
 	}
@@ -161,7 +163,7 @@ func measureList(ctx context.Context, h *harness.Harness, s *harness.System, c *
 	return nil
 }
 
-// growList adds edges to a star until it has n of them, or the deadline is over.
+// growList adds edges to a list until it has n edges or the deadline passes.
 func growList(ctx context.Context, h *harness.Harness, s *harness.System, p *probedList, n int, deadline time.Time) error {
 	before := p.edges
 	created, _, err := h.Fill(ctx, s, "growing", n-before, func(emit func(workload.Edge) error) error {
@@ -174,7 +176,7 @@ func growList(ctx context.Context, h *harness.Harness, s *harness.System, p *pro
 		return nil
 	})
 	if err == nil && created != p.edges-before {
-		return fmt.Errorf("%s: %d of %d edges were new", s.Name(), created, p.edges-before)
+		return fmt.Errorf("%s: added %d new edges, want %d", s.Name(), created, p.edges-before)
 	}
 	return err
 }

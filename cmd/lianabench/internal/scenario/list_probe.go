@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// probedList is a list that is asked.
+// probedList is an edge list whose operations are timed.
 type probedList struct {
 	star  workload.Star
 	edges int
@@ -24,7 +24,7 @@ type probedList struct {
 
 func (p *probedList) list() target.List { return target.List{Vertex: p.star.Center, In: p.star.In} }
 
-// prober asks two lists in turn and checks the answers.
+// prober times operations on a large and a small list alternately, and verifies the results.
 type prober struct {
 	ctx          context.Context
 	session      target.Session
@@ -35,27 +35,26 @@ type prober struct {
 }
 
 const (
-	// pageSize is that of the pages asked for.
 	pageSize = 20
-	// probeBlocks is how often the lists take turns within one kind of call.
+	// probeBlocks is the number of times that each operation alternates between the lists.
 	probeBlocks = 10
-	// blockTime bounds one turn: calls that take long are made less often.
+	// blockTime limits the duration of a block, so slow operations get fewer samples.
 	blockTime = 200 * time.Millisecond
-	// firstExtraEdge numbers the edges that probes add, beyond all that lists grow to.
+	// firstExtraEdge is the index of the first temporary edge. No list grows this long.
 	firstExtraEdge = 1 << 27
 )
 
-// probeFunc is a call that is measured. It returns an error where the answer is wrong.
+// probeFunc makes one call and returns an error if the result is incorrect.
 type probeFunc func(list *probedList, rng *rand.Rand) error
 
-// probeOp is one kind of call. before and after, where set, are not timed: they
-// keep the list at its length around a write.
+// probeOp is an operation to time. The optional before and after functions are not timed. They keep
+// the length of the list constant across writes.
 type probeOp struct {
 	name    string
 	before  probeFunc
 	call    probeFunc
 	after   probeFunc
-	isWrite bool // asked together with its undoing: two calls
+	isWrite bool // each sample makes two calls, an add and a delete
 }
 
 func (p *prober) operations() []probeOp {
@@ -69,13 +68,13 @@ func (p *prober) operations() []probeOp {
 		{name: "delete", before: p.add, call: p.del, isWrite: true},
 	}
 	if p.large.star.In {
-		// Membership is asked of the user's list, which is short here.
+		// Membership checks read the user's list, so they would not exercise the note's large list.
 		return all[1:]
 	}
 	return all
 }
 
-// run asks all questions of both lists.
+// run measures every operation on both lists.
 func (p *prober) run() (report.Point, error) {
 	point := report.Point{Edges: p.large.edges, Small: p.small.edges}
 	for _, op := range p.operations() {
@@ -88,13 +87,13 @@ func (p *prober) run() (report.Point, error) {
 	return point, nil
 }
 
-// measure asks one question of both lists, block by block in turn.
+// measure times one operation on both lists in alternating blocks.
 func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 	rng := rand.New(rand.NewPCG(uint64(p.large.edges), 0x70726f62))
 	large, small := measure.NewHistogram(), measure.NewHistogram()
 	var used measure.Usage
 	for block := range probeBlocks {
-		if block == 0 { // warm both
+		if block == 0 { // Warm up both lists.
 			for range 20 {
 				for _, list := range []*probedList{p.small, p.large} {
 					if _, err := op.runOnce(list, rng); err != nil {
@@ -120,8 +119,10 @@ func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 		calls *= 2
 	}
 	cost := report.OpCost{Op: op.name, Write: op.isWrite, Calls: large.TotalCount(),
-		P50: measure.Micros(large, 50), P99: measure.Micros(large, 99), SmallP50: measure.Micros(small, 50), SmallP99: measure.Micros(small, 99),
-		ServerCPU: float64(used.CPU.Nanoseconds()) / 1000 / calls, Written: float64(used.DiskWritten) / calls, Read: float64(used.DiskRead) / calls}
+		P50: measure.Micros(large, 50), P99: measure.Micros(large, 99), SmallP50: measure.Micros(small, 50),
+		SmallP99:  measure.Micros(small, 99),
+		ServerCPU: float64(used.CPU.Nanoseconds()) / 1000 / calls, Written: float64(used.DiskWritten) / calls,
+		Read: float64(used.DiskRead) / calls}
 	cost.Ratio = cost.P50 / cost.SmallP50
 	return cost, nil
 }
@@ -138,7 +139,7 @@ func (p *prober) runBlock(op *probeOp, list *probedList, rng *rand.Rand, h *hdrh
 	return nil
 }
 
-// runOnce asks the question and returns the time of the call that counts.
+// runOnce executes the operation and returns the latency of the timed call.
 func (op *probeOp) runOnce(list *probedList, rng *rand.Rand) (time.Duration, error) {
 	if op.before != nil {
 		if err := op.before(list, rng); err != nil {
@@ -154,7 +155,7 @@ func (op *probeOp) runOnce(list *probedList, rng *rand.Rand) (time.Duration, err
 	return elapsed, err
 }
 
-// has asks by turns for an edge that exists and for one that does not.
+// has looks up an edge that exists with probability 0.5.
 func (p *prober) has(list *probedList, rng *rand.Rand) error {
 	found := rng.IntN(2) == 0
 	e := list.star.Edge(rng.IntN(list.edges))
@@ -166,7 +167,7 @@ func (p *prober) has(list *probedList, rng *rand.Rand) error {
 		return err
 	}
 	if exists[0] != found {
-		return fmt.Errorf("answer %v for an edge where %v is right", exists[0], found)
+		return fmt.Errorf("edge exists = %v, want %v", exists[0], found)
 	}
 	return nil
 }
@@ -181,7 +182,7 @@ func (p *prober) count(list *probedList, _ *rand.Rand) error {
 
 func checkCount(got uint64, want int) error {
 	if got != uint64(want) {
-		return fmt.Errorf("answer %d, right is %d", got, want)
+		return fmt.Errorf("count = %d, want %d", got, want)
 	}
 	return nil
 }
@@ -200,7 +201,7 @@ func (p *prober) pageAt(list *probedList, rank int) error {
 		return err
 	}
 	if len(p.page) != pageSize || p.page[0].Time != list.star.Time(list.edges-1-rank) {
-		return fmt.Errorf("page of %d at rank %d is not what was stored", len(p.page), rank)
+		return fmt.Errorf("page of %d edges at rank %d does not match the stored list", len(p.page), rank)
 	}
 	return nil
 }
@@ -215,12 +216,11 @@ func (p *prober) window(list *probedList, _ *rand.Rand) error {
 	return checkCount(n, to-from)
 }
 
-// add puts a new edge of now, del takes it away again. Each adds at another
-// place of the order by id.
+// add inserts a temporary edge, which del removes. Each such edge has a different peer ID.
 func (p *prober) add(list *probedList, _ *rand.Rand) error {
 	changed, err := p.session.AddEdge(p.ctx, list.extraEdge(list.added))
 	if err == nil && !changed {
-		return errors.New("a new edge was there already")
+		return errors.New("the edge to add already exists")
 	}
 	return err
 }
@@ -228,13 +228,13 @@ func (p *prober) add(list *probedList, _ *rand.Rand) error {
 func (p *prober) del(list *probedList, _ *rand.Rand) error {
 	changed, err := p.session.DeleteEdge(p.ctx, list.extraEdge(list.added))
 	if err == nil && !changed {
-		return errors.New("an edge that was added is not there")
+		return errors.New("the edge to delete does not exist")
 	}
 	list.added++
 	return err
 }
 
-// extraEdge is an edge of now.
+// extraEdge returns the ith temporary edge. Its zero time stands for the current time.
 func (p *probedList) extraEdge(i int) workload.Edge {
 	e := p.star.Edge(firstExtraEdge + i)
 	e.Time = 0

@@ -42,7 +42,7 @@ func newOverloadCommand() *cobra.Command {
 		Short: "Measure goodput, leader changes and point reads on three overloaded nodes",
 		Long: `Load three nodes with a growing number of batch writers, and then with expensive
 traversals. Each phase gets a new cluster. Goodput counts only calls that succeed
-completely within their deadline. Beside each load run 100 point reads per second
+completely within their deadline. Each phase also runs 100 point reads per second
 with a deadline of one second. The default run takes about four minutes.`,
 		Example: `  lianabench overload
   lianabench overload --writers 8,1500 --retry immediate --traversers 0
@@ -62,8 +62,10 @@ with a deadline of one second. The default run takes about four minutes.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntSliceVar(&plan.writers, "writers", []int{8, 400, 1500}, "concurrent writers in each phase; the first number is the baseline")
-	f.StringSliceVar(&plan.retries, "retry", []string{retryBackoff, retryImmediate}, "how writers retry: backoff (honor RetryInfo), immediate, or both in turn")
+	f.IntSliceVar(&plan.writers, "writers", []int{8, 400, 1500},
+		"concurrent writers in each phase; the first number is the baseline")
+	f.StringSliceVar(&plan.retries, "retry", []string{retryBackoff, retryImmediate},
+		"how writers retry: backoff (honor RetryInfo), immediate, or both in turn")
 	f.IntVar(&plan.batch, "batch", 500, "likes per call")
 	f.IntVar(&plan.traversers, "traversers", 192, "concurrent traversals in the last phase (0 skips it)")
 	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "deadline of a write")
@@ -94,7 +96,7 @@ func (p *overloadPlan) validate(c *harness.Config) error {
 	return nil
 }
 
-// steps returns the phases of the plan. Each adds its result to the report of l.
+// steps returns one step per phase. Each adds its result to the report.
 func (p *overloadPlan) steps(h *harness.Harness, ids workload.IDs) []harness.Step {
 	var steps []harness.Step
 	add := func(name string, phase overloadPhase) {

@@ -150,7 +150,9 @@ func (p *overloadPhase) traverse(ctx context.Context, rng *rand.Rand, rec *callR
 }
 
 // callWithRetries repeats call for as long as it is rejected.
-func (p *overloadPhase) callWithRetries(ctx context.Context, rec *callRecorder, timeout time.Duration, call func(context.Context) error) {
+func (p *overloadPhase) callWithRetries(
+	ctx context.Context, rec *callRecorder, timeout time.Duration, call func(context.Context) error,
+) {
 	for ctx.Err() == nil {
 		delay, rejected := rec.do(ctx, time.Now(), timeout, call)
 		if !rejected {
@@ -193,7 +195,7 @@ func (p *overloadPhase) readPoint(ctx context.Context, i int) error {
 	return nil
 }
 
-// callRecorder counts the calls that finish between begin and end.
+// callRecorder counts the calls that finish between start and end.
 type callRecorder struct {
 	start, end time.Time
 
@@ -207,7 +209,9 @@ func newCallRecorder(start, end time.Time) *callRecorder {
 }
 
 // do makes a call whose timeout and latency count from due, and records its result.
-func (r *callRecorder) do(ctx context.Context, due time.Time, timeout time.Duration, call func(context.Context) error) (retryDelay time.Duration, rejected bool) {
+func (r *callRecorder) do(
+	ctx context.Context, due time.Time, timeout time.Duration, call func(context.Context) error,
+) (retryDelay time.Duration, rejected bool) {
 	ctx, cancel := context.WithDeadline(ctx, due.Add(timeout))
 	defer cancel()
 	err := call(ctx)

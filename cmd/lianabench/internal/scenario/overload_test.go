@@ -10,7 +10,8 @@ import (
 
 func TestOverloadSharesOfPeak(t *testing.T) {
 	r := report.Report{Overload: []report.OverloadPhase{
-		{Unit: unitLikes, Goodput: 28_000}, {Unit: unitLikes, Goodput: 21_000}, {Unit: unitLikes}, {Unit: unitTraversals, Goodput: 40},
+		{Unit: unitLikes, Goodput: 28_000}, {Unit: unitLikes, Goodput: 21_000}, {Unit: unitLikes},
+		{Unit: unitTraversals, Goodput: 40},
 	}}
 	setSharesOfPeak(r.Overload)
 	for i, want := range []float64{1, 0.75, 0, 1} {
@@ -24,7 +25,8 @@ func TestOverloadSharesOfPeak(t *testing.T) {
 	}
 }
 
-// The command is only exercised, unless LIANA_LONG is set. Then it must meet its targets.
+// This is a smoke test by default. With LIANA_LONG, it also checks that the cluster withstands
+// overload.
 func TestOverloadCommand(t *testing.T) {
 	binary := os.Getenv("LIANAD")
 	if testing.Short() || binary == "" {
@@ -32,7 +34,8 @@ func TestOverloadCommand(t *testing.T) {
 	}
 	args := []string{"overload", "--lianad", binary}
 	if os.Getenv("LIANA_LONG") == "" {
-		r := runCommand(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "0", "--warmup", "0s", "--duration", "2s")...)
+		r := runCommand(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "0", "--warmup", "0s",
+			"--duration", "2s")...)
 		if len(r.Overload) != 1 || r.Overload[0].LeaderChanges == nil {
 			t.Errorf("phases %+v, notes %q", r.Overload, r.Notes)
 		}

@@ -20,10 +20,10 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
-// rawBatch is the number of likes of one batch of the raw engine.
+// rawBatch is the number of likes per Pebble batch.
 const rawBatch = 100
 
-// rawConfig is the flags of the command raw.
+// rawConfig holds the flags of the raw command.
 type rawConfig struct {
 	harness.Config
 	rounds   int
@@ -34,10 +34,9 @@ func newRawCommand() *cobra.Command {
 	var c rawConfig
 	cmd := &cobra.Command{
 		Use:   "raw",
-		Short: "Measure the bare engine: two small writes a like, nothing else",
-		Long: `Measure the bare engine in this process: for each like two keys are set, one a
-direction, in batches of 100 that are not synced. It is the ceiling for what a
-store on this engine can do with one writer.`,
+		Short: "Measure Pebble alone, with two small writes per like",
+		Long: `Write two keys per like to an in-process Pebble store, in batches of 100 and
+without fsync. The result is an upper bound for one writer on this engine.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ids, err := c.Validate()
@@ -47,18 +46,18 @@ store on this engine can do with one writer.`,
 			if err != nil {
 				return err
 			}
-			return harness.Run(&c.Config, "Liana benchmark: the bare engine", cmd.OutOrStdout(), func(h *harness.Harness) error {
+			return harness.Run(&c.Config, "Liana benchmark: raw storage engine", cmd.OutOrStdout(), func(h *harness.Harness) error {
 				return measureRawEngine(cmd.Context(), h, ids, c.rounds, c.duration)
 			})
 		},
 	}
 	c.AddFlags(cmd, nil)
-	cmd.Flags().IntVar(&c.rounds, "rounds", 3, "rounds, each on an empty store")
-	cmd.Flags().DurationVar(&c.duration, "duration", 5*time.Second, "measured time of a round")
+	cmd.Flags().IntVar(&c.rounds, "rounds", 3, "number of rounds, each on an empty store")
+	cmd.Flags().DurationVar(&c.duration, "duration", 5*time.Second, "measured duration of each round")
 	return cmd
 }
 
-// measureRawEngine measures the engine and adds it to the report.
+// measureRawEngine measures unsynced writes to an in-process Pebble store.
 func measureRawEngine(ctx context.Context, h *harness.Harness, ids workload.IDs, rounds int, duration time.Duration) error {
 	var rates []float64
 	all := measure.NewHistogram()
@@ -83,13 +82,14 @@ func measureRawEngine(ctx context.Context, h *harness.Harness, ids workload.IDs,
 	rate := measure.SpreadOf(rates)
 	h.Report.Loads = append(h.Report.Loads, report.Comparison{
 		Name: "raw engine", Unit: "likes", Rounds: rounds,
-		Description: fmt.Sprintf("Two Sets a like, batches of %d, one writer, never synced, %s ids", rawBatch, ids),
-		Cells:       []report.Cell{{Label: "pebble", Target: "raw", PerRound: rates, Rate: rate, Latency: measure.Quantiles(all), Calls: all.TotalCount()}},
+		Description: fmt.Sprintf("two keys per like, batches of %d, one writer, no fsync, %s IDs", rawBatch, ids),
+		Cells: []report.Cell{{Label: "pebble", Target: "raw", PerRound: rates, Rate: rate,
+			Latency: measure.Quantiles(all), Calls: all.TotalCount()}},
 	})
 	return nil
 }
 
-// rawWriter writes batches of likes: a measure.Worker.
+// rawWriter is a measure.Worker that writes batches of likes to Pebble.
 type rawWriter struct {
 	store *pebblekv.Store
 	likes *workload.Likes
@@ -116,7 +116,7 @@ func (w *rawWriter) Run(context.Context) (measure.Outcome, error) {
 	return measure.Outcome{Units: rawBatch}, errors.Join(err, b.Close())
 }
 
-// set writes direction [1] | vertex [8] | peer [8] → time [8].
+// set writes a key of direction (1 byte), vertex (8) and peer (8), with the time (8) as its value.
 func (w *rawWriter) set(b kv.Batch, direction byte, vertex, peer uint64) error {
 	w.key = append(w.key[:0], direction)
 	w.key = binary.BigEndian.AppendUint64(w.key, vertex)

@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// runConfig is the flags of the command run.
+// runConfig holds the flags of the run command.
 type runConfig struct {
 	harness.Config
 	mix      string
@@ -35,21 +35,21 @@ func newRunCommand() *cobra.Command {
 	var c runConfig
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Give one mix of operations to several systems in turn",
-		Long: `Give one mix of operations to several systems in turn.
+		Short: "Compare several systems on one workload mix",
+		Long: `Run one workload mix against several systems in alternating rounds.
 
 Mixes:
-  write      adds only: users uniform, notes by Zipf 0.99
-  hot        adds only, all on one note
-  has        100 membership tests a call; half of the likes exist
-  count      the counts of 100 notes a call
-  feed       a proposed profile of likes: 97 % batched reads, 3 % writes
-  linkbench  LinkBench's operations on links, over its distribution of degrees
-  celebrity  see the command celebrity
+  write      adds with uniform users and notes by Zipf 0.99
+  hot        adds to a single note
+  has        100 membership lookups per call; half of the likes exist
+  count      like counts of 100 notes per call
+  feed       a synthetic feed workload with 97% reads and 3% writes
+  linkbench  the link operations and degree distribution of LinkBench
+  celebrity  see "lianabench celebrity --help"
 
-By default the loop is closed: a caller sends its next call when the last one is
-answered. With --rate it is open: calls are due at that rate whatever the answers
-do, and latency runs from when a call was due.`,
+By default, each caller starts a call when its previous call returns (closed
+loop). With --rate, calls are scheduled at a fixed rate, and latency is measured
+from the scheduled time (open loop).`,
 		Example: `  lianabench run --mix write --targets liana,redis-fsync,postgres --callers 64 --duration 10s
   lianabench run --mix has --targets liana,redis --callers 16 --users 8000
   lianabench run --mix write --batch 1000 --callers 16 --targets liana,liana-stream
@@ -65,41 +65,41 @@ do, and latency runs from when a call was due.`,
 	}
 	c.AddFlags(cmd, []string{"liana", "redis-fsync", "postgres"})
 	f := cmd.Flags()
-	f.StringVar(&c.mix, "mix", "write", "operations: "+strings.Join(append(workload.Names(), "celebrity"), ", "))
+	f.StringVar(&c.mix, "mix", "write", "workload mix: "+strings.Join(append(workload.Names(), "celebrity"), ", "))
 	f.IntVar(&c.users, "users", 0, "number of users (default 1,000,000; 8,000 for has and count, 100,000 for feed and linkbench)")
 	f.IntVar(&c.notes, "notes", 0, "number of notes (default 1,000,000)")
 	f.IntVar(&c.callers, "callers", 64, "concurrent callers")
-	f.IntVar(&c.batch, "batch", 1, "likes a call, for the mixes write and hot")
-	f.IntVar(&c.rounds, "rounds", 3, "turns of each system")
-	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured time of a round")
-	f.DurationVar(&c.warmup, "warmup", 2*time.Second, "time before it that is not measured")
-	f.Int64Var(&c.count, "count", 0, "end a round after so many calls (0: by time only)")
-	f.Float64Var(&c.rate, "rate", 0, "calls a second of an open loop (0: closed loop)")
-	f.StringVar(&c.arrivals, "arrivals", "even", "arrivals of an open loop: even or poisson")
+	f.IntVar(&c.batch, "batch", 1, "likes per call (write and hot mixes only)")
+	f.IntVar(&c.rounds, "rounds", 3, "number of rounds per system")
+	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
+	f.DurationVar(&c.warmup, "warmup", 2*time.Second, "unmeasured warm-up before each round")
+	f.Int64Var(&c.count, "count", 0, "maximum number of calls per round (0: unlimited)")
+	f.Float64Var(&c.rate, "rate", 0, "calls per second in an open loop (0: closed loop)")
+	f.StringVar(&c.arrivals, "arrivals", "even", "arrival distribution in an open loop: even or poisson")
 	return cmd
 }
 
 func (c *runConfig) check() error {
 	switch {
 	case c.callers < 1 || c.callers > 10_000:
-		return fmt.Errorf("--callers: %d must be in 1 … 10000", c.callers)
+		return fmt.Errorf("--callers: %d is out of range (allowed: 1 to 10000)", c.callers)
 	case c.rounds < 1 || c.rounds > 1000:
-		return fmt.Errorf("--rounds: %d must be in 1 … 1000", c.rounds)
+		return fmt.Errorf("--rounds: %d is out of range (allowed: 1 to 1000)", c.rounds)
 	case c.duration <= 0 || c.warmup < 0:
-		return errors.New("--duration must be positive and --warmup not negative")
+		return errors.New("--duration must be positive, and --warmup must not be negative")
 	case c.count < 0 || c.rate < 0:
 		return errors.New("--count and --rate must not be negative")
 	case c.batch < 1 || c.batch > 10_000:
-		return fmt.Errorf("--batch: %d must be in 1 … 10000", c.batch)
+		return fmt.Errorf("--batch: %d is out of range (allowed: 1 to 10000)", c.batch)
 	case c.batch > 1 && c.mix != "write" && c.mix != "hot":
-		return fmt.Errorf("--batch: the mix %s has calls of its own sizes", c.mix)
+		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot)", c.mix)
 	case c.arrivals != "even" && c.arrivals != "poisson":
-		return fmt.Errorf("--arrivals: %q is neither even nor poisson", c.arrivals)
+		return fmt.Errorf("--arrivals: unknown distribution %q (allowed: even, poisson)", c.arrivals)
 	}
 	return nil
 }
 
-// setDefaultSizes fills in the numbers of users and notes that were not given.
+// setDefaultSizes applies the mix's defaults for --users and --notes.
 func (c *runConfig) setDefaultSizes() {
 	if c.users == 0 {
 		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000, "linkbench": 100_000}[c.mix]
@@ -130,7 +130,7 @@ func (c *runConfig) run(cmd *cobra.Command) error {
 	})
 }
 
-// compareMix starts the systems, stores what the mix needs and compares them.
+// compareMix starts and preloads the systems, and compares them on the mix.
 func compareMix(ctx context.Context, h *harness.Harness, mix *workload.Mix, c *runConfig) error {
 	comparison := &harness.Comparison{
 		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
@@ -144,25 +144,26 @@ func compareMix(ctx context.Context, h *harness.Harness, mix *workload.Mix, c *r
 		if err := h.Preload(ctx, s, mix); err != nil {
 			return err
 		}
-		// A salt of its own for a target that is named twice at one address.
+		// With --liana-addr, several targets can share a server, so each needs a distinct stream.
 		salt := uint64(slices.Index(c.Targets, name))
 		if c.Liana.Addr == "" {
 			salt = 0
 		}
-		comparison.Entries = append(comparison.Entries, &harness.Entry{Label: name, System: s, Mix: mix, Callers: c.callers, BatchSize: c.batch, Salt: salt})
+		comparison.Entries = append(comparison.Entries,
+			&harness.Entry{Label: name, System: s, Mix: mix, Callers: c.callers, BatchSize: c.batch, Salt: salt})
 	}
 	return h.Compare(ctx, comparison)
 }
 
-// unitOf names what the rate of a mix counts.
+// unitOf returns the unit of throughput for a mix.
 func unitOf(mix string) string {
 	switch mix {
 	case "write", "hot":
 		return "likes"
 	case "has":
-		return "tests"
+		return "lookups"
 	}
-	return "answers"
+	return "results"
 }
 
 func (c *runConfig) description() string {
@@ -172,7 +173,7 @@ func (c *runConfig) description() string {
 	}
 	size := ""
 	if c.batch > 1 {
-		size = fmt.Sprintf(", %d likes a call", c.batch)
+		size = fmt.Sprintf(", %d likes per call", c.batch)
 	}
-	return fmt.Sprintf("%d callers, %s%s, %s ids, %v a round", c.callers, loop, size, c.IDs, c.duration)
+	return fmt.Sprintf("%d callers, %s%s, %s IDs, %v per round", c.callers, loop, size, c.IDs, c.duration)
 }

@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// runCommand runs the command line and returns its report. Nothing may stay behind.
+// runCommand runs lianabench with args and returns the report. It checks that no files are left.
 func runCommand(t *testing.T, args ...string) *report.Report {
 	t.Helper()
 	dir := publicTempDir(t)
@@ -34,7 +34,7 @@ func runCommand(t *testing.T, args ...string) *report.Report {
 	}
 	leftovers, err := os.ReadDir(dir)
 	if err != nil || len(leftovers) > 0 {
-		t.Errorf("left behind: %v (error %v)", leftovers, err)
+		t.Errorf("work directory contains %v (error %v), want it empty", leftovers, err)
 	}
 	var r report.Report
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
@@ -43,7 +43,7 @@ func runCommand(t *testing.T, args ...string) *report.Report {
 	return &r
 }
 
-// publicTempDir makes a directory that PostgreSQL's account may pass through.
+// publicTempDir creates a temporary directory that the PostgreSQL account can access.
 func publicTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "lianabench-test-")
@@ -70,7 +70,8 @@ func TestRunComparesSystems(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	for _, c := range r.Loads[0].Cells {
-		if c.Rate.Median <= 0 || len(c.PerRound) != 2 || c.Errors != 0 || c.Quantile(50) <= 0 || c.PositiveShare == 0 || c.PeakResident == 0 {
+		if c.Rate.Median <= 0 || len(c.PerRound) != 2 || c.Errors != 0 || c.Quantile(50) <= 0 || c.PositiveShare == 0 ||
+			c.PeakResident == 0 {
 			t.Errorf("%+v", c)
 		}
 	}
@@ -115,7 +116,8 @@ func TestCelebrityChecksAndCompares(t *testing.T) {
 func TestSizeAndRestart(t *testing.T) {
 	requireRedis(t)
 	r := runCommand(t, "size", "--likes", "3000", "--restart", "4000", "--targets", "redis-fsync")
-	if len(r.Sizes) != 1 || r.Sizes[0].PerLike < 5 || len(r.Restarts) != 1 || r.Restarts[0].Likes < 3500 || r.Restarts[0].Seconds <= 0 {
+	if len(r.Sizes) != 1 || r.Sizes[0].PerLike < 5 || len(r.Restarts) != 1 || r.Restarts[0].Likes < 3500 ||
+		r.Restarts[0].Seconds <= 0 {
 		t.Errorf("%+v %+v", r.Sizes, r.Restarts)
 	}
 }
@@ -129,10 +131,13 @@ func TestRawEngine(t *testing.T) {
 
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{
-		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "mysql"}, {"run", "--api", "x"},
-		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"}, {"run", "--batch", "0"},
+		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "mysql"},
+		{"run", "--api", "x"},
+		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"},
+		{"run", "--batch", "0"},
 		{"run", "--mix", "feed", "--batch", "10"}, {"run", "--arrivals", "late"}, {"run", "extra"},
-		{"celebrity", "--edges", "5"}, {"curve", "--edges", "1000,100"}, {"celebrity", "--side", "up"}, {"celebrity", "--probes", "1"}, {"curve", "--small", "3"},
+		{"celebrity", "--edges", "5"}, {"curve", "--edges", "1000,100"}, {"celebrity", "--side", "up"},
+		{"celebrity", "--probes", "1"}, {"curve", "--small", "3"},
 		{"size", "--likes", "0"}, {"raw", "--rounds", "0"}, {"suite", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()
@@ -145,29 +150,28 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 	}
 }
 
-// Whatever goes wrong, the servers that were started are stopped and their
-// data is removed.
 func TestCleanupAfterError(t *testing.T) {
 	requireRedis(t)
 	work := t.TempDir()
 	boom := errors.New("boom")
 	var pids []int
-	err := harness.Run(&harness.Config{WorkDir: work, Quiet: true, Output: "table"}, "test", &bytes.Buffer{}, func(h *harness.Harness) error {
-		s, err := h.Start(t.Context(), "redis", false)
-		if err != nil {
-			return err
-		}
-		pids = s.PIDs()
-		return boom
-	})
+	err := harness.Run(&harness.Config{WorkDir: work, Quiet: true, Output: "table"}, "test", &bytes.Buffer{},
+		func(h *harness.Harness) error {
+			s, err := h.Start(t.Context(), "redis", false)
+			if err != nil {
+				return err
+			}
+			pids = s.PIDs()
+			return boom
+		})
 	if !errors.Is(err, boom) || len(pids) == 0 {
-		t.Fatalf("error %v, processes %v", err, pids)
+		t.Fatalf("got error %v and PIDs %v, want the scenario's error and a started server", err, pids)
 	}
 	if u := measure.UsageOf(pids...); u != (measure.Usage{}) {
-		t.Error("the server still runs")
+		t.Error("the server is still running")
 	}
 	if leftovers, _ := os.ReadDir(work); len(leftovers) > 0 {
-		t.Errorf("left behind: %v", leftovers)
+		t.Errorf("work directory contains %v, want it empty", leftovers)
 	}
 }
 
@@ -181,17 +185,17 @@ func TestCleanupAfterCancellation(t *testing.T) {
 	root.SetArgs([]string{"run", "--targets", "redis", "--duration", "1m", "-q", "--work-dir", work})
 	start := time.Now()
 	if err := root.ExecuteContext(ctx); err == nil {
-		t.Error("no error")
+		t.Error("got nil, want an error")
 	}
 	if elapsed := time.Since(start); elapsed > 45*time.Second {
-		t.Errorf("ended after %v", elapsed)
+		t.Errorf("run returned after %v, want at most 45s", elapsed)
 	}
 	if leftovers, _ := os.ReadDir(work); len(leftovers) > 0 {
-		t.Errorf("left behind: %v", leftovers)
+		t.Errorf("work directory contains %v, want it empty", leftovers)
 	}
 }
 
-// incorrectSession gives wrong answers; probes must not time them.
+// incorrectSession returns a wrong result for every call.
 type incorrectSession struct{ target.Session }
 
 func (incorrectSession) HasEdges(context.Context, uint64, []uint64, []bool) error { return nil }
@@ -211,22 +215,21 @@ func (incorrectSession) DeleteEdge(context.Context, workload.Edge) (bool, error)
 func TestProbesRejectIncorrectResults(t *testing.T) {
 	ids, _ := workload.ParseIDs("dense")
 	p := &prober{ctx: t.Context(), session: incorrectSession{}, probes: 10,
-		large: &probedList{star: workload.NewStar(false, 0, ids), edges: 1000}, small: &probedList{star: workload.NewStar(false, 1, ids), edges: 100}}
+		large: &probedList{star: workload.NewStar(false, 0, ids), edges: 1000},
+		small: &probedList{star: workload.NewStar(false, 1, ids), edges: 100}}
 	for _, q := range p.operations() {
 		if _, err := p.measure(&q); err == nil {
-			t.Errorf("%s: a wrong answer was taken", q.name)
+			t.Errorf("%s: an incorrect result was accepted", q.name)
 		}
 	}
 }
 
-// TestCacheRunsAllSteps measures caches at a tiny scale, where LIANAD names a server
-// binary.
 func TestCacheRunsAllSteps(t *testing.T) {
 	requireRedis(t)
 	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "dense", Seed: 1,
 		Liana: target.LianaOptions{Binary: os.Getenv("LIANAD"), Shards: 4, Conns: 2, API: target.APIMutate}}
 	if cfg.Liana.Binary == "" {
-		t.Skip("LIANAD does not name a server binary")
+		t.Skip("set LIANAD to the path of a lianad binary")
 	}
 	ids, err := cfg.Validate()
 	if err != nil {
@@ -252,12 +255,10 @@ func TestCacheRunsAllSteps(t *testing.T) {
 	}
 }
 
-// TestSuiteRunsAllSteps runs the whole suite at a tiny scale, where
-// LIANAD names a server binary.
 func TestSuiteRunsAllSteps(t *testing.T) {
 	binary := os.Getenv("LIANAD")
 	if binary == "" {
-		t.Skip("LIANAD does not name a server binary")
+		t.Skip("set LIANAD to the path of a lianad binary")
 	}
 	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "scattered", Seed: 1,
 		Liana: target.LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: target.APIMutate}}

@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// sizeConfig is the flags of the command size.
+// sizeConfig holds the flags of the size command.
 type sizeConfig struct {
 	harness.Config
 	likes   int
@@ -28,42 +28,43 @@ func newSizeCommand() *cobra.Command {
 	var c sizeConfig
 	cmd := &cobra.Command{
 		Use:   "size",
-		Short: "Measure bytes a like on disk, memory, and the return after kill -9",
-		Long: `Fill a system with likes (users uniform, notes by Zipf; six likes a user and ten a
-note, as in MovieTweetings), settle its data (compaction, vacuum, log rewrite) and
-measure the space. With --restart, fill on, kill it and time its return.`,
+		Short: "Measure disk usage per like, memory usage and restart time after kill -9",
+		Long: `Load likes, compact the data and measure disk usage. The data has six likes per
+user and ten per note, with uniform users and Zipf-distributed notes. With
+--restart, continue loading, kill the server and time its recovery.`,
 		Example: `  lianabench size --likes 5000000 --ids dense
   lianabench size --likes 1000000 --restart 2000000 --targets liana,redis-fsync,postgres`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ids, err := c.Validate()
 			if err == nil && (c.likes < 1 || c.restart < 0 || c.shape <= 0) {
-				err = errors.New("--likes and --shape must be positive, --restart not negative")
+				err = errors.New("--likes and --shape must be positive, and --restart must not be negative")
 			}
 			if err != nil {
 				return err
 			}
-			return harness.Run(&c.Config, "Liana benchmark: space and recovery", cmd.OutOrStdout(), func(h *harness.Harness) error {
-				for _, name := range c.Targets {
-					if err := measureSize(cmd.Context(), h, name, &c, ids); err != nil {
-						return err
+			return harness.Run(&c.Config, "Liana benchmark: disk usage and restart time", cmd.OutOrStdout(),
+				func(h *harness.Harness) error {
+					for _, name := range c.Targets {
+						if err := measureSize(cmd.Context(), h, name, &c, ids); err != nil {
+							return err
+						}
 					}
-				}
-				return nil
-			})
+					return nil
+				})
 		},
 	}
 	c.AddFlags(cmd, []string{"liana"})
 	f := cmd.Flags()
-	f.IntVar(&c.likes, "likes", 5_000_000, "likes to store before the space is measured")
-	f.IntVar(&c.restart, "restart", 0, "then fill on up to so many, kill the system and time its return (0: do not)")
-	f.Float64Var(&c.shape, "shape", 0.9, "Zipf shape of the notes")
-	f.BoolVar(&c.lists, "lists", false, "have Redis and PostgreSQL keep lists by time too, as Liana always does")
-	f.DurationVar(&c.budget, "budget", 15*time.Minute, "most time for filling; the store stays smaller if that is not enough")
+	f.IntVar(&c.likes, "likes", 5_000_000, "number of likes to load before measuring disk usage")
+	f.IntVar(&c.restart, "restart", 0, "total number of likes to load before timing a restart (0: skip the restart)")
+	f.Float64Var(&c.shape, "shape", 0.9, "Zipf exponent of note popularity")
+	f.BoolVar(&c.lists, "lists", false, "make Redis and PostgreSQL maintain time-ordered lists, as Liana always does")
+	f.DurationVar(&c.budget, "budget", 15*time.Minute, "time limit for loading; the measurement uses the likes loaded by then")
 	return cmd
 }
 
-// measureSize measures one system.
+// measureSize measures the disk usage and, optionally, the restart time of one system.
 func measureSize(ctx context.Context, h *harness.Harness, name string, c *sizeConfig, ids workload.IDs) error {
 	s, err := h.Start(ctx, name, c.lists)
 	if err != nil {
@@ -92,14 +93,17 @@ func measureSize(ctx context.Context, h *harness.Harness, name string, c *sizeCo
 	return h.Stop(s)
 }
 
-// loadLikes stores n likes, as far as the deadline allows, and returns how many were
-// new and how many a second were sent.
-func loadLikes(ctx context.Context, h *harness.Harness, s *harness.System, likes *workload.Likes, n int, deadline time.Time) (int, float64, error) {
+// loadLikes writes up to n likes before the deadline. It returns the number of new likes and the
+// number sent per second.
+func loadLikes(
+	ctx context.Context, h *harness.Harness, s *harness.System, likes *workload.Likes, n int, deadline time.Time) (int, float64, error,
+) {
 	sent := 0
 	created, elapsed, err := h.Fill(ctx, s, "filling", n, func(emit func(workload.Edge) error) error {
 		for ; sent < n; sent++ {
 			if sent%harness.FillBatchSize == 0 && time.Now().After(deadline) {
-				h.Notef("%s: only %s of %s likes were stored in the time for it.", s.Name(), report.Number(float64(sent)), report.Number(float64(n)))
+				h.Notef("%s: loaded only %s of %s likes within the time limit.", s.Name(), report.Number(float64(sent)),
+					report.Number(float64(n)))
 				return nil
 			}
 			if err := emit(likes.Next()); err != nil {
@@ -116,13 +120,15 @@ func loadLikes(ctx context.Context, h *harness.Harness, s *harness.System, likes
 	return created, rate, nil
 }
 
-// measureDiskUsage measures the disk. The system may be another process afterwards.
-func measureDiskUsage(ctx context.Context, h *harness.Harness, s *harness.System, ids workload.IDs, likes int, rate float64) error {
+// measureDiskUsage adds the compacted size of s to the report. It may restart the server.
+func measureDiskUsage(
+	ctx context.Context, h *harness.Harness, s *harness.System, ids workload.IDs, likes int, rate float64,
+) error {
 	size := report.Size{Name: ids.String(), Target: s.Name(), Likes: likes, LoadRate: rate, PeakResident: h.RecordPeakMemory(s)}
 	parts, err := s.DiskUsage(ctx)
 	s.StartSampling()
 	if err != nil {
-		return fmt.Errorf("%s: space on disk: %w", s.Name(), err)
+		return fmt.Errorf("%s: measure disk usage: %w", s.Name(), err)
 	}
 	sum := uint64(0)
 	for _, p := range parts {
@@ -133,15 +139,16 @@ func measureDiskUsage(ctx context.Context, h *harness.Harness, s *harness.System
 	}
 	size.PerLike = float64(sum) / float64(max(likes, 1))
 	h.Report.Sizes = append(h.Report.Sizes, size)
-	h.Progress.Logf("%s: %s bytes a like (%s ids, %s likes)", s.Name(), report.Number(size.PerLike), ids, report.Number(float64(likes)))
+	h.Progress.Logf("%s: %s bytes per like (%s IDs, %s likes)", s.Name(), report.Number(size.PerLike), ids,
+		report.Number(float64(likes)))
 	return nil
 }
 
-// restartTimeout is how long a killed system may take to serve again.
+// restartTimeout limits the wait for crash recovery.
 const restartTimeout = 10 * time.Minute
 
-// measureRestart kills a system after an acknowledged like and waits until it
-// serves that like again.
+// measureRestart kills s after an acknowledged write, and measures the time until that write is
+// readable again.
 func measureRestart(ctx context.Context, h *harness.Harness, s *harness.System, likes *workload.Likes, stored int) error {
 	last, err := addNewLike(ctx, h, s, likes)
 	if err != nil {
@@ -162,7 +169,7 @@ func measureRestart(ctx context.Context, h *harness.Harness, s *harness.System, 
 			return err
 		}
 		if !found[0] {
-			return errors.New("an acknowledged like is gone")
+			return errors.New("an acknowledged like was lost")
 		}
 		return nil
 	})
@@ -170,12 +177,14 @@ func measureRestart(ctx context.Context, h *harness.Harness, s *harness.System, 
 		return err
 	}
 	elapsed := time.Since(start)
-	h.Report.Restarts = append(h.Report.Restarts, report.Restart{Target: s.Name(), Likes: stored, Seconds: elapsed.Seconds(), Resident: s.PeakMemory()})
-	h.Progress.Logf("%s serves again %.2f s after kill -9, with %s likes", s.Name(), elapsed.Seconds(), report.Number(float64(stored)))
+	h.Report.Restarts = append(h.Report.Restarts,
+		report.Restart{Target: s.Name(), Likes: stored, Seconds: elapsed.Seconds(), Resident: s.PeakMemory()})
+	h.Progress.Logf("%s recovered %.2f s after kill -9, with %s likes", s.Name(), elapsed.Seconds(),
+		report.Number(float64(stored)))
 	return nil
 }
 
-// addNewLike stores one more like and returns it.
+// addNewLike writes a like that did not exist before, and returns it.
 func addNewLike(ctx context.Context, h *harness.Harness, s *harness.System, likes *workload.Likes) (workload.Edge, error) {
 	session, err := s.Session(ctx)
 	if err != nil {

@@ -14,23 +14,23 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// suitePlan is the extent of a suite.
+// suitePlan holds the data sizes and durations of a suite run.
 type suitePlan struct {
-	scale         string // what a reader must know of a reduced run
+	scale         string // caveat printed for a scaled-down run
 	rounds        int
 	load          measure.Load
 	hasUsers      int
 	graphUsers    int
 	openRate      float64
-	curve         []int // of a user's list
-	celebrity     int   // of a note's list; also a step of curve
-	likes         int   // stored before space is measured
-	restartLikes  int   // … and before kill -9
-	baselineLikes int   // the same for the systems that Liana is compared with
+	curve         []int // lengths of the user's list
+	celebrity     int   // length of the note's list
+	likes         int   // likes loaded before measuring disk usage
+	restartLikes  int   // likes loaded before kill -9
+	baselineLikes int   // likes loaded into Redis and PostgreSQL for both measurements
 	budget        time.Duration
 }
 
-// fullPlan measures what the targets name. It fits into 25 minutes.
+// fullPlan returns the default plan, which takes up to 25 minutes.
 func fullPlan() suitePlan {
 	return suitePlan{
 		rounds: 5, load: measure.Load{Warmup: time.Second, Duration: 5 * time.Second},
@@ -40,10 +40,10 @@ func fullPlan() suitePlan {
 	}
 }
 
-// quickPlan shows in about three minutes where things stand.
+// quickPlan returns a scaled-down plan, which takes about three minutes.
 func quickPlan() suitePlan {
 	return suitePlan{
-		scale:  "A quick run: short rounds, small lists and stores. Its figures are hints.",
+		scale:  "This quick run uses short rounds and small data sets, so its results are approximate.",
 		rounds: 2, load: measure.Load{Warmup: 500 * time.Millisecond, Duration: 1500 * time.Millisecond},
 		hasUsers: 2000, graphUsers: 20_000, openRate: 1000,
 		curve: []int{100, 1000, 10_000, 100_000, 200_000}, celebrity: 200_000,
@@ -51,8 +51,7 @@ func quickPlan() suitePlan {
 	}
 }
 
-// suite is a run of everything. Its fields hold what the verdicts need; what
-// could not be measured stays zero.
+// suite runs the main single-node benchmarks.
 type suite struct {
 	h    *harness.Harness
 	plan suitePlan
@@ -64,11 +63,11 @@ func newSuiteCommand() *cobra.Command {
 	var quick bool
 	cmd := &cobra.Command{
 		Use:   "suite",
-		Short: "Measure everything and compare it with the targets",
-		Long: `Measure everything and compare it with the targets: durable writes one by one and
-in batches, one hot note, membership, mixes, an open loop, lists of up to ten
-million edges, space, memory, the return after kill -9. Up to 25 minutes; with
---quick about three, at a small scale.`,
+		Short: "Run the main single-node benchmarks",
+		Long: `Measure single and batched writes, a hot note, membership, the feed and
+LinkBench mixes, latency at a fixed rate, lists of up to ten million edges, disk
+usage, memory and restart time. The run takes up to 25 minutes, or about three
+with --quick.`,
 		Example: `  lianabench suite --quick
   lianabench suite -o json > suite.json`,
 		Args: cobra.NoArgs,
@@ -78,7 +77,7 @@ million edges, space, memory, the return after kill -9. Up to 25 minutes; with
 				return err
 			}
 			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: the suite kills and restarts the server, so it starts its own")
+				return errors.New("--liana-addr: the suite kills and restarts the server, so it starts its own; remove the flag")
 			}
 			return harness.Run(&c, "Liana benchmark suite", cmd.OutOrStdout(), func(h *harness.Harness) error {
 				s := &suite{h: h, plan: fullPlan(), ids: ids}
@@ -91,11 +90,10 @@ million edges, space, memory, the return after kill -9. Up to 25 minutes; with
 		},
 	}
 	c.AddFlags(cmd, nil)
-	cmd.Flags().BoolVar(&quick, "quick", false, "a small scale, about three minutes")
+	cmd.Flags().BoolVar(&quick, "quick", false, "use small data sets and short rounds (about three minutes)")
 	return cmd
 }
 
-// run goes through the parts and returns how many failed.
 func (s *suite) run(ctx context.Context) error {
 	return s.h.RunSteps(ctx, []harness.Step{
 		{Name: "raw engine", Run: s.rawEngine},
@@ -107,7 +105,7 @@ func (s *suite) run(ctx context.Context) error {
 		{Name: "open loop", Run: s.openLoop},
 		{Name: "a user's list", Run: s.userList},
 		{Name: "a note's list", Run: s.noteList},
-		{Name: "space and return", Run: s.sizeAndRestart},
+		{Name: "disk usage and restart", Run: s.sizeAndRestart},
 	})
 }
 
@@ -128,18 +126,18 @@ func (s *suite) startAll(ctx context.Context, lists bool, names ...string) ([]*h
 	return all, nil
 }
 
-// newMix makes a mix of the suite's size.
 func (s *suite) newMix(name string, users int) (*workload.Mix, error) {
 	const notes = 1_000_000
 	return workload.NewMix(name, s.h.Config.Seed, users, notes, s.ids)
 }
 
-// writeCallers is the number of callers that the targets name for single writes.
+// writeCallers is the concurrency of unbatched write benchmarks.
 const writeCallers = 64
 
-// newComparison is a contest of the suite's extent.
+// newComparison returns a comparison with the rounds and load of the plan.
 func (s *suite) newComparison(name, description, unit string, entries ...*harness.Entry) *harness.Comparison {
-	return &harness.Comparison{Name: name, Description: description, Unit: unit, Rounds: s.plan.rounds, Load: s.plan.load, Entries: entries}
+	return &harness.Comparison{Name: name, Description: description, Unit: unit, Rounds: s.plan.rounds,
+		Load: s.plan.load, Entries: entries}
 }
 
 func (s *suite) durableWrites(ctx context.Context) error {
@@ -158,8 +156,8 @@ func (s *suite) durableWrites(ctx context.Context) error {
 	single := func(label string, system *harness.System, mix *workload.Mix) *harness.Entry {
 		return &harness.Entry{Label: label, System: system, Mix: mix, Callers: writeCallers}
 	}
-	return s.h.Compare(ctx, s.newComparison("Durable likes, one a call",
-		fmt.Sprintf("%d callers, closed loop, notes by Zipf 0.99 or all on one note, %s ids", writeCallers, s.ids), "likes",
+	return s.h.Compare(ctx, s.newComparison("Durable likes, one per call",
+		fmt.Sprintf("%d callers, closed loop, notes by Zipf 0.99 or all on one note, %s IDs", writeCallers, s.ids), "likes",
 		single("liana", all[0], write), single("redis-fsync", all[1], write), single("postgres", all[2], write),
 		single("liana, one note", all[0], hot), single("redis, one note", all[1], hot), single("postgres, one note", all[2], hot)))
 }
@@ -179,7 +177,8 @@ func (s *suite) durableBatches(ctx context.Context) error {
 		entries = append(entries, &harness.Entry{Label: label, System: all[i], Mix: write, Callers: callers, BatchSize: size})
 	}
 	return s.h.Compare(ctx, s.newComparison("Durable likes, in batches",
-		fmt.Sprintf("%d callers, %d likes a call (Redis: pipelines of 50), closed loop, %s ids", callers, size, s.ids), "likes", entries...))
+		fmt.Sprintf("%d callers, %d likes per call (Redis: pipelines of 50), closed loop, %s IDs", callers, size, s.ids),
+		"likes", entries...))
 }
 
 func (s *suite) membership(ctx context.Context) error {
@@ -192,13 +191,13 @@ func (s *suite) membership(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.h.Compare(ctx, s.newComparison("Membership, 100 a call",
-		fmt.Sprintf("%d callers, warm, %d users with 128 likes each, half of the answers are yes (Redis: SISMEMBER in pipelines of 50, nothing durable), %s ids", callers, s.plan.hasUsers, s.ids), "tests",
+	return s.h.Compare(ctx, s.newComparison("Membership, 100 per call",
+		fmt.Sprintf("%d callers, warm, %d users with 128 likes each, 50%% found (Redis: pipelines of 50, no persistence), %s IDs", callers, s.plan.hasUsers, s.ids), "lookups",
 		&harness.Entry{Label: "liana HasEdges", System: all[0], Mix: mix, Callers: callers},
 		&harness.Entry{Label: "redis SISMEMBER", System: all[1], Mix: mix, Callers: callers}))
 }
 
-// startPreloaded starts systems and stores what the mix needs.
+// startPreloaded starts the systems and loads the initial graph of the mix into each.
 func (s *suite) startPreloaded(ctx context.Context, mix *workload.Mix, names ...string) ([]*harness.System, error) {
 	all, err := s.startAll(ctx, mix.Lists, names...)
 	if err != nil {
@@ -212,7 +211,7 @@ func (s *suite) startPreloaded(ctx context.Context, mix *workload.Mix, names ...
 	return all, nil
 }
 
-// compareMix compares under one of the mixes of reads and writes.
+// compareMix compares the durable systems on a mix of reads and writes.
 func (s *suite) compareMix(ctx context.Context, name string) error {
 	const callers = 32
 	mix, err := s.newMix(name, s.plan.graphUsers)
@@ -223,8 +222,9 @@ func (s *suite) compareMix(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	c := s.newComparison("Mix “"+name+"”", fmt.Sprintf("%d callers, closed loop, a graph of %s likes; Redis and PostgreSQL keep lists by time too, %s ids",
-		callers, report.Number(float64(mix.Graph.Edges())), s.ids), unitOf(name))
+	c := s.newComparison("Mix “"+name+"”",
+		fmt.Sprintf("%d callers, closed loop, %s likes, time-ordered lists in all systems, %s IDs",
+			callers, report.Number(float64(mix.Graph.Edges())), s.ids), unitOf(name))
 	c.Rounds = min(c.Rounds, 3)
 	for _, system := range all {
 		c.Entries = append(c.Entries, &harness.Entry{Label: system.Name(), System: system, Mix: mix, Callers: callers})
@@ -232,7 +232,7 @@ func (s *suite) compareMix(ctx context.Context, name string) error {
 	return s.h.Compare(ctx, c)
 }
 
-// openLoop shows latency at a rate that all systems can serve.
+// openLoop measures write latency at a rate that all systems can sustain.
 func (s *suite) openLoop(ctx context.Context) error {
 	write, err := s.newMix("write", 1_000_000)
 	if err != nil {
@@ -243,7 +243,8 @@ func (s *suite) openLoop(ctx context.Context) error {
 		return err
 	}
 	c := s.newComparison("Latency of a durable like at a fixed rate",
-		fmt.Sprintf("open loop, %g calls/s with Poisson arrivals, latency from when a call was due, %s ids", s.plan.openRate, s.ids), "likes")
+		fmt.Sprintf("open loop, %g calls/s with Poisson arrivals, latency from the scheduled start, %s IDs",
+			s.plan.openRate, s.ids), "likes")
 	c.Rounds = min(c.Rounds, 3)
 	c.Load.Rate, c.Load.Poisson = s.plan.openRate, true
 	for _, system := range all {
@@ -252,7 +253,6 @@ func (s *suite) openLoop(ctx context.Context) error {
 	return s.h.Compare(ctx, c)
 }
 
-// listConfig is the suite's way of asking lists.
 func (s *suite) listConfig(edges []int) *listConfig {
 	return &listConfig{Config: *s.h.Config, edges: edges, small: 100, probes: 2000, budget: s.plan.budget}
 }
@@ -273,8 +273,8 @@ func (s *suite) noteList(ctx context.Context) error {
 	return measureList(ctx, s.h, system, s.listConfig([]int{s.plan.celebrity}), s.ids, true)
 }
 
-// sizeAndRestart measures bytes a like and the return after kill -9: Liana with both
-// kinds of ids, the others at a smaller scale.
+// sizeAndRestart measures disk usage and restart time. Liana runs with both kinds of IDs, and the
+// other systems with a smaller data set.
 func (s *suite) sizeAndRestart(ctx context.Context) error {
 	c := sizeConfig{Config: *s.h.Config, likes: s.plan.likes, shape: 0.9, budget: s.plan.budget}
 	var errs []error

@@ -15,31 +15,31 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// vertexConfig is the flags of vertex.
+// vertexConfig holds the flags of the vertex command.
 type vertexConfig struct {
 	harness.Config
 	edges, rounds int
-	rate          float64 // writes a second
+	rate          float64 // writes per second
 	baselineTime  time.Duration
 }
 
-// vertexScenario measures deletions of notes.
+// vertexScenario measures how deleting a popular note affects concurrent writes.
 type vertexScenario struct {
 	h   *harness.Harness
 	c   *vertexConfig
 	ids workload.IDs
 
-	p99   []float64 // during a deletion over at rest, by round
-	speed []float64 // edges a second
+	p99   []float64 // write p99 during the deletion divided by the baseline, per round
+	speed []float64 // edges deleted per second, per round
 }
 
 func newVertexCommand() *cobra.Command {
 	var c vertexConfig
 	cmd := &cobra.Command{
 		Use:   "vertex",
-		Short: "Delete a note with N likes under writes: p99 of the writes to that at rest",
-		Long: `Delete a note with N likes while others write likes at a fixed rate, and compare the
-p99 of these writes with that before the deletion, round by round.`,
+		Short: "Measure write latency while a note with many likes is deleted",
+		Long: `Delete a note with many likes while clients write at a fixed rate. Compare the
+p99 latency of those writes before and during the deletion.`,
 		Example: "  lianabench vertex --edges 1000000\n  lianabench vertex --edges 100000 --rounds 5",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -48,9 +48,9 @@ p99 of these writes with that before the deletion, round by round.`,
 				return err
 			}
 			if c.edges < 1000 || c.rounds < 1 || c.rate <= 0 {
-				return errors.New("--edges: at least 1,000; --rounds: at least 1; --rate: above 0")
+				return errors.New("--edges must be at least 1000, and --rounds and --rate must be positive")
 			}
-			title := fmt.Sprintf("Liana benchmark: a note with %s likes is deleted", report.Number(float64(c.edges)))
+			title := fmt.Sprintf("Liana benchmark: deleting a note with %s likes", report.Number(float64(c.edges)))
 			return harness.Run(&c.Config, title, cmd.OutOrStdout(), func(h *harness.Harness) error {
 				run := vertexScenario{h: h, c: &c, ids: ids}
 				return run.run(cmd.Context())
@@ -59,10 +59,10 @@ p99 of these writes with that before the deletion, round by round.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&c.edges, "edges", 1_000_000, "likes of the note")
-	f.IntVar(&c.rounds, "rounds", 3, "notes that are deleted")
-	f.Float64Var(&c.rate, "rate", 1000, "writes a second")
-	f.DurationVar(&c.baselineTime, "rest", 10*time.Second, "how long writes are measured before a deletion")
+	f.IntVar(&c.edges, "edges", 1_000_000, "number of likes on the note")
+	f.IntVar(&c.rounds, "rounds", 3, "number of notes to delete")
+	f.Float64Var(&c.rate, "rate", 1000, "writes per second")
+	f.DurationVar(&c.baselineTime, "baseline", 10*time.Second, "how long to measure baseline writes before each deletion")
 	return cmd
 }
 
@@ -77,7 +77,7 @@ func (r *vertexScenario) run(ctx context.Context) error {
 	}
 	deleter, ok := s.Server.(target.VertexDeleter)
 	if !ok {
-		return fmt.Errorf("%s deletes no vertices", s.Name())
+		return fmt.Errorf("%s does not support vertex deletion", s.Name())
 	}
 	writers, err := harness.NewPool(ctx, s, mix, 64, 0, 0)
 	if err != nil {
@@ -99,9 +99,13 @@ func (r *vertexScenario) run(ctx context.Context) error {
 	return nil
 }
 
-// runRound measures writes at rest, and then while a note is deleted.
-func (r *vertexScenario) runRound(ctx context.Context, i int, writers *harness.Pool, deleter target.VertexDeleter, note uint64) error {
-	baseline, err := r.h.MeasureDuring(ctx, r.c.rate, writers, "writes at rest", func(ctx context.Context) error { return sleep(ctx, r.c.baselineTime) })
+// runRound measures writes before and during the deletion of a note.
+func (r *vertexScenario) runRound(
+	ctx context.Context, i int, writers *harness.Pool, deleter target.VertexDeleter, note uint64,
+) error {
+	baseline, err := r.h.MeasureDuring(ctx, r.c.rate, writers, "baseline writes", func(ctx context.Context) error {
+		return sleep(ctx, r.c.baselineTime)
+	})
 	if err != nil {
 		return err
 	}
@@ -113,10 +117,10 @@ func (r *vertexScenario) runRound(ctx context.Context, i int, writers *harness.P
 	}
 	before, after := measure.Micros(baseline.All(), 99), measure.Micros(during.All(), 99)
 	speed := float64(r.c.edges) / during.Elapsed.Seconds()
-	r.h.Progress.Logf("round %d: p99 of writes at rest %s, during a deletion %s: × %s (%d and %d calls; %s edges/s)", i+1,
+	r.h.Progress.Logf("round %d: write p99 is %s before and %s during the deletion, ratio %s (%d and %d calls; %s edges/s)", i+1,
 		report.Micros(before), report.Micros(after), report.Number(after/before), baseline.Calls, during.Calls, report.Number(speed))
 	if during.Errors > 0 {
-		r.h.Notef("During a deletion %d writes failed: %v", during.Errors, during.FirstError)
+		r.h.Notef("%d writes failed during a deletion: %v", during.Errors, during.FirstError)
 	}
 	r.p99, r.speed = append(r.p99, after/before), append(r.speed, speed)
 	return nil

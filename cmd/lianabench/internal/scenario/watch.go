@@ -18,17 +18,17 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// watchConfig is the flags of watch.
+// watchConfig holds the flags of the watch command.
 type watchConfig struct {
 	harness.Config
 	watchers, stalled int
-	rate              float64 // likes a second
+	rate              float64 // likes per second
 	batch             int
 	duration          time.Duration
 	rounds            int
 }
 
-// watchScenario measures how late watchers hear of likes.
+// watchScenario measures the delay between a write and its delivery to watchers.
 type watchScenario struct {
 	h   *harness.Harness
 	c   *watchConfig
@@ -41,11 +41,11 @@ func newWatchCommand() *cobra.Command {
 	var c watchConfig
 	cmd := &cobra.Command{
 		Use:   "watch",
-		Short: "Follow likes with 100 watchers: how late they hear of them",
-		Long: `Write likes at a fixed rate while many watchers follow all of them, each over a
-connection of its own, and one more has stopped reading. A like's lag runs from the moment
-before it was sent until a watcher has it. The run fails where a watcher misses a like, or
-where the one that stopped is not cut with a place to go on from.`,
+		Short: "Measure change delivery lag with many watchers",
+		Long: `Write likes at a fixed rate while many watchers receive them, each on its own
+connection. Lag is the time from sending a write until a watcher receives it.
+The run fails if a watcher misses a like, or if a stalled watcher is not
+disconnected with a resume token.`,
 		Example: "  lianabench watch\n  lianabench watch --duration 10m --rounds 1\n  lianabench watch --watchers 10 --rate 1000 --batch 1",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -54,22 +54,23 @@ where the one that stopped is not cut with a place to go on from.`,
 				return err
 			}
 			if c.watchers < 1 || c.stalled < 0 || c.rate <= 0 || c.batch < 1 || c.rounds < 1 || c.duration < time.Second {
-				return errors.New("--watchers, --batch, --rounds: at least 1; --stalled: at least 0; --rate: above 0; --duration: at least 1s")
+				return errors.New("--watchers, --batch, --rounds and --rate must be positive, --stalled at least 0, and --duration at least 1s")
 			}
-			return harness.Run(&c.Config, fmt.Sprintf("Liana benchmark: %d watchers", c.watchers), cmd.OutOrStdout(), func(h *harness.Harness) error {
-				run := watchScenario{h: h, c: &c, ids: ids}
-				return run.run(cmd.Context())
-			})
+			return harness.Run(&c.Config, fmt.Sprintf("Liana benchmark: %d watchers", c.watchers), cmd.OutOrStdout(),
+				func(h *harness.Harness) error {
+					run := watchScenario{h: h, c: &c, ids: ids}
+					return run.run(cmd.Context())
+				})
 		},
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&c.watchers, "watchers", 100, "watchers that read")
-	f.IntVar(&c.stalled, "stalled", 1, "watchers that stop reading")
-	f.Float64Var(&c.rate, "rate", 5000, "likes a second")
-	f.IntVar(&c.batch, "batch", 20, "likes a call")
-	f.DurationVar(&c.duration, "duration", 20*time.Second, "of a round")
-	f.IntVar(&c.rounds, "rounds", 3, "rounds")
+	f.IntVar(&c.watchers, "watchers", 100, "number of active watchers")
+	f.IntVar(&c.stalled, "stalled", 1, "number of additional watchers that stop reading")
+	f.Float64Var(&c.rate, "rate", 5000, "likes per second")
+	f.IntVar(&c.batch, "batch", 20, "likes per call")
+	f.DurationVar(&c.duration, "duration", 20*time.Second, "duration of each round")
+	f.IntVar(&c.rounds, "rounds", 3, "number of rounds")
 	return cmd
 }
 
@@ -84,7 +85,7 @@ func (r *watchScenario) run(ctx context.Context) error {
 	}
 	source, ok := s.Server.(target.LikeWatcher)
 	if !ok {
-		return fmt.Errorf("%s has no watches", s.Name())
+		return fmt.Errorf("%s does not support watches", s.Name())
 	}
 	for i := range r.c.rounds {
 		writers, err := harness.NewPool(ctx, s, mix, 16, max(r.c.batch, 2), uint64(i))
@@ -104,7 +105,7 @@ func (r *watchScenario) run(ctx context.Context) error {
 	return nil
 }
 
-// timestampingCaller is a caller that gives likes the time at which they are sent.
+// timestampingCaller sets each edge's time to the send time, so that watchers can compute the lag.
 type timestampingCaller struct{ *harness.Caller }
 
 func (s timestampingCaller) Run(ctx context.Context) (measure.Outcome, error) {
@@ -115,7 +116,7 @@ func (s timestampingCaller) Run(ctx context.Context) (measure.Outcome, error) {
 	return s.Caller.Run(ctx)
 }
 
-// watcher is a watcher that reads.
+// watcher records the lag of the likes that one watch receives.
 type watcher struct {
 	lag  *hdrhistogram.Histogram
 	seen atomic.Int64
@@ -129,7 +130,7 @@ func (f *watcher) record(times []int64) {
 	f.seen.Add(int64(len(times)))
 }
 
-// runRound follows one load.
+// runRound opens the watches, applies the write load and verifies delivery.
 func (r *watchScenario) runRound(ctx context.Context, i int, writers *harness.Pool, source target.LikeWatcher) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
@@ -140,10 +141,10 @@ func (r *watchScenario) runRound(ctx context.Context, i int, writers *harness.Po
 	watch := func(onLikes func([]int64)) {
 		open.Add(1)
 		all.Go(func() {
-			begin := sync.OnceFunc(open.Done)
-			defer begin()
+			markOpen := sync.OnceFunc(open.Done)
+			defer markOpen()
 			err := source.WatchLikes(ctx, func(times []int64) {
-				begin()
+				markOpen()
 				onLikes(times)
 			})
 			if ctx.Err() == nil {
@@ -166,7 +167,8 @@ func (r *watchScenario) runRound(ctx context.Context, i int, writers *harness.Po
 	start := time.Now()
 	var live atomic.Int64
 	stop := r.h.Progress.Track("likes written", &live, 0)
-	result, err := measure.Run(ctx, measure.Load{Duration: r.c.duration, Rate: r.c.rate / float64(r.c.batch), Progress: &live, Seed: uint64(i)}, writers.Workers)
+	result, err := measure.Run(ctx,
+		measure.Load{Duration: r.c.duration, Rate: r.c.rate / float64(r.c.batch), Progress: &live, Seed: uint64(i)}, writers.Workers)
 	stop()
 	if err != nil {
 		return err
@@ -177,7 +179,7 @@ func (r *watchScenario) runRound(ctx context.Context, i int, writers *harness.Po
 	}
 	r.h.Progress.Logf("round %d: %s likes/s to %d watchers", i+1, report.Number(result.Rate()), len(watchers))
 	if result.Missed > 0 {
-		r.h.Notef("Round %d: %d calls were due and not begun: the machine does not manage the rate.", i+1, result.Missed)
+		r.h.Notef("Round %d: %d scheduled calls were missed, because the machine cannot sustain the rate.", i+1, result.Missed)
 	}
 	if err := r.waitForDelivery(ctx, watchers, likes); err != nil || r.c.stalled == 0 {
 		return err
@@ -189,17 +191,17 @@ func (r *watchScenario) runRound(ctx context.Context, i int, writers *harness.Po
 	return r.waitForDisconnects(ctx, ended)
 }
 
-// minStallTime is how long watchers stop reading at least: a little more than the server's
-// limits.request_timeout, after which it cuts them.
+// minStallTime slightly exceeds the default limits.request_timeout, after which the server
+// disconnects a stalled watcher.
 const minStallTime = 35 * time.Second
 
-// waitForDelivery waits until all followers have all likes, and notes how late they were.
+// waitForDelivery waits until every watcher has received all likes, and records the p99 lag.
 func (r *watchScenario) waitForDelivery(ctx context.Context, watchers []*watcher, likes int64) error {
 	lag := measure.NewHistogram()
 	for j, f := range watchers {
 		for end := time.Now().Add(time.Minute); f.seen.Load() < likes; {
 			if time.Now().After(end) {
-				return fmt.Errorf("watcher %d has %d of %d likes a minute after the last", j, f.seen.Load(), likes)
+				return fmt.Errorf("watcher %d received only %d of %d likes after one minute", j, f.seen.Load(), likes)
 			}
 			if err := sleep(ctx, 10*time.Millisecond); err != nil {
 				return err
@@ -208,21 +210,22 @@ func (r *watchScenario) waitForDelivery(ctx context.Context, watchers []*watcher
 		lag.Merge(f.lag)
 	}
 	p99 := measure.Micros(lag, 99)
-	r.h.Progress.Logf("lag p50 %s, p99 %s, most %s", report.Micros(measure.Micros(lag, 50)), report.Micros(p99), report.Micros(measure.Micros(lag, 100)))
+	r.h.Progress.Logf("lag p50 %s, p99 %s, max %s", report.Micros(measure.Micros(lag, 50)), report.Micros(p99),
+		report.Micros(measure.Micros(lag, 100)))
 	r.p99 = append(r.p99, p99/1000)
 	return nil
 }
 
-// waitForDisconnects waits until the watchers that stopped reading are ended as they should be.
+// waitForDisconnects checks that each stalled watcher is disconnected with a resume token.
 func (r *watchScenario) waitForDisconnects(ctx context.Context, ended <-chan error) error {
 	for range r.c.stalled {
 		select {
 		case err := <-ended:
 			if !target.IsSlowWatcherError(err) {
-				return fmt.Errorf("a watcher ended: %w", err)
+				return fmt.Errorf("watch ended unexpectedly: %w", err)
 			}
 		case <-time.After(time.Minute):
-			return errors.New("a watcher that stopped reading was not cut")
+			return errors.New("the server did not disconnect a stalled watcher")
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -5,14 +5,13 @@ import (
 	"testing"
 )
 
-// CASES 38: one watcher has stopped reading, and a hundred follow 5,000 writes a second for ten
-// minutes: the server's memory is bounded, the one is cut with a place to go on from (else the
-// command fails), and the others are less than a second late. The short form is a test of server,
-// and here only the command is tried.
+// This is a smoke test by default. With LIANA_LONG, 100 watchers receive 5,000 likes per second for
+// ten minutes while another watcher is stalled. Server memory must stay bounded, p99 lag must stay
+// within a second, and the stalled watcher must be disconnected with a resume token.
 func TestWatchCommand(t *testing.T) {
 	binary := os.Getenv("LIANAD")
 	if binary == "" {
-		t.Skip("LIANAD does not name a server binary")
+		t.Skip("set LIANAD to the path of a lianad binary")
 	}
 	args := []string{"watch", "--rounds", "1", "--lianad", binary}
 	if os.Getenv("LIANA_LONG") == "" {
@@ -27,6 +26,6 @@ func TestWatchCommand(t *testing.T) {
 		t.Errorf("p99 lag = %v ms, want at most 1000", lag)
 	}
 	if peak := r.Systems[0].PeakResident; peak > 1<<30 {
-		t.Errorf("the server took %d bytes", peak)
+		t.Errorf("peak server memory = %d bytes, want at most 1 GiB", peak)
 	}
 }

@@ -16,15 +16,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// capabilities says what a system can be asked.
+// capabilities lists the optional queries that a system supports.
 type capabilities struct {
-	lists bool // lists by time
-	out   bool // by user: counts, lists
+	lists bool // time-ordered lists
+	out   bool // counts and lists per user
 }
 
 func TestRedisConforms(t *testing.T) {
 	testenv.Program(t, "redis-server")
-	for name, f := range map[string]capabilities{"redis-fsync": {lists: true, out: true}, "redis": {lists: true, out: true}, "redis-bitmap": {}} {
+	for name, f := range map[string]capabilities{"redis-fsync": {lists: true, out: true},
+		"redis": {lists: true, out: true}, "redis-bitmap": {}} {
 		t.Run(name, func(t *testing.T) {
 			s := startServer(t, name, Options{Lists: f.lists})
 			testConformance(t, s, f)
@@ -55,11 +56,10 @@ func TestLianaSessionConforms(t *testing.T) {
 	}
 }
 
-// TestLianadConforms runs against the real server where LIANAD names it.
 func TestLianadConforms(t *testing.T) {
 	binary := os.Getenv("LIANAD")
 	if binary == "" {
-		t.Skip("LIANAD does not name a server binary")
+		t.Skip("set LIANAD to the path of a lianad binary")
 	}
 	s := startServer(t, "liana", Options{Liana: LianaOptions{Binary: binary, Shards: 4, Conns: 2, API: APIStream}})
 	testConformance(t, s, capabilities{lists: true, out: true})
@@ -68,15 +68,15 @@ func TestLianadConforms(t *testing.T) {
 
 func TestStartErrors(t *testing.T) {
 	if _, err := Start(t.Context(), "mysql", t.TempDir(), Options{}); err == nil {
-		t.Error("an unknown system started")
+		t.Error("Start accepted an unknown system")
 	}
 	_, err := Start(t.Context(), "liana", t.TempDir(), Options{Liana: LianaOptions{Binary: "/nonexistent/lianad"}})
 	if !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("error %v", err)
+		t.Errorf("got unexpected error value %v", err)
 	}
 }
 
-// startServer runs a system in a directory that other accounts may enter.
+// startServer starts a system in a directory that other accounts can access.
 func startServer(t *testing.T, name string, o Options) Server {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "lianabench-test-")
@@ -109,7 +109,7 @@ func openSession(t *testing.T, s Server) Session {
 	return session
 }
 
-// checkChanged fails the test where a write did not do what it should.
+// checkChanged checks that a write succeeded with the expected changed flag.
 func checkChanged(t *testing.T, label string, got, want bool, err error) {
 	t.Helper()
 	if err != nil || got != want {
@@ -117,11 +117,11 @@ func checkChanged(t *testing.T, label string, got, want bool, err error) {
 	}
 }
 
-// testConformance asks a system everything, beginning with an empty store.
+// testConformance exercises every Session method. The store must be empty.
 func testConformance(t *testing.T, s Server, f capabilities) {
 	t.Helper()
 	if s.Name() == "" || len(s.Settings()) == 0 {
-		t.Error("the system does not say what it is")
+		t.Error("the system has no name or no settings")
 	}
 	ctx, c := t.Context(), openSession(t, s)
 	at := func(i int) int64 { return 1_700_000_000_000_000 + int64(i)*1_000_000 }
@@ -134,7 +134,7 @@ func testConformance(t *testing.T, s Server, f capabilities) {
 	changed, err = c.DeleteEdge(ctx, edge(2, 10, 0))
 	checkChanged(t, "delete of an absent edge", changed, false, err)
 
-	// 120 users like note 10, two of them twice in the batch: beyond one pipeline.
+	// The batch spans several Redis pipelines. It includes one like that already exists.
 	var batch []workload.Edge
 	for u := uint64(1); u <= 120; u++ {
 		batch = append(batch, edge(u, 10, int(u)))
@@ -165,7 +165,7 @@ func testConformance(t *testing.T, s Server, f capabilities) {
 	if f.lists {
 		testLists(t, c, edge, at)
 	} else if _, err := c.ListNewest(ctx, List{Vertex: 10, In: true}, 0, 10, nil); err == nil {
-		t.Error("a list without lists")
+		t.Error("ListNewest succeeded with lists disabled, want an error")
 	}
 }
 
@@ -183,8 +183,8 @@ func checkCounts(t *testing.T, c Session, in bool, ids, want []uint64) {
 	}
 }
 
-// testLists looks at note 10 (users 1 … 119) and user 1 (notes 10, 11, 12).
-// The batch that came after the first add did not move user 1 in time.
+// testLists checks the lists of note 10 (users 1 to 119) and user 1 (notes 10, 11 and 12). Adding
+// user 1's like again must not have changed its time.
 func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.Edge, at func(int) int64) {
 	t.Helper()
 	ctx := t.Context()
@@ -192,11 +192,11 @@ func testLists(t *testing.T, c Session, edge func(uint64, uint64, int) workload.
 	page, err := c.ListNewest(ctx, likers, 0, 3, nil)
 	checkPage(t, "newest", page, err, Peer{119, at(119)}, Peer{118, at(118)}, Peer{117, at(117)})
 	page, err = c.ListNewest(ctx, likers, 117, 5, page[:0])
-	checkPage(t, "the end", page, err, Peer{2, at(2)}, Peer{1, at(0)})
+	checkPage(t, "last page", page, err, Peer{2, at(2)}, Peer{1, at(0)})
 	page, err = c.ListNewest(ctx, List{Vertex: 1}, 1, 1, nil)
-	checkPage(t, "of a user", page, err, Peer{11, at(201)})
+	checkPage(t, "user's list", page, err, Peer{11, at(201)})
 	page, err = c.ListNewest(ctx, List{Vertex: 777}, 0, 10, nil)
-	checkPage(t, "of nobody", page, err)
+	checkPage(t, "empty list", page, err)
 
 	n, err := c.CountWindow(ctx, likers, at(10), at(20))
 	if err != nil || n != 10 {
@@ -225,8 +225,8 @@ func checkPage(t *testing.T, label string, got []Peer, err error, want ...Peer) 
 	}
 }
 
-// testCrashRecovery kills the server after an acknowledged write and finds the
-// write again; then it measures the disk.
+// testCrashRecovery checks that an acknowledged write survives kill -9, and that DiskUsage works
+// afterward.
 func testCrashRecovery(t *testing.T, s Server) {
 	t.Helper()
 	ctx := t.Context()
@@ -247,7 +247,7 @@ func testCrashRecovery(t *testing.T, s Server) {
 			return err
 		}
 		if !exists[0] {
-			return errors.New("the acknowledged like is gone")
+			return errors.New("the acknowledged like was lost")
 		}
 		return nil
 	})
@@ -258,7 +258,7 @@ func testCrashRecovery(t *testing.T, s Server) {
 	if err != nil || len(parts) == 0 {
 		t.Fatalf("disk usage %v (error %v)", parts, err)
 	}
-	t.Logf("served again after %v; disk %v", elapsed, parts)
+	t.Logf("recovered after %v; disk usage %v", elapsed, parts)
 }
 
 func TestProcessesAreStopped(t *testing.T) {
@@ -270,10 +270,10 @@ func TestProcessesAreStopped(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	if err := p.stop(15, 50*time.Millisecond); err == nil {
-		t.Error("a process that does not listen was stopped without an error")
+		t.Error("stop returned nil for a process that ignores SIGTERM, want an error")
 	}
 	if !p.hasExited() {
-		t.Error("the process is still there")
+		t.Error("the process is still running")
 	}
 	if err := p.stop(15, time.Second); err != nil {
 		t.Errorf("second stop: %v", err)
@@ -287,9 +287,9 @@ func TestDirBytesCountsFilesOnly(t *testing.T) {
 	}
 	n, err := dirBytes(dir)
 	if err != nil || n < 100_000 || n > 200_000 {
-		t.Errorf("%d bytes (error %v)", n, err)
+		t.Errorf("dirBytes = %d, %v; want about 100000", n, err)
 	}
 	if n, err := dirBytes(filepath.Join(dir, "absent")); n != 0 || err != nil {
-		t.Errorf("absent: %d, %v", n, err)
+		t.Errorf("dirBytes of a missing directory = %d, %v; want 0, nil", n, err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// fakeGraph is the Graph service over a map: what a session needs to be tested.
+// fakeGraph is an in-memory implementation of the RPCs that a session uses.
 type fakeGraph struct {
 	lianav1.UnimplementedGraphServer
 	mu    sync.Mutex
@@ -60,7 +60,7 @@ func (f *fakeGraph) apply(op lianav1.MutationOp, src, dst uint64, at int64) bool
 	return false
 }
 
-// validateTypes refuses an edge that is not a like between a user and a note.
+// validateTypes rejects any edge that is not a like from a user to a note.
 func validateTypes(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error {
 	if src.GetType() != "user" || kind != "like" || dst.GetType() != "note" {
 		return status.Error(codes.InvalidArgument, "not a like")
@@ -155,10 +155,13 @@ func (f *fakeGraph) CountEdges(_ context.Context, r *lianav1.CountEdgesRequest) 
 	return out, nil
 }
 
-func (f *fakeGraph) CountEdgesBatch(_ context.Context, r *lianav1.CountEdgesBatchRequest) (*lianav1.CountEdgesBatchResponse, error) {
+func (f *fakeGraph) CountEdgesBatch(
+	_ context.Context, r *lianav1.CountEdgesBatchRequest) (*lianav1.CountEdgesBatchResponse, error,
+) {
 	out := &lianav1.CountEdgesBatchResponse{}
 	for _, id := range r.GetVertexIds() {
-		out.Counts = append(out.Counts, uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertexType(), Id: id}, r.GetLists()[0].GetDirection()))))
+		out.Counts = append(out.Counts,
+			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertexType(), Id: id}, r.GetLists()[0].GetDirection()))))
 	}
 	return out, nil
 }

@@ -20,23 +20,23 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The calls that AddEdges can be made with.
+// RPCs that AddEdges can use.
 const (
-	APIMutate = "mutate" // MutateEdges, one batch a call
-	APIStream = "stream" // StreamMutations, a stream for each caller
+	APIMutate = "mutate" // MutateEdges, one batch per call
+	APIStream = "stream" // StreamMutations, one stream per caller
 )
 
-// LianaOptions say how lianad is started, or reached, and called.
+// LianaOptions configures the Liana server and its clients.
 type LianaOptions struct {
 	Binary      string // path of lianad
-	Addr        string // gRPC address of a running server; then none is started
-	Shards      int    // 0: what lianad chooses
+	Addr        string // gRPC address of an external server to use instead of starting one
+	Shards      int    // 0 selects the lianad default
 	Conns       int    // gRPC connections, shared by all callers
 	API         string // APIMutate or APIStream
-	WaitForward bool   // writes wait for the edge only, not for its inverse
-	// Linearizable makes every read confirm the leader.
+	WaitForward bool   // do not wait for inverse edges
+	// Linearizable selects linearizable reads.
 	Linearizable bool
-	// Args are further arguments of a started lianad.
+	// Args holds extra arguments for "lianad start".
 	Args []string
 }
 
@@ -44,19 +44,19 @@ type lianaServer struct {
 	name        string
 	dir         string
 	opts        LianaOptions
-	replication int      // of a cluster that it founds; 0: one voter a shard
-	join        string   // peer address of a node whose cluster it joins; empty: it founds its own
-	proc        *process // nil where the server is not ours
+	replication int      // voters per shard when bootstrapping; 0 means 1
+	join        string   // peer address to join; empty to bootstrap a cluster
+	proc        *process // nil for an external server
 	addr        string
 	http        string // address of the HTTP port
 	resp        string // address of the Redis-protocol port
 	peer        string // address for the other nodes
-	shards      string // how many it has, as it says
+	shards      string // shard count from the startup message
 	conns       []*grpc.ClientConn
 	roundRobin  atomic.Uint64
 }
 
-// startTimeout bounds the time until the start-up line, recovery included.
+// startTimeout limits the startup of a server, including recovery.
 const startTimeout = 60 * time.Second
 
 func startLiana(ctx context.Context, name, dir string, o LianaOptions) (Server, error) {
@@ -76,7 +76,7 @@ func startLiana(ctx context.Context, name, dir string, o LianaOptions) (Server, 
 
 func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.opts.Addr != "" {
-		return errors.New("a server that was not started here is not restarted")
+		return errors.New("cannot restart an external server")
 	}
 	args := []string{"start", "--data-dir", s.dataDir()}
 	for _, port := range []string{"grpc", "http", "resp"} {
@@ -85,7 +85,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.peer == "" {
 		s.peer = "127.0.0.1:0"
 	}
-	args = append(args, "--peer-addr", s.peer) // other nodes know the one it had before
+	args = append(args, "--peer-addr", s.peer) // Other nodes expect the same address after a restart.
 	if s.join == "" {
 		args = append(args, "--shards", strconv.Itoa(s.opts.Shards), "--replication", strconv.Itoa(max(s.replication, 1)))
 	} else {
@@ -95,7 +95,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
 	proc, err := startProcess(s.opts.Binary, args, nil, line)
 	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("lianad is not there (make build, or --lianad PATH): %w", err)
+		return fmt.Errorf("lianad not found (run make build, or set --lianad): %w", err)
 	}
 	if err != nil {
 		return err
@@ -106,11 +106,11 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		s.addr, s.http, s.resp, s.peer, s.shards = match[1], match[2], match[3], match[4], match[5]
 		return s.connect()
 	case <-proc.exited:
-		return fmt.Errorf("lianad ended: %s", proc.out)
+		return fmt.Errorf("lianad exited: %s", proc.out)
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-time.After(startTimeout):
-		err = fmt.Errorf("lianad says no address after %v: %s", startTimeout, proc.out)
+		err = fmt.Errorf("lianad did not print its addresses within %v: %s", startTimeout, proc.out)
 	}
 	proc.kill()
 	return err
@@ -140,15 +140,16 @@ func (s *lianaServer) disconnect() {
 func (s *lianaServer) Name() string { return s.name }
 
 func (s *lianaServer) Settings() []string {
-	wait := "both directions durable before the answer"
+	wait := "writes wait until both directions are durable"
 	if s.opts.WaitForward {
-		wait = "forward direction durable before the answer"
+		wait = "writes wait until the forward edge is durable"
 	}
 	topology := s.shards + " shards, one voter each"
 	if s.opts.Addr != "" {
-		topology = "a running server at " + s.opts.Addr
+		topology = "external server at " + s.opts.Addr
 	}
-	settings := []string{topology, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1), s.opts.API)}
+	settings := []string{topology, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1),
+		s.opts.API)}
 	if s.opts.Linearizable {
 		settings = append(settings, "linearizable reads")
 	}
@@ -164,7 +165,7 @@ func (s *lianaServer) PIDs() []int {
 
 func (s *lianaServer) Crash() error {
 	if s.proc == nil {
-		return errors.New("a server that was not started here is not killed")
+		return errors.New("cannot kill an external server")
 	}
 	s.disconnect()
 	s.proc.kill()
@@ -187,7 +188,7 @@ func (s *lianaServer) Session(context.Context) (Session, error) {
 	return newLianaSession(lianav1.NewGraphClient(conn), s.opts), nil
 }
 
-// lineMatcher looks for a pattern in what a process prints.
+// lineMatcher is an io.Writer that sends the submatches of the first matching line to found.
 type lineMatcher struct {
 	pattern *regexp.Regexp
 	found   chan []string

@@ -8,11 +8,11 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// StartGateway starts a Liana without storage that joins a started one.
+// StartGateway starts a gateway-only node that joins the cluster of storage.
 func StartGateway(ctx context.Context, name, dir string, storage Server, o LianaOptions) (Server, error) {
 	node, ok := storage.(*lianaServer)
 	if !ok || node.peer == "" {
-		return nil, fmt.Errorf("%s is no Liana to join", storage.Name())
+		return nil, fmt.Errorf("cannot join %s: it is not a Liana node started by this benchmark", storage.Name())
 	}
 	o.Args = append([]string{"--roles", "gateway"}, o.Args...)
 	s := &lianaServer{name: name, dir: dir, opts: o, join: node.peer}
@@ -25,7 +25,7 @@ func StartGateway(ctx context.Context, name, dir string, storage Server, o Liana
 	return s, nil
 }
 
-// RedisAddr is where a system that speaks the Redis protocol does so.
+// RedisAddr returns the address at which s serves the Redis protocol.
 func RedisAddr(s Server) (string, error) {
 	r, ok := s.(respServer)
 	if !ok {
@@ -34,10 +34,10 @@ func RedisAddr(s Server) (string, error) {
 	return r.respAddr()
 }
 
-// CacheStatsProvider tells the figures of its caches, as only Liana does.
+// CacheStatsProvider is implemented by servers that report cache statistics.
 type CacheStatsProvider interface {
-	// CacheStats are those of all its nodes together, by tier and name, as in
-	// "redis hits_total". Misses are summed over their reasons.
+	// CacheStats returns cluster-wide totals keyed by tier and name, such as "redis hits_total".
+	// Misses are summed over all reasons.
 	CacheStats(ctx context.Context) (map[string]float64, error)
 }
 
@@ -48,7 +48,7 @@ func (s *lianaServer) CacheStats(ctx context.Context) (map[string]float64, error
 		return nil, err
 	}
 	if len(stats.GetUnreachableNodes()) > 0 {
-		return nil, fmt.Errorf("nodes %v do not tell the figures of their caches", stats.GetUnreachableNodes())
+		return nil, fmt.Errorf("read cache stats: nodes %v are unreachable", stats.GetUnreachableNodes())
 	}
 	sums := map[string]float64{}
 	for _, n := range stats.GetNodes() {

@@ -17,7 +17,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Cluster is several lianad on this machine. Sessions spread over its nodes.
+// Cluster is a Server made of several local lianad processes. Nodes are numbered from 0, and
+// sessions are assigned to them round-robin.
 type Cluster struct {
 	name        string
 	dir         string
@@ -27,7 +28,7 @@ type Cluster struct {
 	roundRobin  atomic.Uint64
 }
 
-// bootstrapTimeout bounds the time until all shards of a cluster have their replicas.
+// bootstrapTimeout limits the wait for a new cluster to place its replicas and leaders.
 const bootstrapTimeout = 3 * time.Minute
 
 // StartCluster starts nodes with empty stores and waits until each shard has its voters.
@@ -63,7 +64,7 @@ func (s *lianaServer) awaitServing(ctx context.Context) error {
 	}
 }
 
-// addNode starts one more node; the first founds the cluster.
+// addNode starts another node. The first node bootstraps the cluster.
 func (c *Cluster) addNode(ctx context.Context) error {
 	n := len(c.nodes)
 	node := &lianaServer{name: fmt.Sprintf("%s-%d", c.name, n+1), dir: filepath.Join(c.dir, strconv.Itoa(n+1)), opts: c.opts}
@@ -82,7 +83,7 @@ func (c *Cluster) addNode(ctx context.Context) error {
 	return nil
 }
 
-// overview is what the cluster says of itself, asked of the node numbered from 0.
+// overview returns the cluster status as seen by a node.
 func (c *Cluster) overview(ctx context.Context, node int) (*lianav1.GetClusterResponse, error) {
 	var out *lianav1.GetClusterResponse
 	err := c.withClient(ctx, node, func(ctx context.Context, cluster lianav1.ClusterClient) (err error) {
@@ -103,8 +104,8 @@ func (c *Cluster) withClient(ctx context.Context, node int, do func(context.Cont
 	return do(ctx, lianav1.NewClusterClient(conn))
 }
 
-// WaitStable waits until every shard has a leader and its voters, all of them
-// well, and nothing moves.
+// WaitStable waits until every shard has a leader and a full set of healthy voters, and no replica
+// is moving.
 func (c *Cluster) WaitStable(ctx context.Context, timeout time.Duration) error {
 	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
 		overview, err := c.overview(ctx, 0)
@@ -141,7 +142,7 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 	return shards > 0
 }
 
-// NodeID is the id of the node numbered from 0.
+// NodeID returns the cluster-assigned ID of a node.
 func (c *Cluster) NodeID(ctx context.Context, node int) (string, error) {
 	o, err := c.overview(ctx, 0)
 	if err != nil {
@@ -155,7 +156,7 @@ func (c *Cluster) NodeID(ctx context.Context, node int) (string, error) {
 	return "", fmt.Errorf("no node of the cluster has the peer address %s", c.nodes[node].peer)
 }
 
-// Drain begins to move all replicas off a node, Activate gives it replicas again.
+// Drain starts moving all replicas off a node.
 func (c *Cluster) Drain(ctx context.Context, id string) error {
 	return c.withClient(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
 		_, err := cluster.DrainNode(ctx, &lianav1.DrainNodeRequest{Node: id})
@@ -163,7 +164,7 @@ func (c *Cluster) Drain(ctx context.Context, id string) error {
 	})
 }
 
-// Activate ends a drain and evens out the replicas.
+// Activate cancels a drain, so that the node receives replicas again.
 func (c *Cluster) Activate(ctx context.Context, id string) error {
 	return c.withClient(ctx, 0, func(ctx context.Context, cluster lianav1.ClusterClient) error {
 		_, err := cluster.ActivateNode(ctx, &lianav1.ActivateNodeRequest{Node: id})
@@ -171,7 +172,7 @@ func (c *Cluster) Activate(ctx context.Context, id string) error {
 	})
 }
 
-// NodeWithMostLeaders is the number of the node that leads most shards.
+// NodeWithMostLeaders returns the index of the node that leads the most shards.
 func (c *Cluster) NodeWithMostLeaders(ctx context.Context) (int, error) {
 	best, leaders := 0, -1
 	o, err := c.overview(ctx, 0)
@@ -188,13 +189,13 @@ func (c *Cluster) NodeWithMostLeaders(ctx context.Context) (int, error) {
 	return best, nil
 }
 
-// CrashNode ends a node as kill -9 does; RestartNode starts it again on its data.
+// CrashNode kills a node with SIGKILL.
 func (c *Cluster) CrashNode(node int) error { return c.nodes[node].Crash() }
 
-// RestartNode starts a node again on its data, under the address that the others know.
+// RestartNode restarts a node with its existing data and peer address.
 func (c *Cluster) RestartNode(ctx context.Context, node int) error { return c.nodes[node].Restart(ctx) }
 
-// SessionAt opens a session with one node, numbered from 0.
+// SessionAt opens a session on the given node.
 func (c *Cluster) SessionAt(ctx context.Context, node int) (Session, error) {
 	return c.nodes[node].Session(ctx)
 }
@@ -202,7 +203,8 @@ func (c *Cluster) SessionAt(ctx context.Context, node int) (Session, error) {
 func (c *Cluster) Name() string { return c.name }
 
 func (c *Cluster) Settings() []string {
-	return append([]string{fmt.Sprintf("%d nodes, each shard with %d voters", len(c.nodes), c.replication)}, c.nodes[0].Settings()[1:]...)
+	return append([]string{fmt.Sprintf("%d nodes, each shard with %d voters", len(c.nodes), c.replication)},
+		c.nodes[0].Settings()[1:]...)
 }
 
 func (c *Cluster) Session(ctx context.Context) (Session, error) {
@@ -225,9 +227,9 @@ func (c *Cluster) Restart(ctx context.Context) error {
 	return c.forEachNode(func(n *lianaServer) error { return n.Restart(ctx) })
 }
 
-// DiskUsage is measured of one node only: see the target liana.
+// DiskUsage is not supported for clusters.
 func (c *Cluster) DiskUsage(context.Context) ([]DiskPart, error) {
-	return nil, errors.New("the disk of a cluster is not measured")
+	return nil, errors.New("disk usage can be measured only on a single node")
 }
 
 func (c *Cluster) Stop() error {

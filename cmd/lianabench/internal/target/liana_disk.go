@@ -12,17 +12,16 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
-// The parts of the key space that are told apart on disk: package graph, keys.go.
+// Key prefixes that divide disk usage into parts. They must match graph/internal/codec.
 const (
-	localRows = 0xFFF0 // data lies below; rows of a shard for itself above
+	localRows = 0xFFF0 // start of the shard-local keys; user data sorts before it
 	changeLog = 'c'
 )
 
-// DiskUsage stops the server, compacts its state and measures it: the data, and
-// apart from it what is kept for a time only. Then the server runs again.
+// DiskUsage stops the server, compacts and measures its state store, and restarts the server.
 func (s *lianaServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 	if s.proc == nil {
-		return nil, errors.New("the disk of a server that was not started here is out of sight")
+		return nil, errors.New("cannot measure the disk usage of an external server")
 	}
 	if err := s.Stop(); err != nil {
 		return nil, err
@@ -51,7 +50,7 @@ func (s *lianaServer) measureDisk() (parts []DiskPart, err error) {
 	return append(parts, DiskPart{Name: "Raft log", Bytes: log, Excluded: true}), nil
 }
 
-// stateParts compacts a state store and returns what its parts take.
+// stateParts compacts a state store and returns the size of each part.
 func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	store, err := pebblekv.Open(path, pebblekv.Options{Merger: graph.Merger()})
 	if err != nil {
@@ -61,8 +60,8 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	defer func() {
 		err = errors.Join(err, store.Close())
 		if files, sizeErr := dirBytes(path); err == nil {
-			// Logs for reuse and other files whose size does not follow the data.
-			parts = append(parts, DiskPart{Name: "other files of the engine", Bytes: files - min(tables, files), Excluded: true})
+			// Recycled WAL files and metadata do not grow with the data.
+			parts = append(parts, DiskPart{Name: "other Pebble files", Bytes: files - min(tables, files), Excluded: true})
 			err = sizeErr
 		}
 	}()
@@ -87,7 +86,7 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	tables = data + rest
 	return []DiskPart{
 		{Name: "lists and counters", Bytes: data},
-		{Name: "streams between shards", Bytes: rest - min(changes, rest)},
+		{Name: "outbox and shard metadata", Bytes: rest - min(changes, rest)},
 		{Name: "change log", Bytes: changes, Excluded: true},
 	}, nil
 }

@@ -7,15 +7,15 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// FriendsQuerier answers who of those that a user follows liked a note, as only Liana does.
+// FriendsQuerier is implemented by servers that can intersect follows with likes.
 type FriendsQuerier interface {
-	// Follow has a user follow others, at most 10,000.
+	// Follow adds follow edges from user to at most 10,000 others.
 	Follow(ctx context.Context, user uint64, others []uint64) error
-	// CountFriendsWhoLiked returns how many of those whom a user follows like a note.
+	// CountFriendsWhoLiked returns how many of the users that user follows like the note.
 	CountFriendsWhoLiked(ctx context.Context, user, note uint64) (int, error)
 }
 
-// Follow implements Friends.
+// Follow implements FriendsQuerier.
 func (s *lianaServer) Follow(ctx context.Context, user uint64, others []uint64) error {
 	ms := make([]*lianav1.Mutation, len(others))
 	for i, u := range others {
@@ -23,17 +23,18 @@ func (s *lianaServer) Follow(ctx context.Context, user uint64, others []uint64) 
 	}
 	resp, err := lianav1.NewGraphClient(s.conns[0]).MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: ms})
 	if err == nil && len(resp.GetErrors()) > 0 {
-		err = fmt.Errorf("%d of %d were not followed: %s", len(resp.GetErrors()), len(others), resp.GetErrors()[0].GetMessage())
+		err = fmt.Errorf("%d of %d follows failed: %s", len(resp.GetErrors()), len(others), resp.GetErrors()[0].GetMessage())
 	}
 	return err
 }
 
-// CountFriendsWhoLiked implements Friends.
+// CountFriendsWhoLiked implements FriendsQuerier.
 func (s *lianaServer) CountFriendsWhoLiked(ctx context.Context, user, note uint64) (int, error) {
 	conn := s.conns[s.roundRobin.Add(1)%uint64(len(s.conns))]
 	resp, err := lianav1.NewGraphClient(conn).Intersect(ctx, &lianav1.IntersectRequest{
-		A:        &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: userType, Id: user}, Type: "follow"},
-		B:        &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: noteType, Id: note}, Type: likeType, Direction: lianav1.Direction_IN},
+		A: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: userType, Id: user}, Type: "follow"},
+		B: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: noteType, Id: note}, Type: likeType,
+			Direction: lianav1.Direction_IN},
 		PageSize: 1000,
 	})
 	return len(resp.GetMembers()), err

@@ -12,7 +12,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The schema's names: the default schema has them.
+// Type names in the default schema.
 const (
 	userType = "user"
 	noteType = "note"
@@ -25,7 +25,7 @@ type lianaSession struct {
 	wait        lianav1.Wait
 	consistency *lianav1.Consistency
 	mutations   []*lianav1.Mutation // reused
-	source      []uint64            // reused: the one source of HasEdges
+	source      []uint64            // reused for the source ID of HasEdges
 
 	stream   lianav1.Graph_StreamMutationsClient // opened by the first batch
 	cancel   context.CancelFunc
@@ -43,7 +43,7 @@ func newLianaSession(graph lianav1.GraphClient, o LianaOptions) *lianaSession {
 	return s
 }
 
-// Close ends the stream, where one is open, and waits for the server's end of it.
+// Close closes the mutation stream, if there is one, and waits for the server to finish it.
 func (s *lianaSession) Close() error {
 	if s.stream == nil {
 		return nil
@@ -53,7 +53,7 @@ func (s *lianaSession) Close() error {
 		return err
 	}
 	if _, err := s.stream.Recv(); err == nil {
-		return errors.New("liana: an answer more than there were batches")
+		return errors.New("liana: unexpected response after the last batch")
 	}
 	return nil
 }
@@ -71,7 +71,8 @@ func (s *lianaSession) AddEdge(ctx context.Context, e workload.Edge) (bool, erro
 }
 
 func (s *lianaSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	r, err := s.graph.DeleteEdge(ctx, &lianav1.DeleteEdgeRequest{Src: userVertex(e.Src), Type: likeType, Dst: noteVertex(e.Dst), Wait: s.wait})
+	r, err := s.graph.DeleteEdge(ctx,
+		&lianav1.DeleteEdgeRequest{Src: userVertex(e.Src), Type: likeType, Dst: noteVertex(e.Dst), Wait: s.wait})
 	return r.GetChanged(), err
 }
 
@@ -101,11 +102,11 @@ func (s *lianaSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 	return countChanged(r.GetOutcomes(), r.GetErrors(), len(batch))
 }
 
-// sendBatch sends a batch on the caller's stream and waits for its answer. The
-// batches under way are those of the other callers.
+// sendBatch sends a batch on the session's stream and waits for the response. Each session has at
+// most one batch in flight.
 func (s *lianaSession) sendBatch(ctx context.Context, batch []*lianav1.Mutation) (int, error) {
 	if s.stream == nil {
-		// The stream lives longer than the call that opens it.
+		// The stream outlives the call that opens it.
 		streamCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		stream, err := s.graph.StreamMutations(streamCtx)
 		if err != nil {
@@ -114,7 +115,7 @@ func (s *lianaSession) sendBatch(ctx context.Context, batch []*lianav1.Mutation)
 		}
 		s.stream, s.cancel = stream, cancel
 	}
-	// A call that is given up takes the stream with it.
+	// Canceling the call also cancels the stream.
 	defer context.AfterFunc(ctx, s.cancel)()
 	s.sequence++
 	if err := s.stream.Send(&lianav1.StreamMutationsRequest{Sequence: s.sequence, Mutations: batch, Wait: s.wait}); err != nil {
@@ -125,13 +126,13 @@ func (s *lianaSession) sendBatch(ctx context.Context, batch []*lianav1.Mutation)
 		return 0, err
 	}
 	if r.GetSequence() != s.sequence {
-		return 0, fmt.Errorf("liana: answer to batch %d, sent was %d", r.GetSequence(), s.sequence)
+		return 0, fmt.Errorf("liana: got a response to batch %d, want %d", r.GetSequence(), s.sequence)
 	}
 	return countChanged(r.GetOutcomes(), r.GetErrors(), len(batch))
 }
 
-// countChanged counts the new edges of a batch. An edge that is not durable in
-// both directions, as asked, is an error.
+// countChanged returns the number of new edges in a batch. It fails if any mutation did not reach
+// the requested durability.
 func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, want int) (int, error) {
 	if len(outcomes) != want {
 		return 0, fmt.Errorf("liana: %d outcomes for %d mutations", len(outcomes), want)
@@ -158,12 +159,13 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 
 func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	s.source[0] = src
-	r, err := s.graph.HasEdges(ctx, &lianav1.HasEdgesRequest{Type: likeType, SrcIds: s.source, DstIds: dsts, Consistency: s.consistency})
+	r, err := s.graph.HasEdges(ctx,
+		&lianav1.HasEdgesRequest{Type: likeType, SrcIds: s.source, DstIds: dsts, Consistency: s.consistency})
 	if err != nil {
 		return err
 	}
 	if len(r.GetExists()) != len(dsts) {
-		return fmt.Errorf("liana: %d answers to %d questions", len(r.GetExists()), len(dsts))
+		return fmt.Errorf("liana: got %d results for %d lookups", len(r.GetExists()), len(dsts))
 	}
 	copy(exists, r.GetExists())
 	return nil
@@ -171,13 +173,14 @@ func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, 
 
 func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
-		VertexType: vertexOf(List{In: in}).GetType(), VertexIds: ids, Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in)}}, Consistency: s.consistency,
+		VertexType: vertexOf(List{In: in}).GetType(), VertexIds: ids,
+		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in)}}, Consistency: s.consistency,
 	})
 	if err != nil {
 		return err
 	}
 	if len(r.GetCounts()) != len(ids) {
-		return fmt.Errorf("liana: %d counts of %d vertices", len(r.GetCounts()), len(ids))
+		return fmt.Errorf("liana: got %d counts for %d vertices", len(r.GetCounts()), len(ids))
 	}
 	copy(counts, r.GetCounts())
 	return nil

@@ -7,10 +7,9 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// VertexDeleter deletes notes, as only Liana does.
+// VertexDeleter is implemented by servers that can delete a vertex with all its edges.
 type VertexDeleter interface {
-	// DeleteNote returns once the job has ended. progress is told its edges, and those
-	// that it has passed.
+	// DeleteNote deletes a note and waits for the vertex job to finish.
 	DeleteNote(ctx context.Context, note uint64) error
 }
 

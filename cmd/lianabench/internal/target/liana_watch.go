@@ -15,10 +15,10 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// LikeWatcher tells of likes as they are written, as only Liana does.
+// LikeWatcher is implemented by servers that can stream changes.
 type LikeWatcher interface {
-	// WatchLikes follows likes over a connection of its own, until ctx ends or the server
-	// ends it. tell is called with the times of the likes of each message, at first with none.
+	// WatchLikes streams likes on a dedicated connection until ctx or the stream ends. It calls
+	// onLikes with the edge times in each message. The first message is empty.
 	WatchLikes(ctx context.Context, onLikes func(times []int64)) error
 }
 
@@ -45,8 +45,8 @@ func (s *lianaServer) WatchLikes(ctx context.Context, onLikes func(times []int64
 	}
 }
 
-// timesCodec reads the times of edges out of answers and passes by all else: a hundred clients
-// that build every message whole would take more of the machine than the server.
+// timesCodec decodes only the edge times of a response. Decoding whole messages in 100 watchers
+// would use more CPU than the server does.
 type timesCodec struct{}
 
 func (timesCodec) Name() string { return "proto" }
@@ -66,7 +66,7 @@ func (timesCodec) Unmarshal(b []byte, v any) error {
 	})
 }
 
-// eachField calls do with the fields of a number: with their bytes, or their value.
+// eachField calls do with the bytes or varint value of each field numbered want.
 func eachField(b []byte, want protowire.Number, do func([]byte, uint64) error) error {
 	for len(b) > 0 {
 		num, kind, n := protowire.ConsumeTag(b)
@@ -98,8 +98,8 @@ func eachField(b []byte, want protowire.Number, do func([]byte, uint64) error) e
 	return nil
 }
 
-// IsSlowWatcherError reports whether a server ended a watch since it was not read, with a place to go
-// on from.
+// IsSlowWatcherError reports whether the server disconnected a watcher for not reading, and
+// supplied a resume token.
 func IsSlowWatcherError(err error) bool {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {

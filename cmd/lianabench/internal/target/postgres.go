@@ -22,28 +22,28 @@ import (
 type postgresServer struct {
 	dir     string // holds data/, owned by account
 	lists   bool
-	bin     string // directory of the programs
+	bin     string // directory of the PostgreSQL binaries
 	version string
 	account *syscall.Credential
 	port    int
 	proc    *process
 }
 
-// postgresSettings are what differs from the defaults: room for the callers and
-// a working set in memory. Every commit is synced, as by default.
+// postgresSettings allows enough connections for all callers and keeps the working set in memory.
+// Every commit is synced.
 func postgresSettings() []string {
 	return []string{"fsync=on", "synchronous_commit=on", "shared_buffers=512MB", "max_connections=300",
 		"max_wal_size=4GB", "listen_addresses=127.0.0.1", "unix_socket_directories="}
 }
 
-// postgresTables: the unique key is the fact, the counts are kept beside it in
-// the same statement.
+// postgresTables defines the likes and their counts. Each write updates both in one statement. The
+// low fill factor leaves room for in-page updates of hot counts.
 const postgresTables = `
 CREATE TABLE likes (user_id bigint NOT NULL, note_id bigint NOT NULL, created_at timestamptz NOT NULL,
 	PRIMARY KEY (user_id, note_id));
 CREATE TABLE note_counts (note_id bigint PRIMARY KEY, n bigint NOT NULL) WITH (fillfactor = 50);`
 
-// postgresLists are the indexes that pages by time need, one a side.
+// postgresLists defines one index per direction for time-ordered pages.
 const postgresLists = `
 CREATE INDEX likes_by_user ON likes (user_id, created_at DESC, note_id);
 CREATE INDEX likes_by_note ON likes (note_id, created_at DESC, user_id);`
@@ -55,7 +55,7 @@ func startPostgres(ctx context.Context, dir string, lists bool) (Server, error) 
 	}
 	version, err := exec.CommandContext(ctx, filepath.Join(bin, "postgres"), "--version").Output()
 	if err != nil {
-		return nil, fmt.Errorf("ask postgres for its version: %w", err)
+		return nil, fmt.Errorf("get the postgres version: %w", err)
 	}
 	account, err := unprivilegedAccount("postgres", "nobody")
 	if err != nil {
@@ -75,8 +75,7 @@ func startPostgres(ctx context.Context, dir string, lists bool) (Server, error) 
 	return p, nil
 }
 
-// postgresBin finds the directory of initdb and postgres: distributions keep
-// it out of PATH.
+// postgresBin finds the directory of initdb and postgres, which is often not in PATH.
 func postgresBin() (string, error) {
 	if config, err := exec.LookPath("pg_config"); err == nil {
 		if out, err := exec.Command(config, "--bindir").Output(); err == nil {
@@ -97,7 +96,7 @@ func postgresBin() (string, error) {
 
 func (p *postgresServer) dataDir() string { return filepath.Join(p.dir, "data") }
 
-// initDataDir makes the data directory, as the account that the server runs under.
+// initDataDir runs initdb under the server's account.
 func (p *postgresServer) initDataDir(ctx context.Context) error {
 	if err := os.Mkdir(p.dataDir(), 0o700); err != nil {
 		return err
@@ -161,16 +160,16 @@ func (p *postgresServer) connect(ctx context.Context) (*pgx.Conn, error) {
 func (p *postgresServer) Name() string { return "postgres" }
 
 func (p *postgresServer) Settings() []string {
-	layout := "a like: INSERT … ON CONFLICT DO NOTHING with the count's update in one statement, prepared"
+	layout := "per like: one prepared INSERT ... ON CONFLICT DO NOTHING that also updates the count"
 	if p.lists {
-		layout += "; an index by time on both sides"
+		layout += "; time-ordered indexes in both directions"
 	}
 	return []string{p.version, strings.Join(postgresSettings()[:5], ", "), layout}
 }
 
 func (p *postgresServer) PIDs() []int { return []int{p.proc.pid()} }
 
-// Crash kills the first process; the others see its end and leave.
+// Crash kills the postmaster and its children.
 func (p *postgresServer) Crash() error {
 	children := measure.ProcessTree(p.PIDs())[1:]
 	p.proc.kill()
@@ -180,7 +179,7 @@ func (p *postgresServer) Crash() error {
 	return nil
 }
 
-// Stop ends the server in its fast way: sessions are cut, data is safe.
+// Stop performs a fast shutdown, which disconnects all sessions.
 func (p *postgresServer) Stop() error { return p.proc.stop(syscall.SIGINT, 60*time.Second) }
 
 func (p *postgresServer) Session(ctx context.Context) (Session, error) {
@@ -191,7 +190,7 @@ func (p *postgresServer) Session(ctx context.Context) (Session, error) {
 	return newPostgresSession(ctx, conn, p.lists)
 }
 
-// DiskUsage vacuums fully and returns the size of tables and indexes.
+// DiskUsage runs VACUUM FULL and returns the sizes of the tables and indexes.
 func (p *postgresServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 	conn, err := p.connect(ctx)
 	if err != nil {

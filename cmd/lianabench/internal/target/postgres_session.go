@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// postgresStatements are prepared on each connection, by name. Batches touch
-// rows in the order of their keys, so that two of them cannot block each other.
+// postgresStatements returns the statements that each connection prepares, by name. Batches lock
+// rows in key order to avoid deadlocks.
 func postgresStatements() map[string]string {
 	return map[string]string{
 		"add": `WITH new AS (INSERT INTO likes VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING note_id)
@@ -39,7 +39,7 @@ func postgresStatements() map[string]string {
 type postgresSession struct {
 	conn  *pgx.Conn
 	lists bool
-	index map[uint64][]int // position of an id in a batch; reused
+	index map[uint64][]int // positions of each ID in the current batch
 }
 
 func newPostgresSession(ctx context.Context, conn *pgx.Conn, lists bool) (Session, error) {
@@ -87,7 +87,7 @@ func (s *postgresSession) AddEdges(ctx context.Context, edges []workload.Edge) (
 	return changed, err
 }
 
-// indexBatch indexes a batch by id.
+// indexBatch rebuilds s.index for ids and returns them as a query argument.
 func (s *postgresSession) indexBatch(ids []uint64) []int64 {
 	clear(s.index)
 	args := make([]int64, len(ids))

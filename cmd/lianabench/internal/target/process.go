@@ -15,17 +15,16 @@ import (
 	"time"
 )
 
-// process is a child of this program. It runs in a process group of its own,
-// so that Ctrl-C reaches it by way of Stop only, and is killed by the kernel
-// when this program dies without having stopped it.
+// process is a child process. It has its own process group, so Ctrl-C does not interrupt it
+// directly. The kernel kills it if the benchmark dies.
 type process struct {
 	cmd    *exec.Cmd
 	exited chan struct{}
 	out    *tailBuffer
 }
 
-// startProcess runs path with args. The output goes to a bounded buffer, and to
-// watch where one is given.
+// startProcess starts a command and keeps the tail of its output. If stdout is non-nil, it also
+// receives the standard output.
 func startProcess(path string, args []string, account *syscall.Credential, stdout io.Writer) (*process, error) {
 	p := &process{cmd: exec.Command(path, args...), exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
@@ -47,7 +46,7 @@ func startProcess(path string, args []string, account *syscall.Credential, stdou
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// stop sends sig, and SIGKILL where the process is still there after grace.
+// stop sends sig, and then SIGKILL if the process has not exited within the grace period.
 func (p *process) stop(sig syscall.Signal, grace time.Duration) error {
 	if p.hasExited() {
 		return nil
@@ -64,7 +63,7 @@ func (p *process) stop(sig syscall.Signal, grace time.Duration) error {
 	}
 }
 
-// kill ends the process group at once and waits.
+// kill sends SIGKILL to the process group and waits for the process to exit.
 func (p *process) kill() {
 	if p.hasExited() {
 		return
@@ -82,7 +81,7 @@ func (p *process) hasExited() bool {
 	}
 }
 
-// tailBuffer keeps the last lines that a process wrote, for error messages.
+// tailBuffer keeps the end of a process's output for error messages.
 type tailBuffer struct {
 	mu  sync.Mutex
 	buf []byte
@@ -106,8 +105,8 @@ func (t *tailBuffer) String() string {
 	return string(bytes.TrimSpace(t.buf))
 }
 
-// unprivilegedAccount returns the account to run a server under that refuses to run
-// as root: nil where we are not root.
+// unprivilegedAccount returns the first of the named accounts that exists, for servers that cannot
+// run as root. It returns nil if the current user is not root.
 func unprivilegedAccount(names ...string) (*syscall.Credential, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
@@ -127,7 +126,7 @@ func unprivilegedAccount(names ...string) (*syscall.Credential, error) {
 	return nil, fmt.Errorf("none of the accounts %v exists", names)
 }
 
-// dirBytes is the space that the files under dir take on disk.
+// dirBytes returns the disk space allocated to the files under dir.
 func dirBytes(dir string) (uint64, error) {
 	total := uint64(0)
 	err := filepath.Walk(dir, func(_ string, info os.FileInfo, err error) error {

@@ -15,15 +15,14 @@ import (
 	"github.com/lianadb/liana/server/freeport"
 )
 
-// pipelineDepth is how many commands are under way on a connection in the batch
-// forms of Redis.
+// pipelineDepth is the number of commands per Redis pipeline.
 const pipelineDepth = 50
 
-// redisMode says what a like is in Redis and what survives a crash.
+// redisMode selects the data layout and durability of Redis.
 type redisMode struct {
-	fsync  bool // append-only file, synced before each answer; else nothing on disk
-	bitmap bool // one bitmap a note (dense ids only) instead of one set a user
-	lists  bool // sorted sets by time on both sides too
+	fsync  bool // appendfsync always; otherwise no persistence
+	bitmap bool // one bitmap per note (dense IDs only) instead of one set per user
+	lists  bool // also maintain time-ordered sorted sets in both directions
 }
 
 type redisServer struct {
@@ -37,7 +36,7 @@ type redisServer struct {
 	script  redisScripts
 }
 
-// redisScripts are the SHA1 names of the loaded scripts.
+// redisScripts holds the SHA-1 hashes of the loaded scripts.
 type redisScripts struct {
 	add, del, update string
 }
@@ -49,7 +48,7 @@ func startRedis(ctx context.Context, name, dir string, mode redisMode) (Server, 
 	}
 	version, err := exec.CommandContext(ctx, binary, "--version").Output()
 	if err != nil {
-		return nil, fmt.Errorf("ask redis-server for its version: %w", err)
+		return nil, fmt.Errorf("get the redis-server version: %w", err)
 	}
 	r := &redisServer{name: name, dir: dir, mode: mode, binary: binary, version: firstWords(string(version), 3)}
 	if err := r.Restart(ctx); err != nil {
@@ -62,8 +61,8 @@ func startRedis(ctx context.Context, name, dir string, mode redisMode) (Server, 
 	return r, nil
 }
 
-// args are the server's arguments. Nothing is rewritten or dumped behind the
-// measurement's back.
+// args returns the server's arguments. Snapshots and AOF rewrites are disabled, because they would
+// disturb measurements.
 func (r *redisServer) args(port int) []string {
 	args := []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir,
 		"--save", "", "--auto-aof-rewrite-percentage", "0", "--loglevel", "warning", "--daemonize", "no"}
@@ -83,7 +82,7 @@ func (r *redisServer) Restart(ctx context.Context) error {
 	return r.waitForListener(ctx)
 }
 
-// waitForListener waits until the port answers; that may be long before data is loaded.
+// waitForListener waits until Redis accepts connections. It may still be loading data.
 func (r *redisServer) waitForListener(ctx context.Context) error {
 	return Poll(ctx, 5*time.Millisecond, startTimeout, func(ctx context.Context) error {
 		if r.proc.hasExited() {
@@ -119,12 +118,12 @@ func (r *redisServer) Settings() []string {
 	if r.mode.fsync {
 		durability = "appendonly yes, appendfsync always"
 	}
-	layout := "a like: one script of SISMEMBER, SADD (set of the user), INCR (count of the note)"
+	layout := "per like: one script with SISMEMBER, SADD (user's set) and INCR (note's count)"
 	if r.mode.bitmap {
-		layout = "a like: one script of SETBIT (bitmap of the note), INCR (count of the note)"
+		layout = "per like: one script with SETBIT (note's bitmap) and INCR (note's count)"
 	}
 	if r.mode.lists {
-		layout += ", ZADD on both sides"
+		layout += ", plus ZADD in both directions"
 	}
 	return []string{r.version, durability, layout}
 }
@@ -146,8 +145,7 @@ func (r *redisServer) Session(ctx context.Context) (Session, error) {
 	return &redisSession{conn: c, mode: r.mode, script: r.script}, nil
 }
 
-// DiskUsage rewrites the append-only file and returns its size. Without one,
-// there is nothing on disk.
+// DiskUsage rewrites the append-only file and returns its size, which is 0 without persistence.
 func (r *redisServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {

@@ -8,11 +8,15 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// Keys: s:USER set of notes, c:NOTE count of likes, b:NOTE bitmap of users,
-// u:USER and n:NOTE sorted sets by time.
+// scripts returns the Lua scripts for writes. They use these keys:
 //
-// All scripts get the same keys and arguments: KEYS s, c, u, n (or b, c);
-// ARGV user, note, time. They return 1 where they changed something.
+//	s:USER          set of liked notes
+//	c:NOTE          like count
+//	u:USER, n:NOTE  sorted sets by time
+//	b:NOTE          bitmap of users
+//
+// KEYS is s, c, u, n (or b, c for bitmaps), and ARGV is user, note, time. A script returns 1 if it
+// changed the edge.
 func (m redisMode) scripts() (add, del, update string) {
 	if m.bitmap {
 		return `if redis.call('SETBIT',KEYS[1],ARGV[1],1)==1 then return 0 end redis.call('INCR',KEYS[2]) return 1`,
@@ -32,11 +36,11 @@ redis.call('SADD',KEYS[1],ARGV[2]) redis.call('INCR',KEYS[2]) `
 	return add + `return 1`, del + `return 1`, update + `return 1`
 }
 
-// Errors of what a form of data cannot do.
+// Errors for operations that a data layout does not support.
 var (
-	errNoLists = errors.New("this target was started without lists by time")
-	errNoOut   = errors.New("bitmaps of notes know nothing by user")
-	errBigID   = errors.New("bitmaps hold ids below 2^32 only: use dense ids")
+	errNoLists = errors.New("this system was started without time-ordered lists")
+	errNoOut   = errors.New("the bitmap layout does not support queries by user")
+	errBigID   = errors.New("the bitmap layout requires IDs below 2^32; use --ids dense")
 )
 
 type redisSession struct {
@@ -70,7 +74,7 @@ func (s *redisSession) write(ctx context.Context, script string, e workload.Edge
 	return n == 1, err
 }
 
-// appendScriptCall begins the call of a script.
+// appendScriptCall buffers an EVALSHA command for e.
 func (s *redisSession) appendScriptCall(script string, e workload.Edge) error {
 	c := s.conn
 	if s.mode.bitmap {
@@ -123,7 +127,7 @@ func (s *redisSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 	return changed, err
 }
 
-// pipeline sends n commands, pipelineDepth at a time, and reads their numbers.
+// pipeline sends n commands in groups of pipelineDepth and passes each integer reply to onReply.
 func (s *redisSession) pipeline(ctx context.Context, n int, appendCommand func(int) error, onReply func(int, int64)) error {
 	for first := 0; first < n; first += pipelineDepth {
 		end := min(first+pipelineDepth, n)
@@ -196,7 +200,7 @@ func (s *redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	return nil
 }
 
-// startListCommand begins a command on the sorted set of a list.
+// startListCommand buffers a command name and the key of the list's sorted set.
 func (s *redisSession) startListCommand(args int, command string, l List) error {
 	if !s.mode.lists {
 		return errNoLists

@@ -10,17 +10,15 @@ import (
 	"strconv"
 )
 
-// respConn is a lean client of the Redis protocol for one goroutine: commands
-// are put together in a buffer, sent in one write and their replies read in
-// order. The yardstick shares the processors with this program, so its client
-// should cost little.
+// respConn is a minimal Redis client that rarely allocates. Client and server share the CPU, so a
+// heavier client would understate the throughput of Redis. It is not safe for concurrent use.
 type respConn struct {
 	conn net.Conn
 	in   *bufio.Reader
 	out  []byte
 }
 
-// respError is an error that the server answered.
+// respError is an error reply from the server.
 type respError string
 
 func (e respError) Error() string { return "redis: " + string(e) }
@@ -36,7 +34,7 @@ func dialRESP(ctx context.Context, addr string) (*respConn, error) {
 
 func (c *respConn) Close() error { return c.conn.Close() }
 
-// startCommand starts a command of n arguments; arg and uint add them.
+// startCommand buffers the header of a command. The caller must then append n arguments.
 func (c *respConn) startCommand(n int) {
 	c.out = append(c.out, '*')
 	c.out = strconv.AppendInt(c.out, int64(n), 10)
@@ -51,7 +49,7 @@ func (c *respConn) appendString(s string) {
 
 func (c *respConn) appendUint(v uint64) { c.appendKey("", v) }
 
-// appendKey adds the argument prefix + decimal v.
+// appendKey appends an argument that consists of prefix and v in decimal.
 func (c *respConn) appendKey(prefix string, v uint64) {
 	var digits [20]byte
 	d := strconv.AppendUint(digits[:0], v, 10)
@@ -67,7 +65,7 @@ func (c *respConn) appendLength(n int) {
 	c.out = append(c.out, '\r', '\n')
 }
 
-// send writes all commands begun since the last send.
+// send writes the buffered commands.
 func (c *respConn) send(ctx context.Context) error {
 	deadline, _ := ctx.Deadline() // The zero time clears the deadline.
 	if err := c.conn.SetDeadline(deadline); err != nil {
@@ -78,7 +76,7 @@ func (c *respConn) send(ctx context.Context) error {
 	return err
 }
 
-// readLine reads a reply's first line: its kind and the rest.
+// readLine returns the type byte and the rest of a reply's first line.
 func (c *respConn) readLine() (byte, []byte, error) {
 	l, err := c.in.ReadSlice('\n')
 	if err != nil {
@@ -94,7 +92,7 @@ func (c *respConn) readLine() (byte, []byte, error) {
 	return kind, rest, nil
 }
 
-// readInt reads a number: an integer, or a bulk string of digits. An absent bulk is 0.
+// readInt reads an integer or a numeric bulk string. It returns 0 for a null reply.
 func (c *respConn) readInt() (int64, error) {
 	kind, rest, err := c.readLine()
 	if err != nil {
@@ -119,7 +117,7 @@ func (c *respConn) readInt() (int64, error) {
 	return 0, fmt.Errorf("redis: unexpected reply %q", string(kind)+string(rest))
 }
 
-// readArrayLen reads the header of an array and returns its length.
+// readArrayLen reads an array header.
 func (c *respConn) readArrayLen() (int, error) {
 	kind, rest, err := c.readLine()
 	if err != nil {
@@ -164,8 +162,8 @@ func (c *respConn) call(ctx context.Context, args ...string) (string, error) {
 	return c.readString()
 }
 
-// parseInt reads a decimal number, without a copy. Scores of sorted sets come
-// as floats once they pass 2^53, which no time of ours does.
+// parseInt parses a decimal integer without allocating. It also handles sorted set scores, because
+// edge times are below 2^53 and Redis formats them as integers.
 func parseInt(b []byte) (int64, error) {
 	neg := len(b) > 0 && b[0] == '-'
 	if neg {
@@ -174,7 +172,7 @@ func parseInt(b []byte) (int64, error) {
 	v := int64(0)
 	for _, d := range b {
 		if d < '0' || d > '9' {
-			return 0, fmt.Errorf("redis: %q is no number", b)
+			return 0, fmt.Errorf("redis: %q is not an integer", b)
 		}
 		v = v*10 + int64(d-'0')
 	}

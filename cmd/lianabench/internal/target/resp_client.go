@@ -15,16 +15,15 @@ func (r *redisServer) respAddr() (string, error) { return r.addr, nil }
 
 func (s *lianaServer) respAddr() (string, error) {
 	if s.resp == "" {
-		return "", errors.New("the Redis-protocol port of a server that was not started here is not known")
+		return "", errors.New("the RESP address of an external server is unknown")
 	}
 	return s.resp, nil
 }
 
-// RESPClient is a caller's bare connection of the Redis protocol. It is used by one
-// goroutine.
+// RESPClient sends pipelined Redis commands on one connection. It is not safe for concurrent use.
 type RESPClient struct{ conn *respConn }
 
-// NewRESPClient connects to a system that speaks the Redis protocol.
+// NewRESPClient connects to the Redis protocol port of s.
 func NewRESPClient(ctx context.Context, s Server) (*RESPClient, error) {
 	addr, err := RedisAddr(s)
 	if err != nil {
@@ -37,7 +36,7 @@ func NewRESPClient(ctx context.Context, s Server) (*RESPClient, error) {
 	return &RESPClient{conn}, nil
 }
 
-// IncrBy adds 1 to each of keys, with a command each in one pipeline.
+// IncrBy increments each key by 1 in a single pipeline.
 func (p *RESPClient) IncrBy(ctx context.Context, keys []uint64) error {
 	for _, k := range keys {
 		p.conn.startCommand(3)
@@ -50,13 +49,13 @@ func (p *RESPClient) IncrBy(ctx context.Context, keys []uint64) error {
 	}
 	for range keys {
 		if v, err := p.conn.readInt(); err != nil || v < 1 {
-			return fmt.Errorf("INCRBY answered %d: %w", v, err)
+			return fmt.Errorf("INCRBY returned %d: %w", v, err)
 		}
 	}
 	return nil
 }
 
-// ReadLikeCounts asks a Redis that keeps likes for the counts of notes, with a GET each in pipelines.
+// ReadLikeCounts reads the like counts of notes from Redis with pipelined GETs, and discards them.
 func (p *RESPClient) ReadLikeCounts(ctx context.Context, notes []uint64) error {
 	s := redisSession{conn: p.conn}
 	return s.pipeline(ctx, len(notes), func(i int) error {
@@ -67,5 +66,5 @@ func (p *RESPClient) ReadLikeCounts(ctx context.Context, notes []uint64) error {
 	}, func(int, int64) {})
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (p *RESPClient) Close() error { return p.conn.Close() }

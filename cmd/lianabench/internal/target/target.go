@@ -1,7 +1,10 @@
-// Package target holds the systems under test: Liana, Redis and PostgreSQL,
-// each as a private server that is started on 127.0.0.1 in a directory of its
-// own and stopped with it, behind one small interface. A running Liana can be
-// named instead; then nothing is started or stopped.
+// Package target starts Liana, Redis and PostgreSQL and gives them a common client interface. Each
+// server listens on 127.0.0.1 and has its own data directory. An external Liana server can be used
+// instead, and is never started or stopped.
+//
+// Liana always stores both directions of a like, time order, counts and a change log. Redis and
+// PostgreSQL store only membership and a count unless [Options.Lists] is set, so that they do not
+// pay for indexes that the workload never reads.
 package target
 
 import (
@@ -15,86 +18,83 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// Server is a system under test that runs.
+// Server is a running system under test.
 type Server interface {
 	Name() string
-	// Settings are lines for the report: version, configuration that matters.
+	// Settings describes the version and configuration for the report.
 	Settings() []string
-	// Session opens what one caller needs. Sessions are independent.
+	// Session opens an independent client session.
 	Session(ctx context.Context) (Session, error)
-	// PIDs are the server's first processes; none where they are not ours to look at.
+	// PIDs returns the server's top-level processes, or nil for an external server.
 	PIDs() []int
-	// Crash ends the server as kill -9 does. Sessions are broken after it.
+	// Crash kills the server with SIGKILL. Existing sessions become unusable.
 	Crash() error
-	// Restart starts the server again on its data, after Crash or Stop, and
-	// returns once its process runs; whether it serves is for sessions to find out.
+	// Restart starts the server on its existing data after Crash or Stop. It may return before the
+	// server is ready; see WaitReady.
 	Restart(ctx context.Context) error
-	// DiskUsage brings the data on disk into its settled form (compaction,
-	// vacuum, log rewrite) and returns the parts it takes. The server may be
-	// stopped for it and runs again afterwards.
+	// DiskUsage compacts the data and returns its size by component. It may restart the server.
 	DiskUsage(ctx context.Context) ([]DiskPart, error)
-	// Stop ends the server and waits for it. It may be called twice.
+	// Stop shuts down the server and waits for it to exit. It is idempotent.
 	Stop() error
 }
 
-// DiskPart is a part of the space on disk, in bytes.
+// DiskPart is one component of disk usage.
 type DiskPart struct {
 	Name  string `json:"name"`
 	Bytes uint64 `json:"bytes"`
-	// Excluded parts are shown and not summed: what a deployment may switch off
-	// or bound by itself.
-	Excluded bool `json:"apart,omitempty"`
+	// Excluded parts do not count toward the size per like, because configuration limits their
+	// size.
+	Excluded bool `json:"excluded,omitempty"`
 }
 
-// Session is a caller's connection. It is used by one goroutine.
+// Session is a client of a Server. It is not safe for concurrent use.
 type Session interface {
-	// AddEdge stores a like; false where it was there already.
+	// AddEdge stores a like and reports whether it is new.
 	AddEdge(ctx context.Context, e workload.Edge) (bool, error)
-	// AddEdges stores likes, each durable when it returns, in the fastest way the
-	// system has for that; it returns how many are new.
+	// AddEdges stores likes with the system's batch mechanism and returns how many are new. They
+	// are as durable as single writes.
 	AddEdges(ctx context.Context, edges []workload.Edge) (int, error)
-	// DeleteEdge and UpdateEdge (a new time) are false where there is no such edge.
+	// DeleteEdge removes a like, and UpdateEdge sets its time. Both report whether it existed.
 	DeleteEdge(ctx context.Context, e workload.Edge) (bool, error)
 	UpdateEdge(ctx context.Context, e workload.Edge) (bool, error)
-	// HasEdges fills exists, one for each of dsts.
+	// HasEdges sets exists[i] to whether src likes dsts[i].
 	HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error
-	// CountEdges fills counts, one for each of ids: likes of notes (in) or of users.
+	// CountEdges sets counts[i] to the like count of ids[i], which is a note if in is true and a
+	// user otherwise.
 	CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error
-	// ListNewest appends to page up to limit edges of a list, newest first,
-	// after passing over skip.
+	// ListNewest skips the newest skip edges, and appends up to limit edges to page, newest first.
 	ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error)
 	// CountWindow counts the edges of a list with since <= time < until.
 	CountWindow(ctx context.Context, l List, since, until int64) (uint64, error)
 	Close() error
 }
 
-// List names an edge list: the likes that a note got (In) or a user gave.
+// List identifies the likers of a note if In is true, and the likes of a user otherwise.
 type List struct {
 	Vertex uint64
 	In     bool
 }
 
-// Peer is the far end of an edge of a list. Time is in microseconds since 1970.
+// Peer is an entry of a list. Time is in Unix microseconds.
 type Peer struct {
 	ID   uint64
 	Time int64
 }
 
-// Options say how a server is started.
+// Options configures Start.
 type Options struct {
-	// Lists asks for lists by time; systems that do not keep them anyway then
-	// keep a further structure. Without it, listing is an error.
+	// Lists makes Redis and PostgreSQL maintain the time-ordered lists that ListNewest and
+	// CountWindow require.
 	Lists bool
-	// Liana tells how that server is started or reached.
 	Liana LianaOptions
 }
 
-// Names lists the systems that Start knows.
+// Names returns the system names that Start accepts.
 func Names() []string {
 	return []string{"liana", "liana-stream", "redis-fsync", "redis", "redis-bitmap", "postgres"}
 }
 
-// Start starts the system called name within dir, a directory made for it.
+// Start starts the named system with its data in dir, which must exist.
 func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 	var s Server
 	var err error
@@ -113,7 +113,7 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 	case "postgres":
 		s, err = startPostgres(ctx, dir, o.Lists)
 	default:
-		return nil, fmt.Errorf("target %q is none of %v", name, Names())
+		return nil, fmt.Errorf("unknown system %q (allowed: %v)", name, Names())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
@@ -121,9 +121,10 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 	return s, nil
 }
 
-// WaitReady tries until a session of the server answers a question, and
-// returns how long that took.
-func WaitReady(ctx context.Context, s Server, timeout time.Duration, check func(context.Context, Session) error) (time.Duration, error) {
+// WaitReady retries check on new sessions until it succeeds, and returns the elapsed time.
+func WaitReady(
+	ctx context.Context, s Server, timeout time.Duration, check func(context.Context, Session) error) (time.Duration, error,
+) {
 	start := time.Now()
 	err := Poll(ctx, 5*time.Millisecond, timeout, func(ctx context.Context) error { return tryOnce(ctx, s, check) })
 	if err != nil {
@@ -160,7 +161,7 @@ func tryOnce(ctx context.Context, s Server, check func(context.Context, Session)
 	return check(ctx, session)
 }
 
-// checkReady is a question that every ready server answers.
+// checkReady performs a read that succeeds on any ready server.
 func checkReady(ctx context.Context, s Session) error {
 	return s.HasEdges(ctx, 1, []uint64{1}, make([]bool, 1))
 }

@@ -12,8 +12,8 @@ type Point struct {
 	P     float64
 }
 
-// CDF draws whole numbers from a cumulative distribution given by points, in
-// rising order, the last with P = 1. Below the first point lies all of its mass.
+// CDF samples integers from a cumulative distribution. Its points must be increasing and end with P
+// = 1. No sample is smaller than the first point.
 type CDF struct {
 	points    []Point
 	geometric bool
@@ -22,11 +22,11 @@ type CDF struct {
 // LinearCDF interpolates linearly between points.
 func LinearCDF(points []Point) *CDF { return &CDF{points: points} }
 
-// GeometricCDF interpolates linearly in the logarithm of the value, which suits
-// heavy tails known by a few percentiles only. All values must be > 0.
+// GeometricCDF interpolates in log space, which suits heavy-tailed distributions with few known
+// percentiles. All values must be positive.
 func GeometricCDF(points []Point) *CDF { return &CDF{points: points, geometric: true} }
 
-// Draw returns a value, rounded up as a count that is "at most" a point must be.
+// Draw returns a sample. It rounds up, which preserves P(X <= Value) at each point.
 func (c *CDF) Draw(rng *rand.Rand) int { return int(math.Ceil(c.Quantile(rng.Float64()) - 1e-9)) }
 
 // Quantile returns the value x with P(X <= x) = p, for p in [0, 1].

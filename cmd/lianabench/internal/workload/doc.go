@@ -1,7 +1,5 @@
-// Package workload makes the operation streams of the benchmark: who likes
-// what, which calls come in which shares, and how ids look. Everything is a
-// function of a seed, so each system under test is given the same stream.
+// Package workload generates graphs and operation streams for benchmarks. All output is determined
+// by a seed, so every system under test receives the same operations.
 //
-// The shapes are facts from published workloads; facts.go names the source of
-// each number.
+// The distributions come from published workloads. See parameters.go for the sources.
 package workload

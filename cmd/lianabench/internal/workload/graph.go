@@ -2,23 +2,22 @@ package workload
 
 import "math/rand/v2"
 
-// Graph is a stored graph of likes by rank: which notes each user likes. It
-// takes 4 bytes an edge, so that a stream can name edges that exist.
+// Graph is the initial data of a mix: the note ranks that each user likes. It stays in memory, at 4
+// bytes per edge, so that streams can choose existing edges.
 type Graph struct {
 	notes   int
 	offsets []uint32
 	likes   []uint32
 }
 
-// NewLinkBenchGraph gives each of users an out-degree of LinkBench's
-// distribution and fills it with distinct notes by Zipf 0.9: LinkBench itself
-// has no skew on the far side, likes do.
+// NewLinkBenchGraph draws each user's out-degree from the LinkBench distribution. Unlike LinkBench,
+// it skews destinations (Zipf 0.9), because likes concentrate on popular notes.
 func NewLinkBenchGraph(seed uint64, users, notes int) *Graph {
 	degree := LinearCDF(linkBenchOutDegree())
 	return newGraph(seed, users, notes, func(rng *rand.Rand) int { return degree.Draw(rng) })
 }
 
-// NewUniformGraph gives each of users the same number of likes.
+// NewUniformGraph returns a graph in which every user has the same number of likes.
 func NewUniformGraph(seed uint64, users, notes, degree int) *Graph {
 	return newGraph(seed, users, notes, func(*rand.Rand) int { return degree })
 }
@@ -29,8 +28,8 @@ func newGraph(seed uint64, users, notes int, degree func(*rand.Rand) int) *Graph
 	g := &Graph{notes: notes, offsets: make([]uint32, 1, users+1)}
 	seen := map[uint32]bool{}
 	for range users {
-		// A user of a small trial cannot like more than there is; a quarter of
-		// all notes keeps the search for distinct ones short.
+		// Cap the degree at a quarter of all notes, so that drawing distinct notes stays fast in
+		// small graphs.
 		want := min(degree(rng), max(notes/4, 1))
 		clear(seen)
 		for len(seen) < want {
@@ -45,9 +44,10 @@ func newGraph(seed uint64, users, notes int, degree func(*rand.Rand) int) *Graph
 	return g
 }
 
-// Users is the number of users, Notes that of notes, Edges that of likes.
+// Users returns the number of users.
 func (g *Graph) Users() int { return len(g.offsets) - 1 }
-func (g *Graph) Notes() int { return g.notes }
+
+// Edges returns the number of likes.
 func (g *Graph) Edges() int { return len(g.likes) }
 
 // Likes returns the ranks of the notes that a user likes, oldest like first.
@@ -55,7 +55,7 @@ func (g *Graph) Likes(user int) []uint32 {
 	return g.likes[g.offsets[user]:g.offsets[user+1]]
 }
 
-// Load calls add for every edge with its ids and time, in user order.
+// Load calls add for every edge, in user order.
 func (g *Graph) Load(ids IDs, add func(Edge) error) error {
 	users, notes := ids.Space(g.Users()), ids.Space(g.notes)
 	clock := NewClock(g.Edges())

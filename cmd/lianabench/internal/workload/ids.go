@@ -2,15 +2,13 @@ package workload
 
 import "fmt"
 
-// IDs turns ranks (0, 1, 2, …) into vertex ids. Dense ids are 1 … n in a
-// shuffled order, so that rank says nothing about the neighbourhood of ids;
-// scattered ids are spread over 62 bits, as snowflake or random ids are. Both
-// are one-to-one.
+// IDs selects a one-to-one mapping from ranks to vertex IDs. Dense IDs are a permutation of 1 to n,
+// so popular vertices are not adjacent. Scattered IDs span 62 bits, like Snowflake or random IDs.
 type IDs struct {
 	scattered bool
 }
 
-// ParseIDs reads "dense" or "scattered".
+// ParseIDs parses "dense" or "scattered".
 func ParseIDs(s string) (IDs, error) {
 	switch s {
 	case "dense":
@@ -18,10 +16,10 @@ func ParseIDs(s string) (IDs, error) {
 	case "scattered":
 		return IDs{scattered: true}, nil
 	}
-	return IDs{}, fmt.Errorf("ids: %q is neither dense nor scattered", s)
+	return IDs{}, fmt.Errorf("unknown kind of IDs %q (allowed: dense, scattered)", s)
 }
 
-// Scattered says whether ids are spread over 62 bits.
+// Scattered reports whether IDs span 62 bits.
 func (d IDs) Scattered() bool { return d.scattered }
 
 func (d IDs) String() string {
@@ -31,18 +29,18 @@ func (d IDs) String() string {
 	return "dense"
 }
 
-// Space returns the ids of n vertices of one type.
+// Space returns the mapping for n vertices of one type.
 func (d IDs) Space(n int) Space {
 	return Space{scattered: d.scattered, n: uint64(n), stride: stride(n)}
 }
 
-// Space maps the ranks of one vertex type to ids.
+// Space maps the ranks of one vertex type to IDs.
 type Space struct {
 	scattered bool
 	n, stride uint64
 }
 
-// ID returns the id of a rank. Ranks of n and above are numbered on, unshuffled.
+// ID returns the ID of a rank. With dense IDs, ranks of n and above map to rank+1.
 func (s Space) ID(rank int) uint64 {
 	r := uint64(rank)
 	switch {
@@ -54,8 +52,8 @@ func (s Space) ID(rank int) uint64 {
 	return r*s.stride%s.n + 1
 }
 
-// stride returns a number near n/φ without a common divisor with n, so that
-// multiples of it visit all of 0 … n-1.
+// stride returns a number near n/φ that is coprime to n, so its multiples cover all residues
+// modulo n.
 func stride(n int) uint64 {
 	s := uint64(float64(n)*0.6180339887) | 1
 	for gcd(s, uint64(n)) != 1 {
@@ -71,8 +69,8 @@ func gcd(a, b uint64) uint64 {
 	return a
 }
 
-// scatter62 is a one-to-one map of 62-bit numbers that maps only 0 to 0: each
-// step (odd multiplication, xor with the own upper half) can be undone.
+// scatter62 is a bijection on 62-bit integers that maps 0 to 0. Both multiplication by an odd
+// number and xorshift are invertible.
 func scatter62(x uint64) uint64 {
 	const mask = 1<<62 - 1
 	x &= mask

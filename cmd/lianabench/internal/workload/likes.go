@@ -2,9 +2,9 @@ package workload
 
 import "math/rand/v2"
 
-// Likes is an endless stream of likes for filling a store, in order of time.
-// It has the proportions of the MovieTweetings data set: 6 likes a user, users
-// uniform, 10 likes a note; notes by Zipf. Few pairs come twice.
+// Likes is an endless, time-ordered stream of likes with few duplicates. It has the proportions of
+// the MovieTweetings data set: 6 likes per user and 10 per note. Users are uniform, and notes
+// follow a Zipf distribution.
 type Likes struct {
 	rng          *rand.Rand
 	users, notes Space
@@ -12,7 +12,7 @@ type Likes struct {
 	clock        *Clock
 }
 
-// NewLikes sizes users, notes and times for about n likes.
+// NewLikes returns a stream sized for about n likes. shape is the Zipf exponent of notes.
 func NewLikes(seed uint64, n int, shape float64, ids IDs) *Likes {
 	users, notes := max(n/6, 1), max(n/10, 2)
 	return &Likes{
@@ -32,24 +32,23 @@ func (l *Likes) Next() Edge {
 	}
 }
 
-// Star is the growth of one list: edge i of a vertex, oldest first.
+// Star generates the edges of one vertex, oldest first.
 type Star struct {
-	// In grows the list of a note that many users like, else of a user who
-	// likes many notes.
+	// In is true if Center is a note, and false if it is a user.
 	In     bool
 	Center uint64
 	peers  Space
 	base   int
 }
 
-// starStep is the time between two edges of a star, in microseconds: 10⁷ edges
-// are four months.
+// starStep is the time between consecutive edges in microseconds. Ten million edges span four
+// months.
 const starStep = 1_000_000
 
-// NewStar returns a star around the vertex of rank center. Stars of different
-// ranks share no peer, for up to 2^28 edges.
+// NewStar returns the star around the vertex of rank center. Different stars have disjoint peers
+// for the first 2^28 edges.
 func NewStar(in bool, center int, ids IDs) Star {
-	// Peers are numbered above the space, where dense ids run on.
+	// Peer ranks are outside the ID space, so their dense IDs are sequential.
 	return Star{In: in, Center: ids.Space(1).ID(center + 1), peers: ids.Space(1), base: (center + 1) << 28}
 }
 
@@ -62,5 +61,5 @@ func (s Star) Edge(i int) Edge {
 	return e
 }
 
-// Time is the time of edge i.
+// Time returns the time of edge i in Unix microseconds.
 func (s Star) Time(i int) int64 { return yearEnd - 365*86400*1_000_000 + int64(i)*starStep }

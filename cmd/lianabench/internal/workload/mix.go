@@ -6,23 +6,22 @@ import (
 	"math/rand/v2"
 )
 
-// share is the part of a kind of operation in a mix, in percent.
+// share is the percentage of a mix's operations that are of one kind.
 type share struct {
 	kind    Kind
 	percent float64
 }
 
-// Mix describes a workload. The zero value is not of use; see NewMix.
+// Mix describes a workload. Use NewMix to create one.
 type Mix struct {
 	Name  string
 	Users int
 	Notes int
 	IDs   IDs
 	Seed  uint64
-	// Graph is what must be stored before the stream starts; nil for nothing.
+	// Graph, if non-nil, must be loaded before the workload starts.
 	Graph *Graph
-	// Lists says that the mix reads lists by time, which costs a system without
-	// such an order by nature a second structure.
+	// Lists is true if the mix reads time-ordered lists.
 	Lists bool
 
 	userIDs Space
@@ -35,27 +34,26 @@ type Mix struct {
 	batch   *CDF
 }
 
-// Names lists the mixes that NewMix makes.
+// Names returns the mix names that NewMix accepts.
 func Names() []string { return []string{"write", "hot", "has", "count", "feed", "linkbench"} }
 
-// hasDegree is the number of likes of each user in the mix "has", hasBatch the
-// number of notes a call asks about: half of them liked.
+// Likes per user and notes per call in the "has" and "count" mixes.
 const (
 	hasDegree = 128
 	hasBatch  = 100
 )
 
-// NewMix builds a mix, with its stored graph where it has one.
+// NewMix returns the named mix and generates its initial graph, if it needs one.
 //
-//	write      adds only: users uniform, notes Zipf 0.99
-//	hot        adds only: all on one note, each by another user
-//	has        100 membership tests of one user, who has 128 likes; half exist
-//	count      the likes of 100 notes, Zipf 0.99, of the same graph
-//	feed       the proposed likes profile over a graph of LinkBench's shape
-//	linkbench  LinkBench's operations on links over the same graph
+//	write      adds with uniform users and notes by Zipf 0.99
+//	hot        adds to one note, each from a new user
+//	has        100 lookups for a user with 128 likes; half of the edges exist
+//	count      like counts of 100 notes, chosen by Zipf 0.99
+//	feed       a synthetic read-heavy mix on a LinkBench graph
+//	linkbench  the link operations of LinkBench on the same graph
 func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	if users < 1 || notes < 2 || users > math.MaxInt32 || notes > math.MaxInt32 {
-		return nil, fmt.Errorf("mix %s: users %d and notes %d must be in 1 … 2^31 and 2 … 2^31", name, users, notes)
+		return nil, fmt.Errorf("mix %s: got %d users and %d notes; want at least 1 user and 2 notes, and fewer than 2^31 of each", name, users, notes)
 	}
 	m := &Mix{Name: name, Users: users, Notes: notes, IDs: ids, Seed: seed,
 		userIDs: ids.Space(users), noteIDs: ids.Space(notes)}
@@ -84,7 +82,7 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.popular = NewZipf(notes, storePopularity)
 		m.next = (*Stream).nextLink
 	default:
-		return nil, fmt.Errorf("mix %q is none of %v", name, Names())
+		return nil, fmt.Errorf("unknown mix %q (allowed: %v)", name, Names())
 	}
 	if m.shares != nil {
 		m.readers, m.writers = NewZipf(users, linkReadShape), NewZipf(users, linkWriteShape)
@@ -92,8 +90,7 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	return m, nil
 }
 
-// Stream is the sequence of operations of one caller. It is used by one
-// goroutine.
+// Stream generates the operations of one caller. It is not safe for concurrent use.
 type Stream struct {
 	mix     *Mix
 	rng     *rand.Rand
@@ -102,9 +99,8 @@ type Stream struct {
 	count   int
 }
 
-// Stream returns the operations of caller (0 … callers-1). The same mix, caller
-// and salt give the same operations; another salt gives other ones of the same
-// shape, for a system that is measured twice on the same data.
+// Stream returns the deterministic stream for a caller in [0, callers). A different salt gives
+// different operations with the same distribution, for measuring one server twice.
 func (m *Mix) Stream(caller, callers int, salt uint64) *Stream {
 	rng := rand.New(rand.NewPCG(m.Seed+salt*0x9e3779b9, uint64(caller)))
 	return &Stream{mix: m, rng: rng, caller: caller, callers: callers, count: int(salt) << 24}
@@ -123,8 +119,8 @@ func (s *Stream) nextWrite(op *Op) {
 	op.Edge = s.edge(s.rng.IntN(s.mix.Users), s.mix.popular.Draw(s.rng))
 }
 
-// nextHot numbers the users through, so that every add is a new one however
-// long the run is. The note is rank 1, to be another than the favourite of "write".
+// nextHot uses sequential users, so that every add is new. It uses the note of rank 1 to avoid the
+// most popular note of the "write" mix.
 func (s *Stream) nextHot(op *Op) {
 	op.Kind = Add
 	op.Edge = s.edge(s.count*s.callers+s.caller, 1)
@@ -158,7 +154,7 @@ func (s *Stream) nextFeed(op *Op) {
 	case Delete:
 		s.fillWrite(op, deleteExists)
 	default:
-		// Half of the pages are "who likes this", half "what I liked".
+		// Half of the pages list a note's likers, and half list a user's likes.
 		op.Limit = 20
 		if op.In = s.rng.IntN(2) == 0; op.In {
 			op.Vertex = s.noteID(s.popularNote())
@@ -196,7 +192,6 @@ func (s *Stream) nextLink(op *Op) {
 	}
 }
 
-// drawKind draws a kind by the mix's shares.
 func (s *Stream) drawKind() Kind {
 	x := s.rng.Float64() * 100
 	for _, sh := range s.mix.shares {
@@ -207,8 +202,8 @@ func (s *Stream) drawKind() Kind {
 	return s.mix.shares[0].kind
 }
 
-// fillWrite picks the edge of a write: one of the stored graph with the given
-// probability, otherwise a new pair.
+// fillWrite chooses an edge of the initial graph with probability exists, and a random pair
+// otherwise.
 func (s *Stream) fillWrite(op *Op, exists float64) {
 	user := s.mix.writers.Draw(s.rng)
 	note := s.mix.popular.Draw(s.rng)
@@ -218,8 +213,7 @@ func (s *Stream) fillWrite(op *Op, exists float64) {
 	op.Edge = s.edge(user, note)
 }
 
-// existingEdge returns an edge of the graph, of user where it has any, or of the next
-// user that has.
+// existingEdge returns a random edge of user, or of the next user that has edges.
 func (s *Stream) existingEdge(user, note int) (int, int) {
 	g := s.mix.Graph
 	for range g.Users() {
@@ -231,8 +225,8 @@ func (s *Stream) existingEdge(user, note int) (int, int) {
 	return user, note
 }
 
-// fillHas asks about size notes of user: a liked one with LinkBench's probability,
-// as far as the user likes any, or one that other gives.
+// fillHas builds a lookup of size notes. Each is one of the user's likes with probability
+// getExists, and otherwise comes from other.
 func (s *Stream) fillHas(op *Op, user, size int, other func() int) {
 	op.Kind, op.Vertex = Has, s.userID(user)
 	likes := s.mix.Graph.Likes(user)

@@ -1,10 +1,9 @@
 package workload
 
-// linkBenchOutDegree is the number of links that leave a vertex, as points
-// (links, share of vertices with at most so many): mean 4.1, 45 % of the
-// vertices have none. Thinned from the 19,951 points of config/Distribution.dat
-// of LinkBench (github.com/facebookarchive/linkbench, commit ac67d54,
-// Apache-2.0); Armstrong et al., SIGMOD 2013.
+// linkBenchOutDegree returns the CDF of vertex out-degree. The mean is 4.1, and 45% of vertices
+// have no edges. The points are a subset of the 19,951 in LinkBench's config/Distribution.dat
+// (github.com/facebookarchive/linkbench, commit ac67d54, Apache-2.0; Armstrong et al., SIGMOD
+// 2013).
 func linkBenchOutDegree() []Point {
 	return []Point{
 		{0, 0.4533160573}, {1, 0.7746259112}, {2, 0.8695805953}, {3, 0.9199305428},
@@ -23,43 +22,40 @@ func linkBenchOutDegree() []Point {
 	}
 }
 
-// feedBatch is the number of items one read asks for: the size of a read
-// transaction of TAOBench (github.com/audreyccheng/taobench, commit a122cfd;
-// Cheng et al., VLDB 2022), known by its percentiles.
+// feedBatch returns the CDF of items per read. It follows the read transaction sizes of TAOBench
+// (github.com/audreyccheng/taobench, commit a122cfd; Cheng et al., VLDB 2022).
 func feedBatch() []Point {
 	return []Point{{1, 0}, {4, 0.5}, {49, 0.9}, {98, 0.95}, {241, 0.99}, {451, 0.999}, {500, 1}}
 }
 
-// Shares of the operations, in percent.
-//
-// linkBenchShares: config/FBWorkload.properties of LinkBench, its node
-// operations removed and the rest brought to 100.
+// linkBenchShares returns the percentages in LinkBench's config/FBWorkload.properties, without node
+// operations and normalized to 100.
 func linkBenchShares() []share {
 	return []share{
 		{Add, 11.809}, {Delete, 3.929}, {Update, 10.526}, {Count, 6.420}, {Has, 0.691}, {ListNewest, 66.624},
 	}
 }
 
-// feedShares is a proposal for a service of likes, built from LinkBench, TAO
-// (Bronson et al., USENIX ATC 2013) and TAOBench. It was measured nowhere.
+// feedShares returns a synthetic mix for a likes service. It is modeled on LinkBench, TAO (Bronson
+// et al., USENIX ATC 2013) and TAOBench, and does not come from a production trace.
 func feedShares() []share {
 	return []share{
 		{Has, 45}, {Count, 35}, {ListNewest, 17}, {Add, 2.4}, {Delete, 0.4}, {ListOlder, 0.2},
 	}
 }
 
-// Further facts of LinkBench (same source) and of the proposed likes profile.
+// Other parameters of LinkBench and the feed mix.
 const (
-	linkReadShape   = 0.8   // Zipf shape of the vertex a read goes to
-	linkWriteShape  = 0.741 // … and of the one a write goes to; both uncorrelated with its degree
-	linkPageLimit   = 10000 // entries of one getlinklist
-	linkTailShare   = 0.003 // listings that continue into older entries
-	multigetP       = 0.382 // geometric size of a multiget
+	linkReadShape   = 0.8   // Zipf exponent of the vertices that are read
+	linkWriteShape  = 0.741 // Zipf exponent of the vertices that are written; both are independent of degree
+	linkPageLimit   = 10000 // maximum entries per getlinklist
+	linkTailShare   = 0.003 // fraction of list reads that fetch an older page
+	multigetP       = 0.382 // parameter of the geometric distribution of multiget sizes
 	multigetMax     = 128
-	getExists       = 0.5 // shares of operations that meet an edge that exists
+	getExists       = 0.5 // probabilities that an operation addresses an existing edge
 	updateExists    = 0.9
 	deleteExists    = 0.9
 	addExists       = 0.05
-	notePopularity  = 0.99 // Zipf shape of the notes of a feed
-	storePopularity = 0.9  // … and of the notes of a stored graph
+	notePopularity  = 0.99 // Zipf exponent of notes in requests
+	storePopularity = 0.9  // Zipf exponent of notes in the initial graph
 )

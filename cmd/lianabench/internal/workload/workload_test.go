@@ -33,7 +33,7 @@ func TestZipfFrequencies(t *testing.T) {
 			want := draws * math.Pow(float64(r+1), -shape) / h
 			chi += (got[r] - want) * (got[r] - want) / want
 		}
-		// 999 degrees of freedom: mean 999, deviation 45.
+		// With 999 degrees of freedom, the mean is 999 and the standard deviation is 45.
 		if chi > 999+5*45 {
 			t.Errorf("shape %v: chi-square %.0f over %d ranks", shape, chi, n)
 		}
@@ -43,7 +43,7 @@ func TestZipfFrequencies(t *testing.T) {
 func TestZipfOfOneRank(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	if got := NewZipf(1, 0.99).Draw(rng); got != 0 {
-		t.Fatalf("drew %d", got)
+		t.Fatalf("Draw = %d, want 0", got)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestGeometricCDFOfFeedBatches(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 10_000 {
 		if d := c.Draw(rng); d < 1 || d > 500 {
-			t.Fatalf("drew a batch of %d", d)
+			t.Fatalf("batch size = %d, want 1 to 500", d)
 		}
 	}
 }
@@ -119,23 +119,23 @@ func TestStreamsAreDeterministic(t *testing.T) {
 		}
 		base := hashStream(m.Stream(3, 8, 0))
 		if hashStream(m.Stream(3, 8, 0)) != base {
-			t.Errorf("%s: the same caller got another stream", name)
+			t.Errorf("%s: the same caller got a different stream", name)
 		}
 		again, _ := NewMix(name, 7, 500, 2000, mustIDs(t, "scattered"))
 		if hashStream(again.Stream(3, 8, 0)) != base {
-			t.Errorf("%s: the same seed made another mix", name)
+			t.Errorf("%s: the same seed produced a different stream", name)
 		}
 		other, _ := NewMix(name, 8, 500, 2000, mustIDs(t, "scattered"))
 		if name != "hot" && hashStream(other.Stream(3, 8, 0)) == base {
-			t.Errorf("%s: another seed made the same stream", name)
+			t.Errorf("%s: a different seed produced the same stream", name)
 		}
 		if hashStream(m.Stream(4, 8, 0)) == base || hashStream(m.Stream(3, 8, 1)) == base {
-			t.Errorf("%s: another caller or salt got the same stream", name)
+			t.Errorf("%s: a different caller or salt produced the same stream", name)
 		}
 	}
 }
 
-// hashStream folds 2,000 operations into a number.
+// hashStream hashes the next 2,000 operations.
 func hashStream(s *Stream) uint64 {
 	h := uint64(14695981039346656037)
 	mixIn := func(x uint64) { h = (h ^ x) * 1099511628211 }
@@ -168,7 +168,7 @@ func TestSharesOfMixes(t *testing.T) {
 			s.Next(&op)
 			got[op.Kind] += 100.0 / draws
 		}
-		// LinkBench's share of older pages is a part of its listings.
+		// LinkBench counts older pages as part of its list operations.
 		if name == "linkbench" {
 			checkNear(t, "linkbench: older pages", got[ListOlder]/(got[ListOlder]+got[ListNewest]), linkTailShare, 0.002)
 			got[ListNewest] += got[ListOlder]
@@ -189,7 +189,7 @@ func TestHasMixFindsHalfOfEdges(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(stored) != 200*hasDegree || m.Graph.Edges() != len(stored) {
-		t.Fatalf("%d distinct edges loaded, graph says %d", len(stored), m.Graph.Edges())
+		t.Fatalf("loaded %d distinct edges, want %d", len(stored), m.Graph.Edges())
 	}
 	total, found := 0, 0
 	var op Op
@@ -197,7 +197,7 @@ func TestHasMixFindsHalfOfEdges(t *testing.T) {
 	for range 500 {
 		s.Next(&op)
 		if op.Kind != Has || len(op.IDs) != hasBatch || op.Units() != hasBatch {
-			t.Fatalf("operation %v of %d", op.Kind, len(op.IDs))
+			t.Fatalf("got operation %v with %d IDs, want has with 100", op.Kind, len(op.IDs))
 		}
 		for _, id := range op.IDs {
 			total++
@@ -227,7 +227,7 @@ func TestShareOfWritesToExistingEdges(t *testing.T) {
 		}
 	}
 	for kind, want := range map[Kind]float64{Add: addExists, Delete: deleteExists, Update: updateExists} {
-		// A new pair may exist by chance, seldom.
+		// A random pair occasionally exists by chance.
 		checkNear(t, kind.String(), found[kind]/all[kind], want, 0.03)
 	}
 }
@@ -245,14 +245,14 @@ func TestHotMixUsesOneNoteAndDistinctUsers(t *testing.T) {
 			for range 500 {
 				s.Next(&op)
 				if users[op.Edge.Src] {
-					t.Fatalf("user %d likes twice", op.Edge.Src)
+					t.Fatalf("user %d appears twice", op.Edge.Src)
 				}
 				users[op.Edge.Src], notes[op.Edge.Dst] = true, true
 			}
 		}
 	}
 	if len(notes) != 1 {
-		t.Fatalf("%d notes", len(notes))
+		t.Fatalf("got %d notes, want 1", len(notes))
 	}
 }
 
@@ -275,7 +275,7 @@ func TestClockIncreasesOverOneYear(t *testing.T) {
 	for i := range n {
 		now := c.Next()
 		if now <= last {
-			t.Fatalf("time %d after %d", now, last)
+			t.Fatalf("time = %d, want more than %d", now, last)
 		}
 		if i == 0 {
 			first = now
@@ -284,7 +284,7 @@ func TestClockIncreasesOverOneYear(t *testing.T) {
 		last = now
 	}
 	if last > yearEnd || last-first < 360*86400*1_000_000 {
-		t.Fatalf("from %d to %d", first, last)
+		t.Fatalf("times range from %d to %d, want the year before yearEnd", first, last)
 	}
 	checkNear(t, "odd times", float64(odd)/n, 0.5, 0.05)
 }
@@ -313,7 +313,7 @@ func TestLikesAndStars(t *testing.T) {
 		}
 		out := NewStar(false, 0, mustIDs(t, kind))
 		if out.Edge(5).Src != out.Center || out.Edge(5).Dst != a.Edge(5).Src {
-			t.Errorf("%s: the OUT star is not the IN star turned", kind)
+			t.Errorf("%s: the outgoing star is not the reverse of the incoming star", kind)
 		}
 	}
 }

@@ -5,10 +5,9 @@ import (
 	"math/rand/v2"
 )
 
-// Zipf draws ranks 0 … n-1 with P(rank r) proportional to (r+1)^-shape. Any
-// shape > 0 works, below 1 too, which the generator of the standard library
-// refuses. It holds no state of its own and needs no table: rejection-inversion
-// after Hörmann and Derflinger, about 1.1 draws a sample.
+// Zipf samples ranks in [0, n) with P(r) proportional to (r+1)^-shape. Unlike rand.Zipf, it accepts
+// any positive exponent. It uses rejection-inversion (Hörmann and Derflinger), which needs no
+// table and about 1.1 random numbers per sample. It is safe for concurrent use.
 type Zipf struct {
 	n          float64
 	shape      float64
@@ -43,8 +42,7 @@ func (z *Zipf) density(x float64) float64 {
 	return math.Exp(-z.shape * math.Log(x))
 }
 
-// integral is the integral of density from 1 to x, in a form that stays exact
-// where shape is close to 1.
+// integral integrates density from 1 to x. It is numerically stable for a shape near 1.
 func (z *Zipf) integral(x float64) float64 {
 	logX := math.Log(x)
 	t := (1 - z.shape) * logX
