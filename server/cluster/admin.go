@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -13,15 +12,21 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
-	"github.com/lianadb/liana/server/internal/diskspace"
 )
 
-var _ backend.Cluster = (*Member)(nil)
+// admin implements the operator commands for nodes and shards.
+type admin struct {
+	catalog *catalogClient
+	nodes   *nodeClients
+}
+
+// Bootstrapped implements backend.Cluster.
+func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 
 // Overview polls all nodes. It returns the cluster's layout and the input of the health model.
-func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
-	mp := m.Map()
-	reports := m.poll(ctx, mp)
+func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
+	mp := a.nodes.Map()
+	reports := a.nodes.Poll(ctx, mp)
 	groups := raftGroups(reports)
 	out := &pb.GetClusterResponse{ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level}
 	for _, rep := range reports { // any order: sorted below
@@ -34,7 +39,7 @@ func (m *Member) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		out.Shards = append(out.Shards, describeShard(s, groups[s.ID], reports))
 	}
-	return out, clusterHealth(m.cfg.Self.ID, mp, reports)
+	return out, clusterHealth(a.nodes.self, mp, reports)
 }
 
 func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNode {
@@ -60,7 +65,7 @@ func describeNode(n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNo
 	return out
 }
 
-func describeShard(s catalog.Shard, group raftGroup, reports map[string]*peerv1.GetReplicasResponse) *pb.ClusterShard {
+func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.ClusterShard {
 	out := &pb.ClusterShard{
 		Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Catalog: s.ID == catalogShard, Leader: group.leader,
 	}
@@ -87,85 +92,43 @@ func describeShard(s catalog.Shard, group raftGroup, reports map[string]*peerv1.
 	return out
 }
 
-func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
-	if rep == nil {
-		return "node is unreachable"
-	}
-	for _, r := range rep.GetReplicas() {
-		if r.GetShard() == id {
-			return r.GetFault()
-		}
-	}
-	return ""
-}
-
-// editForOperator is like edit, but wraps catalog rejections in backend.ErrOperationRejected.
-func (m *Member) editForOperator(ctx context.Context, version uint64, e catalog.Edit) error {
-	err := m.Edit(ctx, version, e)
-	for _, reason := range rejectionReasons() {
-		if errors.Is(err, reason) {
-			return rejectOperation(err)
-		}
-	}
-	return err
-}
-
-// retryIfStale calls do again with a newer map whenever it fails with catalog.ErrStale.
-func (m *Member) retryIfStale(ctx context.Context, do func() error) error {
-	for {
-		version := m.Map().Version
-		err := do()
-		if !errors.Is(err, catalog.ErrStale) {
-			return err
-		}
-		select {
-		case <-m.cfg.Maps.NewerThan(version):
-		case <-ctx.Done():
-			return err
-		}
-	}
-}
-
 func rejectOperation(err error) error { return fmt.Errorf("%w: %w", backend.ErrOperationRejected, err) }
 
 // Drain starts moving all replicas off a node.
-func (m *Member) Drain(ctx context.Context, node string) error {
-	return m.retryIfStale(ctx, func() error {
-		mp, status := m.clusterStatus(ctx)
+func (a *admin) Drain(ctx context.Context, node string) error {
+	return a.catalog.retryIfStale(ctx, func() error {
+		mp, status := a.clusterStatus(ctx)
 		if err := catalog.CheckDrain(mp, node, status); err != nil {
 			return rejectOperation(err)
 		}
-		return m.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: catalog.Draining})
+		return a.catalog.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: catalog.Draining})
 	})
 }
 
 // clusterStatus polls all nodes and returns the planner's input.
-func (m *Member) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
-	mp := m.Map()
-	reports := m.poll(ctx, mp)
-	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}}
+func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
+	mp := a.nodes.Map()
+	reports := a.nodes.Poll(ctx, mp)
+	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(raftGroups(reports))}
 	for _, n := range mp.Nodes {
 		status.Unreachable[n.ID] = reports[n.ID] == nil
 		status.Dead[n.ID] = reports[n.ID] == nil && !hasReplicas(mp, n.ID) // An empty unreachable node is not spare capacity.
-	}
-	for id, s := range raftGroups(reports) {
-		status.Leaders[id] = s.leader
 	}
 	return mp, status
 }
 
 // Activate lets a draining node receive replicas again.
-func (m *Member) Activate(ctx context.Context, node string) error {
-	return m.retryIfStale(ctx, func() error {
-		return m.editForOperator(ctx, m.Map().Version, catalog.SetNodeState{ID: node, State: catalog.Active})
+func (a *admin) Activate(ctx context.Context, node string) error {
+	return a.catalog.retryIfStale(ctx, func() error {
+		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, catalog.SetNodeState{ID: node, State: catalog.Active})
 	})
 }
 
 // Remove permanently removes a node. If the node is unreachable and still has replicas, it is
 // marked as leaving and is removed after they have been rebuilt elsewhere.
-func (m *Member) Remove(ctx context.Context, node string) error {
-	return m.retryIfStale(ctx, func() error {
-		mp, status := m.clusterStatus(ctx)
+func (a *admin) Remove(ctx context.Context, node string) error {
+	return a.catalog.retryIfStale(ctx, func() error {
+		mp, status := a.clusterStatus(ctx)
 		if err := catalog.CheckRemoval(mp, node, status); err != nil {
 			return rejectOperation(err)
 		}
@@ -173,14 +136,14 @@ func (m *Member) Remove(ctx context.Context, node string) error {
 		if hasReplicas(mp, node) {
 			state = catalog.Leaving
 		}
-		return m.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: state})
+		return a.catalog.editForOperator(ctx, mp.Version, catalog.SetNodeState{ID: node, State: state})
 	})
 }
 
 // SetReplication sets the desired number of replicas per shard.
-func (m *Member) SetReplication(ctx context.Context, replicas int) error {
-	return m.retryIfStale(ctx, func() error {
-		return m.editForOperator(ctx, m.Map().Version, catalog.SetReplication{Replicas: replicas})
+func (a *admin) SetReplication(ctx context.Context, replicas int) error {
+	return a.catalog.retryIfStale(ctx, func() error {
+		return a.catalog.editForOperator(ctx, a.nodes.Map().Version, catalog.SetReplication{Replicas: replicas})
 	})
 }
 
@@ -188,11 +151,11 @@ const rebalancePollInterval = time.Second
 
 // Rebalance reports progress until no moves remain. The reconciler performs the moves whether or
 // not Rebalance is called.
-func (m *Member) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error {
+func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error {
 	done := uint32(0)
 	wasMoving := map[uint32]bool{}
 	for {
-		mp, status := m.clusterStatus(ctx)
+		mp, status := a.clusterStatus(ctx)
 		plan, moving := catalog.MakePlan(mp, status), movingShards(mp)
 		for id := range wasMoving {
 			if !moving[id] {
@@ -241,10 +204,7 @@ func describeMoves(mp *catalog.Map, plan catalog.Plan, dryRun bool) []string {
 }
 
 func describeMove(id uint32, from, to, reason string) string {
-	name := fmt.Sprintf("shard %d", id)
-	if id == catalogShard {
-		name = "the catalog"
-	}
+	name := catalog.ShardName(id)
 	switch {
 	case from == "":
 		return fmt.Sprintf("%s: add a replica on %s (%s)", name, to, reason)
@@ -252,20 +212,4 @@ func describeMove(id uint32, from, to, reason string) string {
 		return fmt.Sprintf("%s: remove the replica on %s (%s)", name, from, reason)
 	}
 	return fmt.Sprintf("%s: move from %s to %s (%s)", name, from, to, reason)
-}
-
-func (m *Member) report() (*peerv1.GetReplicasResponse, error) {
-	replicas, err := m.replicas.report()
-	if err != nil {
-		return nil, err
-	}
-	report := &peerv1.GetReplicasResponse{
-		NodeId: m.cfg.Self.ID, Replicas: replicas, MapVersion: m.Map().Version, Warnings: append(m.local.Warnings(), m.lead.remarked()...),
-		Problems: health.Encode(m.local.Health().Problems()),
-	}
-	if disk := m.cfg.Disk; disk != nil {
-		free, level := disk.State()
-		report.DiskFreeBytes, report.DiskReserveBytes, report.DiskLow = free, disk.Reserve(), level != diskspace.OK
-	}
-	return report, nil
 }

@@ -1,9 +1,25 @@
-// Package cluster makes a process a member of its cluster: it keeps the map of the
-// catalog at hand, makes and removes replicas where the map wants them, and serves
-// what nodes ask of each other for that (service Cluster of proto/peer/v1).
+// Package cluster manages a node's membership in its cluster and the placement of replicas.
 //
-// The map says what is wanted, the configurations of the Raft groups what is; the
-// node that leads the catalog compares the two (RULES F4) and makes one change after
-// the other. Every change begins from what is seen, so whatever was under way when a
-// node went down goes on from there.
+// The cluster map (package catalog) holds the desired placement. The Raft configuration of each shard
+// is the actual placement. Member assembles the components that connect the two:
+//
+//   - catalogClient follows the map and proposes edits. The last map is saved to a file, so a node can
+//     start while the catalog has no leader.
+//   - reconciler runs on the catalog leader and changes the Raft groups.
+//   - localReplicas creates and destroys this node's replicas. service exposes it to other nodes.
+//   - admin, schemaManager and keyManager implement operator commands.
+//   - Packages clustercheck and clusterbackup implement checks and backups.
+//
+// # Moving a replica
+//
+// The planner records a move in the map. Twice per second, the reconciler polls all nodes and takes
+// one step per shard: it adds a learner, promotes it after it has caught up, transfers leadership if
+// necessary, and removes the old voter. It then finishes the move in the map and destroys the old
+// replica. A single voter grows to three by promoting two learners back to back, because
+// hashicorp/raft has no joint consensus.
+//
+// A failed replica is removed from its group before it is destroyed. Its replacement has a new ID, so
+// it cannot vote under an old configuration with an empty log.
+//
+// After a permanent loss of quorum, PlanRecovery computes the offline recovery.
 package cluster

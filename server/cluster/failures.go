@@ -5,8 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lianadb/liana/kv/shard"
-	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/kv/catalog"
 )
 
 type replicaLocation struct {
@@ -24,7 +23,7 @@ type failureTracker struct {
 // than limit nodes are dead or have failed voters, a common cause is likely and no voter is
 // replaced. Learners are always replaced: no quorum depends on them, and they may be needed to
 // replace a dead node.
-func (m *failureTracker) update(reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup, dead, limit int, delay time.Duration, now time.Time) (due map[string]bool, warnings []string) {
+func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup, dead, limit int, delay time.Duration, now time.Time) (due map[string]bool, warnings []string) {
 	failed, nodes := failedReplicas(reports, groups)
 	since := map[string]time.Time{}
 	for _, s := range failed {
@@ -71,7 +70,7 @@ type failedReplica struct {
 }
 
 // failedReplicas returns all failed replicas and the number of nodes that have a failed voter.
-func failedReplicas(reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup) (out []failedReplica, nodes int) {
+func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []failedReplica, nodes int) {
 	for node, rep := range reports {
 		voterFailed := false
 		for _, r := range rep.GetReplicas() {
@@ -92,10 +91,7 @@ func failedReplicas(reports map[string]*peerv1.GetReplicasResponse, groups map[u
 }
 
 func (s failedReplica) warning(remaining time.Duration, replaceable bool) string {
-	name, state := fmt.Sprintf("shard %d", s.shard), "has failed"
-	if s.shard == catalogShard {
-		name = "the catalog"
-	}
+	state := "has failed"
 	if s.corrupt {
 		state = "is corrupt"
 	}
@@ -104,23 +100,7 @@ func (s failedReplica) warning(remaining time.Duration, replaceable bool) string
 	case !replaceable:
 		action = "will not be rebuilt automatically"
 	case remaining > 0:
-		action = fmt.Sprintf("after %v %s", remaining.Round(time.Second), action)
+		action = fmt.Sprintf("%s after %v", action, remaining.Round(time.Second))
 	}
-	return fmt.Sprintf("%s: the replica on node %s %s and %s: %s", name, s.node, state, action, s.cause)
-}
-
-// hasReplica reports whether a node lists the replica. An unreadable replica ID counts as a match.
-func hasReplica(rep *peerv1.GetReplicasResponse, id uint32, replica string) bool {
-	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool {
-		return r.GetShard() == id && (r.GetReplica() == replica || r.GetReplica() == "")
-	})
-}
-
-func hasFailedReplica(rep *peerv1.GetReplicasResponse, id uint32) bool {
-	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool { return r.GetShard() == id && r.GetFailed() })
-}
-
-func isReplicaFailed(reports map[string]*peerv1.GetReplicasResponse, id uint32, replica string) bool {
-	rep := reports[shard.NodeOf(replica)]
-	return hasFailedReplica(rep, id) && hasReplica(rep, id, replica)
+	return fmt.Sprintf("%s: the replica on node %s %s and %s: %s", catalog.ShardName(s.shard), s.node, state, action, s.cause)
 }

@@ -11,8 +11,8 @@ import (
 
 // reportsWithFailures returns reports in which the replica of shard 7 has failed on the given
 // nodes.
-func reportsWithFailures(corrupt bool, nodes ...string) map[string]*peerv1.GetReplicasResponse {
-	out := map[string]*peerv1.GetReplicasResponse{"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "unhealthy disk"}}}}
+func reportsWithFailures(corrupt bool, nodes ...string) nodeReports {
+	out := nodeReports{"well": {Replicas: []*peerv1.Replica{{Shard: 7, Replica: "well-1"}, {Shard: 8, Fault: "unhealthy disk"}}}}
 	for _, n := range nodes {
 		out[n] = &peerv1.GetReplicasResponse{Replicas: []*peerv1.Replica{
 			{Shard: 7, Replica: n + "-1", Failed: true, Corrupt: corrupt, Fault: "because"}, {Shard: 8, Replica: n + "-1"},

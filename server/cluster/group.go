@@ -191,3 +191,42 @@ func (s raftGroup) hasQuorumWithout(replica string, alive func(string) bool) boo
 	}
 	return voters > 0 && available > voters/2
 }
+
+// desiredNodes returns the nodes that will have a replica once the shard's current move finishes.
+func desiredNodes(s *catalog.Shard) []string {
+	var out []string
+	for _, r := range s.Replicas {
+		if s.Moving != nil && r.Node == s.Moving.From {
+			continue
+		}
+		out = append(out, r.Node)
+	}
+	if s.Moving != nil && s.Moving.To != "" && !slices.Contains(out, s.Moving.To) {
+		out = append(out, s.Moving.To)
+	}
+	if s.Moving != nil && s.Moving.Next != "" {
+		out = append(out, s.Moving.Next)
+	}
+	return out
+}
+
+func (c change) String() string {
+	switch c.kind {
+	case changeNone:
+		return catalog.EditName(c.edit)
+	case changeAddLearner:
+		return "add a learner on " + c.node
+	case changePromote:
+		if c.second != "" {
+			return "promote " + c.replica + " and " + c.second
+		}
+		return "promote " + c.replica
+	case changeTransferLeader:
+		return "transfer leadership to " + c.replica
+	case changeRemove:
+		return "remove " + c.replica
+	case changeBlocked:
+		return "cannot remove " + c.replica
+	}
+	return "wait"
+}

@@ -3,10 +3,10 @@ package cluster
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
-	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -26,21 +26,28 @@ type pollResult struct {
 	expires time.Time
 }
 
-// pollHealth keeps LastPoll current until ctx ends.
-func (m *Member) pollHealth(ctx context.Context) {
-	_ = m.waitForInitialMap(ctx) // It fails only if ctx ends.
+// healthPoller polls all nodes in the background for the health model.
+type healthPoller struct {
+	catalog  *catalogClient
+	nodes    *nodeClients
+	lastPoll atomic.Pointer[pollResult]
+}
+
+// run keeps LastPoll current until ctx ends.
+func (h *healthPoller) run(ctx context.Context) {
+	_ = h.catalog.waitForInitialMap(ctx) // It fails only if ctx ends.
 	for interval := firstPollInterval; ctx.Err() == nil; interval *= 2 {
-		mp := m.Map()
-		cluster := clusterHealth(m.cfg.Self.ID, mp, m.poll(ctx, mp))
+		mp := h.nodes.Map()
+		cluster := clusterHealth(h.nodes.self, mp, h.nodes.Poll(ctx, mp))
 		interval = min(interval, max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode))
-		m.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace)})
+		h.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace)})
 		sleep(ctx, interval)
 	}
 }
 
 // LastPoll returns the result of the last background poll, or nil if there is no recent one.
-func (m *Member) LastPoll() *health.Cluster {
-	if p := m.lastPoll.Load(); p != nil && time.Now().Before(p.expires) {
+func (h *healthPoller) LastPoll() *health.Cluster {
+	if p := h.lastPoll.Load(); p != nil && time.Now().Before(p.expires) {
 		return p.cluster
 	}
 	return nil
@@ -48,17 +55,14 @@ func (m *Member) LastPoll() *health.Cluster {
 
 // clusterHealth converts the responses of the nodes to the input of the health model. It returns nil
 // if the cluster has no map yet.
-func clusterHealth(self string, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse) *health.Cluster {
+func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cluster {
 	if mp.Version == 0 {
 		return nil
 	}
-	c := &health.Cluster{Replication: mp.Replication}
+	c := &health.Cluster{Replication: mp.Replication, Unreachable: unreachableNodes(mp, reports)}
 	running := map[replicaLocation]string{} // IDs of the replicas that have not failed
 	for _, n := range mp.Nodes {
 		report := reports[n.ID]
-		if report == nil && n.State != catalog.Removed {
-			c.Unreachable = append(c.Unreachable, n.ID)
-		}
 		if n.ID != self {
 			c.Reported = append(c.Reported, health.Decode(report.GetProblems())...)
 		}
@@ -98,16 +102,4 @@ func groupHealth(s catalog.Shard, group raftGroup, running map[replicaLocation]s
 		}
 	}
 	return g
-}
-
-// outboxStuck reports whether any node has a stuck outbox.
-func outboxStuck(reports map[string]*peerv1.GetReplicasResponse) bool {
-	for _, report := range reports { // any order: one is enough
-		for _, p := range report.GetProblems() {
-			if health.Condition(p.GetCondition()) == health.OutboxStuck {
-				return true
-			}
-		}
-	}
-	return false
 }

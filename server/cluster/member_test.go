@@ -61,10 +61,11 @@ func TestDeliverySkipsStalledNode(t *testing.T) {
 	nodes := map[string]*deliveryStub{"a": {stalled: true}, "b": {}}
 	shard := catalog.Shard{ID: 7, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}}
 	m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{shard}}, peer.Services{NodeID: "a", Local: nodes["a"]}, peer.Services{NodeID: "b", Local: nodes["b"]})
+	d := m.NewDeliverer()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range 3 {
-		if response, err := m.Deliver(ctx, 7, []byte("x")); err != nil || string(response) != "taken" {
+		if response, err := d.Deliver(ctx, 7, []byte("x")); err != nil || string(response) != "taken" {
 			t.Fatalf("%q, %v", response, err)
 		}
 	}
@@ -98,8 +99,8 @@ func TestEditIsVisibleLocallyOnReturn(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if err := m.Edit(t.Context(), catalog.AnyVersion, catalog.SetReplication{Replicas: 3}); err != nil || m.Map().Version != e.version {
-		t.Errorf("edit returned %v with map version %d, want success and the new version", err, m.Map().Version)
+	if err := m.catalog.edit(t.Context(), catalog.AnyVersion, catalog.SetReplication{Replicas: 3}); err != nil || m.cfg.Maps.Map().Version != e.version {
+		t.Errorf("edit returned %v with map version %d, want success and the new version", err, m.cfg.Maps.Map().Version)
 	}
 }
 
@@ -145,9 +146,10 @@ func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 				s.Replicas = append(s.Replicas, catalog.Replica{Node: node})
 			}
 			m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{s}}, append(c.others, peer.Services{NodeID: "a", Local: slowLeader{delay: deliveryTimeout + time.Second}})...)
+			d := m.NewDeliverer()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			if response, err := m.Deliver(ctx, 7, []byte("x")); err != nil || string(response) != "taken" {
+			if response, err := d.Deliver(ctx, 7, []byte("x")); err != nil || string(response) != "taken" {
 				t.Errorf("%q, %v", response, err)
 			}
 		})

@@ -6,21 +6,35 @@ import (
 
 	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/cluster/internal/clustercheck"
+	"github.com/lianadb/liana/server/peer"
 )
 
-// poll returns the reports of all nodes by node ID. Unreachable nodes are omitted.
-func (m *Member) poll(ctx context.Context, mp *catalog.Map) map[string]*peerv1.GetReplicasResponse {
+// nodeClients sends requests to any node. Requests to this node bypass the network.
+type nodeClients struct {
+	self     string
+	maps     *catalog.MapCache
+	pool     *peer.Pool
+	replicas *localReplicas
+	reporter *reporter
+}
+
+// Map returns the latest known cluster map.
+func (c *nodeClients) Map() *catalog.Map { return c.maps.Map() }
+
+// Poll returns the reports of all nodes by node ID. Unreachable nodes are omitted.
+func (c *nodeClients) Poll(ctx context.Context, mp *catalog.Map) nodeReports {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	out := map[string]*peerv1.GetReplicasResponse{}
+	out := nodeReports{}
 	for _, n := range mp.Nodes {
 		if n.State == catalog.Removed {
 			continue
 		}
 		wg.Go(func() {
-			res, err := m.at(n.ID).report(ctx)
+			res, err := c.report(ctx, n.ID)
 			if err != nil {
 				return
 			}
@@ -33,61 +47,102 @@ func (m *Member) poll(ctx context.Context, mp *catalog.Map) map[string]*peerv1.G
 	return out
 }
 
-// at is a node as this one calls it: itself without the network.
-func (m *Member) at(node string) remote { return remote{m, node} }
-
-// remote is a node whose replicas are made, changed and removed.
-type remote struct {
-	m    *Member
-	node string
-}
-
-func (r remote) own() bool { return r.node == r.m.cfg.Self.ID }
-
-func (r remote) report(ctx context.Context) (*peerv1.GetReplicasResponse, error) {
-	if r.own() {
-		return r.m.report()
+func (c *nodeClients) report(ctx context.Context, node string) (*peerv1.GetReplicasResponse, error) {
+	if node == c.self {
+		return c.reporter.report()
 	}
-	c, err := r.m.cfg.Pool.Client(r.node)
+	client, err := c.pool.Client(node)
 	if err != nil {
 		return nil, err
 	}
-	return c.GetReplicas(ctx)
+	return client.GetReplicas(ctx)
 }
 
-func (r remote) prepare(ctx context.Context, id uint32) (string, error) {
-	if r.own() {
-		return r.m.replicas.prepare(id)
+func (c *nodeClients) prepare(ctx context.Context, node string, id uint32) (string, error) {
+	if node == c.self {
+		return c.replicas.prepare(id)
 	}
-	c, err := r.m.cfg.Pool.Client(r.node)
+	client, err := c.pool.Client(node)
 	if err != nil {
 		return "", err
 	}
-	res, err := c.PrepareReplica(ctx, &peerv1.PrepareReplicaRequest{Shard: id})
+	res, err := client.PrepareReplica(ctx, &peerv1.PrepareReplicaRequest{Shard: id})
 	return res.GetReplica(), err
 }
 
-func (r remote) destroy(ctx context.Context, id uint32, replica string) error {
-	if r.own() {
-		return r.m.replicas.destroy(id, replica)
+func (c *nodeClients) destroy(ctx context.Context, node string, id uint32, replica string) error {
+	if node == c.self {
+		return c.replicas.destroy(id, replica)
 	}
-	c, err := r.m.cfg.Pool.Client(r.node)
+	client, err := c.pool.Client(node)
 	if err != nil {
 		return err
 	}
-	_, err = c.DestroyReplica(ctx, &peerv1.DestroyReplicaRequest{Shard: id, Replica: replica})
+	_, err = client.DestroyReplica(ctx, &peerv1.DestroyReplicaRequest{Shard: id, Replica: replica})
 	return err
 }
 
-func (r remote) change(ctx context.Context, id uint32, kind peerv1.ChangeMembersRequest_Change, replica string) error {
+func (c *nodeClients) change(ctx context.Context, node string, id uint32, kind peerv1.ChangeMembersRequest_Change, replica string) error {
 	req := &peerv1.ChangeMembersRequest{Shard: id, Change: kind, Replica: replica}
-	if r.own() {
-		return r.m.replicas.changeMembers(ctx, req)
+	if node == c.self {
+		return c.replicas.changeMembers(ctx, req)
 	}
-	c, err := r.m.cfg.Pool.Client(r.node)
+	client, err := c.pool.Client(node)
 	if err != nil {
 		return err
 	}
-	_, err = c.ChangeMembers(ctx, req)
+	_, err = client.ChangeMembers(ctx, req)
 	return err
+}
+
+func (c *nodeClients) split(ctx context.Context, node string, id, child uint32, at uint16) (uint16, error) {
+	req := &peerv1.SplitShardRequest{Shard: id, Child: child, At: uint32(at)}
+	if node == c.self {
+		return c.replicas.split(ctx, req)
+	}
+	client, err := c.pool.Client(node)
+	if err != nil {
+		return 0, err
+	}
+	res, err := client.SplitShard(ctx, req)
+	return uint16(res.GetAt()), err
+}
+
+// Leaders polls all nodes and returns the leader of each shard that has one.
+func (c *nodeClients) Leaders(ctx context.Context, mp *catalog.Map) map[uint32]string {
+	return leadersOf(raftGroups(c.Poll(ctx, mp)))
+}
+
+// Topology implements clustercheck.Cluster.
+func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
+	mp := c.Map()
+	reports := c.Poll(ctx, mp)
+	groups := raftGroups(reports)
+	failed, _ := failedReplicas(reports, groups)
+	t := clustercheck.Topology{
+		Map: mp, Unreachable: unreachableNodes(mp, reports), Leaders: leadersOf(groups), Members: map[uint32][]string{},
+		OutboxStuck: outboxStuck(reports), Healthy: len(failed) == 0 && fullyReplicated(mp, groups),
+	}
+	for _, s := range mp.Shards {
+		for _, m := range groups[s.ID].members {
+			t.Members[s.ID] = append(t.Members[s.ID], m.node)
+		}
+	}
+	return t
+}
+
+// Checker implements clustercheck.Cluster.
+func (c *nodeClients) Checker(node string) (peer.Checker, error) {
+	if node == c.self {
+		return c.replicas.shards, nil
+	}
+	return c.pool.Client(node)
+}
+
+// BackupSource implements clusterbackup.Cluster.
+func (c *nodeClients) BackupSource(node string) (peer.BackupSource, error) {
+	if node == c.self {
+		return c.replicas.shards, nil
+	}
+	return c.pool.Client(node)
 }

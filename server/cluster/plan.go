@@ -13,20 +13,19 @@ func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} 
 // clusterStatus returns the planner's input. If too many nodes are dead, it reports them only as
 // unreachable, so that they are not replaced.
 func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
-	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}, Blocked: l.tasks.blockedShards(now)}
+	status := catalog.ClusterStatus{
+		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(groups), Blocked: l.tasks.blockedShards(now),
+	}
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now)
 		status.Unreachable[n.ID] = downtime > livenessTimeout
-		status.Dead[n.ID] = downtime > l.m.cfg.DeadAfter
+		status.Dead[n.ID] = downtime > l.deadAfter
 	}
-	if lost := nodesToReplace(mp, status); len(lost) > maxDead(mp, l.m.cfg.MaxDead) {
+	if lost := nodesToReplace(mp, status); len(lost) > maxDead(mp, l.maxDead) {
 		for _, id := range lost {
 			delete(status.Dead, id)
 		}
-	}
-	for id, s := range groups {
-		status.Leaders[id] = s.leader
 	}
 	return status
 }

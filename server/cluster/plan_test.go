@@ -43,7 +43,7 @@ func testMapWithReplication(t *testing.T, n, replication int) *catalog.Map {
 // testReconciler returns a reconciler that last saw the unreachable nodes an hour ago, and all
 // other nodes just now.
 func testReconciler(m *catalog.Map, now time.Time, maxDead int, unreachable ...int) *reconciler {
-	l := newReconciler(&Member{cfg: Config{DeadAfter: 5 * time.Minute, MaxDead: maxDead}})
+	l := &reconciler{deadAfter: 5 * time.Minute, maxDead: maxDead, lastSeen: map[string]time.Time{}, tasks: newTaskRunner(1, nil)}
 	l.leaderSince = now.Add(-2 * time.Hour)
 	for _, n := range m.Nodes {
 		l.lastSeen[n.ID] = now
@@ -194,8 +194,8 @@ func TestMaintenanceEdits(t *testing.T) {
 func TestEditRequiresFeatureLevel(t *testing.T) {
 	m := testMap(t, 3)
 	m.Level = catalog.MinLevel - 1
-	mb := &Member{cfg: Config{Maps: catalog.NewMapCache(m)}}
-	err := mb.Edit(t.Context(), catalog.AnyVersion, catalog.FinishSplit{Shard: 0, At: 5, New: 9})
+	client := &catalogClient{maps: catalog.NewMapCache(m)}
+	err := client.edit(t.Context(), catalog.AnyVersion, catalog.FinishSplit{Shard: 0, At: 5, New: 9})
 	if err == nil || !strings.Contains(err.Error(), "upgrade all nodes first") {
 		t.Errorf("%v", err)
 	}
@@ -203,17 +203,17 @@ func TestEditRequiresFeatureLevel(t *testing.T) {
 
 func TestStaleOperationIsRetriedWithNewerMap(t *testing.T) {
 	m := testMap(t, 3)
-	mb := &Member{cfg: Config{Maps: catalog.NewMapCache(m)}}
+	client := &catalogClient{maps: catalog.NewMapCache(m)}
 	var seen []uint64
-	err := mb.retryIfStale(t.Context(), func() error {
-		seen = append(seen, mb.Map().Version)
+	err := client.retryIfStale(t.Context(), func() error {
+		seen = append(seen, client.maps.Map().Version)
 		if len(seen) > 1 {
 			return nil
 		}
 		go func() {
 			next := *m
 			next.Version++
-			if err := mb.cfg.Maps.Apply(next.Since(0)); err != nil {
+			if err := client.maps.Apply(next.Since(0)); err != nil {
 				t.Error(err)
 			}
 		}()
@@ -241,9 +241,9 @@ func (s *mapStream) Send(*peerv1.WatchMapResponse) error {
 // Two nodes that are partitioned from the catalog must not watch each other forever.
 func TestWatchMapEndsWithoutLeaderContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Member{cfg: Config{Maps: catalog.NewMapCache(testMap(t, 3))}, replicas: &localReplicas{catalog: &catalogReplica{}}}
+		s := &service{catalog: &catalogClient{maps: catalog.NewMapCache(testMap(t, 3)), replica: &catalogReplica{}}}
 		stream := &mapStream{ctx: t.Context()}
-		if err := m.Service().WatchMap(&peerv1.WatchMapRequest{}, stream); err == nil || stream.sent != 1 {
+		if err := s.WatchMap(&peerv1.WatchMapRequest{}, stream); err == nil || stream.sent != 1 {
 			t.Errorf("got %d updates and error %v, want 1 update and an error", stream.sent, err)
 		}
 	})
@@ -251,7 +251,7 @@ func TestWatchMapEndsWithoutLeaderContact(t *testing.T) {
 
 func TestPutSchemaWaitsForInitialMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, schema := &Member{cfg: Config{Maps: catalog.NewMapCache(nil)}}, graph.DefaultSchema()
+		m, schema := &schemaManager{catalog: &catalogClient{maps: catalog.NewMapCache(nil)}}, graph.DefaultSchema()
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, _, err := m.PutSchema(short, schema); !errors.Is(err, context.DeadlineExceeded) {
@@ -260,7 +260,7 @@ func TestPutSchemaWaitsForInitialMap(t *testing.T) {
 		time.AfterFunc(time.Minute, func() {
 			first := testMap(t, 3)
 			first.Schema = []byte(schema.YAML())
-			if err := m.cfg.Maps.Apply(first.Since(0)); err != nil {
+			if err := m.catalog.maps.Apply(first.Since(0)); err != nil {
 				t.Error(err)
 			}
 		})

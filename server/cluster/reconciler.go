@@ -3,12 +3,11 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
-	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -20,24 +19,25 @@ const (
 	livenessTimeout    = 3 * time.Second // A node is unreachable after this long without a report.
 )
 
-// reconciler does, on the node that leads the catalog, what the map wants.
+// reconciler moves the Raft groups toward the placement in the cluster map. It is active only on the
+// catalog leader. Each round starts from the observed state and all changes are idempotent, so a new
+// leader needs no state from its predecessor.
 type reconciler struct {
-	m          *Member
-	initialMap *catalog.Map // the first map of a cluster to be founded
+	catalog      *catalogClient
+	nodes        *nodeClients
+	tasks        *taskRunner
+	warnings     *warningList
+	scrubWarning func() string
+	log          *slog.Logger
+	deadAfter    time.Duration
+	maxDead      int
+	initialMap   *catalog.Map // non-nil if this node creates the cluster
 
 	wasLeader    bool
-	leaderSince  time.Time            // of leading
-	lastSeen     map[string]time.Time // last report of each node
-	missingSince map[string]time.Time // members that their nodes have not told of since
+	leaderSince  time.Time
+	lastSeen     map[string]time.Time // time of each node's last report
+	missingSince map[string]time.Time // when each replica was first absent from its node's report
 	failures     failureTracker
-	tasks        *taskRunner
-
-	mu   sync.Mutex
-	told []string // what operators should know, as of the last round
-}
-
-func newReconciler(m *Member) *reconciler {
-	return &reconciler{m: m, lastSeen: map[string]time.Time{}, missingSince: map[string]time.Time{}, tasks: newTaskRunner(m.cfg.MaxConcurrentMoves, m.cfg.Log)}
 }
 
 func (l *reconciler) run(ctx context.Context) {
@@ -46,7 +46,7 @@ func (l *reconciler) run(ctx context.Context) {
 		if l.checkLeadership() {
 			l.runRound(ctx)
 		}
-		if l.m.Map().Version == 0 {
+		if l.nodes.Map().Version == 0 {
 			sleep(ctx, initializeInterval)
 		} else {
 			l.waitForNextRound(ctx)
@@ -67,14 +67,13 @@ func (l *reconciler) waitForNextRound(ctx context.Context) {
 // checkLeadership reports whether this node is the catalog leader. It resets the reconciler's state
 // when the node becomes the leader.
 func (l *reconciler) checkLeadership() bool {
-	leading := l.m.replicas.catalog.isLeader()
+	leading := l.catalog.replica.isLeader()
 	if !leading {
-		l.tell(nil)
+		l.warnings.set(nil)
 	}
 	if leading && !l.wasLeader {
 		l.leaderSince = time.Now()
-		clear(l.lastSeen)
-		clear(l.missingSince)
+		l.lastSeen, l.missingSince = map[string]time.Time{}, map[string]time.Time{}
 		l.failures = failureTracker{}
 		l.tasks.resetFailures()
 	}
@@ -84,12 +83,12 @@ func (l *reconciler) checkLeadership() bool {
 
 // runRound polls all nodes and starts the next change of each shard.
 func (l *reconciler) runRound(ctx context.Context) {
-	mp := l.m.replicas.catalog.mapCache().Map()
+	mp := l.catalog.replica.mapCache().Map()
 	if mp.Version == 0 {
 		l.initializeCluster(ctx)
 		return
 	}
-	reports := l.m.poll(ctx, mp)
+	reports := l.nodes.Poll(ctx, mp)
 	now := time.Now()
 	for node := range reports {
 		l.lastSeen[node] = now
@@ -98,12 +97,12 @@ func (l *reconciler) runRound(ctx context.Context) {
 	groups := raftGroups(reports)
 	status := l.clusterStatus(mp, groups, now)
 	status.LowDisk = lowDiskNodes(reports)
-	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.m.cfg.MaxDead), l.m.cfg.DeadAfter, now)
+	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.maxDead), l.deadAfter, now)
 	warnings := append(l.clusterWarnings(mp, status, now), failed...)
-	if r := l.m.scrub.Warning(); r != "" {
+	if r := l.scrubWarning(); r != "" {
 		warnings = append(warnings, r)
 	}
-	l.tell(warnings)
+	l.warnings.set(warnings)
 	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
 		l.proposeEdits(ctx, mp, groups, status)
 		l.balanceLeaders(ctx, mp, reports, groups, status)
@@ -134,7 +133,7 @@ const missingReplicaTimeout = 10 * time.Second
 // findLostMember returns a member that must be removed and rebuilt, because it has failed and is
 // due for replacement or because its node does not have it. A node lacks the child of a split if it
 // received a snapshot of the parent instead of applying the split.
-func (l *reconciler) findLostMember(s raftGroup, reports map[string]*peerv1.GetReplicasResponse, due map[string]bool, now time.Time) (raftMember, bool) {
+func (l *reconciler) findLostMember(s raftGroup, reports nodeReports, due map[string]bool, now time.Time) (raftMember, bool) {
 	for _, m := range s.members {
 		if due[m.replica] {
 			return m, true
@@ -160,45 +159,11 @@ func (l *reconciler) initializeCluster(ctx context.Context) {
 	}
 	cmd, err := catalog.EncodeCommand(0, catalog.Initialize{Map: l.initialMap})
 	if err == nil {
-		_, err = l.m.replicas.catalog.propose(ctx, cmd)
+		_, err = l.catalog.replica.propose(ctx, cmd)
 	}
 	if err != nil {
-		l.m.cfg.Log.Error("failed to initialize the cluster; retrying", "error", err)
+		l.log.Error("failed to initialize the cluster; retrying", "error", err)
 	}
-}
-
-// raftGroups returns each shard's Raft group as reported by the leader with the highest term.
-// Shards without a leader are omitted.
-func raftGroups(reports map[string]*peerv1.GetReplicasResponse) map[uint32]raftGroup {
-	out := map[uint32]raftGroup{}
-	for node, rep := range reports {
-		for _, r := range rep.GetReplicas() {
-			if old := out[r.GetShard()]; !r.GetLeader() || r.GetTerm() < old.term {
-				continue
-			}
-			s := raftGroup{id: r.GetShard(), leader: node, term: r.GetTerm()}
-			for _, m := range r.GetMembers() {
-				lag := lagOf(reports, r, m.GetReplica())
-				s.members = append(s.members, raftMember{
-					replica: m.GetReplica(), node: shard.NodeOf(m.GetReplica()), voter: m.GetVoter(),
-					lag: lag, empty: lag >= r.GetApplied(), failed: isReplicaFailed(reports, s.id, m.GetReplica()),
-				})
-			}
-			out[s.id] = s
-		}
-	}
-	return out
-}
-
-// lagOf returns how many entries a replica is behind the leader. A replica without a report is
-// treated as too far behind to be promoted.
-func lagOf(reports map[string]*peerv1.GetReplicasResponse, leader *peerv1.Replica, replica string) uint64 {
-	for _, r := range reports[shard.NodeOf(replica)].GetReplicas() {
-		if r.GetShard() == leader.GetShard() && r.GetReplica() == replica {
-			return leader.GetApplied() - min(leader.GetApplied(), r.GetApplied())
-		}
-	}
-	return leader.GetApplied() + maxPromotionLag + 1
 }
 
 // schedule starts a change in the background. If the Raft group needs no change, it records the
@@ -215,7 +180,7 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 			return
 		}
 	case c.kind == changeBlocked:
-		l.m.cfg.Log.Warn("cannot remove a replica without losing quorum", "shard", c.shard, "replica", c.replica)
+		l.log.Warn("cannot remove a replica without losing quorum", shardAttr(c.shard), "replica", c.replica)
 		return
 	}
 	l.tasks.start(ctx, task{c.shard, c.String(), c.kind == changeAddLearner}, func(ctx context.Context) error {
@@ -225,55 +190,33 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 
 // execute applies a change to the Raft group or, for changeNone, to the cluster map.
 func (l *reconciler) execute(ctx context.Context, version uint64, c change, leader string) error {
-	l.m.cfg.Log.Info("changing shard membership", "shard", c.shard, "change", c.String())
-	at := l.m.at(leader)
+	l.log.Info("changing shard membership", shardAttr(c.shard), "change", c.String())
 	switch c.kind {
 	case changeNone:
-		return l.m.Edit(ctx, version, c.edit)
+		return l.catalog.edit(ctx, version, c.edit)
 	case changeAddLearner:
-		replica, err := l.m.at(c.node).prepare(ctx, c.shard)
+		replica, err := l.nodes.prepare(ctx, c.node, c.shard)
 		if err != nil {
 			return err
 		}
-		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
+		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
 	case changePromote:
-		err := at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
+		err := l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
 		if err != nil || c.second == "" {
 			return err
 		}
-		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
+		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
 	case changeTransferLeader:
-		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
+		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
 	case changeRemove:
-		return at.change(ctx, c.shard, peerv1.ChangeMembersRequest_CHANGE_REMOVE, c.replica)
+		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_REMOVE, c.replica)
 	}
 	return fmt.Errorf("unexpected change kind %d", c.kind)
 }
 
-func (c change) String() string {
-	switch c.kind {
-	case changeNone:
-		return fmt.Sprintf("the move is done: %T", c.edit)
-	case changeAddLearner:
-		return "add a learner on " + c.node
-	case changePromote:
-		if c.second != "" {
-			return "promote " + c.replica + " and " + c.second
-		}
-		return "promote " + c.replica
-	case changeTransferLeader:
-		return "transfer leadership to " + c.replica
-	case changeRemove:
-		return "remove " + c.replica
-	case changeBlocked:
-		return "cannot remove " + c.replica
-	}
-	return "wait"
-}
-
 // destroyStaleReplicas destroys replicas that are not members of their Raft group and are either
 // unwanted or failed.
-func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup) {
+func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup) {
 	for node, rep := range reports {
 		for _, r := range rep.GetReplicas() {
 			s, group := mp.Shard(r.GetShard()), groups[r.GetShard()]
@@ -282,8 +225,8 @@ func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, 
 				continue
 			}
 			id, replica := s.ID, r.GetReplica()
-			l.tasks.start(ctx, task{shard: id, description: "destroy " + replica + ", which is left over"}, func(ctx context.Context) error {
-				return l.m.at(node).destroy(ctx, id, replica)
+			l.tasks.start(ctx, task{shard: id, description: "destroy stale replica " + replica}, func(ctx context.Context) error {
+				return l.nodes.destroy(ctx, node, id, replica)
 			})
 		}
 	}
@@ -292,8 +235,8 @@ func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, 
 // proposeEdits updates the desired placement in the cluster map.
 func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for _, e := range append(correctiveEdits(mp, groups, status), plannedEdits(mp, status)...) {
-		if err := l.m.Edit(ctx, mp.Version, e); err != nil {
-			l.m.cfg.Log.Debug("catalog rejected a planned edit", "edit", fmt.Sprintf("%T", e), "error", err)
+		if err := l.catalog.edit(ctx, mp.Version, e); err != nil {
+			l.log.Debug("catalog rejected a planned edit", "edit", catalog.EditName(e), "error", err)
 		}
 	}
 }
@@ -301,7 +244,7 @@ func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups m
 // balanceLeaders transfers one leadership per round to even out the number of leaders per node. It
 // skips shards that are moving, and targets that have failed or have a slow disk. Transfers from a
 // node that is low on disk space are not limited, because that node rejects writes.
-func (l *reconciler) balanceLeaders(ctx context.Context, mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
+func (l *reconciler) balanceLeaders(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for id, node := range catalog.PreferredLeaders(mp, status) {
 		s, group := mp.Shard(id), groups[id]
 		m, ok := group.memberOn(node)

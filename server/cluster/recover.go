@@ -64,7 +64,8 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
 		replicas := survivingReplicas(s.ID, survivors)
 		if len(replicas) == 0 {
-			return nil, noCopy(s.ID)
+			return nil, fmt.Errorf("%w: none has a replica of %s; include a node or data directory that has one",
+				ErrUnrecoverable, catalog.ShardName(s.ID))
 		}
 		r.addShard(replicas, surviving)
 		if s.Splitting == nil {
@@ -133,14 +134,6 @@ func survivingReplicas(id uint32, survivors []Survivor) (replicas []shard.Stored
 	}
 	slices.SortFunc(replicas, newerFirst)
 	return replicas
-}
-
-func noCopy(id uint32) error {
-	name := fmt.Sprintf("shard %d", id)
-	if id == catalogShard {
-		name = "the catalog"
-	}
-	return fmt.Errorf("%w: none has a copy of %s. Find a node that has, or its data directory", ErrUnrecoverable, name)
 }
 
 // addShard adds a shard to the plan if it has lost quorum. replicas must be sorted newest first.

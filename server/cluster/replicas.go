@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/cluster/internal/clusterbackup"
+	"github.com/lianadb/liana/server/cluster/internal/clustercheck"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -23,15 +24,13 @@ type Shards interface {
 	Fault(id uint32) error
 	Group(id uint32) (*shard.Shard, error)
 	ObserveSchema(*graph.Schema)
-	Schema() *graph.Schema
 	ObserveDescriptors(claims []graph.ShardDescriptor) error
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error
 	SplitPoint(id uint32) (graph.Slot, error)
-	Checkpoint(ctx context.Context, id uint32, name uint64) error
-	Repair(ctx context.Context, r *check.Report) (int, error)
 	peer.Checker
 	peer.BackupSource
-	Restorer
+	clustercheck.Shards
+	clusterbackup.Restorer
 }
 
 // localReplicas manages the replicas on this node, including the catalog's.
@@ -166,4 +165,15 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	for _, m := range g.Members() {
 		rep.Members = append(rep.Members, &peerv1.Member{Replica: m.Replica, Voter: m.Voter})
 	}
+}
+
+// split splits a shard that this node leads. If the request has no child, it only returns the split
+// point.
+func (r *localReplicas) split(ctx context.Context, req *peerv1.SplitShardRequest) (uint16, error) {
+	if req.GetChild() == 0 {
+		at, err := r.shards.SplitPoint(req.GetShard())
+		return uint16(at), err
+	}
+	at := graph.Slot(min(req.GetAt(), graph.NumSlots))
+	return uint16(at), r.shards.Split(ctx, req.GetShard(), req.GetChild(), at)
 }

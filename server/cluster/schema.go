@@ -4,49 +4,46 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// The schema is the catalog's (RULES B7): a change is an edit there, refused if the schema
-// was changed since the editor looked. Every node follows the map and adopts what it
-// says; the leader of each shard puts it into the shard's log, and what is applied goes by
-// that alone.
+// schemaManager edits the schema in the cluster map and passes it to the local shards. Each shard
+// leader then writes it to the shard's log, so that all replicas switch at the same entry.
+type schemaManager struct {
+	catalog *catalogClient
+	shards  Shards
+	log     *slog.Logger
+}
 
 const schemaRetryDelay = time.Second
 
 // PutSchema applies a schema that extends the current one. It returns the resulting schema and
 // whether it changed. In a new cluster it waits for the initial map.
-func (m *Member) PutSchema(ctx context.Context, next *graph.Schema) (*graph.Schema, bool, error) {
-	if err := m.waitForInitialMap(ctx); err != nil {
+func (m *schemaManager) PutSchema(ctx context.Context, next *graph.Schema) (current *graph.Schema, changed bool, err error) {
+	if err := m.catalog.waitForInitialMap(ctx); err != nil {
 		return nil, false, err
 	}
-	for {
-		mp := m.Map()
-		current, err := schemaOf(mp)
-		if err != nil {
-			return nil, false, err
+	err = m.catalog.retryIfStale(ctx, func() (err error) {
+		mp := m.catalog.maps.Map()
+		if current, err = schemaOf(mp); err != nil {
+			return err
 		}
 		updated, err := current.Successor(next)
 		if err != nil || updated == current {
-			return current, false, err
+			return err
 		}
-		err = m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(updated.YAML())})
-		if err == nil {
-			m.replicas.shards.ObserveSchema(updated)
-			return updated, true, nil
+		if err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(updated.YAML())}); err != nil {
+			return err
 		}
-		if !errors.Is(err, catalog.ErrStale) {
-			return nil, false, err
-		}
-		select { // another change came first: look again
-		case <-m.cfg.Maps.NewerThan(mp.Version):
-		case <-ctx.Done():
-			return nil, false, ctx.Err()
-		}
-	}
+		m.shards.ObserveSchema(updated)
+		current, changed = updated, true
+		return nil
+	})
+	return current, changed, err
 }
 
 func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
@@ -58,53 +55,50 @@ func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
 	return s, nil
 }
 
-// followSchema adopts each new schema of the map.
-func (m *Member) followSchema(ctx context.Context) {
-	for settings := uint64(0); ctx.Err() == nil; {
-		mp := m.Map()
-		if mp.SettingsVersion > settings { // the map is founded
-			if s, err := schemaOf(mp); err != nil {
-				m.cfg.Log.Error("schema: not adopted", "error", err)
-			} else {
-				m.adopt(ctx, mp, s)
-			}
-			settings = mp.SettingsVersion
+// run passes each new schema in the map to the local shards.
+func (m *schemaManager) run(ctx context.Context) {
+	var applied uint64
+	m.catalog.subscribe(ctx, func(mp *catalog.Map) {
+		if mp.SettingsVersion <= applied {
+			return
 		}
-		select {
-		case <-m.cfg.Maps.NewerThan(mp.Version):
-		case <-ctx.Done():
+		applied = mp.SettingsVersion
+		if s, err := schemaOf(mp); err != nil {
+			m.log.Error("failed to load the cluster's schema", "error", err)
+		} else {
+			m.adopt(ctx, mp, s)
 		}
-	}
+	})
 }
 
 // adopt passes the catalog's schema to the shards. If the shards have a newer one, it updates the
 // catalog.
-func (m *Member) adopt(ctx context.Context, mp *catalog.Map, s *graph.Schema) {
-	m.replicas.shards.ObserveSchema(s)
-	local := m.replicas.shards.Schema()
+func (m *schemaManager) adopt(ctx context.Context, mp *catalog.Map, s *graph.Schema) {
+	m.shards.ObserveSchema(s)
+	local := m.shards.Schema()
 	if local.Version <= s.Version {
 		return
 	}
-	if err := m.Edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(local.YAML())}); err != nil {
-		m.cfg.Log.Warn("failed to update the catalog with the shards' newer schema", "error", err)
+	if err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(local.YAML())}); err != nil {
+		m.log.Warn("failed to update the catalog with the shards' newer schema", "error", err)
 	}
 }
 
 // applyConfigured applies the schema from the node's configuration, retrying transient errors.
-func (m *Member) applyConfigured(ctx context.Context, s *graph.Schema) {
+func (m *schemaManager) applyConfigured(ctx context.Context, s *graph.Schema) {
 	for ctx.Err() == nil {
 		current, changed, err := m.PutSchema(ctx, s)
 		switch {
 		case errors.Is(err, graph.ErrSchema) && current != nil && current.Extends(s) == nil:
-			m.cfg.Log.Info("ignoring the configured schema because the cluster has a newer one", "present_version", current.Version)
+			m.log.Info("ignoring the configured schema because the cluster has a newer one", "current_version", current.Version)
 			return
 		case err == nil && changed:
-			m.cfg.Log.Info("applied the configured schema", "version", current.Version)
+			m.log.Info("applied the configured schema", "version", current.Version)
 			return
 		case err == nil:
 			return
 		case errors.Is(err, graph.ErrSchema):
-			m.cfg.Log.Error("the configured schema was rejected", "error", err)
+			m.log.Error("the configured schema was rejected", "error", err)
 			return
 		}
 		sleep(ctx, schemaRetryDelay)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -11,17 +12,17 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// service serves the Cluster calls of other nodes: decode, call, encode.
+// service implements the peer Cluster service.
 type service struct {
 	peerv1.UnimplementedClusterServer
-	m *Member
+	catalog  *catalogClient
+	replicas *localReplicas
+	reporter *reporter
+	stopping atomic.Bool
 }
 
-// Service returns what the peer port serves for m.
-func (m *Member) Service() peerv1.ClusterServer { return &service{m: m} }
-
 func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
-	err := s.m.Edit(ctx, catalog.AnyVersion, catalog.RegisterNode{
+	err := s.catalog.edit(ctx, catalog.AnyVersion, catalog.RegisterNode{
 		ID: req.GetNodeId(), PeerAddr: req.GetPeerAddr(), GRPCAddr: req.GetGrpcAddr(),
 		Gateway: req.GetGateway(), Storage: req.GetStorage(), Zone: req.GetZone(), Level: req.GetLevel(),
 	})
@@ -29,7 +30,7 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		return nil, peer.ToStatus(err)
 	}
 	// The caller does not require the returned map to include its registration.
-	return &peerv1.JoinResponse{Map: s.m.Map().Encode()}, nil
+	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode()}, nil
 }
 
 // WatchMap streams map updates. It fails if this node has no contact with the catalog leader.
@@ -38,16 +39,16 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 	have := req.GetHaveVersion()
 	for {
 		select {
-		case <-s.m.cfg.Maps.NewerThan(have):
+		case <-s.catalog.maps.NewerThan(have):
 		case <-time.After(livenessTimeout):
-			if !s.m.replicas.catalog.hasLeaderContact() {
+			if !s.catalog.replica.hasLeaderContact() {
 				return peer.ToStatus(fmt.Errorf("%w: the node has no contact with the catalog leader", graph.ErrUnreachable))
 			}
 			continue
 		case <-stream.Context().Done():
 			return stream.Context().Err()
 		}
-		m := s.m.Map()
+		m := s.catalog.maps.Map()
 		if err := stream.Send(&peerv1.WatchMapResponse{Map: m.Since(have).Encode()}); err != nil {
 			return err
 		}
@@ -56,7 +57,7 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 }
 
 func (s *service) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
-	res, err := s.m.replicas.catalog.propose(ctx, req.GetCommand())
+	res, err := s.catalog.replica.propose(ctx, req.GetCommand())
 	if err != nil {
 		return nil, peer.ToStatus(err)
 	}
@@ -64,7 +65,7 @@ func (s *service) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*pee
 }
 
 func (s *service) PrepareReplica(_ context.Context, req *peerv1.PrepareReplicaRequest) (*peerv1.PrepareReplicaResponse, error) {
-	replica, err := s.m.replicas.prepare(req.GetShard())
+	replica, err := s.replicas.prepare(req.GetShard())
 	if err != nil {
 		return nil, peer.ToStatus(err)
 	}
@@ -72,21 +73,21 @@ func (s *service) PrepareReplica(_ context.Context, req *peerv1.PrepareReplicaRe
 }
 
 func (s *service) DestroyReplica(_ context.Context, req *peerv1.DestroyReplicaRequest) (*peerv1.DestroyReplicaResponse, error) {
-	if err := s.m.replicas.destroy(req.GetShard(), req.GetReplica()); err != nil {
+	if err := s.replicas.destroy(req.GetShard(), req.GetReplica()); err != nil {
 		return nil, peer.ToStatus(err)
 	}
 	return &peerv1.DestroyReplicaResponse{}, nil
 }
 
 func (s *service) ChangeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) (*peerv1.ChangeMembersResponse, error) {
-	if err := s.m.replicas.changeMembers(ctx, req); err != nil {
+	if err := s.replicas.changeMembers(ctx, req); err != nil {
 		return nil, peer.ToStatus(err)
 	}
 	return &peerv1.ChangeMembersResponse{}, nil
 }
 
 func (s *service) SplitShard(ctx context.Context, req *peerv1.SplitShardRequest) (*peerv1.SplitShardResponse, error) {
-	at, err := s.m.replicas.split(ctx, req)
+	at, err := s.replicas.split(ctx, req)
 	if err != nil {
 		return nil, peer.ToStatus(err)
 	}
@@ -94,10 +95,10 @@ func (s *service) SplitShard(ctx context.Context, req *peerv1.SplitShardRequest)
 }
 
 func (s *service) GetReplicas(context.Context, *peerv1.GetReplicasRequest) (*peerv1.GetReplicasResponse, error) {
-	if s.m.left.Load() {
+	if s.stopping.Load() {
 		return nil, peer.ToStatus(fmt.Errorf("%w: the node is shutting down", graph.ErrUnreachable))
 	}
-	rep, err := s.m.report()
+	rep, err := s.reporter.report()
 	if err != nil {
 		return nil, peer.ToStatus(err)
 	}

@@ -37,8 +37,8 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 	} {
 		for _, third := range []raftMember{voter("c"), learner} {
 			s := raftGroup{id: 7, leader: "a", members: []raftMember{voter("a"), voter("b"), third}}
-			l := newReconciler(&Member{})
-			reports := map[string]*peerv1.GetReplicasResponse{"a": reportOf(7), "b": reportOf(7), "c": c.early}
+			l := &reconciler{missingSince: map[string]time.Time{}}
+			reports := nodeReports{"a": reportOf(7), "b": reportOf(7), "c": c.early}
 			if _, lost := l.findLostMember(s, reports, nil, start); lost {
 				t.Errorf("%s: the member was considered lost before the timeout", c.name)
 			}
@@ -56,8 +56,8 @@ func TestLookupsDuringSplit(t *testing.T) {
 		{ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}, Splitting: &catalog.Split{At: 50, New: 2}},
 		{ID: 1, First: 100, Last: 4095, Gen: 3, Replicas: []catalog.Replica{{Node: "c"}}},
 	}}
-	board := catalog.NewMapCache(mp)
-	m := &Member{cfg: Config{Maps: board}}
+	maps := catalog.NewMapCache(mp)
+	m := &Member{cfg: Config{Maps: maps}}
 	if got := m.ReplicasOf(2); len(got) != 2 || got[0] != "a" {
 		t.Errorf("replicas of the child = %v, want [a b]", got)
 	}

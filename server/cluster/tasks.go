@@ -7,6 +7,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 // taskRunner runs a limited number of background tasks, at most one per shard. A failing task backs
@@ -31,6 +33,7 @@ type task struct {
 
 type failure struct {
 	count   int // consecutive failures
+	backoff *backoff.ExponentialBackOff
 	retryAt time.Time
 	err     error
 }
@@ -61,7 +64,7 @@ func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) 
 			err = nil // The node is shutting down.
 		}
 		if err != nil {
-			w.log.Warn("shard change failed; will retry", "shard", t.shard, "change", t.description, "error", err)
+			w.log.Warn("shard change failed; will retry", shardAttr(t.shard), "change", t.description, "error", err)
 		}
 		w.release(t, err, time.Now())
 	})
@@ -85,12 +88,14 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 		// Only adding a replica successfully clears earlier failures to add one.
 		maps.DeleteFunc(w.failed, func(f task, _ failure) bool { return f.shard == t.shard && (t.addsReplica || !f.addsReplica) })
 	} else {
-		times := w.failed[t].count + 1
-		pause := time.Duration(0)
-		if times > 1 {
-			pause = min(minTaskBackoff<<min(times-2, 10), maxTaskBackoff)
+		f := w.failed[t]
+		f.count, f.retryAt, f.err = f.count+1, now, err
+		if f.backoff == nil {
+			f.backoff = &backoff.ExponentialBackOff{InitialInterval: minTaskBackoff, Multiplier: 2, MaxInterval: maxTaskBackoff}
+		} else {
+			f.retryAt = now.Add(f.backoff.NextBackOff())
 		}
-		w.failed[t] = failure{times, now.Add(pause), err}
+		w.failed[t] = f
 	}
 	select {
 	case w.finished <- struct{}{}:
@@ -105,7 +110,8 @@ func (w *taskRunner) blockedShards(now time.Time) map[uint32]string {
 	out := map[uint32]string{}
 	for t, f := range w.failed {
 		if t.addsReplica && f.count >= blockAfterFailures && now.Before(f.retryAt) {
-			out[t.shard] = fmt.Sprintf("the attempt to %s failed %d times and will be retried in %v: %v", t.description, f.count, f.retryAt.Sub(now).Round(time.Second), f.err)
+			out[t.shard] = fmt.Sprintf("the attempt to %s failed %d times and will be retried in %v: %v",
+				t.description, f.count, f.retryAt.Sub(now).Round(time.Second), f.err)
 		}
 	}
 	return out
@@ -115,4 +121,12 @@ func (w *taskRunner) resetFailures() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	clear(w.failed)
+}
+
+// shardAttr identifies a shard in log messages.
+func shardAttr(id uint32) slog.Attr {
+	if id == catalogShard {
+		return slog.String("shard", "catalog")
+	}
+	return slog.Any("shard", id)
 }

@@ -2,7 +2,10 @@ package cluster
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/lianadb/liana/kv/catalog"
@@ -21,16 +24,17 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 			out = append(out, fmt.Sprintf("node %s is unreachable and %s: its replicas are being rebuilt on other nodes", n.ID, n.State))
 		case status.Dead[n.ID]:
 			out = append(out, fmt.Sprintf("node %s is considered dead: its replicas are being rebuilt on other nodes", n.ID))
-		case downtime > l.m.cfg.DeadAfter:
+		case downtime > l.deadAfter:
 			notReplaced = append(notReplaced, n.ID)
 		default:
 			out = append(out, fmt.Sprintf("node %s has been unreachable for %v: its replicas will be rebuilt on other nodes after %v",
-				n.ID, downtime, l.m.cfg.DeadAfter))
+				n.ID, downtime, l.deadAfter))
 		}
 	}
 	if len(notReplaced) > 0 {
 		out = append(out, fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead_nodes (%d), so none will be replaced; "+
-			"restart them, or remove lost nodes with `liana cluster remove-node`: %s", len(notReplaced), maxDead(mp, l.m.cfg.MaxDead), notReplaced[0]+andMore(notReplaced[1:])))
+			"restart them, or remove lost nodes with `liana cluster remove-node`: %s",
+			len(notReplaced), maxDead(mp, l.maxDead), abbreviate(notReplaced)))
 	}
 	for _, s := range catalog.MakePlan(mp, status).Stuck {
 		out = append(out, s.Message)
@@ -38,33 +42,35 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 	return out
 }
 
-func andMore(ids []string) string {
-	const most = 5
-	text := ""
-	for _, id := range ids[:min(most, len(ids))] {
-		text += ", " + id
+// abbreviate joins the first few IDs and counts the rest.
+func abbreviate(ids []string) string {
+	const limit = 6
+	if len(ids) <= limit {
+		return strings.Join(ids, ", ")
 	}
-	if more := len(ids) - most; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
+	return fmt.Sprintf("%s and %d more", strings.Join(ids[:limit], ", "), len(ids)-limit)
 }
 
-// tell keeps the remarks for who asks, and logs those that are new.
-func (l *reconciler) tell(warnings []string) {
-	l.mu.Lock()
-	old := l.told
-	l.told = warnings
-	l.mu.Unlock()
-	for _, r := range warnings {
-		if !slices.Contains(old, r) {
-			l.m.cfg.Log.Debug("cluster", "remark", r)
+// warningList passes the warnings of the last reconciler round to the node's status report.
+type warningList struct {
+	log  *slog.Logger
+	mu   sync.Mutex
+	list []string
+}
+
+func (w *warningList) set(warnings []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, text := range warnings {
+		if !slices.Contains(w.list, text) {
+			w.log.Debug("new cluster warning", "warning", text)
 		}
 	}
+	w.list = warnings
 }
 
-func (l *reconciler) remarked() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.told
+func (w *warningList) get() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.list
 }

@@ -48,6 +48,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	if err := errors.Join(n.openCache(), n.openSink()); err != nil {
 		return err
 	}
+	n.member.Attach(n.local())
 	attachment := n.attachment()
 	n.servePeers(attachment)
 	n.reclaimer = reclaim.Start(reclaim.Config{
@@ -135,7 +136,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	n.graph, err = store.Open(store.Config{
 		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Begin: initialSchema,
 		Timeline: id.Timeline, PageKey: id.TokenKey,
-		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member,
+		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member.NewDeliverer(),
 		CacheBytes: cfg.PageCacheBytes, Lists: n.cfg.Host.Lists, JobEdges: cfg.JobEdgesPerSecond,
 		Retain: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
 		Admit:  n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
@@ -194,9 +195,9 @@ func (n *Node) attachment() server.Attachment {
 		Node:          server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
 		Stores:        []server.Store{{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats}},
 		Disk:          n.disk,
-		Cluster:       n.member,
+		Cluster:       n.member.Admin(),
 		ActivityPeers: peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
-		Backup:        n.member,
+		Backup:        n.member.Backup(),
 		Admission:     n.router,
 	}
 	if n.cache != nil {
@@ -214,7 +215,7 @@ func (n *Node) attachment() server.Attachment {
 
 // servePeers starts the node's cluster duties and accepts requests from other nodes.
 func (n *Node) servePeers(a server.Attachment) {
-	n.member.Start(n.local(), cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
+	n.member.Start(cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
 		n.graph.Damaged(table.Span, table)
 		n.member.ReportCorruption(table.Span, table)

@@ -1,4 +1,13 @@
-package cluster
+// Package clustercheck verifies and repairs the data of a running cluster.
+//
+// Each node first checks its own replicas. The replicas of each shard are then compared by a checksum
+// taken at the same log index. Finally, edges and derived counters that span nodes are hashed into
+// buckets, whose totals over all shards are zero if the data is consistent. Only nonzero buckets are
+// examined in detail.
+//
+// A repair alternates checks with fixes, in this order: corrupt replicas, unreadable lists, edges,
+// counters.
+package clustercheck
 
 import (
 	"context"
@@ -27,19 +36,53 @@ const (
 	maxPasses = 5
 )
 
+// Cluster gives a Checker access to the nodes.
+type Cluster interface {
+	// Topology polls all nodes.
+	Topology(ctx context.Context) Topology
+	Checker(node string) (peer.Checker, error)
+}
+
+// Topology is the observed layout of the cluster.
+type Topology struct {
+	Map         *catalog.Map
+	Unreachable []string
+	Leaders     map[uint32]string   // by shard ID
+	Members     map[uint32][]string // nodes in the Raft group of each data shard
+	OutboxStuck bool
+	Healthy     bool // every shard has all its voters, and no replica has failed
+}
+
+// Shards proposes checksum and repair commands to the shard leaders.
+type Shards interface {
+	Schema() *graph.Schema
+	Checkpoint(ctx context.Context, id uint32, name uint64) error
+	Repair(ctx context.Context, r *check.Report) (int, error)
+}
+
+// Checker checks and repairs a cluster. It is safe for concurrent use.
+type Checker struct {
+	cluster   Cluster
+	shards    Shards
+	repairing sync.Mutex
+}
+
+// New returns a Checker.
+func New(cluster Cluster, shards Shards) *Checker { return &Checker{cluster: cluster, shards: shards} }
+
 // Check verifies the whole cluster. All nodes must be reachable. If repair is true, it repairs the
 // faults that it finds and checks again. progress, if non-nil, reports on the local node.
-func (m *Member) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
+func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	if repair {
-		if !m.repairing.TryLock() {
+		if !k.repairing.TryLock() {
 			return check.Report{}, fmt.Errorf("%w: a cluster repair is already running on this node", backend.ErrOperationRejected)
 		}
-		defer m.repairing.Unlock()
+		defer k.repairing.Unlock()
 	}
 	var repaired check.Report
 	minFaults := uint64(math.MaxUint64)
 	for attempt := 1; ; attempt++ {
-		c := m.newCheck()
+		c := &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
 		if err := c.run(ctx, progress); err != nil {
 			return c.report, err
 		}
@@ -65,7 +108,8 @@ func (m *Member) Check(ctx context.Context, repair bool, progress func(check.Pro
 
 // pass holds the state of one check of the cluster.
 type pass struct {
-	m              *Member
+	topology       func(context.Context) Topology
+	shards         Shards
 	mp             *catalog.Map
 	seed           uint64
 	nodes          map[uint32][]string // nodes with a replica, by shard
@@ -78,27 +122,15 @@ type pass struct {
 	corrupt []replicaLocation // replicas that are unreadable or differ from the majority
 }
 
-func (m *Member) newCheck() *pass {
-	return &pass{m: m, mp: m.Map(), seed: rand.Uint64(), nodes: map[uint32][]string{}, leaders: map[uint32]string{}, node: m.auditor}
-}
-
 func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
-	reports := c.m.poll(ctx, c.mp)
-	for _, n := range c.mp.Nodes {
-		if n.State != catalog.Removed && reports[n.ID] == nil {
-			return fmt.Errorf("node %s does not answer: %w", n.ID, graph.ErrUnreachable)
-		}
+	t := c.topology(ctx)
+	if len(t.Unreachable) > 0 {
+		return fmt.Errorf("node %s: %w", t.Unreachable[0], graph.ErrUnreachable)
 	}
-	// What is left over of a replica that was moved away is none of the shard's.
-	seen := raftGroups(reports)
+	c.mp, c.nodes, c.leaders = t.Map, t.Members, t.Leaders
 	for _, s := range c.mp.Shards {
-		group, ok := seen[s.ID]
-		if !ok {
+		if c.leaders[s.ID] == "" {
 			return fmt.Errorf("shard %d has no leader: %w", s.ID, kv.ErrNotLeader)
-		}
-		c.leaders[s.ID] = group.leader
-		for _, m := range group.members {
-			c.nodes[s.ID] = append(c.nodes[s.ID], m.node)
 		}
 	}
 	for _, step := range []func(context.Context) error{
@@ -109,14 +141,6 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 		}
 	}
 	return nil
-}
-
-// auditor is a node as it answers in a check.
-func (m *Member) auditor(node string) (peer.Checker, error) {
-	if node == m.cfg.Self.ID {
-		return m.replicas.shards, nil
-	}
-	return m.cfg.Pool.Client(node)
 }
 
 // checkNodes runs the local check on all nodes concurrently.
@@ -162,14 +186,7 @@ func (c *pass) mergeReport(node string, r check.Report) {
 	c.report.Faults += r.Faults - uint64(len(r.Findings))
 }
 
-func (c *pass) shardIDs() []uint32 {
-	var out []uint32
-	for id := range c.nodes {
-		out = append(out, id)
-	}
-	slices.Sort(out)
-	return out
-}
+func (c *pass) shardIDs() []uint32 { return slices.Sorted(maps.Keys(c.nodes)) }
 
 func (c *pass) checkReplicas(ctx context.Context) error {
 	for _, id := range c.shardIDs() {
@@ -187,7 +204,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 	if len(nodes) < 2 {
 		return nil
 	}
-	if err := c.m.replicas.shards.Checkpoint(ctx, id, c.seed|1); err != nil {
+	if err := c.shards.Checkpoint(ctx, id, c.seed|1); err != nil {
 		return err
 	}
 	checksums := make([]check.Checksum, len(nodes))
@@ -230,4 +247,16 @@ func (c *pass) checksum(ctx context.Context, node string, id uint32) (check.Chec
 		return check.Checksum{}, err
 	}
 	return a.Checksum(ctx, id, c.seed|1)
+}
+
+type replicaLocation struct {
+	shard uint32
+	node  string
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
 }

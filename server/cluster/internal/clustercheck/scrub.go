@@ -1,8 +1,9 @@
-package cluster
+package clustercheck
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -10,12 +11,13 @@ import (
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// Scrubber checks the whole cluster now and then, on the node that leads the catalog, and puts
-// right what it finds. It rests as long as it works, so nobody feels it.
+// Scrubber periodically checks and repairs the cluster while this node is the catalog leader. It
+// throttles its reads to limit the effect on clients.
 type Scrubber struct {
-	m        *Member
+	checker  *Checker
 	interval time.Duration
-	first    time.Duration // after this node has begun to lead
+	isLeader func() bool
+	log      *slog.Logger
 
 	mu   sync.Mutex
 	last backend.ScrubStats
@@ -27,6 +29,12 @@ const (
 	firstScrubDelay   = 10 * time.Minute
 )
 
+// NewScrubber returns a Scrubber. An interval of 0 disables it.
+func NewScrubber(checker *Checker, interval time.Duration, isLeader func() bool, log *slog.Logger) *Scrubber {
+	return &Scrubber{checker: checker, interval: interval, isLeader: isLeader, log: log}
+}
+
+// Run scrubs until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) {
 	if s.interval <= 0 {
 		return
@@ -35,10 +43,10 @@ func (s *Scrubber) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		sleep(ctx, min(scrubPollInterval, s.interval))
 		switch {
-		case !s.m.replicas.catalog.isLeader():
+		case !s.isLeader():
 			due = time.Time{}
 		case due.IsZero():
-			due = time.Now().Add(min(s.first, s.interval))
+			due = time.Now().Add(min(firstScrubDelay, s.interval))
 		case time.Now().After(due):
 			due = time.Now().Add(s.scrub(ctx))
 		}
@@ -48,21 +56,21 @@ func (s *Scrubber) Run(ctx context.Context) {
 // scrub checks and repairs the cluster once, and returns the delay until the next scrub.
 func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 	start := time.Now()
-	r, err := s.m.Check(background.Background(ctx), true, nil)
+	r, err := s.checker.Check(background.Background(ctx), true, nil)
 	if err != nil {
 		if ctx.Err() == nil {
-			s.m.cfg.Log.Warn("scrub failed; will retry", "error", err, "after", scrubRetryDelay)
+			s.log.Warn("scrub failed; will retry", "error", err, "after", scrubRetryDelay)
 		}
 		return min(scrubRetryDelay, s.interval)
 	}
-	log := s.m.cfg.Log
 	for _, f := range r.Repaired {
-		log.Warn("scrub repaired a fault", "finding", f)
+		s.log.Warn("scrub repaired a fault", "finding", f)
 	}
 	for _, f := range r.Findings {
-		log.Error("scrub found a fault that it could not repair", "finding", f)
+		s.log.Error("scrub found a fault that it could not repair", "finding", f)
 	}
-	log.Info("scrub finished", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped, "repaired", r.RepairedFaults, "took", time.Since(start).Round(time.Millisecond))
+	s.log.Info("scrub finished", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped,
+		"repaired", r.RepairedFaults, "duration", time.Since(start).Round(time.Millisecond))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = backend.ScrubStats{EndTime: time.Now(), Duration: time.Since(start), Edges: r.Edges, Faults: r.Faults, Repaired: s.last.Repaired + r.RepairedFaults}
@@ -70,10 +78,10 @@ func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 }
 
 // ScrubStats returns the stats of the scrubs that this node has run.
-func (m *Member) ScrubStats() backend.ScrubStats {
-	m.scrub.mu.Lock()
-	defer m.scrub.mu.Unlock()
-	return m.scrub.last
+func (s *Scrubber) ScrubStats() backend.ScrubStats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last
 }
 
 // Warning describes the unrepaired faults of the last scrub. It is empty if there were none.

@@ -1,4 +1,4 @@
-package cluster
+package clusterbackup
 
 import (
 	"context"
@@ -19,8 +19,8 @@ const (
 
 // Export reads edges or counters from a consistent snapshot of all shards. It passes each page to
 // emit along with the progress, from 0 to 1.
-func (m *Member) Export(ctx context.Context, q store.ExportQuery, emit func(part store.Exported, done float64) error) error {
-	state, err := m.snapshot(ctx, func(uint32, store.Frozen) error { return nil })
+func (c *Coordinator) Export(ctx context.Context, q store.ExportQuery, emit func(part store.Exported, done float64) error) error {
+	state, err := c.snapshot(ctx, func(uint32, store.Frozen) error { return nil })
 	if err != nil {
 		return err
 	}
@@ -29,25 +29,25 @@ func (m *Member) Export(ctx context.Context, q store.ExportQuery, emit func(part
 	go func() {
 		defer close(renewalDone)
 		for ctx.Err() == nil {
-			m.retain(ctx, state.GetBackup(), true)
+			c.retain(ctx, state.GetBackup(), true)
 			sleep(ctx, renewInterval)
 		}
 	}()
 	defer func() {
 		stop()
 		<-renewalDone
-		m.retain(context.WithoutCancel(ctx), state.GetBackup(), false)
+		c.retain(context.WithoutCancel(ctx), state.GetBackup(), false)
 	}()
 	for _, s := range state.GetShards() {
-		if err := m.exportShard(ctx, state.GetBackup(), s, q, emit); err != nil {
+		if err := c.exportShard(ctx, state.GetBackup(), s, q, emit); err != nil {
 			return fmt.Errorf("shard %d: %w", s.GetId(), err)
 		}
 	}
 	return nil
 }
 
-func (m *Member) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q store.ExportQuery, emit func(store.Exported, float64) error) error {
-	source, err := m.keeper(s.GetNode())
+func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q store.ExportQuery, emit func(store.Exported, float64) error) error {
+	source, err := c.cluster.BackupSource(s.GetNode())
 	if err != nil {
 		return err
 	}

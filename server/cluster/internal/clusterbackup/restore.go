@@ -1,4 +1,4 @@
-package cluster
+package clusterbackup
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 
 // Restorer sends the steps of a restore to the shard leaders.
 type Restorer interface {
+	Schema() *graph.Schema
 	BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]graph.RestoreShard, error)
 	StageRestore(ctx context.Context, id uint64, shard uint32, part uint64, last bool, rows []byte) error
 	CommitRestore(ctx context.Context, id uint64) error
@@ -24,15 +25,15 @@ type Restorer interface {
 
 // BeginRestore starts a restore. If the backup's schema has types that the cluster lacks, it
 // applies that schema first.
-func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
-	if err := m.Bootstrapped(); err != nil {
+func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
+	if err := c.admin.Bootstrapped(); err != nil {
 		return nil, err
 	}
 	if level := req.GetLevel(); level != 0 && level < catalog.MinLevel {
 		return nil, fmt.Errorf("%w: the backup was created by an incompatible earlier version (feature level %d, minimum %d)",
 			graph.ErrRestore, level, catalog.MinLevel)
 	}
-	if have, need := m.Map().Level, req.GetLevel(); have < need {
+	if have, need := c.cluster.Map().Level, req.GetLevel(); have < need {
 		return nil, fmt.Errorf("%w: the backup requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			graph.ErrRestore, need, have)
 	}
@@ -40,17 +41,17 @@ func (m *Member) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) 
 	if err != nil {
 		return nil, err
 	}
-	if err := m.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
+	if err := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
 		return nil, err
 	}
-	if m.replicas.shards.Schema().Extends(backupSchema) != nil {
-		if _, _, err := m.PutSchema(ctx, backupSchema); err != nil {
+	if c.shards.Schema().Extends(backupSchema) != nil {
+		if _, _, err := c.admin.PutSchema(ctx, backupSchema); err != nil {
 			return nil, fmt.Errorf("%w: the backup's schema is incompatible with the cluster's: %w", graph.ErrRestore, err)
 		}
 	}
 	for start := time.Now(); ; sleep(ctx, restoreRetryDelay) {
 		id := rand.Uint64() // A rejected ID cannot be reused.
-		shards, err := m.replicas.shards.BeginRestore(ctx, id, req.GetPosition(), req.GetSchema())
+		shards, err := c.shards.BeginRestore(ctx, id, req.GetPosition(), req.GetSchema())
 		if err == nil {
 			return &pb.BeginRestoreResponse{Restore: id, Shards: restoreShardsToProto(shards)}, nil
 		}
@@ -75,33 +76,33 @@ func restoreShardsToProto(shards []graph.RestoreShard) []*pb.RestoreShard {
 }
 
 // StageRestore writes one part of a backup to a shard's staging area.
-func (m *Member) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) error {
-	return m.replicas.shards.StageRestore(ctx, req.GetRestore(), req.GetShard(), req.GetPart(), req.GetLast(), req.GetRows())
+func (c *Coordinator) StageRestore(ctx context.Context, req *pb.StageRestoreRequest) error {
+	return c.shards.StageRestore(ctx, req.GetRestore(), req.GetShard(), req.GetPart(), req.GetLast(), req.GetRows())
 }
 
 // CommitRestore makes the staged data visible. It drops a rejected restore, which could never
 // succeed.
-func (m *Member) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error {
+func (c *Coordinator) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error {
 	restore := req.GetRestore()
-	if noSpace := m.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtCommit); noSpace != nil {
+	if noSpace := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtCommit); noSpace != nil {
 		if !errors.Is(noSpace, graph.ErrRestore) {
 			return noSpace
 		}
 		// The drop is rejected if this request is a retry and the restore is already committed.
-		if err := m.replicas.shards.DropRestore(ctx, restore); !errors.Is(err, graph.ErrRestore) {
+		if err := c.shards.DropRestore(ctx, restore); !errors.Is(err, graph.ErrRestore) {
 			return cmp.Or(err, noSpace)
 		}
 	}
-	err := m.replicas.shards.CommitRestore(ctx, restore)
+	err := c.shards.CommitRestore(ctx, restore)
 	if errors.Is(err, graph.ErrRestore) {
-		_ = m.replicas.shards.DropRestore(ctx, restore) // If this fails, the restore expires.
+		_ = c.shards.DropRestore(ctx, restore) // If this fails, the restore expires.
 	}
 	return err
 }
 
 // GetRestore returns the progress of a restore.
-func (m *Member) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error) {
-	shards, err := m.replicas.shards.LookAtRestore(ctx, restore)
+func (c *Coordinator) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error) {
+	shards, err := c.shards.LookAtRestore(ctx, restore)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +114,6 @@ func (m *Member) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestore
 }
 
 // DropRestore aborts an uncommitted restore.
-func (m *Member) DropRestore(ctx context.Context, restore uint64) error {
-	return m.replicas.shards.DropRestore(ctx, restore)
+func (c *Coordinator) DropRestore(ctx context.Context, restore uint64) error {
+	return c.shards.DropRestore(ctx, restore)
 }

@@ -1,4 +1,4 @@
-package cluster
+package clusterbackup
 
 import (
 	"context"
@@ -11,15 +11,6 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
-
-// lowDiskNodes returns the nodes that report less free space than their reserve.
-func lowDiskNodes(reports map[string]*peerv1.GetReplicasResponse) map[string]bool {
-	low := map[string]bool{}
-	for node, report := range reports {
-		low[node] = report.GetDiskLow()
-	}
-	return low
-}
 
 const (
 	// A restore writes each row to the Raft log, to the staging area and to its final key. Only
@@ -38,18 +29,18 @@ const (
 
 // checkRestoreSpace returns graph.ErrRestore unless every node is known to have space for the given
 // number of copies of its rows. It checks nothing if slotBytes is empty.
-func (m *Member) checkRestoreSpace(ctx context.Context, slotBytes []uint64, copies uint64) error {
+func (c *Coordinator) checkRestoreSpace(ctx context.Context, slotBytes []uint64, copies uint64) error {
 	if len(slotBytes) == 0 {
 		return nil
 	}
 	if len(slotBytes) != graph.NumSlots || slices.Max(slotBytes) > maxSlotBytes {
 		return fmt.Errorf("%w: slot_bytes must have %d values of at most %d", graph.ErrRestore, graph.NumSlots, uint64(maxSlotBytes))
 	}
-	mp := m.Map()
+	mp := c.cluster.Map()
 	reports := map[string]*peerv1.GetReplicasResponse{}
 	var problems []string
 	for range spaceAttempts {
-		maps.Copy(reports, m.poll(ctx, mp))
+		maps.Copy(reports, c.cluster.Poll(ctx, mp))
 		if problems = restoreSpaceProblems(mp, reports, slotBytes, copies); len(problems) == 0 {
 			return nil
 		}

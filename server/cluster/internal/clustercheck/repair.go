@@ -1,4 +1,4 @@
-package cluster
+package clustercheck
 
 import (
 	"context"
@@ -8,12 +8,13 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/kv/catalog"
 )
 
 // rebuildTimeout limits how long a repair waits for a replica to be rebuilt. The rebuild continues
 // after the timeout.
 const rebuildTimeout = 10 * time.Minute
+
+const rebuildPollInterval = 500 * time.Millisecond
 
 // repair fixes the faults of this pass and reports whether another pass is needed. Corrupt replicas
 // are rebuilt in a pass of their own, because their other findings cannot be trusted.
@@ -32,7 +33,7 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 		defer cancel()
 		return true, c.waitForRebuild(ctx)
 	}
-	if outboxStuck(c.m.poll(ctx, c.mp)) {
+	if c.topology(ctx).OutboxStuck {
 		return false, nil // Repairs travel through the outboxes, so they would not arrive.
 	}
 	// An unreadable list is cleared and refilled only if its shard has a single replica. Otherwise
@@ -40,7 +41,7 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	c.report.Repairs.Lists = slices.DeleteFunc(c.report.Repairs.Lists, func(l graph.ListKey) bool {
 		return len(c.nodes[c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID]) != 1
 	})
-	done, err := c.m.replicas.shards.Repair(ctx, &c.report)
+	done, err := c.shards.Repair(ctx, &c.report)
 	if err != nil || done == 0 && c.report.Skipped == 0 {
 		return false, err
 	}
@@ -73,36 +74,12 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 // waitForRebuild waits until every shard has all its voters and no replica has failed.
 func (c *pass) waitForRebuild(ctx context.Context) error {
 	for {
-		sleep(ctx, roundInterval)
+		sleep(ctx, rebuildPollInterval)
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		mp := c.m.Map()
-		reports := c.m.poll(ctx, mp)
-		groups := raftGroups(reports)
-		if failed, _ := failedReplicas(reports, groups); len(failed) == 0 && fullyReplicated(mp, groups) {
+		if c.topology(ctx).Healthy {
 			return nil
 		}
 	}
-}
-
-// fullyReplicated reports whether every shard has its desired number of voters.
-func fullyReplicated(mp *catalog.Map, groups map[uint32]raftGroup) bool {
-	for i := range mp.Shards {
-		s := &mp.Shards[i]
-		v, ok := groups[s.ID]
-		if !ok {
-			return false
-		}
-		voters := 0
-		for _, m := range v.members {
-			if m.voter {
-				voters++
-			}
-		}
-		if voters < len(desiredNodes(s)) {
-			return false
-		}
-	}
-	return true
 }

@@ -1,4 +1,4 @@
-package cluster
+package clustercheck
 
 import (
 	"context"
@@ -16,7 +16,7 @@ func (c *pass) checkAcrossNodes(ctx context.Context) error {
 		return nil
 	}
 	comparison := check.Comparison{
-		Source: c.source(), Shards: c.shardIDs(), Schema: c.m.replicas.shards.Schema(), Seed: c.seed, Report: &c.report,
+		Source: c.source(), Shards: c.shardIDs(), Schema: c.shards.Schema(), Seed: c.seed, Report: &c.report,
 		ShardOf: func(slot graph.Slot) uint32 { return c.mp.ShardOf(uint16(slot)).ID },
 	}
 	if err := comparison.CheckEdges(ctx); err != nil {

@@ -1,4 +1,9 @@
-package cluster
+// Package clusterbackup coordinates backups, exports and restores across the nodes of a cluster.
+//
+// A backup or export briefly pauses writes on all shard leaders, pins a snapshot of each shard and
+// resumes writes. The data is then read from the nodes that hold the snapshots. A restore checks the
+// free disk space of all affected nodes before it starts and again before it commits.
+package clusterbackup
 
 import (
 	"context"
@@ -13,15 +18,41 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/internal/backend"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/peer"
 )
 
-var _ backend.Backup = (*Member)(nil)
+// Cluster gives a Coordinator access to the nodes.
+type Cluster interface {
+	Map() *catalog.Map
+	// Poll returns the reports of the reachable nodes by node ID.
+	Poll(ctx context.Context, mp *catalog.Map) map[string]*peerv1.GetReplicasResponse
+	Leaders(ctx context.Context, mp *catalog.Map) map[uint32]string
+	BackupSource(node string) (peer.BackupSource, error)
+}
+
+// Admin is the part of backend.Cluster that a restore needs.
+type Admin interface {
+	Bootstrapped() error
+	PutSchema(ctx context.Context, next *graph.Schema) (*graph.Schema, bool, error)
+}
+
+// Coordinator implements backend.Backup.
+type Coordinator struct {
+	cluster Cluster
+	admin   Admin
+	shards  Restorer
+}
+
+// New returns a Coordinator.
+func New(cluster Cluster, admin Admin, shards Restorer) *Coordinator {
+	return &Coordinator{cluster: cluster, admin: admin, shards: shards}
+}
 
 const (
 	maxSnapshotAttempts = 20 // Attempts fail during elections and splits.
 	snapshotRetryDelay  = 100 * time.Millisecond
+	retainTimeout       = time.Second
 	// maxWritePause is how long a write barrier lasts if it is not released.
 	maxWritePause = time.Second
 	// An attempt that paused writes for a long time counts as slowAttemptWeight attempts. The next
@@ -34,8 +65,8 @@ const (
 var errNoLeader = errors.New("no leader")
 
 // BeginBackup takes a consistent snapshot of all shards.
-func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
-	return m.snapshot(ctx, func(id uint32, f store.Frozen) error {
+func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
+	return c.snapshot(ctx, func(id uint32, f store.Frozen) error {
 		if f.Counting {
 			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)", graph.ErrSnapshotUnavailable, id)
 		}
@@ -45,13 +76,13 @@ func (m *Member) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, erro
 
 // snapshot pins a view of every shard while writes and deliveries are paused on all leaders, so
 // that the views form a consistent cut. It retries transient failures. validate can reject a shard.
-func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
+func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {
 		// Each attempt has its own ID, so a delayed request cannot replace a newer snapshot.
 		backupID := rand.Uint64()
 		attemptStart := time.Now()
-		res, err := m.trySnapshot(ctx, backupID, validate)
+		res, err := c.trySnapshot(ctx, backupID, validate)
 		elapsed := time.Since(attemptStart)
 		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // Nothing was paused or pinned.
 			if time.Since(start)+elapsed > graph.LeaderTimeout {
@@ -68,7 +99,7 @@ func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f store.
 		}
 		canceled := ctx.Err() != nil
 		if canceled || attempt >= maxSnapshotAttempts || errors.Is(err, graph.ErrSnapshotUnavailable) {
-			m.retain(context.WithoutCancel(ctx), backupID, false)
+			c.retain(context.WithoutCancel(ctx), backupID, false)
 			if canceled {
 				return nil, err
 			}
@@ -79,13 +110,13 @@ func (m *Member) snapshot(ctx context.Context, validate func(id uint32, f store.
 	}
 }
 
-func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
-	mp := m.Map()
+func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
+	mp := c.cluster.Map()
 	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
 	leaders := map[string]bool{}
-	seen := raftGroups(m.poll(ctx, mp))
+	leaderOf := c.cluster.Leaders(ctx, mp)
 	for _, s := range mp.Shards {
-		node := seen[s.ID].leader
+		node := leaderOf[s.ID]
 		if node == "" {
 			return nil, fmt.Errorf("shard %d has %w", s.ID, errNoLeader)
 		}
@@ -94,8 +125,8 @@ func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func
 	}
 	// Every leader must pause writes before the first snapshot is taken.
 	start := time.Now()
-	defer m.pauseWrites(context.WithoutCancel(ctx), leaders, backupID, 0)
-	if err := m.pauseWrites(ctx, leaders, backupID, maxWritePause); err != nil {
+	defer c.pauseWrites(context.WithoutCancel(ctx), leaders, backupID, 0)
+	if err := c.pauseWrites(ctx, leaders, backupID, maxWritePause); err != nil {
 		return nil, err
 	}
 	pausedCtx, cancel := context.WithTimeout(ctx, maxWritePause)
@@ -105,7 +136,7 @@ func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func
 	var wg sync.WaitGroup
 	for i, s := range res.Shards {
 		wg.Go(func() {
-			source, err := m.keeper(s.Node)
+			source, err := c.cluster.BackupSource(s.Node)
 			if err == nil {
 				states[i], err = source.Freeze(pausedCtx, store.FrozenName{Backup: backupID, Shard: s.Id})
 			}
@@ -129,20 +160,12 @@ func (m *Member) trySnapshot(ctx context.Context, backupID uint64, validate func
 	return res, store.CheckCut(cut)
 }
 
-// keeper is a node as it answers in a backup.
-func (m *Member) keeper(node string) (peer.BackupSource, error) {
-	if node == m.cfg.Self.ID {
-		return m.replicas.shards, nil
-	}
-	return m.cfg.Pool.Client(node)
-}
-
 // forEachNode calls fn for all nodes concurrently and joins the errors.
-func (m *Member) forEachNode(nodes map[string]bool, fn func(peer.BackupSource) error) error {
+func (c *Coordinator) forEachNode(nodes map[string]bool, fn func(peer.BackupSource) error) error {
 	errs := make(chan error, len(nodes))
 	for node := range nodes { // any order: the calls are concurrent
 		go func() {
-			source, err := m.keeper(node)
+			source, err := c.cluster.BackupSource(node)
 			if err == nil {
 				err = fn(source)
 			}
@@ -157,34 +180,34 @@ func (m *Member) forEachNode(nodes map[string]bool, fn func(peer.BackupSource) e
 }
 
 // pauseWrites pauses writes and deliveries on the nodes for d. A duration of 0 resumes them.
-func (m *Member) pauseWrites(ctx context.Context, nodes map[string]bool, backupID uint64, d time.Duration) error {
+func (c *Coordinator) pauseWrites(ctx context.Context, nodes map[string]bool, backupID uint64, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWritePause/2)
 	defer cancel()
-	return m.forEachNode(nodes, func(source peer.BackupSource) error { return source.Rest(ctx, backupID, d) })
+	return c.forEachNode(nodes, func(source peer.BackupSource) error { return source.Rest(ctx, backupID, d) })
 }
 
 // retain renews or releases the snapshots of a backup. They expire a minute after the last renewal.
-func (m *Member) retain(ctx context.Context, backupID uint64, keep bool) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+func (c *Coordinator) retain(ctx context.Context, backupID uint64, keep bool) {
+	ctx, cancel := context.WithTimeout(ctx, retainTimeout)
 	defer cancel()
 	nodes := map[string]bool{}
-	for _, n := range m.Map().Nodes {
+	for _, n := range c.cluster.Map().Nodes {
 		if n.State != catalog.Removed {
 			nodes[n.ID] = true
 		}
 	}
-	_ = m.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepFrozen(ctx, backupID, keep) }) // Renewal is best effort.
+	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepFrozen(ctx, backupID, keep) }) // Renewal is best effort.
 }
 
 // KeepBackup renews the snapshots of a backup, or releases them if the backup is done.
-func (m *Member) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error {
-	m.retain(ctx, req.GetBackup(), !req.GetDone())
+func (c *Coordinator) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error {
+	c.retain(ctx, req.GetBackup(), !req.GetDone())
 	return nil
 }
 
 // ReadBackup reads one block from the node that holds the shard's snapshot.
-func (m *Member) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
-	source, err := m.keeper(req.GetNode())
+func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
+	source, err := c.cluster.BackupSource(req.GetNode())
 	if err != nil {
 		return nil, err
 	}
@@ -195,4 +218,11 @@ func (m *Member) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb
 		return nil, err
 	}
 	return &pb.ReadBackupResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Checksum: b.Digest[:], Content: b.Content}, nil
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
 }

@@ -1,4 +1,4 @@
-package cluster
+package clustercheck
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -33,7 +32,7 @@ func (s *scriptedNode) Checksum(context.Context, uint32, uint64) (check.Checksum
 }
 
 func newScriptedPass(nodes map[string]*scriptedNode, shards map[uint32][]string) *pass {
-	return &pass{mp: &catalog.Map{Level: catalog.CurrentLevel}, nodes: shards, leaders: map[uint32]string{}, node: func(node string) (peer.Checker, error) { return nodes[node], nil }}
+	return &pass{nodes: shards, leaders: map[uint32]string{}, node: func(node string) (peer.Checker, error) { return nodes[node], nil }}
 }
 
 // checkpointRecorder records the shards for which a checksum was requested.
@@ -69,7 +68,7 @@ func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 			}
 			k := newScriptedPass(nodes, map[uint32][]string{3: names})
 			s := &checkpointRecorder{}
-			k.m = &Member{replicas: &localReplicas{shards: s}}
+			k.shards = s
 			if err := k.checkReplicas(context.Background()); err != nil {
 				t.Fatal(err)
 			}

@@ -1,0 +1,258 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/catalog"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/internal/backend"
+	"github.com/lianadb/liana/server/peer"
+)
+
+// catalogClient follows and edits the cluster map, whether or not this node has a catalog replica.
+type catalogClient struct {
+	self    string
+	maps    *catalog.MapCache
+	replica *catalogReplica
+	pool    *peer.Pool
+	log     *slog.Logger
+}
+
+const (
+	watchRetryDelay    = 500 * time.Millisecond
+	remoteWatchTimeout = time.Second // for a node that has its own catalog replica
+	registerRetryDelay = time.Second
+	proposeTimeout     = 5 * time.Second
+	saveInterval       = 100 * time.Millisecond
+)
+
+// follow keeps the cluster map current. It uses the local catalog replica while that has contact
+// with a leader, and other nodes otherwise. A replica that was removed during a partition would
+// never learn of its removal by itself.
+func (c *catalogClient) follow(ctx context.Context) {
+	for attempt := 0; ctx.Err() == nil; attempt++ {
+		timeout := time.Duration(math.MaxInt64)
+		if local := c.replica.mapCache(); local != nil {
+			timeout = remoteWatchTimeout // The local replica may regain contact.
+			c.copyFromReplica(ctx, local)
+			if c.replica.hasLeaderContact() {
+				continue
+			}
+		}
+		if node := c.candidateNode(attempt); node != "" {
+			if err := c.watch(ctx, node, timeout); err != nil && ctx.Err() == nil {
+				c.log.Debug("cluster map watch ended", "node", node, "error", err)
+			}
+		}
+		sleep(ctx, watchRetryDelay)
+	}
+}
+
+// copyFromReplica waits briefly for the local replica to apply a newer map, and caches it.
+func (c *catalogClient) copyFromReplica(ctx context.Context, local *catalog.MapCache) {
+	have := c.maps.Map().Version
+	select {
+	case <-local.NewerThan(have):
+	case <-ctx.Done():
+		return
+	case <-time.After(watchRetryDelay): // The replica may have been destroyed.
+		return
+	}
+	if err := c.maps.Apply(local.Map().Since(have)); err != nil {
+		c.log.Error("failed to update the cluster map from the local catalog replica", "error", err)
+	}
+}
+
+// candidateNode returns the node to contact on attempt n. Nodes with a catalog replica come first.
+func (c *catalogClient) candidateNode(n int) string {
+	mp := c.maps.Map()
+	var nodes []string
+	for _, r := range mp.Catalog.Replicas {
+		nodes = append(nodes, r.Node)
+	}
+	for _, other := range mp.Nodes {
+		if other.State != catalog.Removed && !slices.Contains(nodes, other.ID) {
+			nodes = append(nodes, other.ID)
+		}
+	}
+	nodes = slices.DeleteFunc(nodes, func(id string) bool { return id == c.self })
+	if len(nodes) == 0 {
+		return ""
+	}
+	return nodes[n%len(nodes)]
+}
+
+func (c *catalogClient) watch(ctx context.Context, node string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	client, err := c.pool.Client(node)
+	if err != nil {
+		return err
+	}
+	return client.WatchMap(ctx, c.maps.Map().Version, func(delta []byte) error {
+		d, err := catalog.DecodeDelta(delta)
+		if err != nil {
+			return err
+		}
+		return c.maps.Apply(d)
+	})
+}
+
+func (c *catalogClient) waitForInitialMap(ctx context.Context) error {
+	select {
+	case <-c.maps.NewerThan(0):
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("catalog: the cluster has no map yet: %w", ctx.Err())
+	}
+}
+
+// edit proposes an edit to the catalog leader, waiting for the initial map if necessary. It then
+// waits up to proposeTimeout for the resulting map, so that callers can read their own writes.
+func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edit) error {
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+	defer cancel()
+	if err := c.waitForInitialMap(ctx); err != nil {
+		return err
+	}
+	if need, have := catalog.RequiredLevel(e), c.maps.Map().Level; need > have {
+		return fmt.Errorf("%w: the operation requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
+			catalog.ErrRejected, need, have)
+	}
+	cmd, err := catalog.EncodeCommand(expected, e)
+	if err != nil {
+		return err
+	}
+	res, err := c.propose(ctx, cmd)
+	if err != nil {
+		return fmt.Errorf("catalog: %w", err)
+	}
+	if res.Err == nil {
+		_, _ = c.waitFor(ctx, func(mp *catalog.Map) bool { return mp.Version >= res.Version })
+	}
+	return res.Err
+}
+
+// editForOperator is like edit, but wraps catalog rejections in backend.ErrOperationRejected.
+func (c *catalogClient) editForOperator(ctx context.Context, version uint64, e catalog.Edit) error {
+	err := c.edit(ctx, version, e)
+	for _, reason := range rejectionReasons() {
+		if errors.Is(err, reason) {
+			return rejectOperation(err)
+		}
+	}
+	return err
+}
+
+// retryIfStale calls do again with a newer map whenever it fails with catalog.ErrStale.
+func (c *catalogClient) retryIfStale(ctx context.Context, do func() error) error {
+	for {
+		version := c.maps.Map().Version
+		err := do()
+		if !errors.Is(err, catalog.ErrStale) {
+			return err
+		}
+		select {
+		case <-c.maps.NewerThan(version):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// propose tries nodes until it finds the catalog leader or the leader timeout expires.
+func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
+	res, err := c.replica.propose(ctx, cmd)
+	start := time.Now()
+	for attempt := 0; isSafeToRetry(err) && ctx.Err() == nil && time.Since(start) < graph.LeaderTimeout; attempt++ {
+		node := c.candidateNode(attempt)
+		var moved *graph.MovedError
+		if errors.As(err, &moved) && moved.Leader != "" {
+			node = moved.Leader
+		}
+		if node == "" || node == c.self || attempt%4 == 3 {
+			res, err = c.replica.propose(ctx, cmd)
+		} else {
+			res, err = c.proposeAt(ctx, node, cmd)
+		}
+		if isSafeToRetry(err) {
+			sleep(ctx, 20*time.Millisecond)
+		}
+	}
+	return res, err
+}
+
+// isSafeToRetry reports whether err guarantees that the command was not proposed.
+func isSafeToRetry(err error) bool {
+	return !errors.Is(err, kv.ErrOutcomeUnknown) && (errors.Is(err, kv.ErrNotLeader) || errors.Is(err, graph.ErrUnreachable))
+}
+
+func (c *catalogClient) proposeAt(ctx context.Context, node string, cmd []byte) (catalog.Result, error) {
+	client, err := c.pool.Client(node)
+	if err != nil {
+		return catalog.Result{}, err
+	}
+	res, err := client.Propose(ctx, &peerv1.ProposeRequest{Command: cmd})
+	if err != nil {
+		return catalog.Result{}, err
+	}
+	return resultFromProto(res), nil
+}
+
+// checkBootstrapped returns nil once every shard has had all its voters. Until then it returns
+// backend.ErrBootstrapping with what the cluster is waiting for. The node must then report that it
+// is not ready and reject data writes, which would be stored on too few nodes.
+func (c *catalogClient) checkBootstrapped() error {
+	mp := c.maps.Map()
+	if mp.Version == 0 {
+		return fmt.Errorf("%w: the catalog is being created", backend.ErrBootstrapping)
+	}
+	if !mp.Bootstrapping {
+		return nil
+	}
+	nodes := 0
+	for _, n := range mp.Nodes {
+		if n.Storage && n.State == catalog.Active {
+			nodes++
+		}
+	}
+	if nodes < mp.Replication {
+		return fmt.Errorf("%w: %d of %d storage nodes have joined; start the others with --join, "+
+			"or run `liana cluster replication --replicas 1`", backend.ErrBootstrapping, nodes, mp.Replication)
+	}
+	return fmt.Errorf("%w: not every shard has %d voters yet; `liana cluster status` shows the progress",
+		backend.ErrBootstrapping, mp.Replication)
+}
+
+// waitFor calls done with the current map and after each update, until it returns true or ctx ends.
+func (c *catalogClient) waitFor(ctx context.Context, done func(*catalog.Map) bool) (*catalog.Map, error) {
+	for {
+		mp := c.maps.Map()
+		if done(mp) {
+			return mp, nil
+		}
+		select {
+		case <-c.maps.NewerThan(mp.Version):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// subscribe calls fn with the first available map and after each update, until ctx ends.
+func (c *catalogClient) subscribe(ctx context.Context, fn func(*catalog.Map)) {
+	_, _ = c.waitFor(ctx, func(mp *catalog.Map) bool {
+		if mp.Version > 0 {
+			fn(mp)
+		}
+		return false
+	})
+}

@@ -1,0 +1,96 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/server/peer"
+)
+
+// Deliverer sends outbox deliveries to shards on other nodes.
+type Deliverer struct {
+	self    string
+	maps    *catalog.MapCache
+	pool    *peer.Pool
+	leaders sync.Map // shard ID to the node that accepted the last delivery
+}
+
+// deliveryTimeout is how long a delivery waits for a node before it queries other nodes for the
+// leader. A node can respond to liveness probes while its disk is stalled and its shards have new
+// leaders. If no other leader is known, the delivery waits for slowDeliveryTimeout, because a retry
+// would lose its place in the queue. Deliveries are idempotent.
+const (
+	deliveryTimeout     = 3 * time.Second
+	slowDeliveryTimeout = time.Minute
+)
+
+// Deliver sends a delivery to the leader of a shard, following redirects from other replicas.
+func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
+	var lastErr error = &graph.MovedError{Shard: to}
+	nodes := replicaNodes(d.maps.Map(), to)
+	tryNext := func(node string) {
+		if i := slices.Index(nodes, node); i > 0 {
+			nodes[0], nodes[i] = nodes[i], nodes[0]
+		}
+	}
+	if leader, known := d.leaders.Load(to); known {
+		tryNext(leader.(string))
+	}
+	timedOut, leaderChanged := "", false // the node that timed out, and whether a redirect names another
+	for range 2 * len(nodes) {
+		node := nodes[0]
+		nodes = append(nodes[1:], node)
+		if node == d.self {
+			continue
+		}
+		timeout := deliveryTimeout
+		if node == timedOut && !leaderChanged {
+			timeout = slowDeliveryTimeout
+		}
+		start := time.Now()
+		response, err := d.deliverAt(ctx, node, to, delivery, timeout)
+		if err == nil {
+			d.leaders.Store(to, node)
+			return response, nil
+		}
+		if ctx.Err() != nil {
+			return nil, err
+		}
+		lastErr = err
+		var moved *graph.MovedError
+		if errors.As(err, &moved) {
+			tryNext(moved.Leader)
+			leaderChanged = moved.Leader != timedOut
+		} else if time.Since(start) > timeout/2 { // The remote deadline can expire before the local one.
+			timedOut, leaderChanged = node, false
+		}
+	}
+	return nil, lastErr
+}
+
+func (d *Deliverer) deliverAt(ctx context.Context, node string, to uint32, delivery []byte, timeout time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	c, err := d.pool.Client(node)
+	if err != nil {
+		return nil, err
+	}
+	return c.Deliver(ctx, to, delivery)
+}
+
+func replicaNodes(mp *catalog.Map, id uint32) []string {
+	if s := mp.Shard(id); s != nil {
+		return desiredNodes(s)
+	}
+	for i := range mp.Shards { // During a split, the child is on the same nodes as its parent.
+		if v := mp.Shards[i].Splitting; v != nil && v.New == id {
+			return desiredNodes(&mp.Shards[i])
+		}
+	}
+	return nil
+}

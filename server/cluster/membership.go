@@ -1,0 +1,59 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/lianadb/liana/kv/catalog"
+)
+
+// keepRegistered updates this node's entry in the cluster map whenever it differs from self. One
+// comparison at startup is not enough, because the map that was loaded from disk may be out of date.
+func keepRegistered(ctx context.Context, client *catalogClient, self catalog.RegisterNode, log *slog.Logger) {
+	outdated := func(mp *catalog.Map) bool { return mp.Version > 0 && !isRegistered(mp, self) }
+	for ctx.Err() == nil {
+		if _, err := client.waitFor(ctx, outdated); err != nil {
+			return
+		}
+		if err := client.edit(ctx, catalog.AnyVersion, self); err != nil && ctx.Err() == nil {
+			log.Info("not registered with the catalog yet", "error", err)
+		}
+		sleep(ctx, registerRetryDelay)
+	}
+}
+
+func isRegistered(mp *catalog.Map, s catalog.RegisterNode) bool {
+	n := mp.Node(s.ID)
+	return n != nil && n.PeerAddr == s.PeerAddr && n.GRPCAddr == s.GRPCAddr && n.Gateway == s.Gateway &&
+		n.Storage == s.Storage && n.Zone == s.Zone && n.Level == s.Level
+}
+
+// watchForExpulsion calls onExpelled once if a map fails CheckMembership.
+func watchForExpulsion(ctx context.Context, client *catalogClient, self catalog.RegisterNode, onExpelled func(error)) {
+	_, _ = client.waitFor(ctx, func(mp *catalog.Map) bool {
+		err := CheckMembership(mp, self.ID, self.Level)
+		if err != nil {
+			onExpelled(err)
+		}
+		return err != nil
+	})
+}
+
+// CheckMembership returns an error if the node was removed from the cluster, or if its feature
+// level is incompatible with the cluster's.
+func CheckMembership(mp *catalog.Map, node string, level uint32) error {
+	if n := mp.Node(node); n != nil && n.State == catalog.Removed {
+		return fmt.Errorf("%w from cluster %s: node ID %s cannot be reused; start with an empty data directory and --join "+
+			"to add a new node", catalog.ErrRemoved, mp.ClusterID, node)
+	}
+	if mp.Version > 0 && mp.Level < catalog.MinLevel {
+		return fmt.Errorf("cluster %s runs an incompatible earlier version (feature level %d, minimum %d): "+
+			"export its data with that version and import it into a new cluster", mp.ClusterID, mp.Level, catalog.MinLevel)
+	}
+	if level < mp.Level {
+		return fmt.Errorf("this binary has feature level %d, but cluster %s requires level %d: upgrade the node",
+			level, mp.ClusterID, mp.Level)
+	}
+	return nil
+}

@@ -1,0 +1,152 @@
+package cluster
+
+import (
+	"slices"
+
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/shard"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/diskspace"
+)
+
+// nodeReports holds the status reports of the reachable nodes by node ID.
+type nodeReports = map[string]*peerv1.GetReplicasResponse
+
+// reporter builds this node's status report.
+type reporter struct {
+	self     string
+	maps     *catalog.MapCache
+	replicas *localReplicas
+	disk     *diskspace.Monitor // may be nil
+	warnings *warningList
+	local    Local
+}
+
+func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
+	replicas, err := r.replicas.report()
+	if err != nil {
+		return nil, err
+	}
+	report := &peerv1.GetReplicasResponse{
+		NodeId: r.self, Replicas: replicas, MapVersion: r.maps.Map().Version,
+		Warnings: append(r.local.Warnings(), r.warnings.get()...),
+		Problems: health.Encode(r.local.Health().Problems()),
+	}
+	if disk := r.disk; disk != nil {
+		free, level := disk.State()
+		report.DiskFreeBytes, report.DiskReserveBytes, report.DiskLow = free, disk.Reserve(), level != diskspace.OK
+	}
+	return report, nil
+}
+
+// raftGroups returns each shard's Raft group as reported by the leader with the highest term.
+// Shards without a leader are omitted.
+func raftGroups(reports nodeReports) map[uint32]raftGroup {
+	out := map[uint32]raftGroup{}
+	for node, rep := range reports {
+		for _, r := range rep.GetReplicas() {
+			if old := out[r.GetShard()]; !r.GetLeader() || r.GetTerm() < old.term {
+				continue
+			}
+			s := raftGroup{id: r.GetShard(), leader: node, term: r.GetTerm()}
+			for _, m := range r.GetMembers() {
+				lag := lagOf(reports, r, m.GetReplica())
+				s.members = append(s.members, raftMember{
+					replica: m.GetReplica(), node: shard.NodeOf(m.GetReplica()), voter: m.GetVoter(),
+					lag: lag, empty: lag >= r.GetApplied(), failed: isReplicaFailed(reports, s.id, m.GetReplica()),
+				})
+			}
+			out[s.id] = s
+		}
+	}
+	return out
+}
+
+// lagOf returns how many entries a replica is behind the leader. A replica without a report is
+// treated as too far behind to be promoted.
+func lagOf(reports nodeReports, leader *peerv1.Replica, replica string) uint64 {
+	for _, r := range reports[shard.NodeOf(replica)].GetReplicas() {
+		if r.GetShard() == leader.GetShard() && r.GetReplica() == replica {
+			return leader.GetApplied() - min(leader.GetApplied(), r.GetApplied())
+		}
+	}
+	return leader.GetApplied() + maxPromotionLag + 1
+}
+
+// lowDiskNodes returns the nodes that report less free space than their reserve.
+func lowDiskNodes(reports nodeReports) map[string]bool {
+	low := map[string]bool{}
+	for node, report := range reports {
+		low[node] = report.GetDiskLow()
+	}
+	return low
+}
+
+// outboxStuck reports whether any node has a stuck outbox.
+func outboxStuck(reports nodeReports) bool {
+	for _, report := range reports { // any order: one is enough
+		for _, p := range report.GetProblems() {
+			if health.Condition(p.GetCondition()) == health.OutboxStuck {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
+	if rep == nil {
+		return "node is unreachable"
+	}
+	for _, r := range rep.GetReplicas() {
+		if r.GetShard() == id {
+			return r.GetFault()
+		}
+	}
+	return ""
+}
+
+// hasReplica reports whether a node lists the replica. An unreadable replica ID counts as a match.
+func hasReplica(rep *peerv1.GetReplicasResponse, id uint32, replica string) bool {
+	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool {
+		return r.GetShard() == id && (r.GetReplica() == replica || r.GetReplica() == "")
+	})
+}
+
+func hasFailedReplica(rep *peerv1.GetReplicasResponse, id uint32) bool {
+	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool { return r.GetShard() == id && r.GetFailed() })
+}
+
+func isReplicaFailed(reports nodeReports, id uint32, replica string) bool {
+	rep := reports[shard.NodeOf(replica)]
+	return hasFailedReplica(rep, id) && hasReplica(rep, id, replica)
+}
+
+// fullyReplicated reports whether every shard has its desired number of voters.
+func fullyReplicated(mp *catalog.Map, groups map[uint32]raftGroup) bool {
+	for i := range mp.Shards {
+		s := &mp.Shards[i]
+		if g, ok := groups[s.ID]; !ok || g.voters() < len(desiredNodes(s)) {
+			return false
+		}
+	}
+	return true
+}
+
+func leadersOf(groups map[uint32]raftGroup) map[uint32]string {
+	leaders := map[uint32]string{}
+	for id, g := range groups {
+		leaders[id] = g.leader
+	}
+	return leaders
+}
+
+func unreachableNodes(mp *catalog.Map, reports nodeReports) (ids []string) {
+	for _, n := range mp.Nodes {
+		if n.State != catalog.Removed && reports[n.ID] == nil {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
