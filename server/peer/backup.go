@@ -11,55 +11,54 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// BackupSource keeps states of this node's shards for backups. graph.Graph implements it for this
-// node, Client for another.
+// BackupSource pins and reads backup snapshots on one node.
 type BackupSource interface {
 	Rest(ctx context.Context, backup uint64, d time.Duration) error
 	Freeze(ctx context.Context, name store.FrozenName) (store.Frozen, error)
 	KeepFrozen(ctx context.Context, backup uint64, keep bool) error
-	ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, has backup.Digest) (store.FrozenBlock, error)
+	ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error)
 	ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportPlace) (store.Exported, error)
 }
 
 var _ BackupSource = (*Client)(nil)
 
-// keeping serves the Backup calls of other nodes: decode, call, encode.
-type keeping struct {
+// backupServer implements the Backup service.
+type backupServer struct {
 	peerv1.UnimplementedBackupServer
 	local BackupSource
 }
 
-func (k *keeping) Rest(ctx context.Context, req *peerv1.RestRequest) (*peerv1.RestResponse, error) {
+func (k *backupServer) Rest(ctx context.Context, req *peerv1.RestRequest) (*peerv1.RestResponse, error) {
 	err := k.local.Rest(ctx, req.GetBackup(), time.Duration(req.GetMilliseconds())*time.Millisecond)
 	return &peerv1.RestResponse{}, ToStatus(err)
 }
 
-func (k *keeping) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv1.FreezeResponse, error) {
+func (k *backupServer) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv1.FreezeResponse, error) {
 	f, err := k.local.Freeze(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.FreezeResponse{
-		Owners: each(f.Owners, wireClaim), Position: f.Position, Time: f.Time,
+		Owners: mapSlice(f.Owners, descriptorToProto), Position: f.Position, Time: f.Time,
 		Given: f.Given, Trimmed: f.Trimmed, Received: f.Received, SchemaVersion: f.Schema, Timeline: f.Timeline, Counting: f.Counting,
 	}, nil
 }
 
-func (k *keeping) KeepFrozen(ctx context.Context, req *peerv1.KeepFrozenRequest) (*peerv1.KeepFrozenResponse, error) {
+func (k *backupServer) KeepFrozen(ctx context.Context, req *peerv1.KeepFrozenRequest) (*peerv1.KeepFrozenResponse, error) {
 	return &peerv1.KeepFrozenResponse{}, ToStatus(k.local.KeepFrozen(ctx, req.GetBackup(), req.GetKeep()))
 }
 
-func (k *keeping) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest) (*peerv1.ReadFrozenResponse, error) {
-	var has backup.Digest
-	copy(has[:], req.GetHas())
-	b, err := k.local.ReadFrozen(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), has)
+func (k *backupServer) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest) (*peerv1.ReadFrozenResponse, error) {
+	var known backup.Digest
+	copy(known[:], req.GetHas())
+	b, err := k.local.ReadFrozen(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
 	if err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.ReadFrozenResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content}, nil
 }
 
-func (k *keeping) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
+func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
 	x, err := k.local.ReadExport(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()},
 		store.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
 		store.ExportPlace{Row: req.GetRow(), Peer: req.GetPeer()})
@@ -67,58 +66,58 @@ func (k *keeping) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest)
 		return nil, ToStatus(err)
 	}
 	return &peerv1.ReadExportResponse{
-		Edges: each(x.Edges, func(e store.ExportedEdge) *peerv1.ExportedEdge {
+		Edges: mapSlice(x.Edges, func(e store.ExportedEdge) *peerv1.ExportedEdge {
 			return &peerv1.ExportedEdge{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Time: e.Time, Properties: e.Props}
 		}),
-		Counters: each(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
-			return &peerv1.ExportedCounter{Counter: wireCounterRef(c.Counter), Value: wireCounterValue(c)}
+		Counters: mapSlice(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
+			return &peerv1.ExportedCounter{Counter: counterRefToProto(c.Counter), Value: counterValueToProto(c)}
 		}),
 		Row: x.Next.Row, Peer: x.Next.Peer, Done: x.Done,
 	}, nil
 }
 
-// Rest implements Keeper.
+// Rest implements BackupSource.
 func (c *Client) Rest(ctx context.Context, backup uint64, d time.Duration) error {
-	_, err := call(ctx, c, false, c.backup.Rest, &peerv1.RestRequest{Backup: backup, Milliseconds: uint32(d.Milliseconds())})
+	_, err := callUnary(ctx, c, false, c.backup.Rest, &peerv1.RestRequest{Backup: backup, Milliseconds: uint32(d.Milliseconds())})
 	return err
 }
 
-// Freeze implements Keeper.
+// Freeze implements BackupSource.
 func (c *Client) Freeze(ctx context.Context, name store.FrozenName) (store.Frozen, error) {
-	r, err := call(ctx, c, false, c.backup.Freeze, &peerv1.FreezeRequest{Backup: name.Backup, Shard: name.Shard})
+	r, err := callUnary(ctx, c, false, c.backup.Freeze, &peerv1.FreezeRequest{Backup: name.Backup, Shard: name.Shard})
 	return store.Frozen{
-		Owners: each(r.GetOwners(), claim), Position: r.GetPosition(), Time: r.GetTime(),
+		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: r.GetPosition(), Time: r.GetTime(),
 		Given: maps.Clone(r.GetGiven()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
 		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Counting: r.GetCounting(),
 	}, err
 }
 
-// KeepFrozen implements Keeper.
+// KeepFrozen implements BackupSource.
 func (c *Client) KeepFrozen(ctx context.Context, backup uint64, keep bool) error {
-	_, err := call(ctx, c, false, c.backup.KeepFrozen, &peerv1.KeepFrozenRequest{Backup: backup, Keep: keep})
+	_, err := callUnary(ctx, c, false, c.backup.KeepFrozen, &peerv1.KeepFrozenRequest{Backup: backup, Keep: keep})
 	return err
 }
 
-// ReadFrozen implements Keeper.
-func (c *Client) ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, has backup.Digest) (store.FrozenBlock, error) {
-	r, err := call(ctx, c, false, c.backup.ReadFrozen, &peerv1.ReadFrozenRequest{Backup: name.Backup, Shard: name.Shard, After: after, Has: has[:]})
+// ReadFrozen implements BackupSource.
+func (c *Client) ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error) {
+	r, err := callUnary(ctx, c, false, c.backup.ReadFrozen, &peerv1.ReadFrozenRequest{Backup: name.Backup, Shard: name.Shard, After: after, Has: known[:]})
 	b := store.FrozenBlock{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
 	copy(b.Digest[:], r.GetDigest())
 	return b, err
 }
 
-// ReadExport implements Keeper.
+// ReadExport implements BackupSource.
 func (c *Client) ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportPlace) (store.Exported, error) {
-	r, err := call(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
+	r, err := callUnary(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
 		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row, Peer: from.Peer,
 	})
 	return store.Exported{
-		Edges: each(r.GetEdges(), func(e *peerv1.ExportedEdge) store.ExportedEdge {
+		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) store.ExportedEdge {
 			return store.ExportedEdge{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(), Props: e.GetProperties()}
 		}),
-		Counters: each(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
+		Counters: mapSlice(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
 			v := e.GetValue()
-			return graph.CounterValue{Counter: counterRef(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
+			return graph.CounterValue{Counter: counterRefFromProto(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
 		}),
 		Next: store.ExportPlace{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
 	}, err

@@ -8,7 +8,7 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// maxChangeWait bounds how long a node waits for a change on behalf of another.
+// maxChangeWait limits a long poll of the change log.
 const maxChangeWait = 10 * time.Second
 
 func (c *calls) ChangeRows(ctx context.Context, req *peerv1.ChangeRowsRequest) (*peerv1.ChangeRowsResponse, error) {
@@ -18,7 +18,7 @@ func (c *calls) ChangeRows(ctx context.Context, req *peerv1.ChangeRowsRequest) (
 		return nil, ToStatus(err)
 	}
 	out := &peerv1.ChangeRowsResponse{
-		Timeline: rows.Timeline, Owners: each(rows.Owners, wireClaim), Floor: rows.Floor, Through: rows.Through, Rows: rows.Rows,
+		Timeline: rows.Timeline, Owners: mapSlice(rows.Owners, descriptorToProto), Floor: rows.Floor, Through: rows.Through, Rows: rows.Rows,
 	}
 	if rows.Origin != nil {
 		out.Birth = &peerv1.Birth{Parent: rows.Origin.Parent, Base: rows.Origin.Base}
@@ -26,16 +26,16 @@ func (c *calls) ChangeRows(ctx context.Context, req *peerv1.ChangeRowsRequest) (
 	return out, nil
 }
 
-// ChangeRows implements graph.Service.
+// ChangeRows implements router.Service.
 func (c *Client) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
-	res, err := call(ctx, c, false, c.calls.ChangeRows, &peerv1.ChangeRowsRequest{
+	res, err := callUnary(ctx, c, false, c.calls.ChangeRows, &peerv1.ChangeRowsRequest{
 		Shard: want.Shard, Past: want.After, Wait: uint64(want.Wait.Microseconds()),
 	})
 	if err != nil {
 		return graph.ChangeRows{}, err
 	}
 	out := graph.ChangeRows{
-		Timeline: res.GetTimeline(), Owners: each(res.GetOwners(), claim), Floor: res.GetFloor(), Through: res.GetThrough(), Rows: res.GetRows(),
+		Timeline: res.GetTimeline(), Owners: mapSlice(res.GetOwners(), descriptorFromProto), Floor: res.GetFloor(), Through: res.GetThrough(), Rows: res.GetRows(),
 	}
 	if b := res.GetBirth(); b != nil {
 		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: b.GetBase()}

@@ -15,23 +15,23 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// Kinds that carry more than a text.
+// These error kinds are not decoded to a plain sentinel.
 const (
 	kindOther   = 1
 	kindMoved   = 2
 	kindInvalid = 3
 )
 
-// kind is an error that keeps its meaning between nodes.
-type kind struct {
+// errorKind assigns a protocol code to a sentinel error.
+type errorKind struct {
 	number uint32
-	is     error
+	err    error
 }
 
-// kinds is the table of these. The numbers are part of the protocol. The first that
-// fits counts: what says most about the outcome of a write comes first.
-func kinds() []kind {
-	return []kind{
+// errorKinds lists the errors that errors.Is recognizes across nodes. The codes must not change.
+// The first match wins, so errors that describe the outcome of a write come first.
+func errorKinds() []errorKind {
+	return []errorKind{
 		{10, graph.ErrInversePending},
 		{11, kv.ErrOutcomeUnknown},
 		{kindMoved, kv.ErrNotLeader},
@@ -69,49 +69,48 @@ func kinds() []kind {
 	}
 }
 
-// encodeError returns err for another node, nil for nil.
 func encodeError(err error) *peerv1.Error {
 	if err == nil {
 		return nil
 	}
 	out := &peerv1.Error{Kind: kindOther, Message: err.Error()}
-	var bad *graph.InvalidError
-	if errors.As(err, &bad) {
-		out.Kind, out.Message, out.Field, out.Limit = kindInvalid, bad.Msg, bad.Field, bad.Limit
+	var invalid *graph.InvalidError
+	if errors.As(err, &invalid) {
+		out.Kind, out.Message, out.Field, out.Limit = kindInvalid, invalid.Msg, invalid.Field, invalid.Limit
 		return out
 	}
-	for _, k := range kinds() {
-		if errors.Is(err, k.is) {
+	for _, k := range errorKinds() {
+		if errors.Is(err, k.err) {
 			out.Kind = k.number
 			break
 		}
 	}
 	var moved *graph.MovedError
 	if errors.As(err, &moved) {
-		out.Shard, out.Leader, out.Claims = moved.Shard, moved.Leader, each(moved.Owners, wireClaim)
+		out.Shard, out.Leader, out.Claims = moved.Shard, moved.Leader, mapSlice(moved.Owners, descriptorToProto)
 	}
 	return out
 }
 
-func wireClaim(c graph.ShardDescriptor) *peerv1.Claim {
+func descriptorToProto(c graph.ShardDescriptor) *peerv1.Claim {
 	return &peerv1.Claim{First: uint32(c.First), Last: uint32(c.Last), Shard: c.Shard, Generation: c.Gen}
 }
 
-func claim(c *peerv1.Claim) graph.ShardDescriptor {
+func descriptorFromProto(c *peerv1.Claim) graph.ShardDescriptor {
 	return graph.ShardDescriptor{
 		First: graph.Slot(min(c.GetFirst(), graph.NumSlots)), Last: graph.Slot(min(c.GetLast(), graph.NumSlots)),
 		Shard: c.GetShard(), Gen: c.GetGeneration(),
 	}
 }
 
-// farError is an error of another node. It has the meaning that is has here.
-type farError struct {
+// remoteError is an error from a call to another node.
+type remoteError struct {
 	node, text string
-	is         error // may be nil
+	cause      error // the matching local sentinel, or nil
 }
 
-func (e *farError) Error() string { return fmt.Sprintf("node %s: %s", e.node, e.text) }
-func (e *farError) Unwrap() error { return e.is }
+func (e *remoteError) Error() string { return fmt.Sprintf("node %s: %s", e.node, e.text) }
+func (e *remoteError) Unwrap() error { return e.cause }
 
 func decodeError(node string, e *peerv1.Error) error {
 	switch {
@@ -120,14 +119,14 @@ func decodeError(node string, e *peerv1.Error) error {
 	case e.Kind == kindInvalid:
 		return &graph.InvalidError{Field: e.Field, Limit: e.Limit, Msg: e.Message}
 	case e.Kind == kindMoved:
-		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Owners: each(e.Claims, claim)}
+		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Owners: mapSlice(e.Claims, descriptorFromProto)}
 	}
-	for _, k := range kinds() {
+	for _, k := range errorKinds() {
 		if k.number == e.Kind {
-			return &farError{node, e.Message, k.is}
+			return &remoteError{node, e.Message, k.err}
 		}
 	}
-	return &farError{node, e.Message, nil}
+	return &remoteError{node, e.Message, nil}
 }
 
 // ToStatus is err as the answer to a call.
@@ -142,8 +141,9 @@ func ToStatus(err error) error {
 	return st.Err()
 }
 
-// errorOf is the error of a call to another node. sent: the call may have reached it.
-func errorOf(node string, err error, write, sent bool) error {
+// fromStatus converts the gRPC error of a call. sent reports whether the request may have reached
+// the node.
+func fromStatus(node string, err error, write, sent bool) error {
 	if err == nil {
 		return nil
 	}
@@ -154,20 +154,20 @@ func errorOf(node string, err error, write, sent bool) error {
 		}
 	}
 	if !sent {
-		return &farError{node, st.Message(), graph.ErrUnreachable}
+		return &remoteError{node, st.Message(), graph.ErrUnreachable}
 	}
-	var is error
+	var cause error
 	switch st.Code() {
 	case codes.DeadlineExceeded:
-		is = context.DeadlineExceeded
+		cause = context.DeadlineExceeded
 	case codes.Canceled:
-		is = context.Canceled
+		cause = context.Canceled
 	case codes.Unavailable:
-		is = graph.ErrConnectionLost
+		cause = graph.ErrConnectionLost
 	}
 	if write {
-		// Without the status: whoever answers a client would take it for its own.
-		return &farError{node, st.Message(), errors.Join(kv.ErrOutcomeUnknown, is)}
+		// The status is not wrapped, because the API server would pass it on to its client.
+		return &remoteError{node, st.Message(), errors.Join(kv.ErrOutcomeUnknown, cause)}
 	}
-	return &farError{node, st.Message(), is}
+	return &remoteError{node, st.Message(), cause}
 }

@@ -27,7 +27,7 @@ func (c pausableConn) Read(b []byte) (int, error) {
 }
 
 func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
-	port, _ := serve(t, &echo{arrived: make(chan struct{}, 100)}, nil)
+	port, _ := serve(t, &fakeNode{arrived: make(chan struct{}, 100)}, nil)
 	var paused sync.RWMutex
 	pool := NewPool(func(string) string { return port.Addr() }, func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -81,8 +81,8 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 }
 
 func TestIdleConnectionsDoNotLockOutNodes(t *testing.T) {
-	port, _ := serve(t, &echo{}, nil)
-	for range maxUnknown + 10 {
+	port, _ := serve(t, &fakeNode{}, nil)
+	for range maxPendingConns + 10 {
 		conn, err := net.Dial("tcp", port.Addr())
 		if err != nil {
 			t.Fatal(err)

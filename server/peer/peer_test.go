@@ -24,17 +24,18 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// echo is a Local whose answers are made of its arguments, and whose error is err.
-type echo struct {
+// fakeNode is a Local that records its arguments in got and returns fixed results and err.
+type fakeNode struct {
 	BackupSource
 	err   error
-	block chan struct{} // where set, calls wait for it or their context
+	block chan struct{} // if non-nil, calls block until it is closed
 	got   any
-	// arrived, where set, is told of each call, and got is left alone: there may be several at once.
+	// arrived, if non-nil, receives a value for each call. Calls may then be concurrent, so got is
+	// not set.
 	arrived chan struct{}
 }
 
-func (e *echo) answer(ctx context.Context, got any) error {
+func (e *fakeNode) record(ctx context.Context, got any) error {
 	if e.arrived != nil {
 		e.arrived <- struct{}{}
 	} else {
@@ -50,63 +51,63 @@ func (e *echo) answer(ctx context.Context, got any) error {
 	return e.err
 }
 
-func (e *echo) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+func (e *fakeNode) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	res := make([]graph.MutationResult, len(ms))
 	for i := range res {
 		res[i] = graph.MutationResult{Outcome: graph.Unchanged}
 	}
 	res[0] = graph.MutationResult{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}
-	return res, "token", e.answer(ctx, []any{ms, wait})
+	return res, "token", e.record(ctx, []any{ms, wait})
 }
 
-func (e *echo) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
+func (e *fakeNode) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
 	exists[len(exists)-1] = true
-	return "token", e.answer(ctx, []any{ro, t, srcs, dsts})
+	return "token", e.record(ctx, []any{ro, t, srcs, dsts})
 }
 
-func (e *echo) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
-	return edgelist.Edge{Peer: dst, Time: 5, Props: []byte("p")}, "token", e.answer(ctx, []any{ro, t, src, dst})
+func (e *fakeNode) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
+	return edgelist.Edge{Peer: dst, Time: 5, Props: []byte("p")}, "token", e.record(ctx, []any{ro, t, src, dst})
 }
 
-func (e *echo) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
+func (e *fakeNode) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
 	counts[0] = 9
-	return "token", e.answer(ctx, []any{ro, lists, w})
+	return "token", e.record(ctx, []any{ro, lists, w})
 }
 
-func (e *echo) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	return graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: "token"}, e.answer(ctx, []any{ro, q})
+func (e *fakeNode) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
+	return graph.ListPage{Edges: []edgelist.Edge{{Peer: 1, Time: 2}}, Next: "n", Token: "token"}, e.record(ctx, []any{ro, q})
 }
 
-func (e *echo) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (e *fakeNode) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
 	runs[0] = graph.ListRun{Peers: []uint64{7, 3}, Times: []int64{5, -9}, More: true, Done: true}
-	return "token", e.answer(ctx, []any{ro, reads})
+	return "token", e.record(ctx, []any{ro, reads})
 }
 
-func (e *echo) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+func (e *fakeNode) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
 	found[0] = graph.FoundPeers{At: []uint32{0, 2}, Times: []int64{9, 4}}
-	return "token", e.answer(ctx, []any{ro, lists, peers})
+	return "token", e.record(ctx, []any{ro, lists, peers})
 }
 
-func (e *echo) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 	return graph.ChangeRows{
 		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Gen: 1}}, Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
 		Floor: 5, Through: 9, Rows: [][]byte{{1, 2}},
-	}, e.answer(ctx, []any{want})
+	}, e.record(ctx, []any{want})
 }
 
-func (e *echo) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, string, error) {
-	return []graph.IncrResult{{Value: 4, Changed: true}, {Err: graph.ErrOverflow}}, "token", e.answer(ctx, []any{ins, ordinals, id})
+func (e *fakeNode) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, string, error) {
+	return []graph.IncrResult{{Value: 4, Changed: true}, {Err: graph.ErrOverflow}}, "token", e.record(ctx, []any{ins, ordinals, id})
 }
 
-func (e *echo) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
-	return []graph.CounterValue{{Counter: refs[0], Value: 3, Exists: true, ExpireAt: 8}}, "token", e.answer(ctx, []any{ro, refs})
+func (e *fakeNode) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
+	return []graph.CounterValue{{Counter: refs[0], Value: 3, Exists: true, ExpireAt: 8}}, "token", e.record(ctx, []any{ro, refs})
 }
 
-func (e *echo) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (string, error) {
-	return "token", e.answer(ctx, []any{c, value, expireAt})
+func (e *fakeNode) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (string, error) {
+	return "token", e.record(ctx, []any{c, value, expireAt})
 }
 
-func (e *echo) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	res := make([]graph.EditResult, len(es))
 	for i := range res {
 		res[i].EditResult = counter.EditResult{
@@ -115,20 +116,20 @@ func (e *echo) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]grap
 		res[i].Pos, res[i].Timeline = 77, 78
 	}
 	res[0].Err = &graph.MovedError{Shard: 3, Leader: "b"}
-	return res, e.answer(ctx, []any{es})
+	return res, e.record(ctx, []any{es})
 }
 
-func (e *echo) DeleteCounter(ctx context.Context, c graph.CounterRef) (bool, string, error) {
-	return true, "token", e.answer(ctx, []any{c})
+func (e *fakeNode) DeleteCounter(ctx context.Context, c graph.CounterRef) (bool, string, error) {
+	return true, "token", e.record(ctx, []any{c})
 }
 
-func (e *echo) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (uint64, error) {
+func (e *fakeNode) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (uint64, error) {
 	copy(at, []uint64{5, 1 << 60})
-	return 77, e.answer(ctx, []any{shard, slots})
+	return 77, e.record(ctx, []any{shard, slots})
 }
 
-// excerpts has one of each kind, and one that is left out.
-func excerpts() []graph.Fill {
+// testFills returns a fill of each kind and an omitted one.
+func testFills() []graph.Fill {
 	note := graph.Vertex{Type: 2, ID: 9}
 	bits := make([]byte, 2)
 	bits[1] = 0x81
@@ -143,36 +144,36 @@ func excerpts() []graph.Fill {
 	}
 }
 
-func (e *echo) ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
-	copy(got, excerpts())
-	return e.answer(ctx, []any{wants})
+func (e *fakeNode) ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
+	copy(got, testFills())
+	return e.record(ctx, []any{wants})
 }
 
-func (e *echo) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	return graph.VertexJob{Vertex: v, State: graph.VertexHiding, Began: 5, Total: 1 << 40, Done: 6}, e.answer(ctx, []any{op, v})
+func (e *fakeNode) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
+	return graph.VertexJob{Vertex: v, State: graph.VertexHiding, Began: 5, Total: 1 << 40, Done: 6}, e.record(ctx, []any{op, v})
 }
 
-func (e *echo) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
+func (e *fakeNode) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
 	copy(states, []graph.VertexState{graph.VertexHidden, graph.VertexActive})
-	return []uint32{7, 0}, e.answer(ctx, []any{vs})
+	return []uint32{7, 0}, e.record(ctx, []any{vs})
 }
 
-func (e *echo) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
+func (e *fakeNode) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
 	return graph.ShardJobs{
 		Shard: shard, Vertices: []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},
 		Backfills: []graph.Backfill{{Vertex: 1, Metric: 3, Done: 0.5}},
-	}, e.answer(ctx, []any{shard})
+	}, e.record(ctx, []any{shard})
 }
 
-func (e *echo) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
-	return []byte("answer"), e.answer(ctx, []any{to, delivery})
+func (e *fakeNode) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
+	return []byte("answer"), e.record(ctx, []any{to, delivery})
 }
 
 type noCluster struct {
 	peerv1.UnimplementedClusterServer
 }
 
-// serve opens a port and a client of it.
+// serve starts a server and returns it with a client.
 func serve(t *testing.T, local Local, streams func(net.Conn)) (*Server, *Client) {
 	t.Helper()
 	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
@@ -184,7 +185,7 @@ func serve(t *testing.T, local Local, streams func(net.Conn)) (*Server, *Client)
 	return p, clientOf(t, p, "b")
 }
 
-// clientOf returns a client of a node that is said to be at the port's address.
+// clientOf returns a client that expects the given node ID at the server's address.
 func clientOf(t *testing.T, p *Server, node string) *Client {
 	t.Helper()
 	pool := NewPool(func(string) string { return p.Addr() }, nil, nil)
@@ -196,36 +197,35 @@ func clientOf(t *testing.T, p *Server, node string) *Client {
 	return c
 }
 
-// A node that has taken over another's address does not answer for it, and nothing is
-// changed by who meant the other (CASES 44, RULES 11).
-func TestCallsAreAnsweredByTheNodeThatIsMeant(t *testing.T) {
-	e := &echo{}
+// A node that reuses another node's address must not serve that node's requests.
+func TestCallsForAnotherNodeAreRejected(t *testing.T) {
+	e := &fakeNode{}
 	p, _ := serve(t, e, nil)
-	gone := clientOf(t, p, "a")
+	wrongTarget := clientOf(t, p, "a")
 	ctx := testCtx(t)
-	_, err := gone.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
+	_, err := wrongTarget.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
 	if !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) || e.got != nil {
-		t.Errorf("a write: %v, arrived: %v", err, e.got)
+		t.Errorf("write: got error %v and server arguments %v, want ErrUnreachable and none", err, e.got)
 	}
-	err = gone.WatchMap(ctx, 0, func([]byte) error { return nil })
+	err = wrongTarget.WatchMap(ctx, 0, func([]byte) error { return nil })
 	if !errors.Is(err, graph.ErrUnreachable) {
-		t.Errorf("a stream: %v", err)
+		t.Errorf("stream: got %v, want ErrUnreachable", err)
 	}
-	// Whoever asks an address which node is there names none.
-	anyone, err := DialClient(p.Addr(), nil, nil)
+	// A caller that knows only the address sends no node ID.
+	untargeted, err := DialClient(p.Addr(), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer anyone.Close()
-	if _, err := anyone.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); err != nil {
-		t.Errorf("without a name: %v", err)
+	defer untargeted.Close()
+	if _, err := untargeted.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); err != nil {
+		t.Errorf("call without a node ID failed: %v", err)
 	}
 }
 
-// stillMap has a map that does not change.
-type stillMap struct{ noCluster }
+// staticMap has a map that does not change.
+type staticMap struct{ noCluster }
 
-func (stillMap) WatchMap(_ *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
+func (staticMap) WatchMap(_ *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
 	if err := stream.Send(&peerv1.WatchMapResponse{}); err != nil {
 		return err
 	}
@@ -233,18 +233,17 @@ func (stillMap) WatchMap(_ *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchM
 	return stream.Context().Err()
 }
 
-// Who follows the map does so for ever: a stop has nothing to wait for.
-func TestAStopEndsWhatFollowsTheMap(t *testing.T) {
+func TestStopEndsMapWatches(t *testing.T) {
 	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.patience = time.Hour
-	p.Serve(Services{NodeID: "b", Cluster: stillMap{}})
+	p.stopTimeout = time.Hour
+	p.Serve(Services{NodeID: "b", Cluster: staticMap{}})
 	c, ctx := clientOf(t, p, "b"), testCtx(t)
-	begun, ended, stopped := make(chan struct{}), make(chan error, 1), make(chan struct{})
-	go func() { ended <- c.WatchMap(ctx, 0, func([]byte) error { close(begun); return nil }) }()
-	<-begun
+	started, ended, stopped := make(chan struct{}), make(chan error, 1), make(chan struct{})
+	go func() { ended <- c.WatchMap(ctx, 0, func([]byte) error { close(started); return nil }) }()
+	<-started
 	go func() {
 		defer close(stopped)
 		p.Stop()
@@ -261,9 +260,8 @@ func testCtx(t *testing.T) context.Context {
 	return ctx
 }
 
-// Each call arrives as it was made, and its answer comes back.
-func TestCallsArriveAsTheyWereMade(t *testing.T) {
-	e := &echo{}
+func TestCallsRoundTrip(t *testing.T) {
+	e := &fakeNode{}
 	_, c := serve(t, e, nil)
 	ctx := testCtx(t)
 	ro := graph.ReadOptions{Level: graph.Linearizable, Token: "t"}
@@ -393,7 +391,7 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 			got := make([]graph.Fill, len(wants))
 			err := c.ReadFills(ctx, wants, got)
 			return []any{got}, err
-		}, []any{wants}, []any{excerpts()}},
+		}, []any{wants}, []any{testFills()}},
 		{"Deliver", func() ([]any, error) {
 			b, err := c.Deliver(ctx, 3, []byte("d"))
 			return []any{b}, err
@@ -404,45 +402,43 @@ func TestCallsArriveAsTheyWereMade(t *testing.T) {
 			t.Errorf("%s: %+v, %v; want %+v", call.name, out, err, call.want)
 		}
 		if !reflect.DeepEqual(e.got, call.got) {
-			t.Errorf("%s arrived as %+v, made as %+v", call.name, e.got, call.got)
+			t.Errorf("%s: server received %+v, want %+v", call.name, e.got, call.got)
 		}
 	}
 }
 
-// An error means to the caller what it meant to the node.
-func TestErrorsKeepTheirMeaning(t *testing.T) {
-	e := &echo{}
+func TestErrorsRoundTrip(t *testing.T) {
+	e := &fakeNode{}
 	_, c := serve(t, e, nil)
 	ctx := testCtx(t)
-	for _, k := range kinds() {
-		e.err = fmt.Errorf("shard 7: %w", k.is)
+	for _, k := range errorKinds() {
+		e.err = fmt.Errorf("shard 7: %w", k.err)
 		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
-		if !errors.Is(err, k.is) {
-			t.Errorf("%v came back as %v", e.err, err)
+		if !errors.Is(err, k.err) {
+			t.Errorf("server returned %v, but client got %v", e.err, err)
 		}
 	}
 	e.err = &graph.InvalidError{Field: "f", Limit: "l", Msg: "m"}
 	_, _, got := c.DeleteCounter(ctx, graph.CounterRef{Key: "k"})
 	var bad *graph.InvalidError
 	if !errors.As(got, &bad) || *bad != *e.err.(*graph.InvalidError) {
-		t.Errorf("%v came back as %v", e.err, got)
+		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 	e.err = fmt.Errorf("%w: %w", &graph.MovedError{Shard: 9, Leader: "c"}, kv.ErrNotLeader)
 	_, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
 	var moved *graph.MovedError
 	if !errors.As(got, &moved) || moved.Shard != 9 || moved.Leader != "c" {
-		t.Errorf("%v came back as %v", e.err, got)
+		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 	e.err = errors.New("something else")
 	if _, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); got == nil || errors.Is(got, graph.ErrConnectionLost) {
-		t.Errorf("%v came back as %v", e.err, got)
+		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 }
 
-// When many gateways ask at once, more reads than the node may answer are refused, small ones
-// that go together and large ones alike. Writes and deliveries pass.
-func TestReadsOfOthersAreBounded(t *testing.T) {
-	e := &echo{block: make(chan struct{}), arrived: make(chan struct{}, 8)}
+// The limit covers both batched and unary reads, but not writes.
+func TestConcurrentReadsAreLimited(t *testing.T) {
+	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 8)}
 	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -452,7 +448,7 @@ func TestReadsOfOthersAreBounded(t *testing.T) {
 	c, ctx := clientOf(t, p, "b"), testCtx(t)
 	small := func() error { _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); return err }
 	large := func() error {
-		many := make([]uint64, 20_000) // does not go on a lane
+		many := make([]uint64, 20_000) // too large to batch
 		_, err := c.HasEdges(ctx, graph.ReadOptions{}, 1, many, many, make([]bool, len(many)))
 		return err
 	}
@@ -464,7 +460,7 @@ func TestReadsOfOthersAreBounded(t *testing.T) {
 	}
 	for _, call := range []func() error{small, large} {
 		if err := call(); !errors.Is(err, graph.ErrTooManyReads) {
-			t.Errorf("a third read: %v", err)
+			t.Errorf("third read: got %v, want ErrTooManyReads", err)
 		}
 	}
 	close(e.block)
@@ -474,13 +470,13 @@ func TestReadsOfOthersAreBounded(t *testing.T) {
 		}
 	}
 	if err := small(); err != nil {
-		t.Errorf("a read when the others have their answers: %v", err)
+		t.Errorf("read after the others finished: %v", err)
 	}
 }
 
-// What certainly did not arrive is told from what may have been done (RULES B5).
-func TestRuleB5_UnsentIsToldFromUnknown(t *testing.T) {
-	e := &echo{block: make(chan struct{}), arrived: make(chan struct{}, 1)}
+// Only a request that was certainly not sent may be retried blindly.
+func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
+	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 1)}
 	p, c := serve(t, e, nil)
 	ctx := testCtx(t)
 
@@ -490,28 +486,28 @@ func TestRuleB5_UnsentIsToldFromUnknown(t *testing.T) {
 		done <- err
 	}()
 	<-e.arrived
-	p.grpc.Stop() // cuts the connection while the call is at work
+	p.grpc.Stop() // Drop the connection during the call.
 	if err := <-done; !errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, graph.ErrUnreachable) {
-		t.Errorf("a write that was cut: %v", err)
+		t.Errorf("interrupted write: got %v, want only ErrOutcomeUnknown", err)
 	}
 	p.Stop()
 	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
-		t.Errorf("a write that was not sent: %v", err)
+		t.Errorf("unsent write: got %v, want only ErrUnreachable", err)
 	}
 	if _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); !errors.Is(err, graph.ErrUnreachable) {
-		t.Errorf("a read that was not sent: %v", err)
+		t.Errorf("unsent read: got %v, want ErrUnreachable", err)
 	}
 }
 
 func TestADeadlineLeavesAWriteUnknown(t *testing.T) {
-	e := &echo{block: make(chan struct{})}
+	e := &fakeNode{block: make(chan struct{})}
 	_, c := serve(t, e, nil)
-	for patience := 50 * time.Millisecond; ; patience *= 2 {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+	for timeout := 50 * time.Millisecond; ; timeout *= 2 {
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
 		cancel()
-		if errors.Is(err, graph.ErrUnreachable) && patience < time.Minute {
-			continue // a busy machine had not sent it yet
+		if errors.Is(err, graph.ErrUnreachable) && timeout < time.Minute {
+			continue // The deadline expired before the request was sent.
 		}
 		if !errors.Is(err, kv.ErrOutcomeUnknown) && !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v", err)
@@ -520,10 +516,9 @@ func TestADeadlineLeavesAWriteUnknown(t *testing.T) {
 	}
 }
 
-// Raft's streams and calls share the port; a connection that says nothing is closed.
 func TestStreamsAndCallsShareThePort(t *testing.T) {
 	streams := make(chan net.Conn, 1)
-	p, c := serve(t, &echo{}, func(conn net.Conn) { streams <- conn })
+	p, c := serve(t, &fakeNode{}, func(conn net.Conn) { streams <- conn })
 	conn, err := net.Dial("tcp", p.Addr())
 	if err != nil {
 		t.Fatal(err)
@@ -539,14 +534,13 @@ func TestStreamsAndCallsShareThePort(t *testing.T) {
 		t.Errorf("the stream begins with %q, %v", b, err)
 	}
 	if _, _, err := c.DeleteCounter(testCtx(t), graph.CounterRef{Key: "k"}); err != nil {
-		t.Errorf("a call beside the stream: %v", err)
+		t.Errorf("call with an open Raft stream: %v", err)
 	}
 }
 
-// A client follows its node to another address.
 func TestAPoolFollowsChangedAddresses(t *testing.T) {
-	first, _ := serve(t, &echo{}, nil)
-	second, _ := serve(t, &echo{}, nil)
+	first, _ := serve(t, &fakeNode{}, nil)
+	second, _ := serve(t, &fakeNode{}, nil)
 	addr := first.Addr()
 	pool := NewPool(func(string) string { return addr }, nil, nil)
 	defer pool.Close()
@@ -567,39 +561,39 @@ func TestAPoolFollowsChangedAddresses(t *testing.T) {
 	}
 }
 
-func (e *echo) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
-	return testReport(), e.answer(ctx, nil)
+func (e *fakeNode) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
+	return testReport(), e.record(ctx, nil)
 }
 
-func (e *echo) Checksum(ctx context.Context, shard uint32, seal uint64) (check.Checksum, error) {
-	return check.Checksum{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, e.answer(ctx, []any{shard, seal})
+func (e *fakeNode) Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
+	return check.Checksum{Shard: shard, Applied: 4, Hash: 1<<64 - 1}, e.record(ctx, []any{shard, checkpoint})
 }
 
-func (e *echo) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	return []uint64{0, 7, 1 << 63}, e.answer(ctx, []any{shard, seed})
+func (e *fakeNode) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	return []uint64{0, 7, 1 << 63}, e.record(ctx, []any{shard, seed})
 }
 
-func (e *echo) FindEdges(ctx context.Context, shard uint32, seed uint64, sums []uint32) ([]check.Entry, error) {
-	return testEnds(), e.answer(ctx, []any{shard, seed, sums})
+func (e *fakeNode) FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]check.Entry, error) {
+	return testEntries(), e.record(ctx, []any{shard, seed, buckets})
 }
 
-func (e *echo) ObserveEdges(ctx context.Context, shard uint32, seed uint64, ends []check.Entry) (*check.Observation, error) {
-	return testSeen(), e.answer(ctx, []any{shard, seed, ends})
+func (e *fakeNode) ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []check.Entry) (*check.Observation, error) {
+	return testObservation(), e.record(ctx, []any{shard, seed, entries})
 }
 
-func (e *echo) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	return []uint64{1 << 63, 3}, e.answer(ctx, []any{shard, seed})
+func (e *fakeNode) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	return []uint64{1 << 63, 3}, e.record(ctx, []any{shard, seed})
 }
 
-func (e *echo) FindDerived(ctx context.Context, want check.DerivedRequest) (*check.DerivedParts, error) {
-	return testParts(), e.answer(ctx, []any{want})
+func (e *fakeNode) FindDerived(ctx context.Context, want check.DerivedRequest) (*check.DerivedParts, error) {
+	return testParts(), e.record(ctx, []any{want})
 }
 
-func (e *echo) MarkCorrupt(ctx context.Context, shard uint32, why string) error {
-	return e.answer(ctx, []any{shard, why})
+func (e *fakeNode) MarkCorrupt(ctx context.Context, shard uint32, reason string) error {
+	return e.record(ctx, []any{shard, reason})
 }
 
-func testWant() check.DerivedRequest {
+func testDerivedRequest() check.DerivedRequest {
 	return check.DerivedRequest{Shard: 8, Seed: 6, Buckets: []uint32{1, 2}, Outgoing: true, Received: map[uint32]uint64{4: 5}}
 }
 
@@ -610,7 +604,7 @@ func testParts() *check.DerivedParts {
 	}
 }
 
-// testReport has something of everything that a node finds.
+// testReport returns a report with a value in every transmitted field.
 func testReport() check.Report {
 	return check.Report{
 		Lists: 1, Edges: 2, Counters: 3, Skipped: 4, CrossNode: 5, Faults: 6, Findings: []string{"a", "b"},
@@ -624,23 +618,22 @@ func testReport() check.Report {
 	}
 }
 
-func testEnds() []check.Entry {
+func testEntries() []check.Entry {
 	return []check.Entry{
 		{EdgeName: graph.EdgeName{Type: 3, Src: 1 << 63, Dst: 2}, Forward: true, Hash: 9},
 		{EdgeName: graph.EdgeName{Type: 4, Src: 1, Dst: 1<<64 - 2, Hidden: true}},
 	}
 }
 
-func testSeen() *check.Observation {
+func testObservation() *check.Observation {
 	return &check.Observation{
 		Entries: []check.EntryState{{Hash: 1 << 63, Time: 9, Before: 2, After: 3}, {Moved: true}},
 		Sent:    map[uint32]uint64{1: 2}, Received: map[uint32]uint64{4: 5, 6: 7},
 	}
 }
 
-// What a check of the cluster asks arrives as it was asked, and its answer comes back.
-func TestAuditCallsArriveAsTheyWereMade(t *testing.T) {
-	e := &echo{}
+func TestCheckCallsRoundTrip(t *testing.T) {
+	e := &fakeNode{}
 	_, c := serve(t, e, nil)
 	ctx := testCtx(t)
 	for name, call := range map[string]struct {
@@ -655,16 +648,16 @@ func TestAuditCallsArriveAsTheyWereMade(t *testing.T) {
 		"SumEnds": {func() (any, error) { return c.SumEdges(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{0, 7, 1 << 63}},
 		"FindEnds": {func() (any, error) { return c.FindEdges(ctx, 8, 6, []uint32{1, 2}) }, []any{uint32(8), uint64(6), []uint32{1, 2}},
-			testEnds()},
+			testEntries()},
 		"SumDerived": {func() (any, error) { return c.SumDerived(ctx, 8, 1<<63) }, []any{uint32(8), uint64(1 << 63)},
 			[]uint64{1 << 63, 3}},
-		"FindDerived": {func() (any, error) { return c.FindDerived(ctx, testWant()) }, []any{testWant()}, testParts()},
-		"LookAtEnds": {func() (any, error) { return c.ObserveEdges(ctx, 8, 6, testEnds()) }, []any{uint32(8), uint64(6), testEnds()},
-			testSeen()},
+		"FindDerived": {func() (any, error) { return c.FindDerived(ctx, testDerivedRequest()) }, []any{testDerivedRequest()}, testParts()},
+		"LookAtEnds": {func() (any, error) { return c.ObserveEdges(ctx, 8, 6, testEntries()) }, []any{uint32(8), uint64(6), testEntries()},
+			testObservation()},
 	} {
 		got, err := call.make()
 		if err != nil || !reflect.DeepEqual(got, call.want) {
-			t.Errorf("%s answered %+v, %v, want %+v", name, got, err, call.want)
+			t.Errorf("%s returned %+v, %v, want %+v", name, got, err, call.want)
 		}
 		if call.got != nil && !reflect.DeepEqual(e.got, call.got) {
 			t.Errorf("%s arrived as %+v, want %+v", name, e.got, call.got)
@@ -677,19 +670,19 @@ func TestAuditCallsArriveAsTheyWereMade(t *testing.T) {
 	}
 }
 
-type panicky struct{ echo }
+type panickingNode struct{ fakeNode }
 
-func (*panicky) GetEdge(context.Context, graph.ReadOptions, graph.EdgeType, uint64, uint64) (edgelist.Edge, string, error) {
+func (*panickingNode) GetEdge(context.Context, graph.ReadOptions, graph.EdgeType, uint64, uint64) (edgelist.Edge, string, error) {
 	panic("planted")
 }
 
-// A call that panics ends alone, and is not repeated at the next replica.
-func TestAPanicEndsTheCallOfAnotherNodeOnly(t *testing.T) {
-	_, c := serve(t, &panicky{}, nil)
+// A call that panics must not be retried on another replica.
+func TestPanicFailsOnlyItsCall(t *testing.T) {
+	_, c := serve(t, &panickingNode{}, nil)
 	if _, _, err := c.GetEdge(testCtx(t), graph.ReadOptions{}, 1, 1, 1); err == nil || errors.Is(err, graph.ErrConnectionLost) {
-		t.Errorf("a call that panics: %v", err)
+		t.Errorf("got %v, want a non-retryable error", err)
 	}
 	if _, err := c.HasEdges(testCtx(t), graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1)); err != nil {
-		t.Errorf("the next: %v", err)
+		t.Errorf("call after the panic: %v", err)
 	}
 }

@@ -17,26 +17,25 @@ import (
 	"github.com/lianadb/liana/graph/router"
 )
 
-// Pool holds one client for each other node. Addresses may change: a client whose
-// node has another address now is made anew.
+// Pool holds one client per node, and replaces it when the node's address changes.
 type Pool struct {
 	dialer  dialer
-	address func(node string) string // "" where it is not known
+	address func(node string) string
 
 	mu      sync.Mutex
 	closed  bool
-	clients map[string]pooled
+	clients map[string]poolEntry
 }
 
-type pooled struct {
+type poolEntry struct {
 	addr   string
 	client *Client
 }
 
-// NewPool returns an empty pool. address gives a node's peer address as it is known
-// now.
-func NewPool(address func(node string) string, wire DialFunc, secure TLSConfigFunc) *Pool {
-	return &Pool{dialer: dialer{wire, secure}, address: address, clients: map[string]pooled{}}
+// NewPool returns an empty pool. address returns a node's current peer address, or "" if it is
+// unknown.
+func NewPool(address func(node string) string, dial DialFunc, tlsConfig TLSConfigFunc) *Pool {
+	return &Pool{dialer: dialer{dial, tlsConfig}, address: address, clients: map[string]poolEntry{}}
 }
 
 // Client returns the client of a node. It connects in the background.
@@ -54,18 +53,18 @@ func (p *Pool) Client(node string) (*Client, error) {
 	if ok && old.addr == addr {
 		return old.client, nil
 	}
-	c, err := p.dialer.client(node, addr, meant(node)...)
+	c, err := p.dialer.client(node, addr, withTargetNode(node)...)
 	if err != nil {
 		return nil, err
 	}
 	if ok {
 		_ = old.client.Close()
 	}
-	p.clients[node] = pooled{addr, c}
+	p.clients[node] = poolEntry{addr, c}
 	return c, nil
 }
 
-// Service is Client as a graph.Router wants it.
+// Service returns the client of a node as a router.Service.
 func (p *Pool) Service(node string) (router.Service, error) {
 	c, err := p.Client(node)
 	if err != nil {
@@ -89,24 +88,23 @@ func (p *Pool) Close() error {
 	defer p.mu.Unlock()
 	p.closed = true
 	var errs []error
-	for _, c := range p.clients { // any order: each is closed for itself
+	for _, c := range p.clients { // any order: the clients are independent
 		errs = append(errs, c.client.Close())
 	}
 	clear(p.clients)
 	return errors.Join(errs...)
 }
 
-// DialClient returns a client of the peer port at an address, before its node is
-// known. The caller closes it.
-func DialClient(addr string, wire DialFunc, secure TLSConfigFunc) (*Client, error) {
-	return dialer{wire, secure}.client(addr, addr)
+// DialClient returns a client for an address whose node ID is unknown. The caller must close it.
+func DialClient(addr string, dial DialFunc, tlsConfig TLSConfigFunc) (*Client, error) {
+	return dialer{dial, tlsConfig}.client(addr, addr)
 }
 
 // Close closes the client's connections.
 func (c *Client) Close() error { return errors.Join(c.conn.close(), c.liveness.close()) }
 
-func (d dialer) client(node, addr string, more ...grpc.DialOption) (*Client, error) {
-	conn, err := d.clientConn(node, addr, more...)
+func (d dialer) client(node, addr string, opts ...grpc.DialOption) (*Client, error) {
+	conn, err := d.clientConn(node, addr, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -117,13 +115,13 @@ func (d dialer) client(node, addr string, more ...grpc.DialOption) (*Client, err
 	return newClient(node, conn, newLiveness(probes)), nil
 }
 
-func (d dialer) clientConn(node, addr string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
-	conn, err := grpc.NewClient("passthrough:///"+addr, append(more,
-		// TLS, where there is any, lies below: see dialer.
+func (d dialer) clientConn(node, addr string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
+	conn, err := grpc.NewClient("passthrough:///"+addr, append(opts,
+		// The dialer adds TLS, so that gRPC and Raft share one implementation.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(d.dial),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
-		grpc.WithInitialWindowSize(callWindow), grpc.WithInitialConnWindowSize(connWindow),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
+		grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 2 * time.Second, Timeout: 2 * time.Second, PermitWithoutStream: true}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},

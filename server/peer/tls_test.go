@@ -23,26 +23,25 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// authority certifies the nodes of a test.
-type authority struct {
+// testCA issues certificates for a test.
+type testCA struct {
 	t    *testing.T
 	dir  string
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func newAuthority(t *testing.T) *authority {
-	a := &authority{t: t, dir: t.TempDir(), cert: &x509.Certificate{
+func newTestCA(t *testing.T) *testCA {
+	a := &testCA{t: t, dir: t.TempDir(), cert: &x509.Certificate{
 		SerialNumber: big.NewInt(1), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}}
-	a.key, _ = a.certify("ca", a.cert, a.cert, nil)
+	a.key, _ = a.issue("ca", a.cert, a.cert, nil)
 	return a
 }
 
-// certify makes a key and a certificate for it, signed by key (nil: by itself), and
-// writes both.
-func (a *authority) certify(name string, cert, by *x509.Certificate, key *ecdsa.PrivateKey) (*ecdsa.PrivateKey, auth.TLSFiles) {
+// issue writes a new key and certificate. The certificate is self-signed if key is nil.
+func (a *testCA) issue(name string, cert, by *x509.Certificate, key *ecdsa.PrivateKey) (*ecdsa.PrivateKey, auth.TLSFiles) {
 	a.t.Helper()
 	own, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -72,9 +71,9 @@ func (a *authority) certify(name string, cert, by *x509.Certificate, key *ecdsa.
 	return own, f
 }
 
-// files are those of one who is certified under a DNS name.
-func (a *authority) files(file, dns string, expires time.Time) auth.TLSFiles {
-	_, f := a.certify(file, &x509.Certificate{
+// files issues a certificate for a DNS name.
+func (a *testCA) files(file, dns string, expires time.Time) auth.TLSFiles {
+	_, f := a.issue(file, &x509.Certificate{
 		SerialNumber: big.NewInt(2), DNSNames: []string{dns}, NotBefore: time.Now().Add(-time.Hour), NotAfter: expires,
 	}, a.cert, a.key)
 	return f
@@ -89,11 +88,10 @@ func mustConfig(t *testing.T, f auth.TLSFiles) *tls.Config {
 	return c.ServerConfig()
 }
 
-// always is a configuration that does not change.
-func always(c *tls.Config) TLSConfigFunc { return func() *tls.Config { return c } }
+func staticTLS(c *tls.Config) TLSConfigFunc { return func() *tls.Config { return c } }
 
-func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
-	ours, other := newAuthority(t), newAuthority(t)
+func TestTLSRequiresNodeCertificate(t *testing.T) {
+	ours, other := newTestCA(t), newTestCA(t)
 	soon := time.Now().Add(time.Hour)
 	node := mustConfig(t, ours.files("node", CertificateName, soon))
 	streams := make(chan string, 16)
@@ -101,7 +99,7 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	local := &echo{}
+	local := &fakeNode{}
 	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, AcceptRaft: func(c net.Conn) {
 		defer c.Close()
 		b, _ := io.ReadAll(c)
@@ -109,7 +107,8 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 	}})
 	t.Cleanup(p.Stop)
 
-	client := mustConfig(t, ours.files("node", CertificateName, soon)) // a client of the same authority:
+	// Build a client certificate from the same CA.
+	client := mustConfig(t, ours.files("node", CertificateName, soon))
 	pair, err := tls.LoadX509KeyPair(func() (string, string) {
 		f := ours.files("client", "some-client", soon)
 		return f.Cert, f.Key
@@ -124,23 +123,23 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 		config *tls.Config
 		in     bool
 	}{
-		"a node":                         {node, true},
-		"plain text":                     {nil, false},
-		"a node of another authority":    {mustConfig(t, other.files("node", CertificateName, soon)), false},
-		"a client of the same authority": {client, false},
-		"one without a certificate":      {bare, false},
+		"a node":                {node, true},
+		"plain text":            {nil, false},
+		"node of another CA":    {mustConfig(t, other.files("node", CertificateName, soon)), false},
+		"client of the same CA": {client, false},
+		"no certificate":        {bare, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			local.got = nil
-			pool := NewPool(func(string) string { return p.Addr() }, nil, always(c.config))
+			pool := NewPool(func(string) string { return p.Addr() }, nil, staticTLS(c.config))
 			defer pool.Close()
-			far, err := pool.Client("b")
+			remote, err := pool.Client("b")
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = far.Deliver(testCtx(t), 3, []byte("x"))
+			_, err = remote.Deliver(testCtx(t), 3, []byte("x"))
 			if c.in != (err == nil) || c.in != (local.got != nil) {
-				t.Errorf("a call: %v; it arrived: %v", err, local.got != nil)
+				t.Errorf("unexpected result: error %v, reached the server: %v", err, local.got != nil)
 			}
 			conn, err := pool.Dial(testCtx(t), "b")
 			if err == nil {
@@ -164,33 +163,33 @@ func TestOnlyNodesOfTheAuthorityComeIn(t *testing.T) {
 		})
 	}
 
-	// And nobody is talked to who is not a node of the authority.
+	// The client also verifies the server.
 	foreign, _ := serveWith(t, mustConfig(t, other.files("far", CertificateName, soon)))
-	pool := NewPool(func(string) string { return foreign.Addr() }, nil, always(node))
+	pool := NewPool(func(string) string { return foreign.Addr() }, nil, staticTLS(node))
 	defer pool.Close()
-	far, err := pool.Client("b")
+	remote, err := pool.Client("b")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := far.Deliver(testCtx(t), 3, []byte("x")); !errors.Is(err, graph.ErrUnreachable) {
-		t.Errorf("a foreign node was called: %v", err)
+	if _, err := remote.Deliver(testCtx(t), 3, []byte("x")); !errors.Is(err, graph.ErrUnreachable) {
+		t.Errorf("server of another CA: got %v, want ErrUnreachable", err)
 	}
 }
 
-func serveWith(t *testing.T, config *tls.Config) (*Server, *echo) {
+func serveWith(t *testing.T, config *tls.Config) (*Server, *fakeNode) {
 	t.Helper()
 	p, err := Listen("127.0.0.1:0", config, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	local := &echo{}
+	local := &fakeNode{}
 	p.Serve(Services{NodeID: "b", Local: local, Cluster: noCluster{}, AcceptRaft: func(c net.Conn) { _ = c.Close() }})
 	t.Cleanup(p.Stop)
 	return p, local
 }
 
-func TestFilesThatCannotServeAreNamed(t *testing.T) {
-	a := newAuthority(t)
+func TestCertificateErrorsNameTheProblem(t *testing.T) {
+	a := newTestCA(t)
 	good := a.files("good", CertificateName, time.Now().Add(time.Hour))
 	mustConfig(t, good)
 	client := a.files("client", "some-client", time.Now().Add(time.Hour))
@@ -207,9 +206,9 @@ func TestFilesThatCannotServeAreNamed(t *testing.T) {
 	}
 }
 
-// Nodes get new certificates, of a new authority even, without a restart.
-func TestNodesTakeRenewedCertificates(t *testing.T) {
-	old, next := newAuthority(t), newAuthority(t)
+// Certificates and the CA can be replaced without a restart.
+func TestCertificatesAreReloaded(t *testing.T) {
+	old, next := newTestCA(t), newTestCA(t)
 	soon := time.Now().Add(time.Hour)
 	files := old.files("node", CertificateName, soon)
 	certs, err := auth.LoadCertificates(files, CertificateName, slog.New(slog.DiscardHandler))
@@ -229,16 +228,16 @@ func TestNodesTakeRenewedCertificates(t *testing.T) {
 	if err := call(certs.ClientConfig); err != nil {
 		t.Fatal(err)
 	}
-	was := always(certs.ClientConfig())
+	oldConfig := staticTLS(certs.ClientConfig())
 	renewed := next.files("node", CertificateName, soon)
 	for from, to := range map[string]string{renewed.Cert: files.Cert, renewed.Key: files.Key, renewed.CA: files.CA} {
 		if err := os.Rename(from, to); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for end := time.Now().Add(time.Minute); call(was) == nil; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); call(oldConfig) == nil; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("the old authority still opens the port")
+			t.Fatal("certificates of the old CA are still accepted")
 		}
 	}
 	if err := call(certs.ClientConfig); err != nil {

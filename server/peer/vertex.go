@@ -17,7 +17,7 @@ func (c *calls) ChangeVertex(ctx context.Context, req *peerv1.ChangeVertexReques
 	if err != nil {
 		return nil, ToStatus(err)
 	}
-	return wireVertexJob(job), nil
+	return vertexJobToProto(job), nil
 }
 
 func (c *calls) GetShardJobs(ctx context.Context, req *peerv1.GetShardJobsRequest) (*peerv1.GetShardJobsResponse, error) {
@@ -26,8 +26,8 @@ func (c *calls) GetShardJobs(ctx context.Context, req *peerv1.GetShardJobsReques
 		return nil, ToStatus(err)
 	}
 	return &peerv1.GetShardJobsResponse{
-		Vertices: each(jobs.Vertices, wireVertexJob),
-		Backfills: each(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
+		Vertices: mapSlice(jobs.Vertices, vertexJobToProto),
+		Backfills: mapSlice(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
 			return &peerv1.Backfill{VertexType: uint32(b.Vertex), Metric: uint32(b.Metric), Done: b.Done}
 		}),
 	}, nil
@@ -53,13 +53,13 @@ func (c *calls) GetVertexStates(ctx context.Context, req *peerv1.GetVertexStates
 	return res, nil
 }
 
-// VertexStates implements graph.Service.
+// VertexStates implements router.Service.
 func (c *Client) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (plain []uint32, err error) {
 	req := &peerv1.GetVertexStatesRequest{}
 	for _, v := range vs {
 		req.VertexTypes, req.VertexIds = append(req.VertexTypes, uint32(v.Type)), append(req.VertexIds, v.ID)
 	}
-	res, err := call(ctx, c, false, c.calls.GetVertexStates, req)
+	res, err := callUnary(ctx, c, false, c.calls.GetVertexStates, req)
 	if err != nil {
 		return nil, err
 	}
@@ -72,38 +72,38 @@ func (c *Client) VertexStates(ctx context.Context, vs []graph.Vertex, states []g
 	return res.GetPlainShards(), nil
 }
 
-// VertexJob implements graph.Service.
+// VertexJob implements router.Service.
 func (c *Client) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	res, err := call(ctx, c, op != graph.VertexGet, c.calls.ChangeVertex, &peerv1.ChangeVertexRequest{
+	res, err := callUnary(ctx, c, op != graph.VertexGet, c.calls.ChangeVertex, &peerv1.ChangeVertexRequest{
 		Op: uint32(op), VertexType: uint32(v.Type), VertexId: v.ID,
 	})
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
-	return vertexJob(res), nil
+	return vertexJobFromProto(res), nil
 }
 
-// ShardJobs implements graph.Service.
+// ShardJobs implements router.Service.
 func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
-	res, err := call(ctx, c, false, c.calls.GetShardJobs, &peerv1.GetShardJobsRequest{Shard: shard})
+	res, err := callUnary(ctx, c, false, c.calls.GetShardJobs, &peerv1.GetShardJobsRequest{Shard: shard})
 	if err != nil {
 		return graph.ShardJobs{Shard: shard}, err
 	}
 	return graph.ShardJobs{
-		Shard: shard, Vertices: each(res.GetVertices(), vertexJob),
-		Backfills: each(res.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
+		Shard: shard, Vertices: mapSlice(res.GetVertices(), vertexJobFromProto),
+		Backfills: mapSlice(res.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
 			return graph.Backfill{Vertex: graph.VertexType(b.GetVertexType()), Metric: graph.Metric(b.GetMetric()), Done: b.GetDone()}
 		}),
 	}, nil
 }
 
-func wireVertexJob(j graph.VertexJob) *peerv1.VertexJob {
+func vertexJobToProto(j graph.VertexJob) *peerv1.VertexJob {
 	return &peerv1.VertexJob{
 		VertexType: uint32(j.Vertex.Type), VertexId: j.Vertex.ID, State: uint32(j.State), Began: j.Began, Total: j.Total, Done: j.Done,
 	}
 }
 
-func vertexJob(j *peerv1.VertexJob) graph.VertexJob {
+func vertexJobFromProto(j *peerv1.VertexJob) graph.VertexJob {
 	return graph.VertexJob{
 		Vertex: graph.Vertex{Type: graph.VertexType(j.GetVertexType()), ID: j.GetVertexId()},
 		State:  graph.VertexState(j.GetState()), Began: j.GetBegan(), Total: j.GetTotal(), Done: j.GetDone(),

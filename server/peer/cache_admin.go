@@ -6,7 +6,7 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// CacheAdmin is what operators ask of the caches of one node. A node without caches has none.
+// CacheAdmin inspects and invalidates the caches of one node.
 type CacheAdmin interface {
 	HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error)
 	CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error)
@@ -36,17 +36,17 @@ func answerOf[R any](none bool, ask func() (*R, error)) (*R, error) {
 	return r, ToStatus(err)
 }
 
-// HotKeys implements Copies.
+// HotKeys implements CacheAdmin.
 func (c *Client) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
-	return call(ctx, c, false, c.cache.HotKeys, req)
+	return callUnary(ctx, c, false, c.cache.HotKeys, req)
 }
 
-// CacheStats implements Copies.
+// CacheStats implements CacheAdmin.
 func (c *Client) CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
-	return call(ctx, c, false, c.cache.CacheStats, req)
+	return callUnary(ctx, c, false, c.cache.CacheStats, req)
 }
 
-// InvalidateVertex implements Copies.
+// InvalidateVertex implements CacheAdmin.
 func (c *Client) InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
-	return call(ctx, c, false, c.cache.InvalidateVertex, req)
+	return callUnary(ctx, c, false, c.cache.InvalidateVertex, req)
 }

@@ -16,11 +16,10 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// mirror answers HasEdges with what it was asked, so that answers that went to another
-// caller show.
-type mirror struct{ echo }
+// sourceEcho derives its HasEdges response from the request, which exposes misrouted responses.
+type sourceEcho struct{ fakeNode }
 
-func (*mirror) HasEdges(_ context.Context, _ graph.ReadOptions, _ graph.EdgeType, srcs, _ []uint64, exists []bool) (string, error) {
+func (*sourceEcho) HasEdges(_ context.Context, _ graph.ReadOptions, _ graph.EdgeType, srcs, _ []uint64, exists []bool) (string, error) {
 	if srcs[0]%7 == 0 {
 		return "", fmt.Errorf("%w: %d", graph.ErrNoEdge, srcs[0])
 	}
@@ -28,8 +27,8 @@ func (*mirror) HasEdges(_ context.Context, _ graph.ReadOptions, _ graph.EdgeType
 	return fmt.Sprint(srcs[0]), nil
 }
 
-func TestCallersOfALaneGetTheirOwnAnswers(t *testing.T) {
-	_, c := serve(t, &mirror{}, nil)
+func TestBatchedResponsesReachTheirCallers(t *testing.T) {
+	_, c := serve(t, &sourceEcho{}, nil)
 	ctx := testCtx(t)
 	var wg sync.WaitGroup
 	for caller := range uint64(32) {
@@ -41,7 +40,7 @@ func TestCallersOfALaneGetTheirOwnAnswers(t *testing.T) {
 				switch {
 				case src%7 == 0 && errors.Is(err, graph.ErrNoEdge):
 				case src%7 == 0 || err != nil || token != fmt.Sprint(src) || exists[0] != (src%2 == 0):
-					t.Errorf("asked of %d: %v, %s, %v", src, exists[0], token, err)
+					t.Errorf("wrong response for source %d: %v, %s, %v", src, exists[0], token, err)
 				}
 			}
 		})
@@ -49,11 +48,10 @@ func TestCallersOfALaneGetTheirOwnAnswers(t *testing.T) {
 	wg.Wait()
 }
 
-// What one lane carries at once is not bounded by what waits on it: a write may wait for a
-// delivery that comes behind it.
-func TestCallsOverALaneDoNotWaitForEachOther(t *testing.T) {
+// A write can depend on a delivery that arrives later on the same stream, so calls must not queue.
+func TestBatchedCallsRunConcurrently(t *testing.T) {
 	const calls = 500
-	e := &gate{arrived: make(chan struct{}, calls), open: make(chan struct{})}
+	e := &blockingWrites{arrived: make(chan struct{}, calls), open: make(chan struct{})}
 	_, c := serve(t, e, nil)
 	ctx := testCtx(t)
 	var wg sync.WaitGroup
@@ -68,28 +66,28 @@ func TestCallsOverALaneDoNotWaitForEachOther(t *testing.T) {
 		select {
 		case <-e.arrived:
 		case <-ctx.Done():
-			t.Fatal("not all calls arrived while the first were at work")
+			t.Fatal("some calls did not start while earlier ones were blocked")
 		}
 	}
 	close(e.open)
 	wg.Wait()
 }
 
-// gate holds SetCounter until it is opened.
-type gate struct {
-	echo
+// blockingWrites blocks SetCounter until open is closed.
+type blockingWrites struct {
+	fakeNode
 	arrived, open chan struct{}
 }
 
-func (g *gate) SetCounter(context.Context, graph.CounterRef, int64, int64) (string, error) {
+func (g *blockingWrites) SetCounter(context.Context, graph.CounterRef, int64, int64) (string, error) {
 	g.arrived <- struct{}{}
 	<-g.open
 	return "", nil
 }
 
-// A call that is too large for a lane is made by itself.
-func TestALargeCallIsAnswered(t *testing.T) {
-	e := &echo{}
+// A request that is too large to batch uses a unary RPC.
+func TestLargeRequest(t *testing.T) {
+	e := &fakeNode{}
 	_, c := serve(t, e, nil)
 	ms := make([]graph.Mutation, 1000)
 	for i := range ms {
@@ -97,17 +95,16 @@ func TestALargeCallIsAnswered(t *testing.T) {
 	}
 	res, token, err := c.Mutate(testCtx(t), ms, graph.WaitBoth)
 	if err != nil || len(res) != len(ms) || token != "token" {
-		t.Errorf("%d results, %q, %v", len(res), token, err)
+		t.Errorf("got %d results, token %q and error %v; want one result per mutation", len(res), token, err)
 	}
 }
 
-// Who gives up a call ends it at the node as well, so a walk that is cancelled leaves no work
-// behind on any node (CASES 16).
-func TestACallThatIsGivenUpEndsAtTheNode(t *testing.T) {
-	w := &waits{ended: make(chan error, 1), began: make(chan struct{}, 1)}
+// A canceled traversal must not leave work running on other nodes.
+func TestCancellationReachesServer(t *testing.T) {
+	w := &blockingReads{ended: make(chan error, 1), started: make(chan struct{}, 1)}
 	_, c := serve(t, w, nil)
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
-	many := make([]graph.ListRead, graph.MaxBatch) // too large for a lane
+	many := make([]graph.ListRead, graph.MaxBatch) // too large to batch
 	for i := range many {
 		many[i] = graph.ListRead{List: list, Limit: 1, Window: graph.AllTime()}
 	}
@@ -134,83 +131,81 @@ func TestACallThatIsGivenUpEndsAtTheNode(t *testing.T) {
 			_, err := call(ctx)
 			done <- err
 		}()
-		<-w.began
+		<-w.started
 		at := time.Now()
 		cancel()
 		if err := <-w.ended; !errors.Is(err, context.Canceled) {
-			t.Errorf("%s: the node: %v", name, err)
+			t.Errorf("%s: server got %v, want context.Canceled", name, err)
 		}
-		t.Logf("%s: the node knew after %v", name, time.Since(at))
+		t.Logf("%s: the server was canceled after %v", name, time.Since(at))
 		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("%s: the caller: %v", name, err)
+			t.Errorf("%s: caller got %v, want context.Canceled", name, err)
 		}
 	}
 }
 
-// A deadline goes with the call.
-func TestADeadlineGoesWithACall(t *testing.T) {
-	w := &waits{ended: make(chan error, 1), began: make(chan struct{}, 1)}
+func TestDeadlineReachesServer(t *testing.T) {
+	w := &blockingReads{ended: make(chan error, 1), started: make(chan struct{}, 1)}
 	_, c := serve(t, w, nil)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	go func() {
-		<-w.began
+		<-w.started
 		cancel()
 	}()
 	_, _ = c.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1))
 	if err := <-w.ended; err == nil {
 		t.Error("the call did not end")
 	}
-	if !w.bounded {
-		t.Error("the node knew of no deadline")
+	if !w.hadDeadline {
+		t.Error("the server's context had no deadline")
 	}
 }
 
-// waits holds reads until their context ends.
-type waits struct {
-	echo
-	began   chan struct{}
-	ended   chan error
-	bounded bool
+// blockingReads blocks reads until their context ends.
+type blockingReads struct {
+	fakeNode
+	started     chan struct{}
+	ended       chan error
+	hadDeadline bool
 }
 
-func (w *waits) hold(ctx context.Context) (string, error) {
-	_, w.bounded = ctx.Deadline()
-	w.began <- struct{}{}
+func (w *blockingReads) block(ctx context.Context) (string, error) {
+	_, w.hadDeadline = ctx.Deadline()
+	w.started <- struct{}{}
 	<-ctx.Done()
 	w.ended <- ctx.Err()
 	return "", ctx.Err()
 }
 
-func (w *waits) HasEdges(ctx context.Context, _ graph.ReadOptions, _ graph.EdgeType, _, _ []uint64, _ []bool) (string, error) {
-	return w.hold(ctx)
+func (w *blockingReads) HasEdges(ctx context.Context, _ graph.ReadOptions, _ graph.EdgeType, _, _ []uint64, _ []bool) (string, error) {
+	return w.block(ctx)
 }
 
-func (w *waits) CountEdges(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ graph.Window, _ []uint64) (string, error) {
-	return w.hold(ctx)
+func (w *blockingReads) CountEdges(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ graph.Window, _ []uint64) (string, error) {
+	return w.block(ctx)
 }
 
-func (w *waits) ReadLists(ctx context.Context, _ graph.ReadOptions, _ []graph.ListRead, _ []graph.ListRun) (string, error) {
-	return w.hold(ctx)
+func (w *blockingReads) ReadLists(ctx context.Context, _ graph.ReadOptions, _ []graph.ListRead, _ []graph.ListRun) (string, error) {
+	return w.block(ctx)
 }
 
-func (w *waits) FindPeers(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundPeers) (string, error) {
-	return w.hold(ctx)
+func (w *blockingReads) FindPeers(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ []uint64, _ []graph.FoundPeers) (string, error) {
+	return w.block(ctx)
 }
 
-// A port that stops answers what is under way, and refuses what comes so that it can be
-// made elsewhere: an orderly stop leaves no write unknown.
-func TestAPortThatStopsLeavesNoWriteUnknown(t *testing.T) {
-	e := &echo{block: make(chan struct{}), arrived: make(chan struct{}, 1)}
+// A stopping server finishes calls in flight and rejects new ones as safe to retry.
+func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
+	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 1)}
 	p, c := serve(t, e, nil)
-	p.patience = time.Minute
+	p.stopTimeout = time.Minute
 	ctx := testCtx(t)
 	set := func() error {
 		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
 		return err
 	}
-	under := make(chan error, 1)
-	go func() { under <- set() }()
+	inFlight := make(chan error, 1)
+	go func() { inFlight <- set() }()
 	<-e.arrived
 	stopped := make(chan struct{})
 	go func() {
@@ -220,23 +215,22 @@ func TestAPortThatStopsLeavesNoWriteUnknown(t *testing.T) {
 	<-p.stop
 	for range 20 {
 		if err := set(); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
-			t.Fatalf("a write to a port that stops: %v", err)
+			t.Fatalf("write during shutdown: got %v, want only ErrUnreachable", err)
 		}
 	}
-	begun := time.Now()
+	started := time.Now()
 	close(e.block)
-	if err := <-under; err != nil {
-		t.Errorf("the write that was under way: %v", err)
+	if err := <-inFlight; err != nil {
+		t.Errorf("in-flight write failed: %v", err)
 	}
 	<-stopped
-	if took := time.Since(begun); took >= p.patience {
-		t.Errorf("the stop took %v after the last call: it was forced", took)
+	if took := time.Since(started); took >= p.stopTimeout {
+		t.Errorf("Stop took %v after the last call, want a graceful stop", took)
 	}
 }
 
-// What is no call of ours is refused, and ends nothing else.
-func TestALaneRefusesWhatItDoesNotKnow(t *testing.T) {
-	_, c := serve(t, &echo{}, nil)
+func TestBadRequestDoesNotAffectOthers(t *testing.T) {
+	_, c := serve(t, &fakeNode{}, nil)
 	ctx := testCtx(t)
 	var out peerv1.DeliverResponse
 	err := c.conn.Invoke(ctx, "/peer.v1.Calls/Launch", &peerv1.DeliverRequest{}, &out)

@@ -10,22 +10,22 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// meantKey is the metadata by which a call names the node that it is meant for, as a
-// Raft stream does in its hello: a node whose data was lost comes back under its address,
-// and not as itself. A caller that does not know the node yet leaves it out.
-const meantKey = "liana-node"
+// targetNodeKey is the metadata key for the ID of the intended recipient. A node that lost its data
+// can return at the same address with a new ID, and must not respond for the old one. Callers that
+// know only an address omit the key.
+const targetNodeKey = "liana-node"
 
-// meant makes all calls of a connection name the node.
-func meant(node string) []grpc.DialOption {
-	name := func(ctx context.Context) context.Context {
-		return metadata.AppendToOutgoingContext(ctx, meantKey, node)
+// withTargetNode adds targetNodeKey to all calls on a connection.
+func withTargetNode(node string) []grpc.DialOption {
+	annotate := func(ctx context.Context) context.Context {
+		return metadata.AppendToOutgoingContext(ctx, targetNodeKey, node)
 	}
 	return []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			return invoke(name(ctx), method, req, reply, cc, opts...)
+			return invoke(annotate(ctx), method, req, reply, cc, opts...)
 		}),
 		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, stream grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-			return stream(name(ctx), desc, cc, method, opts...)
+			return stream(annotate(ctx), desc, cc, method, opts...)
 		}),
 	}
 }
@@ -33,7 +33,7 @@ func meant(node string) []grpc.DialOption {
 // asked refuses calls that are meant for another node than this one.
 func asked(node string) []grpc.ServerOption {
 	check := func(ctx context.Context) error {
-		for _, other := range metadata.ValueFromIncomingContext(ctx, meantKey) {
+		for _, other := range metadata.ValueFromIncomingContext(ctx, targetNodeKey) {
 			if other != node {
 				return ToStatus(fmt.Errorf("%w: its address is that of node %s", graph.ErrUnreachable, node))
 			}

@@ -1,0 +1,281 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"net"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/keepalive"
+
+	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/kv/shard"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/internal/connlimit"
+)
+
+// CertificateName is the DNS name that every node certificate must contain. It identifies a role
+// and not an address, because addresses change. It also keeps client certificates from the same CA
+// from being accepted.
+const CertificateName = "liana-node"
+
+const (
+	// maxMessageBytes leaves ample room for a batch of 10,000 edges with 1 KiB of properties each.
+	maxMessageBytes = 32 << 20
+	// Fixed flow control windows disable gRPC's bandwidth estimation, which sends a ping for almost
+	// every message.
+	streamWindow = 1 << 20
+	connWindow   = 4 << 20
+	// firstByteTimeout limits how long a new connection may stay silent.
+	firstByteTimeout = 5 * time.Second
+	// maxPendingConns limits the connections that have not sent their first byte.
+	maxPendingConns = 256
+	// defaultStopTimeout is how long Stop waits for calls in flight.
+	defaultStopTimeout = 2 * time.Second
+)
+
+// Server serves gRPC and Raft connections from other nodes on one address.
+type Server struct {
+	listener   net.Listener
+	log        *slog.Logger
+	acceptRaft func(net.Conn)
+	grpc       *grpc.Server
+	grpcConns  chan net.Conn
+
+	stopTimeout time.Duration
+	stop        chan struct{}
+	once        sync.Once
+	done        sync.WaitGroup
+}
+
+// Services holds the handlers of a Server. AcceptRaft takes ownership of each Raft connection,
+// which it receives unread.
+type Services struct {
+	NodeID string // Calls for other node IDs are rejected.
+	Local  Local
+	// MaxReads limits concurrent reads from all other nodes. 0 means no limit.
+	MaxReads int
+	Cluster  peerv1.ClusterServer
+	Cache    CacheAdmin // nil if the node has no cache
+	// Activity, if non-nil, reports this node's current load.
+	Activity pb.ActivityServer
+	// Tracer, if non-nil, continues the traces of forwarded requests.
+	Tracer     calltrace.Tracer
+	AcceptRaft func(net.Conn)
+}
+
+// Listen opens the peer port. A nil config disables TLS. No connection is accepted before Serve.
+func Listen(addr string, config *tls.Config, log *slog.Logger) (*Server, error) {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, fmt.Errorf("peer port: %w", err)
+	}
+	l = connlimit.NewListener(l, connlimit.Config{MaxConns: math.MaxInt, MaxUnauthenticated: maxPendingConns})
+	if config != nil {
+		l = tls.NewListener(l, config)
+	}
+	return &Server{
+		listener: l, log: log, stopTimeout: defaultStopTimeout,
+		grpcConns: make(chan net.Conn), stop: make(chan struct{}),
+	}, nil
+}
+
+// Addr returns the address that others dial.
+func (p *Server) Addr() string { return p.listener.Addr().String() }
+
+// Serve starts serving in the background until Stop is called.
+func (p *Server) Serve(s Services) {
+	p.acceptRaft = s.AcceptRaft
+	reads := &turnstile{most: int64(s.MaxReads), log: p.log}
+	p.grpc = grpc.NewServer(append(asked(s.NodeID), grpc.ChainUnaryInterceptor(reads.pass),
+		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
+		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
+	)...)
+	local := &calls{local: s.Local}
+	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
+	peerv1.RegisterCallsServer(p.grpc, local)
+	peerv1.RegisterLaneServer(p.grpc, &carrier{calls: local, reads: reads, stop: p.stop, trace: s.Tracer})
+	peerv1.RegisterAuditServer(p.grpc, &checkServer{local: s.Local})
+	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
+	peerv1.RegisterCacheServer(p.grpc, &cacheCalls{local: s.Local, copies: s.Cache})
+	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.stop})
+	if s.Activity != nil {
+		pb.RegisterActivityServer(p.grpc, s.Activity)
+	}
+	p.done.Go(func() {
+		// Serve returns when the listener is closed.
+		_ = p.grpc.Serve(&grpcListener{p: p, closed: make(chan struct{})})
+	})
+	p.done.Go(p.accept)
+}
+
+func (p *Server) accept() {
+	for {
+		conn, err := p.listener.Accept()
+		if err != nil {
+			if errors.Is(err, net.ErrClosed) {
+				return
+			}
+			p.log.Warn("failed to accept a peer connection", "error", err)
+			select {
+			case <-time.After(50 * time.Millisecond): // out of file descriptors
+				continue
+			case <-p.stop:
+				return
+			}
+		}
+		p.done.Go(func() { p.route(conn) })
+	}
+}
+
+// route passes a new connection to Raft or gRPC, depending on its first byte.
+func (p *Server) route(conn net.Conn) {
+	first := make([]byte, 1)
+	_ = conn.SetReadDeadline(time.Now().Add(firstByteTimeout))
+	_, err := io.ReadFull(conn, first)
+	if err != nil || conn.SetReadDeadline(time.Time{}) != nil {
+		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) { // neither a port check nor an eviction
+			p.log.Warn("rejected a peer connection", "from", conn.RemoteAddr().String(), "error", err)
+		}
+		_ = conn.Close()
+		return
+	}
+	connlimit.From(conn).MarkAuthenticated() // With TLS, the read has verified the certificate.
+	peeked := &peekedConn{Conn: conn, peeked: first}
+	if first[0] == shard.HandshakeMagic[0] {
+		p.acceptRaft(peeked)
+		return
+	}
+	select {
+	case p.grpcConns <- peeked:
+	case <-p.stop:
+		_ = conn.Close()
+	}
+}
+
+// Stop closes the port. It waits briefly for calls in flight before it cancels them.
+func (p *Server) Stop() {
+	p.once.Do(func() {
+		close(p.stop)
+		_ = p.listener.Close()
+		if p.grpc != nil {
+			t := time.AfterFunc(p.stopTimeout, p.grpc.Stop)
+			p.grpc.GracefulStop()
+			t.Stop()
+		}
+	})
+	p.done.Wait()
+}
+
+// stoppableClusterServer cancels map watches when the server stops. They never end by themselves
+// and would delay every shutdown.
+type stoppableClusterServer struct {
+	peerv1.ClusterServer
+	stop <-chan struct{}
+}
+
+func (w *stoppableClusterServer) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	go func() {
+		defer cancel()
+		select {
+		case <-w.stop:
+		case <-ctx.Done():
+		}
+	}()
+	return w.ClusterServer.WatchMap(req, &watchStream{stream, ctx})
+}
+
+type watchStream struct {
+	peerv1.Cluster_WatchMapServer
+	ctx context.Context
+}
+
+func (w *watchStream) Context() context.Context { return w.ctx }
+
+// peekedConn replays bytes that were already read from a connection.
+type peekedConn struct {
+	net.Conn
+	peeked []byte
+}
+
+func (c *peekedConn) Read(b []byte) (int, error) {
+	if len(c.peeked) > 0 {
+		n := copy(b, c.peeked)
+		c.peeked = c.peeked[n:]
+		return n, nil
+	}
+	return c.Conn.Read(b)
+}
+
+// grpcListener yields the connections that route assigns to gRPC.
+type grpcListener struct {
+	p      *Server
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (l *grpcListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.p.grpcConns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *grpcListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+func (l *grpcListener) Addr() net.Addr { return l.p.listener.Addr() }
+
+// DialFunc connects to an address. A nil DialFunc uses TCP.
+type DialFunc func(ctx context.Context, addr string) (net.Conn, error)
+
+// TLSConfigFunc returns the TLS configuration for a new connection, so that renewed certificates
+// take effect. A nil function or result disables TLS.
+type TLSConfigFunc func() *tls.Config
+
+// dialer opens connections to peer ports.
+type dialer struct {
+	dialFunc DialFunc
+	tls      TLSConfigFunc
+}
+
+func (d dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := d.connect(ctx, addr)
+	if err != nil || d.tls == nil {
+		return conn, err
+	}
+	config := d.tls()
+	if config == nil {
+		return conn, nil
+	}
+	secure := tls.Client(conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return secure, nil
+}
+
+func (d dialer) connect(ctx context.Context, addr string) (net.Conn, error) {
+	if d.dialFunc != nil {
+		return d.dialFunc(ctx, addr)
+	}
+	return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+}
