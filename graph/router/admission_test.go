@@ -1,4 +1,4 @@
-package router
+package router_test
 
 import (
 	"context"
@@ -8,7 +8,10 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/counter"
 )
 
@@ -20,7 +23,7 @@ func (noTimeToQueue) Deadline() (time.Time, bool) { return time.Now(), true }
 func saturateLimiter(t *testing.T, l *admission.Limiter) {
 	t.Helper()
 	permit, err := l.Acquire(t.Context(), 1<<20)
-	must(t, err)
+	graphtest.Must(t, err)
 	t.Cleanup(permit.Release)
 }
 
@@ -33,17 +36,17 @@ func edgesFromOneSource(edgeType graph.EdgeType, n int) []graph.Mutation {
 }
 
 func TestEveryWriteNeedsAdmission(t *testing.T) {
-	for _, r := range []*Router{newRouters(t, 1, nil)[0], newRouters(t, 2, nil)[0]} {
+	for _, r := range []*router.Router{storetest.NewNode(t, true, nil).Router(), storetest.NewPair(t).Routers[0]} {
 		like, _ := r.Meta().Schema().EdgeTypeByID(1)
 		ctx, key := noTimeToQueue{t.Context()}, graph.CounterRef{Key: "k"}
 		errs := map[string]error{}
 
-		saturateLimiter(t, r.admission.batch)
+		saturateLimiter(t, r.BatchLimiter())
 		_, _, errs["batch"] = r.Mutate(ctx, edgesFromOneSource(like.ID, 500), graph.WaitBoth)
 		_, token, err := r.Mutate(t.Context(), edgesFromOneSource(like.ID, 1), graph.WaitBoth)
-		must(t, err) // Small writes do not queue behind batches.
+		graphtest.Must(t, err) // Small writes do not queue behind batches.
 
-		saturateLimiter(t, r.admission.small)
+		saturateLimiter(t, r.SmallLimiter())
 		_, _, errs["Mutate"] = r.Mutate(ctx, edgesFromOneSource(like.ID, 2), graph.WaitBoth)
 		_, _, errs["IncrBy"] = r.IncrBy(ctx, []graph.Increment{{Counter: key, Delta: 1}}, "")
 		_, errs["SetCounter"] = r.SetCounter(ctx, key, 1, 0)
@@ -64,33 +67,33 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 }
 
 func TestWriteThatWaitsForALeaderHoldsNoPermit(t *testing.T) {
-	r := newRouters(t, 1, nil)[0]
+	r := storetest.NewNode(t, true, nil).Router()
 	var inFlight []int
-	_, _, err := r.batch(t.Context(), 100, toWrite, func(int) uint32 { return 0 }, func(context.Context, Service, []int) (string, []int, error) {
-		if inFlight = append(inFlight, r.admission.batch.Stats().InFlight); len(inFlight) == 1 {
+	_, _, err := r.WriteToShardZero(t.Context(), 100, func(context.Context, router.Service, []int) (string, []int, error) {
+		if inFlight = append(inFlight, r.BatchLimiter().Stats().InFlight); len(inFlight) == 1 {
 			return "", nil, graph.ErrUnreachable
 		}
 		return "", nil, nil
 	})
-	must(t, err)
+	graphtest.Must(t, err)
 	if inFlight[0] != 100 || inFlight[1] != 0 {
 		t.Errorf("items in flight by attempt: %v, want [100 0]", inFlight)
 	}
 }
 
 func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
-	r := newRouters(t, 1, nil)[0]
-	follow, _ := r.meta.Schema().EdgeType("follow")
+	r := storetest.NewNode(t, true, nil).Router()
+	follow, _ := r.Meta().Schema().EdgeType("follow")
 	_, _, err := r.Mutate(t.Context(), edgesFromOneSource(follow.ID, 500), graph.WaitBoth)
-	must(t, err)
+	graphtest.Must(t, err)
 	traverse := func(ctx context.Context, depth int) error {
 		q := query.TraverseQuery{Start: graph.Vertex{Type: follow.From, ID: 1}, Steps: []query.Step{{Type: follow.ID, Window: graph.AllTime()}}, Depth: depth}
 		_, err := r.Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error { return nil })
 		return err
 	}
-	must(t, traverse(t.Context(), 2))
-	r.admission.queries = admission.NewSlots(0)
-	must(t, traverse(t.Context(), 1))
+	graphtest.Must(t, traverse(t.Context(), 2))
+	r.SetQuerySlots(0)
+	graphtest.Must(t, traverse(t.Context(), 1))
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	if err := traverse(ctx, 2); !errors.Is(err, context.DeadlineExceeded) {
@@ -107,8 +110,8 @@ func TestValidationDoesNotAllocatePerItem(t *testing.T) {
 		ins[i].Counter.Key = "k"
 	}
 	allocs := testing.AllocsPerRun(10, func() {
-		must(t, g.NormalizeMutations(g.Schema(), ms))
-		must(t, g.ValidateIncrements(ins, ""))
+		graphtest.Must(t, g.NormalizeMutations(g.Schema(), ms))
+		graphtest.Must(t, g.ValidateIncrements(ins, ""))
 	})
 	if allocs > 500 {
 		t.Errorf("%v allocations for 2,000 items", allocs)

@@ -1,4 +1,4 @@
-package router
+package router_test
 
 import (
 	"errors"
@@ -6,25 +6,27 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 )
 
 // newTownAfterRestore returns two nodes, of which node 0 has not learned of a restore. That is the
 // state of a gateway, and of a node that has just joined.
-func newTownAfterRestore(t *testing.T) []*Router {
-	return newRouters(t, 2, func(node int, c *store.Config) {
+func newTownAfterRestore(t *testing.T) []*router.Router {
+	return storetest.NewPair(t, func(node int, c *store.Config) {
 		if node == 1 {
 			c.Timeline = graph.NextTimeline(c.Timeline)
 		}
-	})
+	}).Routers[:]
 }
 
 // keyLedBy returns a counter in a shard that the node leads.
-func keyLedBy(tn []*Router, node int) graph.CounterRef {
+func keyLedBy(tn []*router.Router, node int) graph.CounterRef {
 	for i := 0; ; i++ {
-		if c := (graph.CounterRef{Key: fmt.Sprint(i)}); int(tn[0].meta.ShardOf(c.Slot()))%2 == node {
+		if c := (graph.CounterRef{Key: fmt.Sprint(i)}); int(tn[0].Meta().ShardOf(c.Slot()))%2 == node {
 			return c
 		}
 	}
@@ -33,12 +35,12 @@ func keyLedBy(tn []*Router, node int) graph.CounterRef {
 func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 	tn := newTownAfterRestore(t)
 	r, key := tn[0], keyLedBy(tn, 1)
-	r.leaders[r.Meta().ShardOf(key.Slot())].Store(&r.cfg.Self)
+	r.AssumeLocalLeader(r.Meta().ShardOf(key.Slot()))
 	results, token, err := r.IncrBy(t.Context(), []graph.Increment{{Counter: key, Delta: 1}}, "")
 	if err != nil || results[0].Value != 1 {
 		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
 	}
-	empty := graph.Token{Timeline: 77} // as returned if all mutations are rejected
+	empty := graph.Token{Timeline: storetest.Timeline} // as returned if all mutations are rejected
 	for _, token := range []string{token, empty.Encode()} {
 		if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
 			t.Errorf("read with token %s: %v", token, err)
@@ -60,7 +62,7 @@ func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 
 func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	tn := newTownAfterRestore(t)
-	r, keys, old := tn[0], []graph.CounterRef{keyLedBy(tn, 1)}, tn[0].meta.Timeline()
+	r, keys, old := tn[0], []graph.CounterRef{keyLedBy(tn, 1)}, tn[0].Meta().Timeline()
 	results, err := r.EditCounters(t.Context(), []graph.CounterEdit{{Counter: keys[0], Kind: counter.Add, Value: 1}})
 	if err != nil {
 		t.Fatal(err)

@@ -3,28 +3,14 @@ package store
 import (
 	"context"
 	"math/rand"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 )
-
-func TestBackfillRowsComeBack(t *testing.T) {
-	b := codec.BackfillCursors{{codec.DerivedName{Vertex: 1, Metric: 2}, codec.PrefixOf(graph.Vertex{Type: 2, ID: 7})}, {codec.DerivedName{Vertex: 3, Metric: 4}, codec.VertexPrefix{}}}
-	back, err := codec.DecodeBackfills(b.Encode())
-	graphtest.Must(t, err)
-	if !slices.Equal(back, b) {
-		t.Errorf("%+v, want %+v", back, b)
-	}
-	if _, err := codec.DecodeBackfills(b.Encode()[:20]); err == nil {
-		t.Error("a row that is cut short was read")
-	}
-}
 
 // The counter is declared on a store that is written to, is stopped in the middle, and
 // goes on by itself.

@@ -252,3 +252,22 @@ func (w *world) setDelivering(on bool) {
 		}
 	}
 }
+
+func (w *world) addAll(ms []graph.Mutation) {
+	w.t.Helper()
+	for len(ms) > 0 {
+		n := min(len(ms), graph.MaxBatch)
+		w.mutate(ms[:n]...)
+		ms = ms[n:]
+	}
+}
+
+// eventually waits for a condition.
+func eventually(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("never: %s", what)
+		}
+	}
+}

@@ -172,31 +172,6 @@ func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
 	}
 }
 
-func TestTheSuccessorOfASchema(t *testing.T) {
-	parse := func(text string) *graph.Schema {
-		s, err := graph.ParseSchema([]byte("vertices: [{name: a, id: 1}]\nedges: [" + text + "]\n"))
-		graphtest.Must(t, err)
-		return s
-	}
-	one, two := parse("{name: x, id: 1, from: a, to: a}"), parse("{name: x, id: 1, from: a, to: a}, {name: y, id: 2, from: a, to: a}")
-	other := parse("{name: x, id: 1, from: a, to: a}, {name: z, id: 2, from: a, to: a}")
-	now, err := one.Successor(two)
-	graphtest.Must(t, err)
-	if now.Version != 2 || two.Version != 1 {
-		t.Errorf("versions %d and %d", now.Version, two.Version)
-	}
-	for _, same := range []*graph.Schema{two, now} {
-		if got, err := now.Successor(same); err != nil || got != now {
-			t.Errorf("%v, %v", got, err)
-		}
-	}
-	for _, bad := range []*graph.Schema{other, one} { // another type under a number; one too few
-		if _, err := now.Successor(bad); !errors.Is(err, graph.ErrSchema) {
-			t.Errorf("%v", err)
-		}
-	}
-}
-
 // Repairs wait until every stream has arrived, so an idle stream must catch up as well.
 func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 	var want uint64

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"testing"
 
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 )
@@ -42,19 +41,5 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 	w.delete(like, 1, 2)
 	if n := w.g.Space().DeletedBytes(); n != 2*16 {
 		t.Errorf("%d bytes count as deleted, want 16 for each end of the edge", n)
-	}
-}
-
-func TestTrimmingAChangeLogAlwaysMakesProgress(t *testing.T) {
-	const mib = 1 << 20
-	r := codec.LogRetention{Written: 15 * mib, Marks: []codec.LogMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}}}
-	for _, want := range []uint64{11 * mib, 7 * mib, 3 * mib, 3 * mib} {
-		if bounds, ok := r.Reduced(0.5); ok {
-			r.Bounds = bounds
-			r.Advance(4, 0)
-		}
-		if got := r.Written - r.Marks[0].Written; got != want {
-			t.Fatalf("the log has %d bytes, want %d", got, want)
-		}
 	}
 }

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -240,24 +239,4 @@ edges: [{name: like, id: 1, from: user, to: note}, {name: follow, id: 2, from: u
 		}
 	}
 	w.cfg.Schema = nil
-}
-
-func TestBadSchemasAreRefused(t *testing.T) {
-	for i, text := range []string{
-		"", "a: 1", "vertices: []", "vertices: [{name: user, id: 1}]\nedges: [{name: like, id: 1, from: user, to: note}]",
-		"vertices: [{name: User, id: 1}]\nedges: [{name: like, id: 1, from: User, to: User}]",
-		"vertices: [{name: user, id: 0}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-		"vertices: [{name: user, id: 1, colour: red}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-		"vertices: [{name: user, id: 1}, {name: user, id: 2}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-		"vertices: [{name: user, id: 1, ids: thick}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 65}]}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 1, derived: {sum: like, over: like}}]}]\nedges: [{name: like, id: 1, from: user, to: user}]",
-	} {
-		if _, err := graph.ParseSchema([]byte(text)); !errors.Is(err, graph.ErrSchema) {
-			t.Errorf("schema %d: %v", i, err)
-		}
-	}
-	if s, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML())); err != nil || fmt.Sprint(s.YAML()) != graph.DefaultSchema().YAML() {
-		t.Errorf("the default schema does not come back: %v", err)
-	}
 }

@@ -1,40 +1,432 @@
-package watch
+package watch_test
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"math/rand"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/graph/watch"
 )
 
-// What a node cannot name today it may know tomorrow, while others keep the batch.
-func TestABatchIsFormedAnewAfterAnError(t *testing.T) {
-	b := &changeBatch{changes: []graph.Change{{Kind: graph.EdgeAdded}}}
-	var err error
-	form := func(*graph.Change) (any, error) { return "form", err }
-	err = graph.ErrNotFresh
-	if _, got := b.formed(form); !errors.Is(got, err) {
-		t.Errorf("error %v, want %v", got, err)
+// replay puts what a watch tells into a copy. It is strict: nothing may come twice, or out
+// of order.
+type replay struct {
+	t testing.TB
+
+	mu       sync.Mutex
+	edges    graphtest.Model
+	counters map[graph.CounterRef]int64
+	last     map[graph.Slot]uint64
+	token    string
+	told     int
+	beats    int
+}
+
+func newReplay(t testing.TB) *replay {
+	return &replay{t: t, edges: graphtest.Model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]uint64{}}
+}
+
+func (f *replay) take(w watch.Batch) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i := range w.Changes {
+		if err := f.put(&w.Changes[i]); err != nil {
+			f.t.Error(err)
+			return err
+		}
 	}
-	err = nil
-	if forms, err := b.formed(form); err != nil || len(forms) != 1 || forms[0] != "form" {
-		t.Errorf("then %v, %v", forms, err)
+	if len(w.Changes) == 0 {
+		f.beats++
+	}
+	f.told += len(w.Changes)
+	f.token = w.Token
+	return nil
+}
+
+func (f *replay) put(c *graph.Change) error {
+	slot := c.Slot()
+	if last := f.last[slot]; c.Position < last || c.Position == last && c.Kind != graph.CounterChanged {
+		return fmt.Errorf("slot %d: position %d after %d", slot, c.Position, last)
+	}
+	f.last[slot] = c.Position
+	if c.Kind == graph.CounterChanged {
+		f.counters[c.Counter] = c.Value
+		if c.Gone {
+			delete(f.counters, c.Counter)
+		}
+		return nil
+	}
+	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}
+	old, there := f.edges[k]
+	if there == (c.Kind == graph.EdgeAdded) || there && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
+		return fmt.Errorf("%+v is told of %+v (%v)", *c, old, there)
+	}
+	if c.Kind == graph.EdgeDeleted {
+		delete(f.edges, k)
+	} else {
+		f.edges[k] = edgelist.Edge{Time: c.Edge.Time, Props: append([]byte(nil), c.Edge.Props...)}
+	}
+	return nil
+}
+
+func (f *replay) size() (edges, told int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.edges), f.told
+}
+
+// same reports whether the copy is the model.
+func (f *replay) same(m graphtest.Model) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.edges) != len(m) {
+		return false
+	}
+	for k, e := range m {
+		if got, ok := f.edges[k]; !ok || got.Time != e.Time || string(got.Props) != string(e.Props) {
+			return false
+		}
+	}
+	return true
+}
+
+type watcher interface {
+	Watch(ctx context.Context, q watch.Query, tell func(watch.Batch) error) error
+}
+
+// follow watches with one of several watchers, is cut at random and goes on with the token,
+// until stop.
+func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from ...watcher) {
+	for n := 0; ctx.Err() == nil; n++ {
+		most := 100 + 5*n // a busy machine needs longer for what there is
+		short, cancel := context.WithTimeout(ctx, time.Duration(1+rng.Intn(most))*time.Millisecond)
+		f.mu.Lock()
+		q.Token = f.token
+		f.mu.Unlock()
+		err := from[n%len(from)].Watch(short, q, f.take)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && !graph.CanRetryRead(err) {
+			f.t.Errorf("watch: %v", err)
+			return
+		}
 	}
 }
 
-func FuzzWatchToken(f *testing.F) {
-	t := ResumeToken{Timeline: 3, Places: []RangePosition{{0, 7, 5}, {8, graph.NumSlots - 1, 1 << 40}}}
-	f.Add(t.Encode())
-	f.Add("")
-	f.Fuzz(func(t *testing.T, text string) {
-		got, err := ParseResumeToken(text)
-		if err != nil || got == nil {
-			return
+// A watch replayed into an empty model gives the state, from either node, over any number of
+// resumptions; so does one that began with the oldest changes later.
+func TestAWatchTellsTheState(t *testing.T) {
+	g := storetest.NewRandomGraph(t, 0, 31)
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	f := newReplay(t)
+	wg.Go(func() {
+		f.follow(ctx, rand.New(rand.NewSource(1)), watch.Query{Start: watch.StartOldest}, g.Routers[0], g.Routers[1])
+	})
+	views, _ := g.Nodes[0].Store.Schema().Metric(g.Vertex("note", 1).Type, "views")
+	want := map[graph.CounterRef]int64{}
+	for step := range 60 {
+		ms := make([]graph.Mutation, 1+g.Rand.Intn(40))
+		for i := range ms {
+			ms[i] = graphtest.RandomMutation(g.Rand, []graph.EdgeType{g.Like, g.Follow})
+			g.Model.Apply(ms[i])
 		}
-		again, err := ParseResumeToken(got.Encode())
-		if err != nil || fmt.Sprint(*again) != fmt.Sprint(*got) {
-			t.Fatalf("%q: %+v, %+v, %v", text, got, again, err)
+		_, _, err := g.Routers[step%2].Mutate(ctx, ms, graph.WaitForward)
+		graphtest.Must(t, err)
+		c := graph.CounterRef{Vertex: g.Vertex("note", 1+uint64(g.Rand.Intn(9))), Metric: views.ID}
+		_, _, err = g.Routers[step%2].IncrBy(ctx, []graph.Increment{{Counter: c, Delta: 3}}, "")
+		graphtest.Must(t, err)
+		want[c] += 3
+	}
+	late := newReplay(t)
+	wg.Go(func() {
+		late.follow(ctx, rand.New(rand.NewSource(2)), watch.Query{Start: watch.StartOldest}, g.Routers[1], g.Routers[0])
+	})
+	for _, f := range []*replay{f, late} {
+		storetest.Eventually(t, "the copy is the model", func() bool { return f.same(g.Model) })
+		storetest.Eventually(t, "the counters are", func() bool {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			for c, v := range want {
+				if f.counters[c] != v {
+					return false
+				}
+			}
+			return true
+		})
+	}
+}
+
+// Splits, also of what was split off, and watches that come to them late with old tokens.
+func TestWatchesGoOnOverSplits(t *testing.T) {
+	for seed := range int64(3) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { watchOverSplits(t, seed) })
+	}
+}
+
+func watchOverSplits(t *testing.T, seed int64) {
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 + int(seed) })
+	r := w.Router()
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	rng := rand.New(rand.NewSource(seed))
+	live, late := newReplay(t), newReplay(t)
+	wg.Go(func() {
+		live.follow(ctx, rand.New(rand.NewSource(seed)), watch.Query{Start: watch.StartOldest}, r)
+	})
+	types := []graph.EdgeType{w.EdgeType("like"), w.EdgeType("follow")}
+	m := graphtest.Model{}
+	write := func(n int) {
+		for range n {
+			ms := make([]graph.Mutation, 1+rng.Intn(30))
+			for i := range ms {
+				ms[i] = graphtest.RandomMutation(rng, types)
+				m.Apply(ms[i])
+			}
+			_, _, err := r.Mutate(ctx, ms, graph.WaitForward)
+			graphtest.Must(t, err)
+		}
+	}
+	// The late one has a token of before all splits.
+	half, stop := context.WithCancel(ctx)
+	must1 := func(err error) {
+		if !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+	}
+	must1(r.Watch(half, watch.Query{}, func(x watch.Batch) error { stop(); return late.take(x) }))
+	for child := uint32(w.Config.Shards); child < uint32(w.Config.Shards)+6; child++ {
+		write(10)
+		w.SplitRandomShard(rng, child)
+		write(5)
+	}
+	wg.Go(func() { late.follow(ctx, rand.New(rand.NewSource(seed+9)), watch.Query{}, r) })
+	fresh := newReplay(t) // it has no token, and wants all that there is
+	wg.Go(func() {
+		fresh.follow(ctx, rand.New(rand.NewSource(seed+19)), watch.Query{Start: watch.StartOldest}, r)
+	})
+	for _, f := range []*replay{live, late, fresh} {
+		storetest.Eventually(t, "the copy is the model", func() bool { return f.same(m) })
+	}
+}
+
+func TestAWatchHeedsItsFilter(t *testing.T) {
+	g := storetest.NewRandomGraph(t, 400, 32)
+	one := g.Vertex("user", 2)
+	note := g.Vertex("note", 1).Type
+	for name, c := range map[string]struct {
+		f    watch.Filter
+		want func(k graphtest.EdgeKey) bool
+	}{
+		"type":   {watch.Filter{EdgeTypes: []graph.EdgeType{g.Like}}, func(k graphtest.EdgeKey) bool { return k.Type == g.Like }},
+		"vertex": {watch.Filter{Vertex: &one}, func(k graphtest.EdgeKey) bool { return k.Src == 2 || k.Dst == 2 && k.Type == g.Follow }},
+		"ends":   {watch.Filter{VertexTypes: []graph.VertexType{note}}, func(k graphtest.EdgeKey) bool { return k.Type == g.Like }},
+		"nobody": {watch.Filter{Kinds: []graph.ChangeKind{graph.CounterChanged}}, func(graphtest.EdgeKey) bool { return false }},
+	} {
+		want := graphtest.Model{}
+		for k, e := range g.Model {
+			if c.want(k) {
+				want[k] = e
+			}
+		}
+		f := newReplay(t)
+		ctx, cancel := context.WithCancel(context.Background())
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			q := watch.Query{Start: watch.StartOldest, Filter: c.f, Heartbeat: 100 * time.Millisecond}
+			if err := g.Routers[0].Watch(ctx, q, f.take); !errors.Is(err, context.Canceled) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+		storetest.Eventually(t, name, func() bool { return f.same(want) })
+		storetest.Eventually(t, "a heartbeat", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.beats > 1 })
+		cancel()
+		wg.Wait()
+	}
+}
+
+// An edge of a type that is declared while somebody watches is told once, too.
+func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
+	w := storetest.NewNode(t, true, nil)
+	f := newReplay(t)
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		if err := w.Router().Watch(ctx, watch.Query{Heartbeat: 100 * time.Millisecond}, f.take); !errors.Is(err, context.Canceled) {
+			t.Error(err)
 		}
 	})
+	storetest.Eventually(t, "the watch begins", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.beats > 0 })
+	w.Store.ObserveSchema(graphtest.WithFriends())
+	add := []graph.Mutation{{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: 2, Time: 1}}
+	storetest.Eventually(t, "the shards have the schema", func() bool {
+		res, _, err := w.Store.Mutate(ctx, add, graph.WaitForward)
+		return err == nil && res[0].Err == nil
+	})
+	w.Mutate(add...) // Repeating the write waits for its inverse edge.
+	w.Mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1, Dst: 9, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 2, Dst: 9, Time: 1})
+	storetest.Eventually(t, "what came last is told", func() bool { edges, _ := f.size(); return edges >= 3 })
+	if edges, told := f.size(); edges != 3 || told != 3 {
+		t.Errorf("%d edges are told by %d changes, want 3", edges, told)
+	}
+}
+
+func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1; c.Retain = graph.Retention{Entries: 10} })
+	follow := w.EdgeType("follow")
+	token := ""
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	err := w.Router().Watch(ctx, watch.Query{}, func(x watch.Batch) error { token = x.Token; return errors.New("enough") })
+	if err == nil || token == "" {
+		t.Fatal(err)
+	}
+	dst := uint64(1)
+	storetest.Eventually(t, "trimmed", func() bool {
+		ms := make([]graph.Mutation, 100)
+		for i := range ms {
+			dst++
+			ms[i] = graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1, Dst: dst, Time: 1}
+		}
+		w.Mutate(ms...)
+		b, err := w.Store.ChangeBounds(0)
+		graphtest.Must(t, err)
+		return b.Floor > 0
+	})
+	b, err := w.Store.ChangeBounds(0)
+	graphtest.Must(t, err)
+	err = w.Router().Watch(ctx, watch.Query{Token: token}, func(watch.Batch) error { return nil })
+	var trimmed *graph.TrimmedError
+	if !errors.As(err, &trimmed) || !errors.Is(err, graph.ErrTrimmed) || trimmed.Oldest != b.Floor {
+		t.Errorf("%v, the log begins past %d", err, b.Floor)
+	}
+	// Another timeline, and what is no token.
+	other := watch.ResumeToken{Timeline: 1, Places: []watch.RangePosition{{0, graph.NumSlots - 1, 0}}}
+	if err := w.Router().Watch(ctx, watch.Query{Token: other.Encode()}, nil); !errors.Is(err, graph.ErrOldTimeline) {
+		t.Error(err)
+	}
+	var bad *graph.InvalidError
+	slots := watch.ResumeToken{Timeline: w.Store.Timeline()}
+	for s := range graph.Slot(graph.NumSlots) {
+		slots.Places = append(slots.Places, watch.RangePosition{First: s, Last: s, Pos: 1 << 40})
+	}
+	if err := w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+		t.Errorf("a token with a place for each slot: %v", err)
+	}
+	if err := w.Router().Watch(ctx, watch.Query{Token: token[1:]}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+		t.Error(err)
+	}
+}
+
+// A watch that stops taking what it is told holds up no other, and no write; and it finds
+// all of it when it goes on.
+func TestAWatchThatStallsHoldsUpNobody(t *testing.T) {
+	w := storetest.NewNode(t, true, nil)
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	go1 := make(chan struct{})
+	stalled, healthy := newReplay(t), newReplay(t)
+	wg.Go(func() {
+		_ = w.Router().Watch(ctx, watch.Query{Start: watch.StartOldest}, func(x watch.Batch) error {
+			if len(x.Changes) > 0 {
+				<-go1
+			}
+			return stalled.take(x)
+		})
+	})
+	wg.Go(func() { _ = w.Router().Watch(ctx, watch.Query{Start: watch.StartOldest}, healthy.take) })
+	like := w.EdgeType("like")
+	m := graphtest.Model{}
+	for i := range 20 {
+		ms := make([]graph.Mutation, 1000)
+		for j := range ms {
+			ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(1 + i*1000 + j), Dst: uint64(1 + j%7), Time: int64(1 + i)}
+			m.Apply(ms[j])
+		}
+		w.Mutate(ms...)
+	}
+	storetest.Eventually(t, "the healthy one has all", func() bool { return healthy.same(m) })
+	if n, _ := stalled.size(); n > 0 {
+		t.Errorf("the stalled one took %d", n)
+	}
+	close(go1)
+	storetest.Eventually(t, "so has the other, later", func() bool { return stalled.same(m) })
+}
+
+// A shard is split while a watch that is behind reads its log.
+func TestAWatchThatIsBehindASplit(t *testing.T) {
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	r := w.Router()
+	like := w.EdgeType("like")
+	const calls, each = 10, 200
+	for i := range calls {
+		ms := make([]graph.Mutation, each)
+		for j := range ms {
+			ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(1 + i*each + j), Dst: 1, Time: 1, Props: bytes.Repeat([]byte("p"), 200)}
+		}
+		w.Mutate(ms...)
+	}
+	var once sync.Once
+	fs := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+		if want.After != graph.ChangesNow {
+			once.Do(func() { graphtest.Must(t, w.Store.Split(ctx, 0, 1, graphtest.HalfSlot)) })
+		}
+		return r.ChangeRows(ctx, want)
+	})
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	told := 0
+	_ = fs.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
+		if told += len(p.Changes); told >= calls*each {
+			cancel()
+		}
+		return nil
+	})
+	if told != calls*each {
+		t.Errorf("%d changes are told, want %d", told, calls*each)
+	}
+}
+
+// A watch that is behind is answered by a replica that is further behind, and then nobody
+// writes.
+func TestAWatchAsksAReplicaThatIsBehind(t *testing.T) {
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	w.Add(w.EdgeType("like"), 1, 2, 3)
+	var late sync.Once
+	fs := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+		rows, err := w.Store.ChangeRows(ctx, want)
+		if want.After == 0 {
+			late.Do(func() { rows.Rows, rows.Through = nil, 0 })
+		}
+		return rows, err
+	})
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	told := 0
+	_ = fs.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
+		if told += len(p.Changes); told > 0 {
+			cancel()
+		}
+		return nil
+	})
+	if told != 1 {
+		t.Errorf("%d changes are told, want 1", told)
+	}
 }

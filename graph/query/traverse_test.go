@@ -1,12 +1,11 @@
-package store
+package query_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand"
+	"os"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -14,80 +13,12 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
-	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
-// stingy is a node that answers a part of what it is asked for, as one whose calls are at
-// their bounds.
-type stingy struct {
-	router.Service
-	mu  *sync.Mutex
-	rng *rand.Rand
-}
-
-func (s stingy) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	n := 1 + s.rng.Intn(len(reads))
-	token, err := s.Service.ReadLists(ctx, ro, reads[:n], runs[:n])
-	if last := &runs[n-1]; len(last.Peers) > 1 {
-		k := 1 + s.rng.Intn(len(last.Peers)-1)
-		last.Peers, last.Times, last.More = last.Peers[:k], last.Times[:k], true
-	}
-	return token, err
-}
-
-// wander is a random graph over two nodes with small pages, beside its model.
-type wander struct {
-	*town
-	model        graphtest.Model
-	like, follow graph.EdgeType
-	rng          *rand.Rand
-	ro           graph.ReadOptions
-}
-
-func newWander(t *testing.T, edges int, seed int64) *wander {
-	t.Helper()
-	small := edgelist.DefaultOptions()
-	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
-	wd := &wander{town: newTown(t, func(_ int, c *Config) { c.Lists = small }), model: graphtest.Model{}, rng: rand.New(rand.NewSource(seed))}
-	for i, cfg := range wd.configs {
-		plain, mu, rng := cfg.Service, new(sync.Mutex), rand.New(rand.NewSource(int64(i)))
-		cfg.Service = func(node string) (router.Service, error) {
-			s, err := plain(node)
-			return stingy{s, mu, rng}, err
-		}
-		wd.routers[i] = router.New(cfg)
-	}
-	wd.like, wd.follow = wd.nodes[0].edgeType("like"), wd.nodes[0].edgeType("follow")
-	for edges > 0 {
-		ms := make([]graph.Mutation, min(edges, 500))
-		for i := range ms {
-			m := graphtest.RandomMutation(wd.rng, []graph.EdgeType{wd.like, wd.follow})
-			m.Src, m.Dst = 1+uint64(wd.rng.Intn(40)), 1+uint64(wd.rng.Intn(60))
-			if wd.rng.Intn(3) == 0 {
-				m.Dst = 1 + uint64(wd.rng.Intn(3)) // some are liked by many
-			}
-			wd.model.Apply(m)
-			ms[i] = m
-		}
-		edges -= len(ms)
-		_, token, err := wd.routers[0].Mutate(context.Background(), ms, graph.WaitBoth)
-		graphtest.Must(t, err)
-		wd.ro = graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
-	}
-	wd.ro = graph.ReadOptions{Level: graph.Linearizable}
-	return wd
-}
-
-func (wd *wander) vertex(name string, id uint64) graph.Vertex {
-	t, _ := wd.nodes[0].g.Schema().VertexType(name)
-	return graph.Vertex{Type: t, ID: id}
-}
-
 // list is a list of the model in an order and a window.
-func (wd *wander) list(l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
-	es := slices.DeleteFunc(wd.model.List(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
+func list(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
+	es := slices.DeleteFunc(g.Model.List(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
 	if o >= graph.IDAscending {
 		slices.SortFunc(es, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
 	}
@@ -99,15 +30,15 @@ func (wd *wander) list(l graph.ListKey, o graph.Order, w graph.Window) []edgelis
 
 // reach is a traversal of the model: depths of what is reached, and how many lists a
 // step's limit cut.
-func (wd *wander) reach(q query.TraverseQuery) (depths map[graph.Vertex]int, cut int) {
-	s := wd.nodes[0].g.Schema()
+func reach(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[graph.Vertex]int, cut int) {
+	s := g.Nodes[0].Store.Schema()
 	depths = map[graph.Vertex]int{q.Start: 0}
 	at := []graph.Vertex{q.Start}
 	for d := 1; d <= q.Depth; d++ {
 		st := q.Steps[min(d, len(q.Steps))-1]
 		var next []graph.Vertex
 		for _, x := range at {
-			es := wd.list(graph.ListKey{Vertex: x, Type: st.Type, Dir: st.Dir}, st.Order, st.Window)
+			es := list(g, graph.ListKey{Vertex: x, Type: st.Type, Dir: st.Dir}, st.Order, st.Window)
 			if len(es) > st.Limit {
 				es = es[:st.Limit]
 				cut++
@@ -126,37 +57,37 @@ func (wd *wander) reach(q query.TraverseQuery) (depths map[graph.Vertex]int, cut
 	return depths, cut
 }
 
-func (wd *wander) randomSteps() []query.Step {
+func randomSteps(g *storetest.RandomGraph) []query.Step {
 	steps := [][]query.Step{
-		{{Type: wd.follow}},
-		{{Type: wd.follow, Dir: graph.In}},
-		{{Type: wd.follow}, {Type: wd.follow, Dir: graph.In}},
-		{{Type: wd.like}, {Type: wd.like, Dir: graph.In}},
-		{{Type: wd.follow}, {Type: wd.like}},
-	}[wd.rng.Intn(5)]
+		{{Type: g.Follow}},
+		{{Type: g.Follow, Dir: graph.In}},
+		{{Type: g.Follow}, {Type: g.Follow, Dir: graph.In}},
+		{{Type: g.Like}, {Type: g.Like, Dir: graph.In}},
+		{{Type: g.Follow}, {Type: g.Like}},
+	}[g.Rand.Intn(5)]
 	steps = slices.Clone(steps)
 	for i := range steps {
-		steps[i].Order, steps[i].Window, steps[i].Limit = graph.Order(wd.rng.Intn(4)), graph.AllTime(), 1+wd.rng.Intn(80)
-		if steps[i].Order < graph.IDAscending && wd.rng.Intn(3) == 0 {
-			steps[i].Window.Since = int64(wd.rng.Intn(2000))
+		steps[i].Order, steps[i].Window, steps[i].Limit = graph.Order(g.Rand.Intn(4)), graph.AllTime(), 1+g.Rand.Intn(80)
+		if steps[i].Order < graph.IDAscending && g.Rand.Intn(3) == 0 {
+			steps[i].Window.Since = int64(g.Rand.Intn(2000))
 		}
 	}
 	return steps
 }
 
 func TestTraverseReachesWhatTheModelDoes(t *testing.T) {
-	wd := newWander(t, 1500, 11)
+	g := storetest.NewRandomGraph(t, 1500, 11)
 	cuts := 0
 	for i := range 60 {
-		q := query.TraverseQuery{Start: wd.vertex("user", 1+uint64(wd.rng.Intn(45))), Steps: wd.randomSteps()}
+		q := query.TraverseQuery{Start: g.Vertex("user", 1+uint64(g.Rand.Intn(45))), Steps: randomSteps(g)}
 		q.Depth = len(q.Steps)
 		if len(q.Steps) == 1 {
-			q.Depth += wd.rng.Intn(4)
+			q.Depth += g.Rand.Intn(4)
 		}
-		want, cut := wd.reach(q)
+		want, cut := reach(g, q)
 		got := map[graph.Vertex]int{}
 		depth := 0
-		end, err := wd.routers[i%2].Traverse(context.Background(), wd.ro, q, func(rs []query.Reached) error {
+		end, err := g.Routers[i%2].Traverse(context.Background(), linearizable, q, func(rs []query.Reached) error {
 			for _, x := range rs {
 				if _, twice := got[x.Vertex]; twice || x.Depth < depth {
 					t.Fatalf("%+v: %v at depth %d after %d, twice: %v", q, x.Vertex, x.Depth, depth, twice)
@@ -191,8 +122,8 @@ func TestTraverseReachesWhatTheModelDoes(t *testing.T) {
 }
 
 func TestTraverseSaysWhichLimitEndedIt(t *testing.T) {
-	wd := newWander(t, 1000, 12)
-	step := []query.Step{{Type: wd.follow, Window: graph.AllTime()}}
+	g := storetest.NewRandomGraph(t, 1000, 12)
+	step := []query.Step{{Type: g.Follow, Window: graph.AllTime()}}
 	for _, c := range []struct {
 		q    query.TraverseQuery
 		by   query.CutBy
@@ -200,11 +131,11 @@ func TestTraverseSaysWhichLimitEndedIt(t *testing.T) {
 	}{
 		{query.TraverseQuery{Steps: step, Depth: 4, Limit: 7}, query.CutByLimit, 7},
 		{query.TraverseQuery{Steps: step, Depth: 4, MaxEdges: 9}, query.CutByMaxEdges, 9},
-		{query.TraverseQuery{Steps: []query.Step{{Type: wd.follow, Window: graph.AllTime(), Limit: 2}}, Depth: 1}, query.CutByStep, 2},
+		{query.TraverseQuery{Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Limit: 2}}, Depth: 1}, query.CutByStep, 2},
 	} {
-		c.q.Start = wd.vertex("user", 5)
+		c.q.Start = g.Vertex("user", 5)
 		n := 0
-		end, err := wd.routers[0].Traverse(context.Background(), wd.ro, c.q, func(rs []query.Reached) error { n += len(rs); return nil })
+		end, err := g.Routers[0].Traverse(context.Background(), linearizable, c.q, func(rs []query.Reached) error { n += len(rs); return nil })
 		graphtest.Must(t, err)
 		if n > c.most || n == 0 || len(end.Cuts) == 0 || end.Cuts[len(end.Cuts)-1].By != c.by {
 			t.Errorf("%+v: %d vertices, %+v", c.q, n, end.Cuts)
@@ -229,9 +160,9 @@ func (r *rounds) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 // What the followed of somebody like is one round a hop, however many they are, and few more
 // where their lists are longer.
 func TestAHopIsOneRound(t *testing.T) {
-	w := newWorld(t, true, nil)
-	follow, like := w.edgeType("follow"), w.edgeType("like")
-	user, _ := w.g.Schema().VertexType("user")
+	w := storetest.NewNode(t, true, nil)
+	follow, like := w.EdgeType("follow"), w.EdgeType("like")
+	user, _ := w.Store.Schema().VertexType("user")
 	const friends = 600
 	for _, c := range []struct {
 		start   uint64
@@ -246,11 +177,11 @@ func TestAHopIsOneRound(t *testing.T) {
 				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: friend, Dst: 1 + uint64(k), Time: int64(1 + k)})
 			}
 		}
-		w.addAll(ms)
-		of := &rounds{Lister: w.g}
+		w.MutateAll(ms)
+		of := &rounds{Lister: w.Store}
 		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}}}
 		reached := 0
-		end, err := query.Traverse(context.Background(), w.g.Metadata, of, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+		end, err := query.Traverse(context.Background(), w.Store.Metadata, of, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
 		graphtest.Must(t, err)
 		if reached != friends+c.likes || len(end.Cuts) > 0 || end.Edges != friends*(1+c.likes) {
 			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Cuts)
@@ -262,22 +193,22 @@ func TestAHopIsOneRound(t *testing.T) {
 }
 
 func TestBadTraversalsAreRefused(t *testing.T) {
-	wd := newWander(t, 10, 13)
-	follow, like := query.Step{Type: wd.follow, Window: graph.AllTime()}, query.Step{Type: wd.like, Window: graph.AllTime()}
-	user := wd.vertex("user", 1)
+	g := storetest.NewRandomGraph(t, 10, 13)
+	follow, like := query.Step{Type: g.Follow, Window: graph.AllTime()}, query.Step{Type: g.Like, Window: graph.AllTime()}
+	user := g.Vertex("user", 1)
 	for field, q := range map[string]query.TraverseQuery{
 		"steps":          {Start: user},
 		"start.id":       {Start: graph.Vertex{Type: user.Type}, Steps: []query.Step{follow}},
-		"start.type":     {Start: wd.vertex("note", 1), Steps: []query.Step{follow}},
+		"start.type":     {Start: g.Vertex("note", 1), Steps: []query.Step{follow}},
 		"steps[1].type":  {Start: user, Steps: []query.Step{like, follow}},
 		"steps[0].type":  {Start: user, Steps: []query.Step{like}, Depth: 2},
 		"depth":          {Start: user, Steps: []query.Step{follow}, Depth: query.MaxDepth + 1},
 		"limit":          {Start: user, Steps: []query.Step{follow}, Limit: -1},
 		"max_edges":      {Start: user, Steps: []query.Step{follow}, MaxEdges: query.MaxTraverseEdges + 1},
-		"steps[0].limit": {Start: user, Steps: []query.Step{{Type: wd.follow, Window: graph.AllTime(), Limit: -1}}},
-		"steps[0].order": {Start: user, Steps: []query.Step{{Type: wd.follow, Window: graph.AllTime(), Order: 9}}},
+		"steps[0].limit": {Start: user, Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Limit: -1}}},
+		"steps[0].order": {Start: user, Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Order: 9}}},
 	} {
-		_, err := wd.routers[0].Traverse(context.Background(), wd.ro, q, nil)
+		_, err := g.Routers[0].Traverse(context.Background(), linearizable, q, nil)
 		var bad *graph.InvalidError
 		if !errors.As(err, &bad) || bad.Field != field {
 			t.Errorf("%s: %v", field, err)
@@ -285,19 +216,10 @@ func TestBadTraversalsAreRefused(t *testing.T) {
 	}
 }
 
-func (w *world) addAll(ms []graph.Mutation) {
-	w.t.Helper()
-	for len(ms) > 0 {
-		n := min(len(ms), graph.MaxBatch)
-		w.mutate(ms[:n]...)
-		ms = ms[n:]
-	}
-}
-
 func TestCase15TraverseThroughABigVertexSaysWhenItCut(t *testing.T) {
-	w := newWorld(t, true, nil)
-	follow := w.edgeType("follow")
-	user, _ := w.g.Schema().VertexType("user")
+	w := storetest.NewNode(t, true, nil)
+	follow := w.EdgeType("follow")
+	user, _ := w.Store.Schema().VertexType("user")
 	for i, n := range []int{1001, 5000} {
 		hub := uint64(100_000 * (i + 1))
 		var ms []graph.Mutation
@@ -305,31 +227,31 @@ func TestCase15TraverseThroughABigVertexSaysWhenItCut(t *testing.T) {
 		for k := range n {
 			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: hub, Dst: hub + 1 + uint64(k), Time: int64(2 + k)})
 		}
-		w.addAll(ms)
+		w.MutateAll(ms)
 		l := graph.ListKey{Vertex: graph.Vertex{Type: user, ID: hub}, Type: follow, Dir: graph.Out}
 		for _, limit := range []int{10, 1000, 0, query.MaxStepLimit} {
 			q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: hub}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: limit}}}
 			reached := 0
-			end, err := w.router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+			end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
 			graphtest.Must(t, err)
 			most := end.Query.Steps[0].Limit
 			if reached != min(most, n) || (len(end.Cuts) > 0) != (n > most) {
 				t.Errorf("limit %d of %d: %d reached, cuts %+v", limit, n, reached, end.Cuts)
 			}
-			if c := w.count(l, graph.AllTime()); c != uint64(n) || !w.has(follow, hub, hub+1) {
+			if c := w.Count(l, graph.AllTime()); c != uint64(n) || !w.Has(follow, hub, hub+1) {
 				t.Errorf("limit %d: count %d of %d", limit, c, n)
 			}
 		}
-		if got := w.list(graph.ListQuery{List: l, PageSize: 7, Window: graph.AllTime()}); len(got) != n {
+		if got := w.List(graph.ListQuery{List: l, PageSize: 7, Window: graph.AllTime()}); len(got) != n {
 			t.Errorf("paging reached %d of %d", len(got), n)
 		}
 	}
 }
 
 func TestCase16TraversalIsBounded(t *testing.T) {
-	w := newWorld(t, true, nil)
-	follow := w.edgeType("follow")
-	user, _ := w.g.Schema().VertexType("user")
+	w := storetest.NewNode(t, true, nil)
+	follow := w.EdgeType("follow")
+	user, _ := w.Store.Schema().VertexType("user")
 	var ms []graph.Mutation
 	edge := func(a, b uint64) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: a, Dst: b, Time: int64(len(ms) + 1)})
@@ -343,13 +265,13 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 	edge(1002, 1001)
 	edge(1003, 1003)
 	many := 50_000
-	if long() {
+	if os.Getenv("LIANA_LONG") != "" {
 		many = 1_000_000
 	}
 	for k := range many {
 		edge(2000, 10_000+uint64(k))
 	}
-	w.addAll(ms)
+	w.MutateAll(ms)
 	steps := []query.Step{{Type: follow, Window: graph.AllTime()}}
 	for _, c := range []struct {
 		name         string
@@ -367,7 +289,7 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 		seen := map[uint64]bool{}
 		begun := time.Now()
 		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: steps, Depth: c.depth, Limit: c.limit}
-		end, err := w.router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error {
+		end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error {
 			for _, x := range rs {
 				if seen[x.Vertex.ID] || x.Depth > c.deepest {
 					t.Errorf("%s: %v", c.name, x)
@@ -387,7 +309,7 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 	defer cancel()
 	q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: 2000}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}}, Limit: query.MaxReached}
 	told := 0
-	_, err := w.router().Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error {
+	_, err := w.Router().Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error {
 		told++
 		cancel()
 		return nil
@@ -395,44 +317,4 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || told != 1 {
 		t.Errorf("cancelled: %v after it told %d times", err, told)
 	}
-}
-
-// A node that is asked for much stops soon after nobody waits for the answer.
-func TestReadsOfManyListsStopWithTheirContext(t *testing.T) {
-	w := newWorld(t, true, nil)
-	follow := w.edgeType("follow")
-	user, _ := w.g.Schema().VertexType("user")
-	var ms []graph.Mutation
-	for k := range uint64(3000) {
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1, Dst: 2 + k, Time: int64(k + 1)})
-	}
-	w.addAll(ms)
-	ended := &endsAfter{Context: context.Background(), left: 3}
-	reads := []graph.ListRead{{List: graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 1}, Type: follow, Dir: graph.Out}, Window: graph.AllTime(), Limit: 3000}}
-	runs := make([]graph.ListRun, 1)
-	if _, err := w.g.ReadLists(ended, graph.ReadOptions{}, reads, runs); !errors.Is(err, context.Canceled) || len(runs[0].Peers) > 3*looks {
-		t.Errorf("read: %v after %d edges", err, len(runs[0].Peers))
-	}
-	peers := make([]uint64, 3000)
-	for i := range peers {
-		peers[i] = uint64(i + 1)
-	}
-	ended.left = 2
-	found := make([]graph.FoundPeers, 1)
-	if _, err := w.g.FindPeers(ended, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, peers, found); !errors.Is(err, context.Canceled) || len(found[0].At) > 2*looks {
-		t.Errorf("find: %v after %d peers", err, len(found[0].At))
-	}
-}
-
-// endsAfter is a context that has ended when it was looked at a number of times.
-type endsAfter struct {
-	context.Context
-	left int
-}
-
-func (c *endsAfter) Err() error {
-	if c.left--; c.left < 0 {
-		return context.Canceled
-	}
-	return nil
 }

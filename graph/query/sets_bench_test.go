@@ -1,4 +1,4 @@
-package store
+package query_test
 
 import (
 	"context"
@@ -6,18 +6,19 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/query"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 // Who among the 500 people that I follow liked a note with a million likes, a fifth of them.
 func BenchmarkFriendsWhoLiked(b *testing.B) {
-	w := newWorld(b, false, nil)
-	like, follow := w.edgeType("like"), w.edgeType("follow")
+	w := storetest.NewNode(b, false, nil)
+	like, follow := w.EdgeType("like"), w.EdgeType("follow")
 	const likes, friends = 1_000_000, 500
 	id := func(i int) uint64 { return 1 + graph.Mix64(uint64(i))>>2 }
 	var ms []graph.Mutation
 	put := func(m graph.Mutation) {
 		if ms = append(ms, m); len(ms) == graph.MaxBatch {
-			w.mutate(ms...)
+			w.Mutate(ms...)
 			ms = ms[:0]
 		}
 	}
@@ -31,14 +32,14 @@ func BenchmarkFriendsWhoLiked(b *testing.B) {
 		}
 		put(graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 42, Dst: friend, Time: int64(i + 1)})
 	}
-	w.mutate(ms...)
-	user, _ := w.g.Schema().VertexType("user")
-	note, _ := w.g.Schema().VertexType("note")
+	w.Mutate(ms...)
+	user, _ := w.Store.Schema().VertexType("user")
+	note, _ := w.Store.Schema().VertexType("note")
 	q := query.SetQuery{
 		Op: query.Intersect, PageSize: 100,
 		A: query.SetSide{List: graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 42}, Type: follow, Dir: graph.Out}, Window: graph.AllTime()}, B: query.SetSide{List: graph.ListKey{Vertex: graph.Vertex{Type: note, ID: 7}, Type: like, Dir: graph.In}, Window: graph.AllTime()},
 	}
-	r := w.router()
+	r := w.Router()
 	for b.Loop() {
 		page, err := r.Combine(context.Background(), graph.ReadOptions{}, q)
 		if err != nil || len(page.Members) != friends/5 {

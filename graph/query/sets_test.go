@@ -1,4 +1,4 @@
-package store
+package query_test
 
 import (
 	"context"
@@ -11,11 +11,12 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 // set is the answer to a set query by the model.
-func (wd *wander) set(q query.SetQuery) []query.SetMember {
-	a, b := wd.list(q.A.List, graph.NewestFirst, q.A.Window), wd.list(q.B.List, graph.NewestFirst, q.B.Window)
+func set(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
+	a, b := list(g, q.A.List, graph.NewestFirst, q.A.Window), list(g, q.B.List, graph.NewestFirst, q.B.Window)
 	timesA, timesB := timesOf(a), timesOf(b)
 	drive := a
 	if q.Op == query.Intersect && len(b) < len(a) {
@@ -48,27 +49,27 @@ func timesOf(es []edgelist.Edge) map[uint64]int64 {
 
 func has(times map[uint64]int64, id uint64) bool { _, ok := times[id]; return ok }
 
-func (wd *wander) randomSide(op query.SetOp) query.SetSide {
+func randomSide(g *storetest.RandomGraph, op query.SetOp) query.SetSide {
 	s := query.SetSide{Window: graph.AllTime()}
-	switch wd.rng.Intn(3) {
+	switch g.Rand.Intn(3) {
 	case 0:
-		s.List = graph.ListKey{Vertex: wd.vertex("user", 1+uint64(wd.rng.Intn(42))), Type: wd.follow, Dir: graph.Out}
+		s.List = graph.ListKey{Vertex: g.Vertex("user", 1+uint64(g.Rand.Intn(42))), Type: g.Follow, Dir: graph.Out}
 	case 1:
-		s.List = graph.ListKey{Vertex: wd.vertex("user", 1+uint64(wd.rng.Intn(5))), Type: wd.follow, Dir: graph.In}
+		s.List = graph.ListKey{Vertex: g.Vertex("user", 1+uint64(g.Rand.Intn(5))), Type: g.Follow, Dir: graph.In}
 	default:
-		s.List = graph.ListKey{Vertex: wd.vertex("note", 1+uint64(wd.rng.Intn(5))), Type: wd.like, Dir: graph.In}
+		s.List = graph.ListKey{Vertex: g.Vertex("note", 1+uint64(g.Rand.Intn(5))), Type: g.Like, Dir: graph.In}
 	}
-	if op != query.Union && wd.rng.Intn(3) == 0 {
-		s.Window.Until = int64(wd.rng.Intn(3000))
+	if op != query.Union && g.Rand.Intn(3) == 0 {
+		s.Window.Until = int64(g.Rand.Intn(3000))
 	}
 	return s
 }
 
 // pages reads a set page by page.
-func (wd *wander) pages(t *testing.T, q query.SetQuery) (got []query.SetMember, short int) {
+func pages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got []query.SetMember, short int) {
 	t.Helper()
 	for i := 0; ; i++ {
-		page, err := wd.routers[i%2].Combine(context.Background(), wd.ro, q)
+		page, err := g.Routers[i%2].Combine(context.Background(), linearizable, q)
 		graphtest.Must(t, err)
 		if len(page.Members) > q.PageSize {
 			t.Fatalf("%+v: a page of %d", q, len(page.Members))
@@ -87,14 +88,14 @@ func (wd *wander) pages(t *testing.T, q query.SetQuery) (got []query.SetMember, 
 }
 
 func TestSetsAreThoseOfTheModel(t *testing.T) {
-	wd := newWander(t, 2000, 21)
+	g := storetest.NewRandomGraph(t, 2000, 21)
 	short := 0
 	for range 150 {
-		op := query.SetOp(1 + wd.rng.Intn(3))
-		q := query.SetQuery{Op: op, A: wd.randomSide(op), B: wd.randomSide(op), PageSize: 1 + wd.rng.Intn(20), MaxEdges: 1 + wd.rng.Intn(60)}
-		got, n := wd.pages(t, q)
+		op := query.SetOp(1 + g.Rand.Intn(3))
+		q := query.SetQuery{Op: op, A: randomSide(g, op), B: randomSide(g, op), PageSize: 1 + g.Rand.Intn(20), MaxEdges: 1 + g.Rand.Intn(60)}
+		got, n := pages(g, t, q)
 		short += n
-		if want := wd.set(q); fmt.Sprint(got) != fmt.Sprint(want) {
+		if want := set(g, q); fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("%+v:\n%v, want\n%v", q, got, want)
 		}
 	}
@@ -104,20 +105,20 @@ func TestSetsAreThoseOfTheModel(t *testing.T) {
 }
 
 func TestIntersectManyIsTheModel(t *testing.T) {
-	wd := newWander(t, 2000, 22)
+	g := storetest.NewRandomGraph(t, 2000, 22)
 	full := 0
 	for i := range 60 {
-		q := query.ManyQuery{A: wd.randomSide(query.Intersect), Window: graph.AllTime(), Limit: 1 + wd.rng.Intn(30), MaxEdges: query.MaxSetEdges}
-		if wd.rng.Intn(3) == 0 {
-			q.Window.Since = int64(wd.rng.Intn(2000))
+		q := query.ManyQuery{A: randomSide(g, query.Intersect), Window: graph.AllTime(), Limit: 1 + g.Rand.Intn(30), MaxEdges: query.MaxSetEdges}
+		if g.Rand.Intn(3) == 0 {
+			q.Window.Since = int64(g.Rand.Intn(2000))
 		}
-		for range 1 + wd.rng.Intn(20) {
-			q.Lists = append(q.Lists, graph.ListKey{Vertex: wd.vertex("note", 1+uint64(wd.rng.Intn(60))), Type: wd.like, Dir: graph.In})
+		for range 1 + g.Rand.Intn(20) {
+			q.Lists = append(q.Lists, graph.ListKey{Vertex: g.Vertex("note", 1+uint64(g.Rand.Intn(60))), Type: g.Like, Dir: graph.In})
 		}
-		got, _, err := wd.routers[i%2].IntersectMany(context.Background(), wd.ro, q)
+		got, _, err := g.Routers[i%2].IntersectMany(context.Background(), linearizable, q)
 		graphtest.Must(t, err)
 		for j, l := range q.Lists {
-			want := wd.set(query.SetQuery{Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window}})
+			want := set(g, query.SetQuery{Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window}})
 			more := len(want) > q.Limit
 			if more {
 				want = want[:q.Limit]
@@ -133,10 +134,10 @@ func TestIntersectManyIsTheModel(t *testing.T) {
 	}
 	// With little effort it says that there may be more.
 	q := query.ManyQuery{
-		A: query.SetSide{List: graph.ListKey{Vertex: wd.vertex("user", 1), Type: wd.follow, Dir: graph.In}, Window: graph.AllTime()}, Window: graph.AllTime(), MaxEdges: 1,
-		Lists: []graph.ListKey{{wd.vertex("note", 1), wd.like, graph.In}},
+		A: query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.In}, Window: graph.AllTime()}, Window: graph.AllTime(), MaxEdges: 1,
+		Lists: []graph.ListKey{{g.Vertex("note", 1), g.Like, graph.In}},
 	}
-	got, _, err := wd.routers[0].IntersectMany(context.Background(), wd.ro, q)
+	got, _, err := g.Routers[0].IntersectMany(context.Background(), linearizable, q)
 	graphtest.Must(t, err)
 	if !got[0].More {
 		t.Errorf("cut after one edge: %+v", got[0])
@@ -144,25 +145,25 @@ func TestIntersectManyIsTheModel(t *testing.T) {
 }
 
 func TestBadSetQueriesAreRefused(t *testing.T) {
-	wd := newWander(t, 10, 23)
-	a := query.SetSide{List: graph.ListKey{Vertex: wd.vertex("user", 1), Type: wd.follow, Dir: graph.Out}, Window: graph.AllTime()}
-	liked := query.SetSide{List: graph.ListKey{Vertex: wd.vertex("user", 1), Type: wd.like, Dir: graph.Out}, Window: graph.AllTime()}
+	g := storetest.NewRandomGraph(t, 10, 23)
+	a := query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.Out}, Window: graph.AllTime()}
+	liked := query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Like, Dir: graph.Out}, Window: graph.AllTime()}
 	window := query.SetSide{List: a.List, Window: graph.Window{Since: 1, Until: 2}}
 	for field, q := range map[string]query.SetQuery{
 		"op":          {A: a, B: a},
 		"b.type":      {Op: query.Intersect, A: a, B: liked},
-		"a.vertex.id": {Op: query.Intersect, A: query.SetSide{List: graph.ListKey{Type: wd.follow, Vertex: graph.Vertex{Type: a.List.Vertex.Type}}}, B: a},
+		"a.vertex.id": {Op: query.Intersect, A: query.SetSide{List: graph.ListKey{Type: g.Follow, Vertex: graph.Vertex{Type: a.List.Vertex.Type}}}, B: a},
 		"a.window":    {Op: query.Union, A: window, B: a},
 		"page_size":   {Op: query.Union, A: a, B: a, PageSize: graph.MaxPageSize + 1},
 		"max_edges":   {Op: query.Union, A: a, B: a, MaxEdges: -1},
 		"page_token":  {Op: query.Union, A: a, B: a, PageToken: "x"},
 		"token":       {Op: query.Intersect, A: a, B: a},
 	} {
-		ro := wd.ro
+		ro := linearizable
 		if field == "token" {
 			ro = graph.ReadOptions{Token: "x"}
 		}
-		_, err := wd.routers[0].Combine(context.Background(), ro, q)
+		_, err := g.Routers[0].Combine(context.Background(), ro, q)
 		var bad *graph.InvalidError
 		if !errors.As(err, &bad) || bad.Field != field {
 			t.Errorf("%s: %v", field, err)
@@ -170,19 +171,19 @@ func TestBadSetQueriesAreRefused(t *testing.T) {
 	}
 	// A token of another query, or of a listing, is none of this one.
 	q := query.SetQuery{Op: query.Intersect, A: a, B: a}
-	key := wd.nodes[0].g.PageKey()
+	key := g.Nodes[0].Store.PageKey()
 	token := query.SetCursor{ID: 7}.Encode(key, &q)
 	q.PageToken = token
-	if _, err := wd.routers[0].Combine(context.Background(), wd.ro, q); err != nil {
+	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err != nil {
 		t.Errorf("its own: %v", err)
 	}
 	q.Op = query.Union
-	if _, err := wd.routers[0].Combine(context.Background(), wd.ro, q); err == nil {
+	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err == nil {
 		t.Error("the token of an intersection went on with a union")
 	}
 	lq := graph.ListQuery{List: a.List, Window: graph.AllTime()}
 	q.PageToken = graph.PageCursor{ID: 7}.Encode(key, &lq)
-	if _, err := wd.routers[0].Combine(context.Background(), wd.ro, q); err == nil {
+	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err == nil {
 		t.Error("the token of a listing went on with a union")
 	}
 }

@@ -1,4 +1,4 @@
-package store
+package graph_test
 
 import (
 	"math/rand"

@@ -1,0 +1,44 @@
+package codec
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+)
+
+func FuzzRetained(f *testing.F) {
+	r := LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 6, Age: time.Second}, Written: 9, Marks: []LogMark{{1, 2, 3}, {5, 2, 9}}}
+	f.Add(r.Encode())
+	f.Add([]byte{RetainedVersion, 0, 0, 0})
+	f.Fuzz(func(t *testing.T, row []byte) {
+		r, err := DecodeLogRetention(row)
+		if err != nil {
+			if !errors.Is(err, kv.ErrCorruption) {
+				t.Error(err)
+			}
+			return
+		}
+		again, err := DecodeLogRetention(r.Encode())
+		if err != nil || fmt.Sprint(again) != fmt.Sprint(r) {
+			t.Fatalf("%+v came back as %+v, %v", r, again, err)
+		}
+	})
+}
+
+func TestTrimmingAChangeLogAlwaysMakesProgress(t *testing.T) {
+	const mib = 1 << 20
+	r := LogRetention{Written: 15 * mib, Marks: []LogMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}}}
+	for _, want := range []uint64{11 * mib, 7 * mib, 3 * mib, 3 * mib} {
+		if bounds, ok := r.Reduced(0.5); ok {
+			r.Bounds = bounds
+			r.Advance(4, 0)
+		}
+		if got := r.Written - r.Marks[0].Written; got != want {
+			t.Fatalf("the log has %d bytes, want %d", got, want)
+		}
+	}
+}

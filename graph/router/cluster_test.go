@@ -1,0 +1,195 @@
+package router_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+func TestRoutersAnswerLikeTheModel(t *testing.T) {
+	pair := storetest.NewPair(t)
+	ctx := context.Background()
+	rng := rand.New(rand.NewSource(5))
+	like, follow := pair.Nodes[0].EdgeType("like"), pair.Nodes[0].EdgeType("follow")
+	m, last := graphtest.Model{}, ""
+	for step := range 80 {
+		r := pair.Routers[step%2]
+		ms := make([]graph.Mutation, 1+rng.Intn(30))
+		want := make([]graph.Outcome, len(ms))
+		for i := range ms {
+			ms[i] = graphtest.RandomMutation(rng, []graph.EdgeType{like, follow})
+			want[i] = m.Apply(ms[i])
+		}
+		res, token, err := r.Mutate(ctx, ms, graph.WaitBoth)
+		graphtest.Must(t, err)
+		for i := range res {
+			if res[i].Outcome != want[i] || res[i].Err != nil {
+				t.Fatalf("step %d, %+v: %+v, want %v", step, ms[i], res[i], want[i])
+			}
+		}
+		last = token
+		// The other router reads what was written, on both ends.
+		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: last}
+		compareTown(t, pair.Routers[1-step%2], m, ms, ro)
+	}
+}
+
+// compareTown reads the ends of mutations and compares them with the model.
+func compareTown(t *testing.T, r *router.Router, m graphtest.Model, ms []graph.Mutation, ro graph.ReadOptions) {
+	t.Helper()
+	ctx := context.Background()
+	var lists []graph.ListKey
+	for _, mu := range ms {
+		def, _ := r.Meta().Schema().EdgeTypeByID(mu.Type)
+		lists = append(lists, def.ForwardList(mu.Src), def.InverseList(mu.Dst))
+		exists := make([]bool, 1)
+		_, err := r.HasEdges(ctx, ro, mu.Type, []uint64{mu.Src}, []uint64{mu.Dst}, exists)
+		graphtest.Must(t, err)
+		if _, want := m[graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}]; exists[0] != want {
+			t.Fatalf("%+v: has is %v", mu, exists[0])
+		}
+	}
+	counts := make([]uint64, len(lists))
+	_, err := r.CountEdges(ctx, ro, lists, graph.AllTime(), counts)
+	graphtest.Must(t, err)
+	for i, l := range lists {
+		want := m.List(l)
+		page, err := r.ListEdges(ctx, ro, graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 1000, Window: graph.AllTime()})
+		graphtest.Must(t, err)
+		if !graphtest.SameEdges(page.Edges, want) || counts[i] != uint64(len(want)) {
+			t.Fatalf("list %v: %d edges, counted %d, want %d", l, len(page.Edges), counts[i], len(want))
+		}
+	}
+}
+
+// A call that did not reach the other node is made again; one whose answer was lost
+// is not, where it was a write without a request id (RULES B5).
+func TestRuleB5_OnlyWhatIsSafeIsMadeAgain(t *testing.T) {
+	pair := storetest.NewPair(t)
+	ctx := context.Background()
+	like := pair.Nodes[0].EdgeType("like")
+	src := pair.UserOn(1)
+	var calls atomic.Int64 // deliveries go the same way
+	unreachable := func() error {
+		if calls.Add(1) <= 3 {
+			return fmt.Errorf("refused: %w", graph.ErrUnreachable)
+		}
+		return nil
+	}
+	pair.Fail.Store(&unreachable)
+	res, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 1}}, graph.WaitForward)
+	graphtest.Must(t, err)
+	if res[0].Outcome != graph.Changed || calls.Load() < 4 {
+		t.Fatalf("%+v after %d calls", res[0], calls.Load())
+	}
+	lost := func() error { return graph.ErrConnectionLost }
+	pair.Fail.Store(&lost)
+	res, _, err = pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 2}}, graph.WaitForward)
+	graphtest.Must(t, err)
+	if res[0].Outcome != graph.Unknown {
+		t.Fatalf("%+v, want an unknown outcome", res[0])
+	}
+}
+
+func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
+	pair := storetest.NewPair(t)
+	ctx := context.Background()
+	var ins []graph.Increment
+	for i := range 40 {
+		ins = append(ins, graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint("k", i)}, Delta: 1})
+	}
+	var calls atomic.Int64
+	flaky := func() error {
+		if calls.Add(1) <= 2 {
+			return graph.ErrConnectionLost
+		}
+		return nil
+	}
+	pair.Fail.Store(&flaky)
+	res, _, err := pair.Routers[0].IncrBy(ctx, ins, "id-1")
+	graphtest.Must(t, err)
+	again, _, err := pair.Routers[1].IncrBy(ctx, ins, "id-1")
+	graphtest.Must(t, err)
+	for i := range ins {
+		if res[i].Err != nil || res[i].Value != 1 || again[i].Value != 1 || again[i].Err != nil {
+			t.Fatalf("%d: %+v, repeated %+v", i, res[i], again[i])
+		}
+	}
+	if calls.Load() < 3 {
+		t.Fatal("no answer was lost")
+	}
+	// An answer is lost, and the next attempt refused: that does not say that nothing was changed.
+	refused := func() error {
+		if calls.Add(1) == 1 {
+			return graph.ErrConnectionLost
+		}
+		return shard.ErrBusy
+	}
+	pair.Fail.Store(&refused)
+	for n := range 2 { // of counters on both nodes, and on the other alone
+		calls.Store(0)
+		some := ins
+		for n == 1 && len(some) > 1 {
+			if some = some[1:]; pair.Nodes[0].Store.ShardOf(some[0].Counter.Slot())%2 == 1 {
+				some = some[:1]
+			}
+		}
+		res, _, err := pair.Routers[0].IncrBy(ctx, some, fmt.Sprint("id-2", n))
+		for i := range res {
+			if e := res[i].Err; e != nil && !graph.IsOutcomeUnknown(e) {
+				t.Errorf("%d of %d: %v, want an unknown outcome", i, len(some), e)
+			}
+		}
+		if err != nil && !graph.IsOutcomeUnknown(err) || calls.Load() < 2 {
+			t.Errorf("%d counters: %v after %d calls", len(some), err, calls.Load())
+		}
+	}
+}
+
+// A shard without a leader is waited for, but no longer than the caller waits.
+func TestACallWithoutALeaderEnds(t *testing.T) {
+	pair := storetest.NewPair(t)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+	defer cancel()
+	var calls atomic.Int64
+	gone := func() error {
+		if calls.Add(1) == 5 {
+			cancel()
+		}
+		return fmt.Errorf("refused: %w", graph.ErrUnreachable)
+	}
+	pair.Fail.Store(&gone)
+	_, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: pair.Nodes[0].EdgeType("like"), Src: pair.UserOn(1), Dst: 1}}, graph.WaitForward)
+	if !errors.Is(err, graph.ErrUnreachable) {
+		t.Fatalf("%v", err)
+	}
+}
+
+// Edges without a time get it where their shard is led: a router whose clock is an hour
+// ahead gives none that the others would refuse.
+func TestAWrongClockOfTheRouterIsNobodysMistake(t *testing.T) {
+	pair := storetest.NewPair(t, func(node int, c *store.Config) {
+		if node == 0 {
+			c.Now = func() time.Time { return time.Now().Add(time.Hour) }
+		}
+	})
+	like := pair.Nodes[0].EdgeType("like")
+	for src := range uint64(16) { // over all shards
+		res, _, err := pair.Routers[0].Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src + 1, Dst: 1}}, graph.WaitForward)
+		graphtest.Must(t, err)
+		if res[0].Outcome != graph.Changed {
+			t.Errorf("edge of %d: %+v", src+1, res[0])
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package graph_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+)
+
+func TestTheSuccessorOfASchema(t *testing.T) {
+	parse := func(text string) *graph.Schema {
+		s, err := graph.ParseSchema([]byte("vertices: [{name: a, id: 1}]\nedges: [" + text + "]\n"))
+		graphtest.Must(t, err)
+		return s
+	}
+	one, two := parse("{name: x, id: 1, from: a, to: a}"), parse("{name: x, id: 1, from: a, to: a}, {name: y, id: 2, from: a, to: a}")
+	other := parse("{name: x, id: 1, from: a, to: a}, {name: z, id: 2, from: a, to: a}")
+	now, err := one.Successor(two)
+	graphtest.Must(t, err)
+	if now.Version != 2 || two.Version != 1 {
+		t.Errorf("versions %d and %d", now.Version, two.Version)
+	}
+	for _, same := range []*graph.Schema{two, now} {
+		if got, err := now.Successor(same); err != nil || got != now {
+			t.Errorf("%v, %v", got, err)
+		}
+	}
+	for _, bad := range []*graph.Schema{other, one} { // another type under a number; one too few
+		if _, err := now.Successor(bad); !errors.Is(err, graph.ErrSchema) {
+			t.Errorf("%v", err)
+		}
+	}
+}
+
+func TestBadSchemasAreRefused(t *testing.T) {
+	for i, text := range []string{
+		"", "a: 1", "vertices: []", "vertices: [{name: user, id: 1}]\nedges: [{name: like, id: 1, from: user, to: note}]",
+		"vertices: [{name: User, id: 1}]\nedges: [{name: like, id: 1, from: User, to: User}]",
+		"vertices: [{name: user, id: 0}]\nedges: [{name: like, id: 1, from: user, to: user}]",
+		"vertices: [{name: user, id: 1, colour: red}]\nedges: [{name: like, id: 1, from: user, to: user}]",
+		"vertices: [{name: user, id: 1}, {name: user, id: 2}]\nedges: [{name: like, id: 1, from: user, to: user}]",
+		"vertices: [{name: user, id: 1, ids: thick}]\nedges: [{name: like, id: 1, from: user, to: user}]",
+		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 65}]}]\nedges: [{name: like, id: 1, from: user, to: user}]",
+		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 1, derived: {sum: like, over: like}}]}]\nedges: [{name: like, id: 1, from: user, to: user}]",
+	} {
+		if _, err := graph.ParseSchema([]byte(text)); !errors.Is(err, graph.ErrSchema) {
+			t.Errorf("schema %d: %v", i, err)
+		}
+	}
+	if s, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML())); err != nil || fmt.Sprint(s.YAML()) != graph.DefaultSchema().YAML() {
+		t.Errorf("the default schema does not come back: %v", err)
+	}
+}

@@ -1,0 +1,315 @@
+// Package storetest runs stores and routers in process for tests. It uses only their public APIs.
+// Helpers that return no error fail the test instead.
+//
+// The package imports store and router, and through them query and watch. Tests of those packages
+// must therefore be in an external test package to use it.
+package storetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// Timeline is the timeline of a new node.
+const Timeline = 77
+
+// Node is a store together with its storage engines and Raft node. It can be closed and reopened.
+type Node struct {
+	T        testing.TB
+	Dir      string
+	StoreDir string // directory of the storage engines; the default is Dir
+	InMemory bool
+	Config   store.Config
+	Clock    shard.Clock       // the default is the system clock
+	FS       *pebblekv.CrashFS // the default is the real file system
+
+	// Open sets the following fields.
+	State, Log kv.Store
+	Raft       *shard.Node
+	Store      *store.Store
+
+	flushed atomic.Pointer[shard.Node] // Raft, for Pebble's flush callback
+}
+
+// NewNode opens a node in memory or on Pebble, and closes it when the test ends. configure may be nil.
+func NewNode(t testing.TB, inMemory bool, configure func(*store.Config)) *Node {
+	t.Helper()
+	n := &Node{T: t, Dir: t.TempDir(), InMemory: inMemory, Config: store.Config{Timeline: Timeline, PageKey: graphtest.PageKey}}
+	if configure != nil {
+		configure(&n.Config)
+	}
+	n.Open()
+	t.Cleanup(n.Close)
+	return n
+}
+
+// Open opens the node and waits until it is ready.
+func (n *Node) Open() {
+	n.T.Helper()
+	graphtest.Must(n.T, n.TryOpen())
+	n.WaitReady()
+}
+
+// TryOpen opens the node. If the store fails to open, it closes everything and returns the error.
+func (n *Node) TryOpen() error {
+	n.T.Helper()
+	n.OpenStores()
+	var err error
+	n.Raft, err = shard.OpenNode(shard.NodeConfig{
+		State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db"), Heartbeat: 20 * time.Millisecond, Clock: n.Clock,
+	})
+	graphtest.Must(n.T, err)
+	n.flushed.Store(n.Raft)
+	cfg := n.Config
+	cfg.Node, cfg.Store = n.Raft, n.State
+	if n.Store, err = store.Open(cfg); err != nil {
+		n.Store = nil
+		n.closeStores()
+	}
+	return err
+}
+
+// OpenStores opens only the storage engines.
+func (n *Node) OpenStores() {
+	n.T.Helper()
+	var err error
+	if n.InMemory {
+		if n.State == nil {
+			n.State, n.Log = kv.NewMem(graph.Merger()), kv.NewMem(nil)
+		}
+	} else {
+		n.State, err = pebblekv.Open(filepath.Join(n.storeDir(), "state"), pebblekv.Options{
+			FS: n.files(), Profile: pebblekv.State, Merger: graph.Merger(),
+			CacheBytes: int64(n.memTableBytes()), MemTableBytes: n.memTableBytes(),
+			OnFlush: func() {
+				if raft := n.flushed.Load(); raft != nil {
+					raft.StateFlushed()
+				}
+			},
+		})
+		graphtest.Must(n.T, err)
+		n.Log, err = pebblekv.Open(filepath.Join(n.storeDir(), "log"), pebblekv.Options{FS: n.files(), Profile: pebblekv.Log})
+		graphtest.Must(n.T, err)
+	}
+}
+
+// memTableBytes is small in tests, so that flushes and log truncation happen.
+func (n *Node) memTableBytes() uint64 {
+	if _, ok := n.T.(*testing.B); ok {
+		return 32 << 20
+	}
+	return 1 << 20
+}
+
+func (n *Node) files() pebblekv.FS {
+	if n.FS == nil {
+		return pebblekv.FS{}
+	}
+	return n.FS.FS()
+}
+
+func (n *Node) storeDir() string {
+	if n.StoreDir != "" {
+		return n.StoreDir
+	}
+	return n.Dir
+}
+
+// WaitReady waits until all replicas serve requests.
+func (n *Node) WaitReady() {
+	n.T.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for n.Store.Ready() != nil {
+		if time.Now().After(deadline) {
+			n.T.Fatalf("not ready: %v", n.Store.Ready())
+		}
+		time.Sleep(2 * time.Millisecond)
+	}
+}
+
+// Close closes the node if it is open. The data is kept.
+func (n *Node) Close() {
+	if n.Store == nil {
+		return
+	}
+	n.Store.Close()
+	n.Store = nil
+	n.closeStores()
+}
+
+func (n *Node) closeStores() {
+	n.flushed.Store(nil)
+	graphtest.Must(n.T, n.Raft.Close())
+	n.Raft = nil
+	if !n.InMemory {
+		graphtest.Must(n.T, n.State.Close())
+		graphtest.Must(n.T, n.Log.Close())
+	}
+}
+
+// Reopen restarts the node.
+func (n *Node) Reopen() {
+	n.Close()
+	n.Open()
+}
+
+// Router returns a new router for a cluster that consists of this node.
+func (n *Node) Router() *router.Router {
+	self := n.Raft.ID()
+	return router.New(router.Config{
+		Local: n.Store, Self: self, Timeout: time.Minute,
+		Replicas: func(uint32) []string { return []string{self} },
+		Service: func(node string) (router.Service, error) {
+			return nil, fmt.Errorf("node %s: %n", node, graph.ErrUnreachable)
+		},
+	})
+}
+
+// Check runs a consistency check and fails the test if it finds a problem.
+func (n *Node) Check() check.Report {
+	n.T.Helper()
+	r, err := store.NewChecker(n.Store).Check(context.Background(), nil)
+	graphtest.Must(n.T, err)
+	for _, s := range n.Store.Status() {
+		if s.Misfits > 0 {
+			n.T.Fatalf("shard %d: %d delivered records did not match their inverse lists", s.ID, s.Misfits)
+		}
+	}
+	if r.Faults > 0 || r.Skipped > 0 {
+		n.T.Fatalf("check: %d faults, %d skipped: %q", r.Faults, r.Skipped, r.Findings)
+	}
+	return r
+}
+
+// SplitRandomShard splits a random shard at a random slot.
+func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
+	n.T.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	for {
+		o := n.Store.Owners()
+		c := o[rng.Intn(len(o))]
+		if c.First == c.Last {
+			continue
+		}
+		at := c.First + 1 + graph.Slot(rng.Intn(int(c.Last-c.First)))
+		err := n.Store.Split(ctx, c.Shard, child, at)
+		if errors.Is(err, kv.ErrNotLeader) { // A new child shard has no leader yet.
+			time.Sleep(2 * time.Millisecond)
+			continue
+		}
+		graphtest.Must(n.T, err)
+		return
+	}
+}
+
+// EdgeType returns the ID of the named edge type.
+func (n *Node) EdgeType(name string) graph.EdgeType {
+	def, ok := n.Store.Schema().EdgeType(name)
+	if !ok {
+		n.T.Fatalf("no edge type %s", name)
+	}
+	return def.ID
+}
+
+// Mutate applies one batch and waits for its inverse edges.
+func (n *Node) Mutate(ms ...graph.Mutation) []graph.MutationResult {
+	n.T.Helper()
+	res, _, err := n.Store.Mutate(context.Background(), ms, graph.WaitBoth)
+	graphtest.Must(n.T, err)
+	for _, r := range res {
+		graphtest.Must(n.T, r.Err)
+	}
+	return res
+}
+
+// MutateAll applies any number of mutations in batches.
+func (n *Node) MutateAll(ms []graph.Mutation) {
+	n.T.Helper()
+	for batch := range slices.Chunk(ms, graph.MaxBatch) {
+		n.Mutate(batch...)
+	}
+}
+
+// Add adds an edge and reports whether it is new.
+func (n *Node) Add(t graph.EdgeType, src, dst uint64, time int64) bool {
+	n.T.Helper()
+	return n.Mutate(graph.Mutation{Op: graph.OpAdd, Type: t, Src: src, Dst: dst, Time: time})[0].Changed
+}
+
+// Delete deletes an edge and reports whether it existed.
+func (n *Node) Delete(t graph.EdgeType, src, dst uint64) bool {
+	n.T.Helper()
+	return n.Mutate(graph.Mutation{Op: graph.OpDelete, Type: t, Src: src, Dst: dst})[0].Changed
+}
+
+// Has reports whether an edge exists.
+func (n *Node) Has(t graph.EdgeType, src, dst uint64) bool {
+	n.T.Helper()
+	var out [1]bool
+	_, err := n.Store.HasEdges(context.Background(), graph.ReadOptions{}, t, []uint64{src}, []uint64{dst}, out[:])
+	graphtest.Must(n.T, err)
+	return out[0]
+}
+
+// Count returns the number of edges of a list in a time window.
+func (n *Node) Count(l graph.ListKey, win graph.Window) uint64 {
+	n.T.Helper()
+	var out [1]uint64
+	_, err := n.Store.CountEdges(context.Background(), graph.ReadOptions{}, []graph.ListKey{l}, win, out[:])
+	graphtest.Must(n.T, err)
+	return out[0]
+}
+
+// List reads all pages of a query.
+func (n *Node) List(q graph.ListQuery) []edgelist.Edge {
+	n.T.Helper()
+	var all []edgelist.Edge
+	for calls := 0; ; calls++ {
+		p, err := n.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
+		graphtest.Must(n.T, err)
+		all = append(all, p.Edges...)
+		if p.Next == "" {
+			return all
+		}
+		if calls > 1_000_000 {
+			n.T.Fatal("pagination does not end")
+		}
+		q.PageToken, q.Skip = p.Next, 0
+	}
+}
+
+// Counter returns the value of a counter.
+func (n *Node) Counter(c graph.CounterRef) int64 {
+	n.T.Helper()
+	v, _, err := n.Store.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
+	graphtest.Must(n.T, err)
+	return v[0].Value
+}
+
+// Eventually polls ok for up to a minute. what describes the condition.
+func Eventually(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}

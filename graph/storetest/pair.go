@@ -1,0 +1,118 @@
+package storetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
+)
+
+// Pair is a cluster of two in-memory nodes with four shards. Node i%2 has the only replica of shard i.
+type Pair struct {
+	Nodes   [2]*Node
+	Routers [2]*router.Router
+	Configs [2]router.Config
+	// Fail, if set, injects errors into Mutate, IncrPart, LastChanges and Deliver between the nodes.
+	Fail atomic.Pointer[func() error]
+
+	// open holds the stores for the outbox senders, which run while the other node opens or closes.
+	open [2]atomic.Pointer[store.Store]
+}
+
+// NewPair opens two connected nodes and closes them when the test ends.
+func NewPair(t testing.TB, configure ...func(node int, c *store.Config)) *Pair {
+	pair := &Pair{}
+	for i := range pair.Nodes {
+		pair.Nodes[i] = NewNode(t, true, func(c *store.Config) {
+			c.Replicas = []uint32{uint32(i), uint32(i + 2)}
+			c.Remote = link{pair: pair, to: 1 - i}
+			for _, f := range configure {
+				f(i, c)
+			}
+		})
+	}
+	for i := range pair.Routers {
+		pair.open[i].Store(pair.Nodes[i].Store)
+		other := pair.Nodes[1-i]
+		pair.Configs[i] = router.Config{
+			Local: pair.Nodes[i].Store, Self: pair.Nodes[i].Raft.ID(), Timeout: time.Minute,
+			Replicas: func(id uint32) []string { return []string{pair.Nodes[id%2].Raft.ID()} },
+			Service: func(node string) (router.Service, error) {
+				if node != other.Raft.ID() {
+					return nil, fmt.Errorf("node %s: %w", node, graph.ErrUnreachable)
+				}
+				return link{Service: other.Store, pair: pair, to: 1 - i}, nil
+			},
+		}
+		pair.Routers[i] = router.New(pair.Configs[i])
+	}
+	return pair
+}
+
+// UserOn returns the ID of a user whose edges are stored on the given node.
+func (pair *Pair) UserOn(node int) uint64 {
+	for id := uint64(1); ; id++ {
+		if int(pair.Nodes[0].Store.ShardOf(graph.SlotOf(graph.Vertex{Type: 1, ID: id})))%2 == node {
+			return id
+		}
+	}
+}
+
+func (pair *Pair) failure() error {
+	if f := pair.Fail.Load(); f != nil {
+		return (*f)()
+	}
+	return nil
+}
+
+// link connects one node to the other.
+type link struct {
+	router.Service
+	pair *Pair
+	to   int
+}
+
+func (l link) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+	err := l.pair.failure()
+	if errors.Is(err, graph.ErrUnreachable) {
+		return nil, "", err
+	}
+	res, token, callErr := l.Service.Mutate(ctx, ms, wait)
+	if err != nil {
+		return nil, "", err // The response is lost.
+	}
+	return res, token, callErr
+}
+
+func (l link) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, id string) ([]graph.IncrResult, string, error) {
+	res, token, callErr := l.Service.IncrPart(ctx, ins, ordinals, id)
+	if err := l.pair.failure(); err != nil {
+		return nil, "", err
+	}
+	return res, token, callErr
+}
+
+func (l link) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (uint64, error) {
+	if err := l.pair.failure(); err != nil {
+		return 0, err
+	}
+	return l.Service.LastChanges(ctx, shard, slots, at)
+}
+
+// Deliver implements Remote.
+func (l link) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
+	if err := l.pair.failure(); err != nil {
+		return nil, err
+	}
+	g := l.pair.open[l.to].Load()
+	if g == nil {
+		return nil, fmt.Errorf("node is not open yet: %w", graph.ErrUnreachable)
+	}
+	return g.Deliver(ctx, to, delivery)
+}

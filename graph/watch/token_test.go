@@ -1,0 +1,24 @@
+package watch
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+)
+
+func FuzzWatchToken(f *testing.F) {
+	t := ResumeToken{Timeline: 3, Places: []RangePosition{{0, 7, 5}, {8, graph.NumSlots - 1, 1 << 40}}}
+	f.Add(t.Encode())
+	f.Add("")
+	f.Fuzz(func(t *testing.T, text string) {
+		got, err := ParseResumeToken(text)
+		if err != nil || got == nil {
+			return
+		}
+		again, err := ParseResumeToken(got.Encode())
+		if err != nil || fmt.Sprint(*again) != fmt.Sprint(*got) {
+			t.Fatalf("%q: %+v, %+v, %v", text, got, again, err)
+		}
+	})
+}
