@@ -318,10 +318,10 @@ type fakeExporter struct {
 	*fakeBackend
 }
 
-func (f fakeExporter) Export(_ context.Context, q store.ExportQuery, visit func(store.Exported, float64) error) error {
+func (f fakeExporter) Export(_ context.Context, q store.ExportQuery, visit func(store.ExportPage, float64) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := store.Exported{Done: true}
+	out := store.ExportPage{Done: true}
 	if q.Counters {
 		out.Counters = slices.Collect(maps.Values(f.counters))
 		return visit(out, 1)

@@ -35,14 +35,14 @@ func (w *world) pinSnapshots(name uint64, validate func(map[uint32]Frozen) error
 	for try := 0; ; try++ {
 		states = map[uint32]Frozen{}
 		began := time.Now()
-		graphtest.Must(w.t, w.g.Rest(ctx, name, maxRest))
+		graphtest.Must(w.t, w.g.PauseWrites(ctx, name, maxRest))
 		for _, c := range w.g.Owners() {
-			f, err := w.g.Freeze(ctx, FrozenName{name, c.Shard})
+			f, err := w.g.PinSnapshot(ctx, FrozenName{name, c.Shard})
 			graphtest.Must(w.t, err)
 			states[c.Shard] = f
 		}
 		expired := time.Since(began) >= maxRest
-		graphtest.Must(w.t, w.g.Rest(ctx, name, 0))
+		graphtest.Must(w.t, w.g.PauseWrites(ctx, name, 0))
 		err := validate(states)
 		if err == nil && !expired {
 			return states
@@ -54,21 +54,21 @@ func (w *world) pinSnapshots(name uint64, validate func(map[uint32]Frozen) error
 }
 
 // export takes a backup snapshot and exports all of it.
-func (w *world) export(name uint64, q ExportQuery) (all Exported) {
+func (w *world) export(name uint64, q ExportQuery) (all ExportPage) {
 	w.t.Helper()
 	ctx := context.Background()
 	// Shards may disagree about slot ownership right after a split, which does not affect an
 	// export.
 	w.pinSnapshots(name, func(map[uint32]Frozen) error { return nil })
 	for _, c := range w.g.Owners() {
-		for part := (Exported{}); !part.Done; {
+		for part := (ExportPage{}); !part.Done; {
 			var err error
 			part, err = w.g.ReadExport(ctx, FrozenName{name, c.Shard}, q, part.Next)
 			graphtest.Must(w.t, err)
 			all.Edges, all.Counters = append(all.Edges, part.Edges...), append(all.Counters, part.Counters...)
 		}
 	}
-	graphtest.Must(w.t, w.g.KeepFrozen(ctx, name, false))
+	graphtest.Must(w.t, w.g.KeepSnapshots(ctx, name, false))
 	return all
 }
 
@@ -81,7 +81,7 @@ func (w *world) save(name uint64) []savedShard {
 	for _, c := range w.g.Owners() {
 		s := savedShard{Shard: archive.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
-			b, err := w.g.ReadFrozen(ctx, FrozenName{name, c.Shard}, after, backup.Digest{})
+			b, err := w.g.ReadSnapshot(ctx, FrozenName{name, c.Shard}, after, backup.Digest{})
 			graphtest.Must(w.t, err)
 			if b.Rows == 0 {
 				break
@@ -90,7 +90,7 @@ func (w *world) save(name uint64) []savedShard {
 		}
 		out = append(out, s)
 	}
-	graphtest.Must(w.t, w.g.KeepFrozen(ctx, name, false))
+	graphtest.Must(w.t, w.g.KeepSnapshots(ctx, name, false))
 	return out
 }
 
@@ -244,7 +244,7 @@ func TestBackupMatchesIdleStore(t *testing.T) {
 	if got, want := dumpContent(t, a.store), dumpContent(t, w.state); got != want {
 		t.Fatalf("backup content:\n%.2000s\nwant:\n%.2000s", got, want)
 	}
-	if _, err := w.g.ReadFrozen(context.Background(), FrozenName{1, 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
+	if _, err := w.g.ReadSnapshot(context.Background(), FrozenName{1, 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
 		t.Fatalf("read of a released snapshot: got %v, want ErrSnapshotExpired", err)
 	}
 }

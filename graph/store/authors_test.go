@@ -122,7 +122,7 @@ func (p *published) received(hidden map[uint64]bool) map[uint64]int64 {
 }
 
 func givesAuthorsTheirLikes(t *testing.T, likes []graph.Mutation) {
-	w := newWorld(t, true, func(c *Config) { c.JobEdges = 1 << 20 })
+	w := newWorld(t, true, func(c *Config) { c.JobEdgesPerSecond = 1 << 20 })
 	all := &published{map[uint64]map[uint64]bool{}, map[uint64]map[uint64]bool{}}
 	put := func(ms []graph.Mutation) {
 		for batch := range slices.Chunk(ms, 5000) {

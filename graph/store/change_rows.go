@@ -49,7 +49,7 @@ func (g *Store) viewPast(ctx context.Context, mb *member, want graph.ChangesRequ
 	for {
 		moved := mb.views.Changed()
 		if !g.IsLeader(want.Shard) && !g.CanServeStale(want.Shard) {
-			return nil, g.moved(want.Shard, fmt.Errorf("shard %d: the replica is older than %v: %w", want.Shard, g.cfg.StaleReads, kv.ErrNotLeader))
+			return nil, g.moved(want.Shard, fmt.Errorf("shard %d: the replica is older than %v: %w", want.Shard, g.cfg.MaxStaleness, kv.ErrNotLeader))
 		}
 		v, err := mb.settled()
 		if err != nil {

@@ -197,7 +197,7 @@ func TestTheChangeLogTellsOfExpiries(t *testing.T) {
 }
 
 func TestATrimmedChangeLogSaysSo(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retain = 1, graph.Retention{Entries: 10} })
+	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 10} })
 	eventually(t, "the shard has its bounds", func() bool {
 		v, err := w.g.viewOf(0)
 		graphtest.Must(t, err)

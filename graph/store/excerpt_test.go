@@ -107,7 +107,7 @@ func TestAnExcerptOfCountsHasAllMetricsAndLists(t *testing.T) {
 // An excerpt is at its position at least, also where its shard's view was taken for one
 // before.
 func TestAnExcerptWaitsForItsPosition(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards, c.FreshWait = 1, 10*time.Millisecond })
+	w := newWorld(t, true, func(c *Config) { c.Shards, c.TokenWaitTimeout = 1, 10*time.Millisecond })
 	w.add(w.edgeType("like"), 1, 2, 3)
 	now := w.g.lastOf(graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: w.edgeType("like")}
@@ -201,7 +201,7 @@ func TestLastChangesOfAShardThatIsAway(t *testing.T) {
 // After the majority was lost, no slot is where it was before: what lies in caches may
 // be of the state that was lost. Nor does the change log go on from there, however long it is.
 func TestLastChangesAfterARecovery(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retain = 1, graph.Retention{Entries: 2 * codec.RecoveryGap} })
+	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 2 * codec.RecoveryGap} })
 	w.add(w.edgeType("like"), 1, 2, 3)
 	old := w.g.lastOf(graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
 	slots, at := []graph.Slot{0, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.NumSlots - 1}, make([]uint64, 3)
@@ -237,7 +237,7 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 	graphtest.Must(t, err)
 	b, err := w.g.ChangeBounds(1)
 	graphtest.Must(t, err)
-	if at[0] < b.Floor || b.Own.First != 2048 || len(w.g.Led()) != 2 {
-		t.Errorf("the child stands at %d, its log begins past %d, it owns %+v; led %+v", at[0], b.Floor, b.Own, w.g.Led())
+	if at[0] < b.Floor || b.Own.First != 2048 || len(w.g.LeaderShards()) != 2 {
+		t.Errorf("the child stands at %d, its log begins past %d, it owns %+v; led %+v", at[0], b.Floor, b.Own, w.g.LeaderShards())
 	}
 }

@@ -28,26 +28,26 @@ type ExportedEdge struct {
 	Props    []byte
 }
 
-// ExportPlace is how far the export of a shard has come. The zero place is its beginning.
-type ExportPlace struct {
+// ExportCursor is how far the export of a shard has come. The zero place is its beginning.
+type ExportCursor struct {
 	Row []byte // key of the row that was read last
 	// Peer is that of the last edge where the row is a list that has more; 0: it has not.
 	Peer uint64
 }
 
 // Slot is that of the row, as far as there is one.
-func (p ExportPlace) Slot() graph.Slot {
+func (p ExportCursor) Slot() graph.Slot {
 	if len(p.Row) < 2 {
 		return 0
 	}
 	return graph.Slot(binary.BigEndian.Uint16(p.Row))
 }
 
-// Exported is a part of the export of a shard, by vertex.
-type Exported struct {
+// ExportPage is a part of the export of a shard, by vertex.
+type ExportPage struct {
 	Edges    []ExportedEdge
 	Counters []graph.CounterValue
-	Next     ExportPlace
+	Next     ExportCursor
 	Done     bool // there is no more
 }
 
@@ -59,19 +59,19 @@ const (
 )
 
 // ReadExport reads a part of a state that was kept by Freeze.
-func (g *Store) ReadExport(_ context.Context, name FrozenName, q ExportQuery, from ExportPlace) (Exported, error) {
+func (g *Store) ReadExport(_ context.Context, name FrozenName, q ExportQuery, from ExportCursor) (ExportPage, error) {
 	f, err := g.frozenState(name)
 	if err != nil {
-		return Exported{}, err
+		return ExportPage{}, err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.spans == nil {
-		return Exported{}, fmt.Errorf("shard %d: %w", name.Shard, graph.ErrSnapshotExpired)
+		return ExportPage{}, fmt.Errorf("shard %d: %w", name.Shard, graph.ErrSnapshotExpired)
 	}
 	x := exporter{q: q, of: f, rows: &seeker{Iterator: f.spans[0]}} // the first span is that of the data
 	if err := x.run(from); err != nil {
-		return Exported{}, fmt.Errorf("shard %d: export: %w", name.Shard, err)
+		return ExportPage{}, fmt.Errorf("shard %d: export: %w", name.Shard, err)
 	}
 	return x.out, nil
 }
@@ -97,14 +97,14 @@ type exporter struct {
 	q    ExportQuery
 	of   *frozen
 	rows *seeker
-	out  Exported
+	out  ExportPage
 	size int
 }
 
 func (x *exporter) full() bool { return x.size >= exportBytes }
 
 // run reads from a place on, until the part is full.
-func (x *exporter) run(from ExportPlace) error {
+func (x *exporter) run(from ExportCursor) error {
 	ok := x.rows.SeekGE(from.Row)
 	if ok && from.Peer == 0 && bytes.Equal(x.rows.Key(), from.Row) {
 		ok = x.rows.Next()
@@ -113,7 +113,7 @@ func (x *exporter) run(from ExportPlace) error {
 		if x.full() || n == exportRows {
 			return nil
 		}
-		x.out.Next = ExportPlace{Row: bytes.Clone(x.rows.Key())}
+		x.out.Next = ExportCursor{Row: bytes.Clone(x.rows.Key())}
 		l, page, list := codec.ParseListKey(x.out.Next.Row)
 		var err error
 		switch {

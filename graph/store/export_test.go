@@ -62,7 +62,7 @@ func TestAnExportHasEverythingOnce(t *testing.T) {
 	if len(got) != len(counters) {
 		t.Errorf("%d counters, want %d", len(got), len(counters))
 	}
-	if _, err := w.g.ReadExport(ctx, FrozenName{3, 0}, ExportQuery{}, ExportPlace{}); !errors.Is(err, graph.ErrSnapshotExpired) {
+	if _, err := w.g.ReadExport(ctx, FrozenName{3, 0}, ExportQuery{}, ExportCursor{}); !errors.Is(err, graph.ErrSnapshotExpired) {
 		t.Errorf("a state that was let go: %v", err)
 	}
 }
@@ -109,12 +109,12 @@ func TestAnExportEndsBehindTheLastList(t *testing.T) {
 func TestWritesRestForEachBackup(t *testing.T) {
 	w := newWorld(t, false, nil)
 	ctx := context.Background()
-	if _, err := w.g.Freeze(ctx, FrozenName{1, 0}); !errors.Is(err, errNotResting) {
+	if _, err := w.g.PinSnapshot(ctx, FrozenName{1, 0}); !errors.Is(err, errNotResting) {
 		t.Fatalf("a view while writes go on: %v", err)
 	}
-	graphtest.Must(t, w.g.Rest(ctx, 1, maxRest))
-	graphtest.Must(t, w.g.Rest(ctx, 2, maxRest))
-	graphtest.Must(t, w.g.Rest(ctx, 2, 0))
+	graphtest.Must(t, w.g.PauseWrites(ctx, 1, maxRest))
+	graphtest.Must(t, w.g.PauseWrites(ctx, 2, maxRest))
+	graphtest.Must(t, w.g.PauseWrites(ctx, 2, 0))
 	if w.g.rest.left() <= 0 || !w.g.rest.holds(1) || w.g.rest.holds(2) {
 		t.Fatal("the end of one backup's rest ended that of another")
 	}
@@ -123,7 +123,7 @@ func TestWritesRestForEachBackup(t *testing.T) {
 	if _, _, err := w.g.IncrBy(short, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, ""); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("a write that rests: %v", err)
 	}
-	graphtest.Must(t, w.g.Rest(ctx, 1, 0))
+	graphtest.Must(t, w.g.PauseWrites(ctx, 1, 0))
 	_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, "")
 	graphtest.Must(t, err)
 }

@@ -33,15 +33,15 @@ import (
 
 // Frozen tells of the state of a shard that is kept for a backup.
 type Frozen struct {
-	Owners   []graph.ShardDescriptor // to all slots, as the shard knows them
-	Position uint64
-	Time     int64  // log time, µs
-	Schema   uint64 // version
-	Timeline uint64
-	Counting bool // a derived counter that is new does not count all vertices yet
+	Owners      []graph.ShardDescriptor // to all slots, as the shard knows them
+	Position    uint64
+	Time        int64  // log time, µs
+	Schema      uint64 // version
+	Timeline    uint64
+	Backfilling bool // a derived counter that is new does not count all vertices yet
 	// Streams, by the other shard: the last record given and the last one trimmed of those
 	// that go out, and the cursors of those that come in.
-	Given, Trimmed, Received map[uint32]uint64
+	Queued, Trimmed, Received map[uint32]uint64
 }
 
 // FrozenName names the state of a shard within a backup.
@@ -143,9 +143,9 @@ func (r *recess) wait(ctx context.Context) error {
 // maxRest bounds how long they may rest.
 const maxRest = 2 * time.Second
 
-// Rest has this node's shards deliver nothing and take no writes of clients for some time, for
+// PauseWrites has this node's shards deliver nothing and take no writes of clients for some time, for
 // a backup; 0 ends that.
-func (g *Store) Rest(_ context.Context, backup uint64, d time.Duration) error {
+func (g *Store) PauseWrites(_ context.Context, backup uint64, d time.Duration) error {
 	g.rest.set(backup, d)
 	return nil
 }
@@ -158,9 +158,9 @@ func (g *Store) admitted(ctx context.Context, deleting bool) error {
 	return g.cfg.Admit(deleting)
 }
 
-// Freeze keeps the present state of a shard that this node leads: every write that was
+// PinSnapshot keeps the present state of a shard that this node leads: every write that was
 // acknowledged before the call is in it. Writes have to rest for the backup (Rest).
-func (g *Store) Freeze(ctx context.Context, name FrozenName) (Frozen, error) {
+func (g *Store) PinSnapshot(ctx context.Context, name FrozenName) (Frozen, error) {
 	mb, err := g.memberAt(name.Shard)
 	if err != nil {
 		return Frozen{}, err
@@ -209,17 +209,17 @@ func freezeView(v *view.View) (*frozen, Frozen, error) {
 	}
 	streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
 	out := Frozen{
-		Owners: v.Owners, Position: v.Position, Time: v.Now, Schema: v.Schema.Version, Timeline: v.Timeline, Counting: len(v.Backfills) > 0,
-		Given: map[uint32]uint64{}, Trimmed: map[uint32]uint64{}, Received: map[uint32]uint64{},
+		Owners: v.Owners, Position: v.Position, Time: v.Now, Schema: v.Schema.Version, Timeline: v.Timeline, Backfilling: len(v.Backfills) > 0,
+		Queued: map[uint32]uint64{}, Trimmed: map[uint32]uint64{}, Received: map[uint32]uint64{},
 	}
 	for id, s := range streams {
-		out.Given[id], out.Trimmed[id], out.Received[id] = s.Last, s.Trimmed, s.Cursor
+		out.Queued[id], out.Trimmed[id], out.Received[id] = s.Last, s.Trimmed, s.Cursor
 	}
 	return f, out, err
 }
 
-// KeepFrozen keeps what there is of a backup here for some more time, or lets it go.
-func (g *Store) KeepFrozen(_ context.Context, backup uint64, keep bool) error {
+// KeepSnapshots keeps what there is of a backup here for some more time, or lets it go.
+func (g *Store) KeepSnapshots(_ context.Context, backup uint64, keep bool) error {
 	until := time.Now().Add(keepFrozen)
 	if !keep {
 		until = time.Time{}
@@ -275,9 +275,9 @@ type FrozenBlock struct {
 	Content []byte // nil where it is the one that the caller has
 }
 
-// ReadFrozen returns the block that follows a key (nil: the first). has is the digest of the
+// ReadSnapshot returns the block that follows a key (nil: the first). has is the digest of the
 // one that the caller has there.
-func (g *Store) ReadFrozen(_ context.Context, name FrozenName, after []byte, has backup.Digest) (FrozenBlock, error) {
+func (g *Store) ReadSnapshot(_ context.Context, name FrozenName, after []byte, has backup.Digest) (FrozenBlock, error) {
 	f, err := g.frozenState(name)
 	if err != nil {
 		return FrozenBlock{}, err
@@ -346,7 +346,7 @@ func CheckCut(of map[uint32]Frozen) error {
 			if other.Schema != f.Schema || other.Timeline != f.Timeline {
 				return fmt.Errorf("shards %d and %d have schemas of version %d and %d, or one of them was restored before the other", id, c.Shard, f.Schema, other.Schema)
 			}
-			given, trimmed, received := f.Given[c.Shard], f.Trimmed[c.Shard], other.Received[id]
+			given, trimmed, received := f.Queued[c.Shard], f.Trimmed[c.Shard], other.Received[id]
 			if c.Shard != id && (received > given || trimmed > received) {
 				return fmt.Errorf("shard %d has given shard %d records up to %d and trimmed those up to %d, and that one has applied them up to %d",
 					id, c.Shard, given, trimmed, received)

@@ -26,7 +26,7 @@ func variants() map[string]func(*Config) {
 		"seven shards":     func(c *Config) { c.Shards = 7; c.Lists = small },
 		"small pages":      func(c *Config) { c.Lists = small },
 		"cache of nothing": func(c *Config) { c.CacheBytes = 1; c.Lists = small },
-		"short change log": func(c *Config) { c.Retain = graph.Retention{Entries: 10} },
+		"short change log": func(c *Config) { c.Retention = graph.Retention{Entries: 10} },
 	}
 }
 

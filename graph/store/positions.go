@@ -41,8 +41,8 @@ func (g *Store) LastChanges(ctx context.Context, id uint32, slots []graph.Slot, 
 	return v.Timeline, nil
 }
 
-// Led returns the claims of the shards that this node leads.
-func (g *Store) Led() []graph.ShardDescriptor {
+// LeaderShards returns the claims of the shards that this node leads.
+func (g *Store) LeaderShards() []graph.ShardDescriptor {
 	var out []graph.ShardDescriptor
 	for _, mb := range g.replicas() {
 		if !mb.views.IsLeader() {

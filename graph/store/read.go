@@ -109,7 +109,7 @@ func (r *reading) of(ctx context.Context, id uint32, slot graph.Slot) (*view.Vie
 	// A view that was acquired for another slot may predate the deliveries that this slot needs.
 	if v == nil || v.Position < fresh.Pos || len(fresh.Incoming) > 0 {
 		r.drop(id)
-		if v, err = mb.views.AcquireAt(ctx, mb.freshWait(r.g.cfg.FreshWait), fresh); err != nil {
+		if v, err = mb.views.AcquireAt(ctx, mb.freshWait(r.g.cfg.TokenWaitTimeout), fresh); err != nil {
 			return nil, err
 		}
 		r.views = append(r.views, v)
@@ -119,7 +119,7 @@ func (r *reading) of(ctx context.Context, id uint32, slot graph.Slot) (*view.Vie
 
 // outboxEnds is Graph.outboxEnds with the timeout and the error of a read that waits for a token.
 func (r *reading) outboxEnds(ctx context.Context, id uint32, slot graph.Slot) ([]codec.StreamPosition, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.g.cfg.FreshWait)
+	ctx, cancel := context.WithTimeout(ctx, r.g.cfg.TokenWaitTimeout)
 	defer cancel()
 	ends, ok := r.g.outboxEnds(ctx, id, slot)
 	if !ok {
@@ -145,7 +145,7 @@ func (r *reading) admit(ctx context.Context, mb *member) error {
 	case r.g.CanServeStale(id):
 		return nil
 	}
-	return fmt.Errorf("shard %d: the replica is older than %v: %w", id, r.g.cfg.StaleReads, kv.ErrNotLeader)
+	return fmt.Errorf("shard %d: the replica is older than %v: %w", id, r.g.cfg.MaxStaleness, kv.ErrNotLeader)
 }
 
 // view returns the view of a shard that was taken, or nil.

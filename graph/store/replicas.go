@@ -129,9 +129,9 @@ func (g *Store) damaged(mb *member, err error) (stopped bool) {
 	return true
 }
 
-// Damaged tells that what the store holds of a span is damaged: the replicas that have
+// ReportCorruption tells that what the store holds of a span is damaged: the replicas that have
 // something there stop, as they do where they find it themselves.
-func (g *Store) Damaged(span kv.Span, err error) {
+func (g *Store) ReportCorruption(span kv.Span, err error) {
 	for _, mb := range g.replicas() {
 		for _, own := range mb.machine.Parts().Spans() {
 			if own.Overlaps(span) {
@@ -160,12 +160,12 @@ func (g *Store) stopReplica(id uint32) error {
 	return err
 }
 
-// handOverTime bounds how long HandOver takes.
+// handOverTime bounds how long TransferLeaderships takes.
 const handOverTime = 3 * time.Second
 
-// HandOver gives the leadership of all shards to other nodes, as far as one can take it. Who is
+// TransferLeaderships gives the leadership of all shards to other nodes, as far as one can take it. Who is
 // about to stop does so while others still reach it.
-func (g *Store) HandOver() {
+func (g *Store) TransferLeaderships() {
 	ctx, cancel := context.WithTimeout(context.Background(), handOverTime)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -304,7 +304,7 @@ type ShardStatus struct {
 	Applied, Position uint64
 	Reads             uint64 // answered by this replica since it was opened
 	OutboxPending     uint64 // rows not acknowledged
-	Misfits           uint64 // records that did not fit the list they were for, which was made to
+	InverseMismatches uint64 // records that did not fit the list they were for, which was made to
 	Fault             string // empty unless the replica has failed
 	Backfills         []graph.Backfill
 	Log               graph.ChangeLogSize // of changes
@@ -342,6 +342,6 @@ func (mb *member) status() ShardStatus {
 		}
 		v.Release()
 	}
-	st.OutboxPending, st.Misfits = mb.outbox.Pending(), mb.views.Mismatches.Load()
+	st.OutboxPending, st.InverseMismatches = mb.outbox.Pending(), mb.views.Mismatches.Load()
 	return st
 }

@@ -62,7 +62,7 @@ func (g *Store) restoring() (id uint64, ok bool) {
 // endRestore brings a restore on until it is over.
 func (g *Store) endRestore(ctx context.Context, id uint64) error {
 	for {
-		shards, err := g.LookAtRestore(ctx, id)
+		shards, err := g.RestoreStatus(ctx, id)
 		if err != nil {
 			return err
 		}
@@ -81,7 +81,7 @@ func (g *Store) endRestore(ctx context.Context, id uint64) error {
 			err = g.eachRestoring(ctx, id, shards, codec.RestoreOpSwitch)
 		default:
 			// Replicas that follow may answer with what they had so long ago.
-			if err := wait.Sleep(ctx, 2*g.cfg.StaleReads); err != nil {
+			if err := wait.Sleep(ctx, 2*g.cfg.MaxStaleness); err != nil {
 				return err
 			}
 			return g.leaveRestore(ctx, id, shards, codec.RestoreOpOpen)
@@ -150,8 +150,8 @@ func (g *Store) stepRestore(ctx context.Context, s *graph.RestoreShard, c *codec
 	}
 }
 
-// LookAtRestore tells how far a restore is in each shard, by slots.
-func (g *Store) LookAtRestore(ctx context.Context, id uint64) ([]graph.RestoreShard, error) {
+// RestoreStatus tells how far a restore is in each shard, by slots.
+func (g *Store) RestoreStatus(ctx context.Context, id uint64) ([]graph.RestoreShard, error) {
 	return g.restoreAll(ctx, &codec.RestoreCommand{Op: codec.RestoreOpStatus, ID: id})
 }
 
@@ -198,7 +198,7 @@ func (g *Store) StageRestore(ctx context.Context, id uint64, shard uint32, part 
 // CommitRestore puts the new state into force, once all shards have all of it. It returns
 // when nothing can hold up the restore any more but a shard without a leader.
 func (g *Store) CommitRestore(ctx context.Context, id uint64) error {
-	shards, err := g.LookAtRestore(ctx, id)
+	shards, err := g.RestoreStatus(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (g *Store) CommitRestore(ctx context.Context, id uint64) error {
 
 // DropRestore gives up a restore that was not committed.
 func (g *Store) DropRestore(ctx context.Context, id uint64) error {
-	shards, err := g.LookAtRestore(ctx, id)
+	shards, err := g.RestoreStatus(ctx, id)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func TestSettlingIsBrokenOff(t *testing.T) {
 	for n := uint64(1); n <= 2000; n++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: w.edgeType("like"), Src: n, Dst: 3 * n, Time: 5})
 	}
-	graphtest.Must(t, w.g.Rest(context.Background(), 1, maxRest))
+	graphtest.Must(t, w.g.PauseWrites(context.Background(), 1, maxRest))
 	late := newWrite(w.g, w.g.Schema(), ms, graph.WaitForward) // past the admission, which rests, too
 	late.propose(t.Context())
 	late.collect(context.Background())
@@ -51,7 +51,7 @@ func TestSettlingIsBrokenOff(t *testing.T) {
 // A gateway that was started anew knows the timeline that the cluster was founded with, and is
 // given a token from behind a restore.
 func TestAWatchGoesOnAtAGatewayThatDoesNotKnowOfARestore(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.StaleReads = 10 * time.Millisecond })
+	w := newWorld(t, true, func(c *Config) { c.MaxStaleness = 10 * time.Millisecond })
 	founding := w.g.Timeline()
 	w.stage(5, verifiedArchive(t, w.save(1)), 1<<20)
 	graphtest.Must(t, w.g.CommitRestore(context.Background(), 5))

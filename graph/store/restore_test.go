@@ -48,7 +48,7 @@ func (w *world) stage(id uint64, a *testArchive, size int) {
 func (w *world) restored(id uint64) {
 	w.t.Helper()
 	for begun := time.Now(); ; time.Sleep(5 * time.Millisecond) {
-		shards, err := w.g.LookAtRestore(context.Background(), id)
+		shards, err := w.g.RestoreStatus(context.Background(), id)
 		graphtest.Must(w.t, err)
 		done := true
 		for _, s := range shards {
@@ -95,7 +95,7 @@ func filled(t *testing.T) *world {
 // it until all shards have the new one. Then the new one is all there is, on a new timeline.
 func TestARestoreReplacesTheStateOfAllShards(t *testing.T) {
 	a := verifiedArchive(t, filled(t).save(1))
-	w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.StaleReads = 3, 10*time.Millisecond })
+	w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.MaxStaleness = 3, 10*time.Millisecond })
 	like := w.edgeType("like")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 700; n++ {
@@ -176,7 +176,7 @@ func (w *world) settleJobs() {
 // A restore that not all shards have goes nowhere, whoever wants it, and may be given up.
 func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
 	a := verifiedArchive(t, filled(t).save(1))
-	w := newWorld(t, true, func(c *Config) { c.StaleReads = 10 * time.Millisecond })
+	w := newWorld(t, true, func(c *Config) { c.MaxStaleness = 10 * time.Millisecond })
 	ctx := context.Background()
 	schema, position, err := a.Schema()
 	graphtest.Must(t, err)
@@ -201,7 +201,7 @@ func TestARestoreThatIsNotWholeIsNotCommitted(t *testing.T) {
 	graphtest.Must(t, w.g.eachRestoring(ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 3}, Phase: graph.RestoreStaged}}, codec.RestoreOpAbort))
 	graphtest.Must(t, w.g.eachRestoring(ctx, 6, []graph.RestoreShard{{ShardDescriptor: graph.ShardDescriptor{Shard: 0}, Phase: graph.RestoreStaged}}, codec.RestoreOpClose))
 	for phase := graph.RestoreClosed; phase != graph.RestoreNone; time.Sleep(time.Millisecond) {
-		shards, err := w.g.LookAtRestore(ctx, 6)
+		shards, err := w.g.RestoreStatus(ctx, 6)
 		graphtest.Must(t, err)
 		phase = shards[0].Phase // the last one to serve again
 	}
@@ -296,7 +296,7 @@ func TestBackupsOfAGrowingStateAreRestoredToEqualOnes(t *testing.T) {
 	if os.Getenv("LIANA_LONG") != "" {
 		rounds = 200
 	}
-	fast := func(c *Config) { c.StaleReads = 10 * time.Millisecond }
+	fast := func(c *Config) { c.MaxStaleness = 10 * time.Millisecond }
 	from, to := newWorld(t, graphtest.RaceEnabled, fast), newWorld(t, graphtest.RaceEnabled, func(c *Config) { fast(c); c.Shards = 3 })
 	r, written := rand.New(rand.NewSource(1)), 0
 	files := newShelf(t, r)
@@ -345,7 +345,7 @@ func TestAKilledRestoreEndsAsOneState(t *testing.T) {
 	}
 	for seed := range seeds {
 		r := rand.New(rand.NewSource(seed))
-		w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.StaleReads = 5, 10*time.Millisecond })
+		w := newWorld(t, graphtest.RaceEnabled, func(c *Config) { c.Shards, c.MaxStaleness = 5, 10*time.Millisecond })
 		w.add(w.edgeType("like"), 1, 2, 5)
 		before := dumpContent(t, w.state)
 		w.stage(5, a, 50<<10)
@@ -380,12 +380,12 @@ func TestAShardThatClosesLateIsOpenedAgain(t *testing.T) {
 	w := newWorld(t, true, nil)
 	ctx := context.Background()
 	w.stage(5, verifiedArchive(t, w.save(1)), 1<<20)
-	shards, err := w.g.LookAtRestore(ctx, 5)
+	shards, err := w.g.RestoreStatus(ctx, 5)
 	graphtest.Must(t, err)
 	graphtest.Must(t, w.g.eachRestoring(ctx, 5, shards[1:2], codec.RestoreOpAbort))
 	graphtest.Must(t, w.g.eachRestoring(ctx, 5, []graph.RestoreShard{shards[2]}, codec.RestoreOpClose)) // of the leader before
 	graphtest.Must(t, w.g.leaveRestore(ctx, 5, shards, codec.RestoreOpAbort, codec.RestoreOpReopen))
-	shards, err = w.g.LookAtRestore(ctx, 5)
+	shards, err = w.g.RestoreStatus(ctx, 5)
 	graphtest.Must(t, err)
 	for _, s := range shards {
 		if s.Phase != graph.RestoreNone {

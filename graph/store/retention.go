@@ -16,8 +16,8 @@ func (g *Store) putRetention(mb *member) {
 		return
 	}
 	defer v.Release()
-	if v.Schema != nil && (v.Retention.Marks == nil || v.Retention.Bounds != g.cfg.Retain) {
+	if v.Schema != nil && (v.Retention.Marks == nil || v.Retention.Bounds != g.cfg.Retention) {
 		// A refused one is made good at the next look.
-		_, _ = s.ProposeAsync(codec.EncodeSetRetention(g.cfg.Retain), shard.System)
+		_, _ = s.ProposeAsync(codec.EncodeSetRetention(g.cfg.Retention), shard.System)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // Where nobody writes, old changes go as well: the leader sees that they are due, and rests then.
 func TestAnIdleChangeLogIsTrimmed(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retain = 1, graph.Retention{Age: time.Second} })
+	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retention = 1, graph.Retention{Age: time.Second} })
 	w.add(w.edgeType("like"), 1, 2, 3)
 	eventually(t, "the log is empty", func() bool {
 		b, err := w.g.ChangeBounds(0)

@@ -202,7 +202,7 @@ func TestRule8_AReadDuringAnInstallIsMadeElsewhere(t *testing.T) {
 
 // Nor are changes told past those that vanished: caches would take them for applied.
 func TestRule8_ChangesDuringAnInstallAreReadAnew(t *testing.T) {
-	w := newWorld(t, false, func(c *Config) { c.Shards, c.Retain = 1, graph.Retention{Entries: 1000} })
+	w := newWorld(t, false, func(c *Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 1000} })
 	w.add(1, 1, 2, 1)
 	b, err := w.g.ChangeBounds(0)
 	graphtest.Must(t, err)

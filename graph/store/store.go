@@ -87,21 +87,21 @@ type Config struct {
 	CacheBytes int
 	// Lists are the bounds of list pages. The zero value means the defaults.
 	Lists edgelist.Options
-	// Retain is how much of its change log each shard keeps that this node leads. The zero
+	// Retention is how much of its change log each shard keeps that this node leads. The zero
 	// value means 1,048,576 changes and 256 MiB.
-	Retain graph.Retention
+	Retention graph.Retention
 	// MaxBacklogBytes and MaxBacklogAge are how far a shard may be behind before
 	// writes whose inverse it keeps are refused. Defaults 64 MiB and 5 s.
 	MaxBacklogBytes int
 	MaxBacklogAge   time.Duration
-	// FreshWait is how long a read waits for the position of its token. Default 2 s.
-	FreshWait time.Duration
-	// StaleReads is how old the state of a replica that follows may be to answer
+	// TokenWaitTimeout is how long a read waits for the position of its token. Default 2 s.
+	TokenWaitTimeout time.Duration
+	// MaxStaleness is how old the state of a replica that follows may be to answer
 	// MinimizeLatency reads. Default 1 s.
-	StaleReads time.Duration
-	// JobEdges is how many edges a second, at most, the jobs on vertices of a node pass.
+	MaxStaleness time.Duration
+	// JobEdgesPerSecond is how many edges a second, at most, the jobs on vertices of a node pass.
 	// Default 5,000.
-	JobEdges int
+	JobEdgesPerSecond int
 	// Admit, where set, may refuse writes, e.g. with ErrDiskFull.
 	Admit  func(deleting bool) error
 	Logger *slog.Logger
@@ -118,8 +118,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Lists == (edgelist.Options{}) {
 		c.Lists = edgelist.DefaultOptions()
 	}
-	if c.Retain == (graph.Retention{}) {
-		c.Retain = graph.Retention{Entries: 1 << 20, Bytes: 256 << 20}
+	if c.Retention == (graph.Retention{}) {
+		c.Retention = graph.Retention{Entries: 1 << 20, Bytes: 256 << 20}
 	}
 	if c.MaxBacklogBytes == 0 {
 		c.MaxBacklogBytes = 64 << 20
@@ -127,14 +127,14 @@ func (c Config) withDefaults() (Config, error) {
 	if c.MaxBacklogAge == 0 {
 		c.MaxBacklogAge = 5 * time.Second
 	}
-	if c.JobEdges == 0 {
-		c.JobEdges = 5_000
+	if c.JobEdgesPerSecond == 0 {
+		c.JobEdgesPerSecond = 5_000
 	}
-	if c.FreshWait == 0 {
-		c.FreshWait = 2 * time.Second
+	if c.TokenWaitTimeout == 0 {
+		c.TokenWaitTimeout = 2 * time.Second
 	}
-	if c.StaleReads == 0 {
-		c.StaleReads = time.Second
+	if c.MaxStaleness == 0 {
+		c.MaxStaleness = time.Second
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -372,7 +372,7 @@ func (g *Store) CanServeStale(id uint32) bool {
 	}
 	leader, age := s.Leader()
 	v := mb.views.Peek()
-	return leader != "" && age <= g.cfg.StaleReads && v != nil && v.Schema != nil
+	return leader != "" && age <= g.cfg.MaxStaleness && v != nil && v.Schema != nil
 }
 
 // LeaderOf returns the node that leads a shard, "" where this node does not know.

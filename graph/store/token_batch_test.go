@@ -64,7 +64,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 	w.setDelivering(false)
 	_, token, err := w.g.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
 	graphtest.Must(t, err)
-	w.g.cfg.FreshWait = time.Millisecond
+	w.g.cfg.TokenWaitTimeout = time.Millisecond
 	for name, read := range reads {
 		for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh, graph.Linearizable} {
 			if _, err := read(graph.ReadOptions{Level: level, Token: token}); !errors.Is(err, graph.ErrNotFresh) {
@@ -72,7 +72,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 			}
 		}
 	}
-	w.g.cfg.FreshWait = time.Minute
+	w.g.cfg.TokenWaitTimeout = time.Minute
 	w.setDelivering(true)
 	for name, read := range reads {
 		if seen, err := read(graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}); err != nil || !seen {

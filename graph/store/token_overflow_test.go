@@ -41,13 +41,13 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 		return n[0], err
 	}
 
-	w.g.cfg.FreshWait = 50 * time.Millisecond
+	w.g.cfg.TokenWaitTimeout = 50 * time.Millisecond
 	for name, token := range tokens {
 		if n, err := count(token); !errors.Is(err, graph.ErrNotFresh) {
 			t.Errorf("%s token before the delivery: got %d, %v, want ErrTooFresh", name, n, err)
 		}
 	}
-	w.g.cfg.FreshWait = time.Minute
+	w.g.cfg.TokenWaitTimeout = time.Minute
 	w.setDelivering(true)
 	for name, token := range tokens {
 		if n, err := count(token); n != 1 || err != nil {

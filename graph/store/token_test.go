@@ -86,7 +86,7 @@ func TestTokenOfUnchangedIsReached(t *testing.T) {
 
 // CACHE T4: reads return tokens, and a token ahead of the shard waits and then fails.
 func TestTokensOfReadsAndOfTheFuture(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.FreshWait = 50 * time.Millisecond })
+	w := newWorld(t, true, func(c *Config) { c.TokenWaitTimeout = 50 * time.Millisecond })
 	w.add(1, 1, 2, 5)
 	ctx := context.Background()
 	var has [1]bool
@@ -103,7 +103,7 @@ func TestTokensOfReadsAndOfTheFuture(t *testing.T) {
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("a token from the future: %v", err)
 	}
-	w.g.cfg.FreshWait = time.Minute
+	w.g.cfg.TokenWaitTimeout = time.Minute
 	var writer sync.WaitGroup
 	defer writer.Wait()
 	writer.Go(func() { // the shard catches up with it

@@ -180,7 +180,7 @@ func jobsUnderWrites(t *testing.T, w *world) {
 // An edge to a vertex in another shard that is being deleted, or is hidden, is refused
 // before it is proposed; afterwards the vertex is a fresh one.
 func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards = 2; c.JobEdges = 40 })
+	w := newWorld(t, true, func(c *Config) { c.Shards = 2; c.JobEdgesPerSecond = 40 })
 	r := router.New(router.Config{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
 	x, n := graphtest.DistantPair()
 	note := graph.Vertex{Type: 2, ID: n}
@@ -278,7 +278,7 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 // written to. Each liker's count falls by one.
 func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 	const likers = 20_000
-	w := newWorld(t, true, func(c *Config) { c.JobEdges = 1 << 20 })
+	w := newWorld(t, true, func(c *Config) { c.JobEdgesPerSecond = 1 << 20 })
 	note := graph.Vertex{Type: 2, ID: 5}
 	for from := uint64(1); from <= likers; from += 1000 {
 		var ms []graph.Mutation

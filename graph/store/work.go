@@ -20,7 +20,7 @@ const (
 	// jobStep is the number of edges of a step: few, so that a write that comes behind one
 	// does not wait long.
 	jobStep = 32
-	// jobSteps is how many steps a second there are, at least, where JobEdges is low.
+	// jobSteps is how many steps a second there are, at least, where JobEdgesPerSecond is low.
 	jobSteps = 20
 	jobEnds  = 64 // of the jobs that end with one look
 	// jobBacklog is how many bytes of records may be on their way to a shard before jobs
@@ -48,7 +48,7 @@ func (g *Store) work(ctx context.Context) {
 		rest := workIdle
 		switch {
 		case edges > 0:
-			rest = max(time.Since(begun), time.Duration(edges)*time.Second/time.Duration(g.cfg.JobEdges)-time.Since(begun))
+			rest = max(time.Since(begun), time.Duration(edges)*time.Second/time.Duration(g.cfg.JobEdgesPerSecond)-time.Since(begun))
 		case waits:
 			rest = workWait
 		}
@@ -113,7 +113,7 @@ func (g *worker) workOn(ctx context.Context, mb *member) (edges int, more bool) 
 		return edges, true
 	}
 	j := passing[g.turn%len(passing)]
-	n := min(jobStep, max(1, g.cfg.JobEdges/jobSteps))
+	n := min(jobStep, max(1, g.cfg.JobEdgesPerSecond/jobSteps))
 	if proposeStep(ctx, s, codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: uint64(n)}.Encode()) {
 		edges += n
 	}

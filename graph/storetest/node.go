@@ -188,8 +188,8 @@ func (n *Node) Check() check.Report {
 	r, err := store.NewChecker(n.Store).Check(context.Background(), nil)
 	graphtest.Must(n.T, err)
 	for _, s := range n.Store.Status() {
-		if s.Misfits > 0 {
-			n.T.Fatalf("shard %d: %d delivered records did not match their inverse lists", s.ID, s.Misfits)
+		if s.InverseMismatches > 0 {
+			n.T.Fatalf("shard %d: %d delivered records did not match their inverse lists", s.ID, s.InverseMismatches)
 		}
 	}
 	if r.Faults > 0 || r.Skipped > 0 {

@@ -287,7 +287,7 @@ func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
 }
 
 func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
-	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1; c.Retain = graph.Retention{Entries: 10} })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1; c.Retention = graph.Retention{Entries: 10} })
 	follow := w.EdgeType("follow")
 	token := ""
 	ctx, cancel := context.WithCancel(context.Background())

@@ -137,9 +137,9 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Begin: initialSchema,
 		Timeline: id.Timeline, PageKey: id.TokenKey,
 		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member.NewDeliverer(),
-		CacheBytes: cfg.PageCacheBytes, Lists: n.cfg.Host.Lists, JobEdges: cfg.JobEdgesPerSecond,
-		Retain: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
-		Admit:  n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
+		CacheBytes: cfg.PageCacheBytes, Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
+		Retention: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
+		Admit:     n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
 	})
 	if err != nil {
 		return err
@@ -217,7 +217,7 @@ func (n *Node) attachment() server.Attachment {
 func (n *Node) servePeers(a server.Attachment) {
 	n.member.Start(cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
-		n.graph.Damaged(table.Span, table)
+		n.graph.ReportCorruption(table.Span, table)
 		n.member.ReportCorruption(table.Span, table)
 	})
 	if n.peerPort == nil {

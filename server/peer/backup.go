@@ -13,11 +13,11 @@ import (
 
 // BackupSource pins and reads backup snapshots on one node.
 type BackupSource interface {
-	Rest(ctx context.Context, backup uint64, d time.Duration) error
-	Freeze(ctx context.Context, name store.FrozenName) (store.Frozen, error)
-	KeepFrozen(ctx context.Context, backup uint64, keep bool) error
-	ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error)
-	ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportPlace) (store.Exported, error)
+	PauseWrites(ctx context.Context, backup uint64, d time.Duration) error
+	PinSnapshot(ctx context.Context, name store.FrozenName) (store.Frozen, error)
+	KeepSnapshots(ctx context.Context, backup uint64, keep bool) error
+	ReadSnapshot(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error)
+	ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportCursor) (store.ExportPage, error)
 }
 
 var _ BackupSource = (*Client)(nil)
@@ -29,29 +29,29 @@ type backupServer struct {
 }
 
 func (k *backupServer) Rest(ctx context.Context, req *peerv1.RestRequest) (*peerv1.RestResponse, error) {
-	err := k.local.Rest(ctx, req.GetBackup(), time.Duration(req.GetMilliseconds())*time.Millisecond)
+	err := k.local.PauseWrites(ctx, req.GetBackup(), time.Duration(req.GetMilliseconds())*time.Millisecond)
 	return &peerv1.RestResponse{}, ToStatus(err)
 }
 
 func (k *backupServer) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv1.FreezeResponse, error) {
-	f, err := k.local.Freeze(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()})
+	f, err := k.local.PinSnapshot(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.FreezeResponse{
 		Owners: mapSlice(f.Owners, descriptorToProto), Position: f.Position, Time: f.Time,
-		Given: f.Given, Trimmed: f.Trimmed, Received: f.Received, SchemaVersion: f.Schema, Timeline: f.Timeline, Counting: f.Counting,
+		Given: f.Queued, Trimmed: f.Trimmed, Received: f.Received, SchemaVersion: f.Schema, Timeline: f.Timeline, Counting: f.Backfilling,
 	}, nil
 }
 
 func (k *backupServer) KeepFrozen(ctx context.Context, req *peerv1.KeepFrozenRequest) (*peerv1.KeepFrozenResponse, error) {
-	return &peerv1.KeepFrozenResponse{}, ToStatus(k.local.KeepFrozen(ctx, req.GetBackup(), req.GetKeep()))
+	return &peerv1.KeepFrozenResponse{}, ToStatus(k.local.KeepSnapshots(ctx, req.GetBackup(), req.GetKeep()))
 }
 
 func (k *backupServer) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest) (*peerv1.ReadFrozenResponse, error) {
 	var known backup.Digest
 	copy(known[:], req.GetHas())
-	b, err := k.local.ReadFrozen(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
+	b, err := k.local.ReadSnapshot(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -61,7 +61,7 @@ func (k *backupServer) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenReq
 func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
 	x, err := k.local.ReadExport(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()},
 		store.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
-		store.ExportPlace{Row: req.GetRow(), Peer: req.GetPeer()})
+		store.ExportCursor{Row: req.GetRow(), Peer: req.GetPeer()})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -76,30 +76,30 @@ func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportReq
 	}, nil
 }
 
-// Rest implements BackupSource.
-func (c *Client) Rest(ctx context.Context, backup uint64, d time.Duration) error {
+// PauseWrites implements BackupSource.
+func (c *Client) PauseWrites(ctx context.Context, backup uint64, d time.Duration) error {
 	_, err := callUnary(ctx, c, false, c.backup.Rest, &peerv1.RestRequest{Backup: backup, Milliseconds: uint32(d.Milliseconds())})
 	return err
 }
 
-// Freeze implements BackupSource.
-func (c *Client) Freeze(ctx context.Context, name store.FrozenName) (store.Frozen, error) {
+// PinSnapshot implements BackupSource.
+func (c *Client) PinSnapshot(ctx context.Context, name store.FrozenName) (store.Frozen, error) {
 	r, err := callUnary(ctx, c, false, c.backup.Freeze, &peerv1.FreezeRequest{Backup: name.Backup, Shard: name.Shard})
 	return store.Frozen{
 		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: r.GetPosition(), Time: r.GetTime(),
-		Given: maps.Clone(r.GetGiven()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
-		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Counting: r.GetCounting(),
+		Queued: maps.Clone(r.GetGiven()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
+		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Backfilling: r.GetCounting(),
 	}, err
 }
 
-// KeepFrozen implements BackupSource.
-func (c *Client) KeepFrozen(ctx context.Context, backup uint64, keep bool) error {
+// KeepSnapshots implements BackupSource.
+func (c *Client) KeepSnapshots(ctx context.Context, backup uint64, keep bool) error {
 	_, err := callUnary(ctx, c, false, c.backup.KeepFrozen, &peerv1.KeepFrozenRequest{Backup: backup, Keep: keep})
 	return err
 }
 
-// ReadFrozen implements BackupSource.
-func (c *Client) ReadFrozen(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error) {
+// ReadSnapshot implements BackupSource.
+func (c *Client) ReadSnapshot(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadFrozen, &peerv1.ReadFrozenRequest{Backup: name.Backup, Shard: name.Shard, After: after, Has: known[:]})
 	b := store.FrozenBlock{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
 	copy(b.Digest[:], r.GetDigest())
@@ -107,11 +107,11 @@ func (c *Client) ReadFrozen(ctx context.Context, name store.FrozenName, after []
 }
 
 // ReadExport implements BackupSource.
-func (c *Client) ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportPlace) (store.Exported, error) {
+func (c *Client) ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportCursor) (store.ExportPage, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
 		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row, Peer: from.Peer,
 	})
-	return store.Exported{
+	return store.ExportPage{
 		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) store.ExportedEdge {
 			return store.ExportedEdge{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(), Props: e.GetProperties()}
 		}),
@@ -119,6 +119,6 @@ func (c *Client) ReadExport(ctx context.Context, name store.FrozenName, q store.
 			v := e.GetValue()
 			return graph.CounterValue{Counter: counterRefFromProto(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
 		}),
-		Next: store.ExportPlace{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
+		Next: store.ExportCursor{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
 	}, err
 }

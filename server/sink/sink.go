@@ -18,7 +18,7 @@ import (
 // Source provides the change logs of the local shards.
 type Source interface {
 	Schema() *graph.Schema
-	Led() []graph.ShardDescriptor
+	LeaderShards() []graph.ShardDescriptor
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 }
 
@@ -77,7 +77,7 @@ func (s *Sink) reconcile(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	leading := map[uint32]bool{}
-	for _, c := range s.cfg.Source.Led() {
+	for _, c := range s.cfg.Source.LeaderShards() {
 		leading[c.Shard] = true
 		if s.workers[c.Shard] != nil {
 			continue

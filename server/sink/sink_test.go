@@ -37,7 +37,7 @@ func openGraph(t *testing.T, keep graph.Retention) *store.Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := store.Open(store.Config{Node: node, Store: state, Shards: 2, Timeline: 7, PageKey: make([]byte, 32), Retain: keep})
+	g, err := store.Open(store.Config{Node: node, Store: state, Shards: 2, Timeline: 7, PageKey: make([]byte, 32), Retention: keep})
 	if err != nil {
 		t.Fatal(err)
 	}

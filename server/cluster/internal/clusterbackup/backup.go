@@ -67,7 +67,7 @@ var errNoLeader = errors.New("no leader")
 // BeginBackup takes a consistent snapshot of all shards.
 func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
 	return c.snapshot(ctx, func(id uint32, f store.Frozen) error {
-		if f.Counting {
+		if f.Backfilling {
 			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)", graph.ErrSnapshotUnavailable, id)
 		}
 		return nil
@@ -138,7 +138,7 @@ func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate
 		wg.Go(func() {
 			source, err := c.cluster.BackupSource(s.Node)
 			if err == nil {
-				states[i], err = source.Freeze(pausedCtx, store.FrozenName{Backup: backupID, Shard: s.Id})
+				states[i], err = source.PinSnapshot(pausedCtx, store.FrozenName{Backup: backupID, Shard: s.Id})
 			}
 			if err == nil {
 				err = validate(s.Id, states[i])
@@ -183,7 +183,7 @@ func (c *Coordinator) forEachNode(nodes map[string]bool, fn func(peer.BackupSour
 func (c *Coordinator) pauseWrites(ctx context.Context, nodes map[string]bool, backupID uint64, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWritePause/2)
 	defer cancel()
-	return c.forEachNode(nodes, func(source peer.BackupSource) error { return source.Rest(ctx, backupID, d) })
+	return c.forEachNode(nodes, func(source peer.BackupSource) error { return source.PauseWrites(ctx, backupID, d) })
 }
 
 // retain renews or releases the snapshots of a backup. They expire a minute after the last renewal.
@@ -196,7 +196,7 @@ func (c *Coordinator) retain(ctx context.Context, backupID uint64, keep bool) {
 			nodes[n.ID] = true
 		}
 	}
-	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepFrozen(ctx, backupID, keep) }) // Renewal is best effort.
+	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepSnapshots(ctx, backupID, keep) }) // Renewal is best effort.
 }
 
 // KeepBackup renews the snapshots of a backup, or releases them if the backup is done.
@@ -213,7 +213,7 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 	}
 	var known backup.Digest
 	copy(known[:], req.GetKnownChecksum())
-	b, err := source.ReadFrozen(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
+	b, err := source.ReadSnapshot(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
 	if err != nil {
 		return nil, err
 	}

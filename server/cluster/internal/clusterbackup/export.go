@@ -19,7 +19,7 @@ const (
 
 // Export reads edges or counters from a consistent snapshot of all shards. It passes each page to
 // emit along with the progress, from 0 to 1.
-func (c *Coordinator) Export(ctx context.Context, q store.ExportQuery, emit func(part store.Exported, done float64) error) error {
+func (c *Coordinator) Export(ctx context.Context, q store.ExportQuery, emit func(part store.ExportPage, done float64) error) error {
 	state, err := c.snapshot(ctx, func(uint32, store.Frozen) error { return nil })
 	if err != nil {
 		return err
@@ -46,12 +46,12 @@ func (c *Coordinator) Export(ctx context.Context, q store.ExportQuery, emit func
 	return nil
 }
 
-func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q store.ExportQuery, emit func(store.Exported, float64) error) error {
+func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q store.ExportQuery, emit func(store.ExportPage, float64) error) error {
 	source, err := c.cluster.BackupSource(s.GetNode())
 	if err != nil {
 		return err
 	}
-	for part := (store.Exported{}); !part.Done; {
+	for part := (store.ExportPage{}); !part.Done; {
 		from := part.Next
 		for attempt := 1; ; attempt++ {
 			part, err = source.ReadExport(ctx, store.FrozenName{Backup: backupID, Shard: s.GetId()}, q, from)

@@ -19,7 +19,7 @@ type Restorer interface {
 	BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]graph.RestoreShard, error)
 	StageRestore(ctx context.Context, id uint64, shard uint32, part uint64, last bool, rows []byte) error
 	CommitRestore(ctx context.Context, id uint64) error
-	LookAtRestore(ctx context.Context, id uint64) ([]graph.RestoreShard, error)
+	RestoreStatus(ctx context.Context, id uint64) ([]graph.RestoreShard, error)
 	DropRestore(ctx context.Context, id uint64) error
 }
 
@@ -102,7 +102,7 @@ func (c *Coordinator) CommitRestore(ctx context.Context, req *pb.CommitRestoreRe
 
 // GetRestore returns the progress of a restore.
 func (c *Coordinator) GetRestore(ctx context.Context, restore uint64) (*pb.GetRestoreResponse, error) {
-	shards, err := c.shards.LookAtRestore(ctx, restore)
+	shards, err := c.shards.RestoreStatus(ctx, restore)
 	if err != nil {
 		return nil, err
 	}
