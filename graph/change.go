@@ -73,7 +73,7 @@ type Change struct {
 
 	Counter CounterRef
 	Value   int64
-	Gone    bool // the counter was removed
+	Deleted bool // the counter was removed
 	Expires bool // the counter has an expiry; that it came is told by no change
 
 	Child     uint32 // SlotsMoved: to whom
@@ -95,7 +95,7 @@ func (c *Change) Slot() Slot {
 // up to Last.
 type ChangeBounds struct {
 	Timeline    uint64
-	Own         *ShardDescriptor // of the shard, nil: none. Slots that it has lost are told of no more.
+	Descriptor  *ShardDescriptor // of the shard, nil: none. Slots that it has lost are told of no more.
 	Floor, Last uint64
 }
 

@@ -4,12 +4,12 @@ import "github.com/lianadb/liana/kv/counter"
 
 // CounterEdit is one step on one counter: kv/counter says what the kinds and conditions do.
 type CounterEdit struct {
-	Counter  CounterRef
-	Kind     counter.EditKind
-	If       counter.Condition
-	Value    int64
-	ExpireAt int64 // µs since 1970, of Put and Expire; 0: none. One that has come removes the counter.
-	Keep     bool  // of Put: leave the expiry as it is
+	Counter    CounterRef
+	Kind       counter.EditKind
+	If         counter.Condition
+	Value      int64
+	ExpireAt   int64 // µs since 1970, of Put and Expire; 0: none. One that has come removes the counter.
+	KeepExpiry bool  // of Put: leave the expiry as it is
 }
 
 // EditResult is the answer to one edit. Without Err the edit was applied, or held back as

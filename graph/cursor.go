@@ -22,12 +22,12 @@ type PageCursor struct {
 const (
 	cursorVersion    = 1
 	PageTokenMACSize = 12
-	cursorHead       = 1 + 8 + 8 + 8
+	cursorHeaderSize = 1 + 8 + 8 + 8
 )
 
-// queryPrint binds a page token to the query that made it: everything but the
+// queryFingerprint binds a page token to the query that made it: everything but the
 // page size.
-func queryPrint(q *ListQuery) uint64 {
+func queryFingerprint(q *ListQuery) uint64 {
 	var b [48]byte
 	out := binary.BigEndian.AppendUint16(b[:0], uint16(q.List.Vertex.Type))
 	out = binary.BigEndian.AppendUint64(out, q.List.Vertex.ID)
@@ -40,9 +40,9 @@ func queryPrint(q *ListQuery) uint64 {
 }
 
 func (c PageCursor) Encode(key []byte, q *ListQuery) string {
-	b := make([]byte, 0, cursorHead+len(c.Token)+PageTokenMACSize)
+	b := make([]byte, 0, cursorHeaderSize+len(c.Token)+PageTokenMACSize)
 	b = append(b, cursorVersion)
-	b = binary.BigEndian.AppendUint64(b, queryPrint(q))
+	b = binary.BigEndian.AppendUint64(b, queryFingerprint(q))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = append(b, c.Token...)
@@ -55,18 +55,18 @@ func SignPageToken(key, b []byte) []byte {
 	return h.Sum(nil)[:PageTokenMACSize]
 }
 
-func InvalidPageToken(why string) error {
-	return Invalidf("page_token", "next_page_token of the same listing", "%s", why)
+func InvalidPageToken(reason string) error {
+	return Invalidf("page_token", "next_page_token of the same listing", "%s", reason)
 }
 
 // VerifyPageToken proves that a page token is of this cluster, of a version, and has a head; it
 // returns what it says.
-func VerifyPageToken(key []byte, text string, version byte, head int) ([]byte, error) {
+func VerifyPageToken(key []byte, text string, version byte, headerSize int) ([]byte, error) {
 	if len(text) > 2*maxTokenTextBytes {
 		return nil, InvalidPageToken("too long")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(b) < head+PageTokenMACSize || b[0] != version {
+	if err != nil || len(b) < headerSize+PageTokenMACSize || b[0] != version {
 		return nil, InvalidPageToken("not a page token, or cut short")
 	}
 	body, mac := b[:len(b)-PageTokenMACSize], b[len(b)-PageTokenMACSize:]
@@ -80,17 +80,17 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
-	body, err := VerifyPageToken(key, q.PageToken, cursorVersion, cursorHead)
+	body, err := VerifyPageToken(key, q.PageToken, cursorVersion, cursorHeaderSize)
 	if err != nil {
 		return nil, err
 	}
-	if binary.BigEndian.Uint64(body[1:]) != queryPrint(q) {
+	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
 		return nil, InvalidPageToken("belongs to another vertex, edge type, direction, order or window")
 	}
 	return &PageCursor{
 		Time:  int64(binary.BigEndian.Uint64(body[9:])),
 		ID:    binary.BigEndian.Uint64(body[17:]),
-		Token: string(body[cursorHead:]),
+		Token: string(body[cursorHeaderSize:]),
 	}, nil
 }
 

@@ -53,12 +53,12 @@ var (
 // TrimmedError says that the change log of a shard begins past what was asked for. It
 // is an ErrTrimmed.
 type TrimmedError struct {
-	Shard         uint32
-	Asked, Oldest uint64 // positions: changes past Oldest are there
+	Shard             uint32
+	Requested, Oldest uint64 // positions: changes past Oldest are there
 }
 
 func (e *TrimmedError) Error() string {
-	return fmt.Sprintf("shard %d: changes past %d are gone, the log begins past %d", e.Shard, e.Asked, e.Oldest)
+	return fmt.Sprintf("shard %d: changes past %d are gone, the log begins past %d", e.Shard, e.Requested, e.Oldest)
 }
 
 // Unwrap makes it an ErrTrimmed.

@@ -19,20 +19,20 @@ const (
 // Limits of excerpts.
 const (
 	MaxFills     = 1000    // of a call
-	MaxFillEdges = 1000    // FillNewest
+	maxFillEdges = 1000    // FillNewest
 	MaxFillSpan  = 1 << 15 // peers of FillPeers
 )
 
 // FillRequest asks for a part of the state as it is at Min or later.
 type FillRequest struct {
-	Kind FillKind
-	List ListKey // FillCounts: only the vertex
-	Min  uint64  // a position of its shard
+	Kind        FillKind
+	List        ListKey // FillCounts: only the vertex
+	MinPosition uint64  // a position of its shard
 	// First is the first of Span peers, a multiple of 8; the excerpt is left out where
 	// fewer than Least of them are there.
-	First       uint64
-	Span, Least uint64
-	Edges       int // FillNewest: how many
+	First          uint64
+	Span, MinPeers uint64
+	Edges          int // FillNewest: how many
 }
 
 // Fill is a part of the state as one view of its shard showed it.
@@ -50,13 +50,13 @@ type Fill struct {
 	Bits []byte // FillPeers: bit i from the highest of the first byte on is peer First + i
 }
 
-func ValidateFills(wants []FillRequest) error {
-	if len(wants) > MaxFills {
-		return Invalidf("wants", fmt.Sprintf("at most %d", MaxFills), "%d", len(wants))
+func ValidateFills(reqs []FillRequest) error {
+	if len(reqs) > MaxFills {
+		return Invalidf("wants", fmt.Sprintf("at most %d", MaxFills), "%d", len(reqs))
 	}
-	for i := range wants {
-		if w := &wants[i]; w.Span > MaxFillSpan || w.Span%8 != 0 || w.First+w.Span < w.First && w.First+w.Span != 0 || w.Edges < 0 || w.Edges > MaxFillEdges {
-			return Invalidf(fmt.Sprintf("wants[%d]", i), "what fits an excerpt", "%d peers from %d on, %d edges", w.Span, w.First, w.Edges)
+	for i := range reqs {
+		if req := &reqs[i]; req.Span > MaxFillSpan || req.Span%8 != 0 || req.First+req.Span < req.First && req.First+req.Span != 0 || req.Edges < 0 || req.Edges > maxFillEdges {
+			return Invalidf(fmt.Sprintf("wants[%d]", i), "what fits an excerpt", "%d peers from %d on, %d edges", req.Span, req.First, req.Edges)
 		}
 	}
 	return nil

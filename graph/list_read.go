@@ -31,8 +31,8 @@ type ListRun struct {
 // FoundPeers tells which of the peers that were looked for a list has: their indexes,
 // ascending, and the times of their edges.
 type FoundPeers struct {
-	At    []uint32
-	Times []int64
+	Indexes []uint32
+	Times   []int64
 }
 
 // Limits of reads of many lists.

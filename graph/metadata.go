@@ -36,8 +36,8 @@ func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
 
 // ObserveTimeline takes note of the timeline of a shard, here or elsewhere.
 func (md *Metadata) ObserveTimeline(timeline uint64) {
-	for now := md.timeline.Load(); timeline != now && TimelineAfter(timeline, now); now = md.timeline.Load() {
-		if md.timeline.CompareAndSwap(now, timeline) {
+	for current := md.timeline.Load(); timeline != current && TimelineAfter(timeline, current); current = md.timeline.Load() {
+		if md.timeline.CompareAndSwap(current, timeline) {
 			return
 		}
 	}
@@ -67,13 +67,13 @@ func (md *Metadata) ObserveOwners(o Owners) {
 }
 
 // ObserveDescriptors tells this node who owns slots. Older claims than it knows change nothing.
-func (md *Metadata) ObserveDescriptors(claims []ShardDescriptor) error {
-	if err := validateDescriptors(claims); err != nil {
+func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
+	if err := validateDescriptors(descriptors); err != nil {
 		return err
 	}
 	for {
 		old := md.owners.Load()
-		next := old.Merge(claims)
+		next := old.Merge(descriptors)
 		if len(next) == len(*old) && &next[0] == &(*old)[0] || md.owners.CompareAndSwap(old, &next) {
 			return nil
 		}
@@ -83,10 +83,10 @@ func (md *Metadata) ObserveDescriptors(claims []ShardDescriptor) error {
 // CheckTimeline refuses what belongs to another timeline than the present one. One that this
 // node has not heard of yet is worth another attempt.
 func (md *Metadata) CheckTimeline(t uint64) error {
-	switch now := md.Timeline(); {
-	case t == now:
+	switch current := md.Timeline(); {
+	case t == current:
 		return nil
-	case TimelineAfter(t, now):
+	case TimelineAfter(t, current):
 		return fmt.Errorf("a restore is not known here yet: %w", ErrNotFresh)
 	}
 	return ErrOldTimeline

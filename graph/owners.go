@@ -16,7 +16,7 @@ type ShardDescriptor struct {
 	Gen         uint32 // 0 at the founding
 }
 
-func (c *ShardDescriptor) Owns(s Slot) bool { return c != nil && s >= c.First && s <= c.Last }
+func (d *ShardDescriptor) Owns(s Slot) bool { return d != nil && s >= d.First && s <= d.Last }
 
 // Owners are the claims to all slots, ascending. A value that others can see is never
 // changed.
@@ -40,7 +40,7 @@ func InitialOwners(shards int) Owners {
 
 // OfSlot returns the claim to a slot.
 func (o Owners) OfSlot(s Slot) *ShardDescriptor {
-	i, found := slices.BinarySearchFunc(o, s, func(c ShardDescriptor, s Slot) int { return int(c.First) - int(s) })
+	i, found := slices.BinarySearchFunc(o, s, func(d ShardDescriptor, s Slot) int { return int(d.First) - int(s) })
 	if !found {
 		i--
 	}
@@ -49,7 +49,7 @@ func (o Owners) OfSlot(s Slot) *ShardDescriptor {
 
 // OfShard returns the claim of a shard, nil where it has none.
 func (o Owners) OfShard(shard uint32) *ShardDescriptor {
-	i := slices.IndexFunc(o, func(c ShardDescriptor) bool { return c.Shard == shard })
+	i := slices.IndexFunc(o, func(d ShardDescriptor) bool { return d.Shard == shard })
 	if i < 0 {
 		return nil
 	}
@@ -57,42 +57,42 @@ func (o Owners) OfShard(shard uint32) *ShardDescriptor {
 }
 
 // Merge returns the owners that o become with newer claims; o itself where none is.
-func (o Owners) Merge(claims []ShardDescriptor) Owners {
-	if !o.OlderThan(claims) {
+func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
+	if !o.OlderThan(descriptors) {
 		return o
 	}
 	var all [NumSlots]*ShardDescriptor
-	put := func(c *ShardDescriptor) {
-		for s := c.First; s <= c.Last; s++ {
-			if all[s] == nil || all[s].Gen < c.Gen {
-				all[s] = c
+	put := func(d *ShardDescriptor) {
+		for s := d.First; s <= d.Last; s++ {
+			if all[s] == nil || all[s].Gen < d.Gen {
+				all[s] = d
 			}
 		}
 	}
 	for i := range o {
 		put(&o[i])
 	}
-	for i := range claims {
-		put(&claims[i])
+	for i := range descriptors {
+		put(&descriptors[i])
 	}
 	var out Owners
-	for s, c := range all {
-		if n := len(out); n > 0 && out[n-1].Shard == c.Shard && out[n-1].Gen == c.Gen {
+	for s, d := range all {
+		if n := len(out); n > 0 && out[n-1].Shard == d.Shard && out[n-1].Gen == d.Gen {
 			out[n-1].Last = Slot(s)
 			continue
 		}
-		out = append(out, ShardDescriptor{First: Slot(s), Last: Slot(s), Shard: c.Shard, Gen: c.Gen})
+		out = append(out, ShardDescriptor{First: Slot(s), Last: Slot(s), Shard: d.Shard, Gen: d.Gen})
 	}
 	return out
 }
 
 // OlderThan reports whether one of the claims is newer than what o has.
-func (o Owners) OlderThan(claims []ShardDescriptor) bool {
-	for i := range claims {
-		c := &claims[i]
-		for s := int(c.First); s <= int(c.Last); {
+func (o Owners) OlderThan(descriptors []ShardDescriptor) bool {
+	for i := range descriptors {
+		d := &descriptors[i]
+		for s := int(d.First); s <= int(d.Last); {
 			have := o.OfSlot(Slot(s))
-			if have.Gen < c.Gen {
+			if have.Gen < d.Gen {
 				return true
 			}
 			s = int(have.Last) + 1
@@ -102,10 +102,10 @@ func (o Owners) OlderThan(claims []ShardDescriptor) bool {
 }
 
 // validateDescriptors says what is wrong with claims that come from elsewhere.
-func validateDescriptors(claims []ShardDescriptor) error {
-	for _, c := range claims {
-		if c.First > c.Last || c.Last >= NumSlots || c.Shard >= MaxShards {
-			return fmt.Errorf("claim of shard %d to slots %d to %d: %w", c.Shard, c.First, c.Last, kv.ErrCorruption)
+func validateDescriptors(descriptors []ShardDescriptor) error {
+	for _, d := range descriptors {
+		if d.First > d.Last || d.Last >= NumSlots || d.Shard >= MaxShards {
+			return fmt.Errorf("claim of shard %d to slots %d to %d: %w", d.Shard, d.First, d.Last, kv.ErrCorruption)
 		}
 	}
 	return nil
@@ -121,4 +121,4 @@ type SplitOrigin struct {
 }
 
 // Fraction is the part of all slots that is claimed.
-func (c *ShardDescriptor) Fraction() float64 { return float64(int(c.Last)-int(c.First)+1) / NumSlots }
+func (d *ShardDescriptor) Fraction() float64 { return float64(int(d.Last)-int(d.First)+1) / NumSlots }

@@ -12,15 +12,15 @@ import (
 )
 
 // Whatever order claims of a history of splits come in, the owners are the same.
-func TestClaimsMergeInAnyOrder(t *testing.T) {
+func TestDescriptorsMergeInAnyOrder(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	for range 50 {
-		now := graph.InitialOwners(1 + rng.Intn(6))
-		founding := now
-		next := uint32(len(now))
-		var told [][]graph.ShardDescriptor
+		current := graph.InitialOwners(1 + rng.Intn(6))
+		initial := current
+		next := uint32(len(current))
+		var updates [][]graph.ShardDescriptor
 		for range 12 {
-			c := now[rng.Intn(len(now))]
+			c := current[rng.Intn(len(current))]
 			if c.First == c.Last {
 				continue
 			}
@@ -30,23 +30,23 @@ func TestClaimsMergeInAnyOrder(t *testing.T) {
 				{First: at, Last: c.Last, Shard: next, Gen: c.Gen + 1},
 			}
 			next++
-			now = now.Merge(halves)
-			told = append(told, halves[:1], halves[1:], now)
+			current = current.Merge(halves)
+			updates = append(updates, halves[:1], halves[1:], current)
 		}
-		got := founding
-		for _, i := range rng.Perm(len(told)) {
-			got = got.Merge(told[i])
+		got := initial
+		for _, i := range rng.Perm(len(updates)) {
+			got = got.Merge(updates[i])
 		}
-		if !reflect.DeepEqual(got, now) {
-			t.Fatalf("merged in another order: %v, want %v", got, now)
+		if !reflect.DeepEqual(got, current) {
+			t.Fatalf("merged in another order: %v, want %v", got, current)
 		}
-		back, err := codec.DecodeOwners(codec.EncodeOwners(now))
+		decoded, err := codec.DecodeOwners(codec.EncodeOwners(current))
 		graphtest.Must(t, err)
-		if !slices.Equal(back, now) {
-			t.Fatalf("decoded: %v, want %v", back, now)
+		if !slices.Equal(decoded, current) {
+			t.Fatalf("decoded: %v, want %v", decoded, current)
 		}
 		for s := range graph.Slot(graph.NumSlots) {
-			if c := now.OfSlot(s); !c.Owns(s) {
+			if c := current.OfSlot(s); !c.Owns(s) {
 				t.Fatalf("slot %d is of %v", s, c)
 			}
 		}
@@ -54,7 +54,7 @@ func TestClaimsMergeInAnyOrder(t *testing.T) {
 }
 
 // What founds a cluster gives each slot to the shard whose range holds it.
-func TestFoundingOwnersCoverAllSlots(t *testing.T) {
+func TestInitialOwnersCoverAllSlots(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 4, 5, 7, 64, 100, graph.NumSlots} {
 		o, next := graph.InitialOwners(n), 0
 		for _, c := range o {

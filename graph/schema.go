@@ -17,12 +17,12 @@ type Schema struct {
 	edges    []*EdgeTypeDef
 	derived  []*Derived
 
-	vertexByName map[string]*VertexTypeDef
-	vertexByID   map[VertexType]*VertexTypeDef
-	edgeByName   map[string]*EdgeTypeDef
-	edgeByID     map[EdgeType]*EdgeTypeDef
-	sumsOf       map[EdgeType][]*Derived // by the edge type that is counted
-	sumsOver     map[EdgeType][]*Derived // by the edge type that owns
+	vertexByName  map[string]*VertexTypeDef
+	vertexByID    map[VertexType]*VertexTypeDef
+	edgeByName    map[string]*EdgeTypeDef
+	edgeByID      map[EdgeType]*EdgeTypeDef
+	derivedBySum  map[EdgeType][]*Derived // by the edge type that is counted
+	derivedByOver map[EdgeType][]*Derived // by the edge type that owns
 }
 
 // VertexTypeDef is a type of vertices.
@@ -100,10 +100,10 @@ func (s *Schema) HasVertexType(t VertexType) bool { return s.vertexByID[t] != ni
 func (s *Schema) DerivedCounters() []*Derived { return s.derived }
 
 // DerivedBySum returns the derived counters whose Sum is t.
-func (s *Schema) DerivedBySum(t EdgeType) []*Derived { return s.sumsOf[t] }
+func (s *Schema) DerivedBySum(t EdgeType) []*Derived { return s.derivedBySum[t] }
 
 // DerivedByOver returns the derived counters whose Over is t.
-func (s *Schema) DerivedByOver(t EdgeType) []*Derived { return s.sumsOver[t] }
+func (s *Schema) DerivedByOver(t EdgeType) []*Derived { return s.derivedByOver[t] }
 
 // Dense reports whether the ids of a vertex type are said to be dense.
 func (s *Schema) Dense(t VertexType) bool {
@@ -225,7 +225,7 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		Version:      max(doc.Version, 1),
 		vertexByName: map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
 		edgeByName: map[string]*EdgeTypeDef{}, edgeByID: map[EdgeType]*EdgeTypeDef{},
-		sumsOf: map[EdgeType][]*Derived{}, sumsOver: map[EdgeType][]*Derived{},
+		derivedBySum: map[EdgeType][]*Derived{}, derivedByOver: map[EdgeType][]*Derived{},
 	}
 	if len(doc.Vertices) == 0 || len(doc.Edges) == 0 {
 		return nil, fmt.Errorf("%w: vertices and edges must each name at least one type", ErrSchema)
@@ -256,19 +256,19 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 }
 
 func (s *Schema) addVertexType(v vertexDoc) error {
-	where := fmt.Sprintf("vertices[%s]", v.Name)
-	if err := checkName(where, v.Name, v.ID); err != nil {
+	path := fmt.Sprintf("vertices[%s]", v.Name)
+	if err := validateNameAndID(path, v.Name, v.ID); err != nil {
 		return err
 	}
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
-		return fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, where, v.ID)
+		return fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, path, v.ID)
 	}
 	if v.IDs != "" && v.IDs != "dense" && v.IDs != "sparse" {
-		return fmt.Errorf("%w: %s.ids: %q (allowed: dense, sparse)", ErrSchema, where, v.IDs)
+		return fmt.Errorf("%w: %s.ids: %q (allowed: dense, sparse)", ErrSchema, path, v.IDs)
 	}
 	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, Dense: v.IDs == "dense"}
 	for _, m := range v.Metrics {
-		md, err := newMetric(where, d, m)
+		md, err := newMetric(path, d, m)
 		if err != nil {
 			return err
 		}
@@ -280,17 +280,17 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 	return nil
 }
 
-func newMetric(where string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
-	where += ".metrics[" + m.Name + "]"
-	if err := checkName(where, m.Name, m.ID); err != nil {
+func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
+	path += ".metrics[" + m.Name + "]"
+	if err := validateNameAndID(path, m.Name, m.ID); err != nil {
 		return nil, err
 	}
 	if m.ID > maxMetrics {
-		return nil, fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, where, m.ID, maxMetrics)
+		return nil, fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, path, m.ID, maxMetrics)
 	}
 	for _, o := range d.Metrics {
 		if o.Name == m.Name || o.ID == Metric(m.ID) {
-			return nil, fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, where, m.ID)
+			return nil, fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, path, m.ID)
 		}
 	}
 	md := &MetricDef{ID: Metric(m.ID), Name: m.Name, Min: math.MinInt64, Max: math.MaxInt64, Derived: m.Derived != nil}
@@ -301,29 +301,29 @@ func newMetric(where string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) 
 		md.Max = *m.Max
 	}
 	if md.Min > 0 || md.Max < 0 || (md.Derived && (m.Min != nil || m.Max != nil)) {
-		return nil, fmt.Errorf("%w: %s: min must be <= 0 <= max, and a derived metric has neither", ErrSchema, where)
+		return nil, fmt.Errorf("%w: %s: min must be <= 0 <= max, and a derived metric has neither", ErrSchema, path)
 	}
 	return md, nil
 }
 
 func (s *Schema) addEdgeType(e edgeDoc) error {
-	where := fmt.Sprintf("edges[%s]", e.Name)
-	if err := checkName(where, e.Name, e.ID); err != nil {
+	path := fmt.Sprintf("edges[%s]", e.Name)
+	if err := validateNameAndID(path, e.Name, e.ID); err != nil {
 		return err
 	}
 	if s.edgeByName[e.Name] != nil || s.edgeByID[EdgeType(e.ID)] != nil {
-		return fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, where, e.ID)
+		return fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, path, e.ID)
 	}
 	from, ok := s.vertexByName[e.From]
 	if !ok {
-		return fmt.Errorf("%w: %s.from: no vertex type %q", ErrSchema, where, e.From)
+		return fmt.Errorf("%w: %s.from: no vertex type %q", ErrSchema, path, e.From)
 	}
 	to, ok := s.vertexByName[e.To]
 	if !ok {
-		return fmt.Errorf("%w: %s.to: no vertex type %q", ErrSchema, where, e.To)
+		return fmt.Errorf("%w: %s.to: no vertex type %q", ErrSchema, path, e.To)
 	}
 	if e.Symmetric && from != to {
-		return fmt.Errorf("%w: %s: a symmetric type joins vertices of one type", ErrSchema, where)
+		return fmt.Errorf("%w: %s: a symmetric type joins vertices of one type", ErrSchema, path)
 	}
 	d := &EdgeTypeDef{ID: EdgeType(e.ID), Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric}
 	s.edges = append(s.edges, d)
@@ -335,35 +335,35 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	if m.Derived == nil {
 		return nil
 	}
-	where := fmt.Sprintf("vertices[%s].metrics[%s].derived", v.Name, m.Name)
+	path := fmt.Sprintf("vertices[%s].metrics[%s].derived", v.Name, m.Name)
 	sum, over := s.edgeByName[m.Derived.Sum], s.edgeByName[m.Derived.Over]
 	switch {
 	case sum == nil || over == nil:
-		return fmt.Errorf("%w: %s: sum and over must name edge types", ErrSchema, where)
+		return fmt.Errorf("%w: %s: sum and over must name edge types", ErrSchema, path)
 	case sum.Symmetric || over.Symmetric:
-		return fmt.Errorf("%w: %s: symmetric edge types cannot be summed", ErrSchema, where)
+		return fmt.Errorf("%w: %s: symmetric edge types cannot be summed", ErrSchema, path)
 	case sum == over:
-		return fmt.Errorf("%w: %s: sum and over must differ", ErrSchema, where)
+		return fmt.Errorf("%w: %s: sum and over must differ", ErrSchema, path)
 	case over.From != VertexType(v.ID) || sum.To != over.To:
-		return fmt.Errorf("%w: %s: over must lead from %s to the type that sum reaches", ErrSchema, where, v.Name)
+		return fmt.Errorf("%w: %s: over must lead from %s to the type that sum reaches", ErrSchema, path, v.Name)
 	}
 	d := &Derived{Vertex: VertexType(v.ID), Metric: Metric(m.ID), Sum: sum.ID, Over: over.ID}
 	s.derived = append(s.derived, d)
-	s.sumsOf[sum.ID] = append(s.sumsOf[sum.ID], d)
-	s.sumsOver[over.ID] = append(s.sumsOver[over.ID], d)
+	s.derivedBySum[sum.ID] = append(s.derivedBySum[sum.ID], d)
+	s.derivedByOver[over.ID] = append(s.derivedByOver[over.ID], d)
 	return nil
 }
 
-func checkName(where, name string, id uint32) error {
+func validateNameAndID(path, name string, id uint32) error {
 	ok := len(name) > 0 && len(name) <= maxNameSize && name[0] >= 'a' && name[0] <= 'z'
 	for _, c := range []byte(name) {
 		ok = ok && (c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '_')
 	}
 	if !ok {
-		return fmt.Errorf("%w: %s.name: want a-z, 0-9 and _, beginning with a letter, at most %d", ErrSchema, where, maxNameSize)
+		return fmt.Errorf("%w: %s.name: want a-z, 0-9 and _, beginning with a letter, at most %d", ErrSchema, path, maxNameSize)
 	}
 	if id == 0 || id > MaxTypeID {
-		return fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, where, id, MaxTypeID)
+		return fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, path, id, MaxTypeID)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
-func TestTheSuccessorOfASchema(t *testing.T) {
+func TestSchemaSuccessor(t *testing.T) {
 	parse := func(text string) *graph.Schema {
 		s, err := graph.ParseSchema([]byte("vertices: [{name: a, id: 1}]\nedges: [" + text + "]\n"))
 		graphtest.Must(t, err)
@@ -17,24 +17,24 @@ func TestTheSuccessorOfASchema(t *testing.T) {
 	}
 	one, two := parse("{name: x, id: 1, from: a, to: a}"), parse("{name: x, id: 1, from: a, to: a}, {name: y, id: 2, from: a, to: a}")
 	other := parse("{name: x, id: 1, from: a, to: a}, {name: z, id: 2, from: a, to: a}")
-	now, err := one.Successor(two)
+	current, err := one.Successor(two)
 	graphtest.Must(t, err)
-	if now.Version != 2 || two.Version != 1 {
-		t.Errorf("versions %d and %d", now.Version, two.Version)
+	if current.Version != 2 || two.Version != 1 {
+		t.Errorf("versions %d and %d", current.Version, two.Version)
 	}
-	for _, same := range []*graph.Schema{two, now} {
-		if got, err := now.Successor(same); err != nil || got != now {
+	for _, same := range []*graph.Schema{two, current} {
+		if got, err := current.Successor(same); err != nil || got != current {
 			t.Errorf("%v, %v", got, err)
 		}
 	}
-	for _, bad := range []*graph.Schema{other, one} { // another type under a number; one too few
-		if _, err := now.Successor(bad); !errors.Is(err, graph.ErrSchema) {
+	for _, invalid := range []*graph.Schema{other, one} { // another type under a number; one too few
+		if _, err := current.Successor(invalid); !errors.Is(err, graph.ErrSchema) {
 			t.Errorf("%v", err)
 		}
 	}
 }
 
-func TestBadSchemasAreRefused(t *testing.T) {
+func TestInvalidSchemasAreRejected(t *testing.T) {
 	for i, text := range []string{
 		"", "a: 1", "vertices: []", "vertices: [{name: user, id: 1}]\nedges: [{name: like, id: 1, from: user, to: note}]",
 		"vertices: [{name: User, id: 1}]\nedges: [{name: like, id: 1, from: User, to: User}]",

@@ -75,16 +75,16 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 // same, else next with the version after that of s. Where next does not extend s, that is
 // an error.
 func (s *Schema) Successor(next *Schema) (*Schema, error) {
-	same := *next
-	same.Version = s.Version
-	if bytes.Equal(same.Encode(), s.Encode()) {
+	candidate := *next
+	candidate.Version = s.Version
+	if bytes.Equal(candidate.Encode(), s.Encode()) {
 		return s, nil
 	}
 	if err := next.Extends(s); err != nil {
 		return nil, err
 	}
-	same.Version = s.Version + 1
-	return &same, nil
+	candidate.Version = s.Version + 1
+	return &candidate, nil
 }
 
 // Extends reports whether s may follow old: every type and metric of old is

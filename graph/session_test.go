@@ -21,8 +21,8 @@ func TestSession(t *testing.T) {
 		t.Errorf("a new session asks for %q", got)
 	}
 	for i := range refs {
-		s.Edited(&refs[i], &graph.EditResult{Pos: uint64(i + 1)})
-		s.Edited(&refs[i], &graph.EditResult{Pos: 1})
+		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: uint64(i + 1)})
+		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: 1})
 	}
 	tok, err := graph.ParseToken(s.TokenFor(refs[40:42]))
 	graphtest.Must(t, err)
@@ -45,7 +45,7 @@ func TestSession(t *testing.T) {
 	}
 	// A change whose position is not known: every read has to be sure.
 	s = graph.NewSession(timeline)
-	s.Edited(&refs[0], &graph.EditResult{EditResult: counter.EditResult{Changed: true}})
+	s.ObserveEdit(&refs[0], &graph.EditResult{EditResult: counter.EditResult{Changed: true}})
 	if tok, err = graph.ParseToken(s.TokenFor(refs[1:2])); err != nil || !tok.Overflow {
 		t.Errorf("after a change without a position: %+v, %v", tok, err)
 	}

@@ -7,9 +7,9 @@ func NextTimeline(t uint64) uint64 { return max(Mix64(t+0x9E3779B97F4A7C15), 1) 
 const maxRestores = 1 << 16
 
 // TimelineAfter reports whether a timeline came after another by restores.
-func TimelineAfter(t, than uint64) bool {
+func TimelineAfter(t, earlier uint64) bool {
 	for range maxRestores {
-		if than = NextTimeline(than); than == t {
+		if earlier = NextTimeline(earlier); earlier == t {
 			return true
 		}
 	}

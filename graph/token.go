@@ -47,7 +47,7 @@ const (
 	tokenVersion = 2
 
 	// Flag bits.
-	tokenOthers      = 1
+	tokenOverflow    = 1
 	tokenUndelivered = 2
 )
 
@@ -134,7 +134,7 @@ func (t *Token) Encode() string {
 	var stack [128]byte
 	b := append(stack[:0], tokenVersion, 0)
 	if t.Overflow {
-		b[1] |= tokenOthers
+		b[1] |= tokenOverflow
 	}
 	if t.Undelivered {
 		b[1] |= tokenUndelivered
@@ -160,22 +160,22 @@ func ParseToken(text string) (*Token, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := func(why string) error { return Invalidf("token", "as an earlier answer gave it", "%s", why) }
+	invalid := func(reason string) error { return Invalidf("token", "as an earlier answer gave it", "%s", reason) }
 	if len(text) > maxTokenTextBytes {
-		return nil, bad("too long")
+		return nil, invalid("too long")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) < 16 {
-		return nil, bad("not a token, or cut short")
+		return nil, invalid("not a token, or cut short")
 	}
 	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
 	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != sum {
-		return nil, bad("cut or altered")
+		return nil, invalid("cut or altered")
 	}
 	if body[0] != tokenVersion {
-		return nil, bad("of another version")
+		return nil, invalid("of another version")
 	}
-	t := &Token{Overflow: body[1]&tokenOthers != 0, Timeline: binary.BigEndian.Uint64(body[2:])}
+	t := &Token{Overflow: body[1]&tokenOverflow != 0, Timeline: binary.BigEndian.Uint64(body[2:])}
 	t.Undelivered = body[1]&tokenUndelivered != 0
 	d := wire.Decoder{Rest: body[10:]}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
@@ -185,7 +185,7 @@ func ParseToken(text string) (*Token, error) {
 		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), DecodeSlot(&d)})
 	}
 	if d.Finish() != nil || len(t.Seen) > MaxTokenSlots || len(t.Pending) > MaxTokenSlots {
-		return nil, bad("malformed")
+		return nil, invalid("malformed")
 	}
 	return t, nil
 }

@@ -165,7 +165,7 @@ const (
 	MaxProps          = 1 << 10  // bytes of an edge's encoded properties
 	MaxCounterKey     = 512      // bytes
 	MaxRequestID      = 64       // bytes
-	MaxClockAhead     = 5 * 60e6 // µs that a client's time may lie ahead of the server's
+	maxClockAhead     = 5 * 60e6 // µs that a client's time may lie ahead of the server's
 	DefaultPageSize   = 100      // edges
 	MaxTokenSlots     = 32       // positions in a token
 	maxTokenTextBytes = 2048     // characters of a token or page token

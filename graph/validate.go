@@ -17,9 +17,9 @@ func ValidateID(field string, id uint64) error {
 	return nil
 }
 
-// checkTime refuses times that a client cannot mean. now is the server's clock, µs.
-func checkTime(field string, t, now int64) error {
-	if t < 0 || t > now+MaxClockAhead {
+// validateTime refuses times that a client cannot mean. now is the server's clock, µs.
+func validateTime(field string, t, now int64) error {
+	if t < 0 || t > now+maxClockAhead {
 		return Invalidf(field, "0 (now) or 1970 to 5 minutes ahead of the server, in microseconds", "time %d", t)
 	}
 	return nil
@@ -33,16 +33,16 @@ func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	now := md.NowMicros()
 	for i := range ms {
 		// Formatting field paths costs far more than the checks, so it is done only for an error.
-		if normalize(s, func(name string) string { return name }, &ms[i], now) != nil {
-			return normalize(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
+		if normalizeMutation(s, func(name string) string { return name }, &ms[i], now) != nil {
+			return normalizeMutation(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
 		}
 	}
 	return nil
 }
 
-// normalize checks a mutation and turns an edge of a symmetric type so that its
+// normalizeMutation checks a mutation and turns an edge of a symmetric type so that its
 // fact lies at the smaller id. field is the path of the mutation in the request.
-func normalize(s *Schema, field func(string) string, m *Mutation, now int64) error {
+func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now int64) error {
 	def, ok := s.EdgeTypeByID(m.Type)
 	if !ok {
 		return Invalidf(field("type"), "an edge type of the schema", "edge type %d", m.Type)
@@ -61,7 +61,7 @@ func normalize(s *Schema, field func(string) string, m *Mutation, now int64) err
 	}
 	switch m.Op {
 	case OpAdd, OpUpdate:
-		if err := checkTime(field("time"), m.Time, now); err != nil {
+		if err := validateTime(field("time"), m.Time, now); err != nil {
 			return err
 		}
 	case OpDelete:
@@ -162,12 +162,12 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 }
 
 // ValidateEdits checks the edits of a call. removing: none of them needs space.
-func (md *Metadata) ValidateEdits(es []CounterEdit) (removing bool, err error) {
+func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err error) {
 	if err := ValidateBatchSize("edits", len(es)); err != nil {
 		return false, err
 	}
 	s := md.Schema()
-	removing = true
+	needsNoSpace = true
 	for i := range es {
 		e := &es[i]
 		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
@@ -179,9 +179,9 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) (removing bool, err error) {
 		if e.ExpireAt < 0 {
 			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "0 (never) or a time, in microseconds", "%d", e.ExpireAt)
 		}
-		removing = removing && (e.Kind == counter.Read || e.Kind == counter.Remove)
+		needsNoSpace = needsNoSpace && (e.Kind == counter.Read || e.Kind == counter.Remove)
 	}
-	return removing, nil
+	return needsNoSpace, nil
 }
 
 func ValidateListReads(reads []ListRead) error {

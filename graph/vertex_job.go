@@ -40,9 +40,9 @@ const (
 
 // VertexJob tells the state of a vertex, and how far the job has come that changes it.
 type VertexJob struct {
-	Vertex Vertex
-	State  VertexState
-	Began  int64 // log time, µs
+	Vertex    Vertex
+	State     VertexState
+	StartTime int64 // log time, µs
 	// Total are the edges that the vertex had when the job began, Done those that the job
 	// has passed. More may come while it runs.
 	Total, Done uint64
@@ -54,8 +54,8 @@ const VertexNotLocal VertexState = 0xff
 // ShardJobs are the jobs at work in a shard, those of vertices and those that count
 // derived counters.
 type ShardJobs struct {
-	Shard     uint32
-	Share     float64 // of all slots
-	Vertices  []VertexJob
-	Backfills []Backfill
+	Shard        uint32
+	SlotFraction float64 // of all slots
+	Vertices     []VertexJob
+	Backfills    []Backfill
 }

@@ -10,8 +10,8 @@ import (
 
 // These methods are stubs. The corresponding RPCs are tested with a real graph.
 
-func (f *fakeBackend) Traverse(ctx context.Context, opts graph.ReadOptions, _ query.TraverseQuery, _ func([]query.Reached) error) (query.TraverseEnd, error) {
-	return query.TraverseEnd{}, f.read(ctx, opts)
+func (f *fakeBackend) Traverse(ctx context.Context, opts graph.ReadOptions, _ query.TraverseQuery, _ func([]query.Reached) error) (query.TraverseResult, error) {
+	return query.TraverseResult{}, f.read(ctx, opts)
 }
 
 func (f *fakeBackend) Combine(ctx context.Context, opts graph.ReadOptions, _ query.SetQuery) (query.SetPage, error) {

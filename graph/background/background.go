@@ -11,32 +11,32 @@ import (
 // Background marks a context as that of work which nobody waits for: what reads whole shards
 // with it rests as long as it has worked, so that it takes half a processor at most.
 func Background(ctx context.Context) context.Context {
-	r := &resting{}
+	r := &throttle{}
 	r.since.Store(time.Now().UnixNano())
-	return context.WithValue(ctx, restingKey{}, r)
+	return context.WithValue(ctx, throttleKey{}, r)
 }
 
 // IsBackground reports whether a context was marked.
-func IsBackground(ctx context.Context) bool { return ctx.Value(restingKey{}) != nil }
+func IsBackground(ctx context.Context) bool { return ctx.Value(throttleKey{}) != nil }
 
-type restingKey struct{}
+type throttleKey struct{}
 
-// resting knows since when work goes on.
-type resting struct{ since atomic.Int64 }
+// throttle knows since when work goes on.
+type throttle struct{ since atomic.Int64 }
 
-// workAtOnce is how long work in the background goes on without a rest: calls beside it wait
+// timeSlice is how long work in the background goes on without a rest: calls beside it wait
 // no longer than that.
-const workAtOnce = 2 * time.Millisecond
+const timeSlice = 2 * time.Millisecond
 
 // Yield is called now and then by what reads much. It returns the error of a context that has
 // ended.
 func Yield(ctx context.Context) error {
-	r, ok := ctx.Value(restingKey{}).(*resting)
+	r, ok := ctx.Value(throttleKey{}).(*throttle)
 	if !ok {
 		return ctx.Err()
 	}
 	worked := time.Duration(time.Now().UnixNano() - r.since.Load())
-	if worked < workAtOnce {
+	if worked < timeSlice {
 		return ctx.Err()
 	}
 	err := wait.Sleep(ctx, worked)

@@ -63,22 +63,22 @@ type SetPage struct {
 	Token   string
 }
 
-func Combine(ctx context.Context, g *graph.Metadata, of Lister, ro graph.ReadOptions, q SetQuery) (SetPage, error) {
-	from, err := setStart(g, &q)
+func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q SetQuery) (SetPage, error) {
+	from, err := setStart(meta, &q)
 	if err != nil {
 		return SetPage{}, err
 	}
-	c := combination{graph: g, of: of, ro: ro, q: q, left: q.MaxEdges}
+	c := pageBuilder{meta: meta, lister: lister, ro: ro, q: q, budget: q.MaxEdges}
 	if from != nil {
-		c.first, c.page.ByB = from.Token, from.ByB
+		c.firstToken, c.page.ByB = from.Token, from.ByB
 		c.from = &edgelist.Key{Time: from.Time, ID: from.ID}
-		c.seen(from.Token)
+		c.addToken(from.Token)
 		// Later pages are no older than the first.
-		if c.ro.Token, err = graph.MergeTokens(g.Timeline(), []string{ro.Token, from.Token}); err != nil {
+		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), []string{ro.Token, from.Token}); err != nil {
 			return SetPage{}, err
 		}
 	} else if q.Op == Intersect {
-		if c.page.ByB, err = c.shorter(ctx); err != nil {
+		if c.page.ByB, err = c.isBShorter(ctx); err != nil {
 			return SetPage{}, err
 		}
 	}
@@ -91,70 +91,70 @@ func Combine(ctx context.Context, g *graph.Metadata, of Lister, ro graph.ReadOpt
 	if err != nil {
 		return SetPage{}, err
 	}
-	return c.end(more)
+	return c.finish(more)
 }
 
-// combination is a page of a set in the making.
-type combination struct {
-	graph  *graph.Metadata
-	of     Lister
-	ro     graph.ReadOptions
-	q      SetQuery
-	from   *edgelist.Key // the last edge of the driving list, or the last id, that was dealt with
-	left   int           // edges that may be read yet
-	first  string        // token of the first page; none on that one
-	tokens []string
-	page   SetPage
+// pageBuilder is a page of a set in the making.
+type pageBuilder struct {
+	meta       *graph.Metadata
+	lister     Lister
+	ro         graph.ReadOptions
+	q          SetQuery
+	from       *edgelist.Key // the last edge of the driving list, or the last id, that was dealt with
+	budget     int           // edges that may be read yet
+	firstToken string        // token of the first page; none on that one
+	tokens     []string
+	page       SetPage
 }
 
-func (c *combination) seen(token string) { c.tokens = append(c.tokens, token) }
+func (c *pageBuilder) addToken(token string) { c.tokens = append(c.tokens, token) }
 
-// end completes the page.
-func (c *combination) end(more bool) (SetPage, error) {
-	g := c.graph
+// finish completes the page.
+func (c *pageBuilder) finish(more bool) (SetPage, error) {
+	meta := c.meta
 	var err error
-	if c.page.Token, err = graph.MergeTokens(g.Timeline(), c.tokens); err != nil {
+	if c.page.Token, err = graph.MergeTokens(meta.Timeline(), c.tokens); err != nil {
 		return SetPage{}, err
 	}
 	if more {
-		first := c.first
+		first := c.firstToken
 		if first == "" {
 			first = c.page.Token
 		}
-		c.page.Next = SetCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.Encode(g.PageKey(), &c.q)
+		c.page.Next = SetCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.Encode(meta.PageKey(), &c.q)
 	}
 	return c.page, nil
 }
 
-// shorter reports whether B is the shorter list.
-func (c *combination) shorter(ctx context.Context) (bool, error) {
+// isBShorter reports whether B is the shorter list.
+func (c *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
 	a, b := c.q.A, c.q.B
 	lists, n := [...]graph.ListKey{a.List, b.List}, [2]uint64{}
 	if a.Window == b.Window {
-		_, err := c.of.CountEdges(ctx, c.ro, lists[:], a.Window, n[:])
+		_, err := c.lister.CountEdges(ctx, c.ro, lists[:], a.Window, n[:])
 		return n[1] < n[0], err
 	}
-	_, err := c.of.CountEdges(ctx, c.ro, lists[:1], a.Window, n[:1])
+	_, err := c.lister.CountEdges(ctx, c.ro, lists[:1], a.Window, n[:1])
 	if err == nil {
-		_, err = c.of.CountEdges(ctx, c.ro, lists[1:], b.Window, n[1:])
+		_, err = c.lister.CountEdges(ctx, c.ro, lists[1:], b.Window, n[1:])
 	}
 	return n[1] < n[0], err
 }
 
 // Edges of a driving list that are read at once.
 const (
-	firstProbe = 1000
-	laterProbe = 8000
+	firstProbeEdges = 1000
+	laterProbeEdges = 8000
 )
 
 // probe goes along the driving list and looks for its edges in the other, until the page
 // is full or enough is read. more: the list goes on.
-func (c *combination) probe(ctx context.Context) (more bool, err error) {
+func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	drive, other := c.q.A, c.q.B
 	if c.page.ByB {
 		drive, other = other, drive
 	}
-	for n := firstProbe; ; n = laterProbe {
+	for n := firstProbeEdges; ; n = laterProbeEdges {
 		run, err := c.read(ctx, drive, graph.NewestFirst, n)
 		if err != nil {
 			return false, err
@@ -177,14 +177,14 @@ func (c *combination) probe(ctx context.Context) (more bool, err error) {
 		if last := len(run.Peers) - 1; last >= 0 {
 			c.from = &edgelist.Key{Time: run.Times[last], ID: run.Peers[last]}
 		}
-		if !run.More || c.left == 0 {
+		if !run.More || c.budget == 0 {
 			return run.More, nil
 		}
 	}
 }
 
 // member is a peer of the driving list, and of the other where both.
-func (c *combination) member(peer uint64, driving, other int64, both bool) SetMember {
+func (c *pageBuilder) member(peer uint64, driving, other int64, both bool) SetMember {
 	if c.page.ByB {
 		return SetMember{ID: peer, InA: both, TimeA: other, InB: true, TimeB: driving}
 	}
@@ -192,37 +192,37 @@ func (c *combination) member(peer uint64, driving, other int64, both bool) SetMe
 }
 
 // read reads a run of a list behind what was dealt with.
-func (c *combination) read(ctx context.Context, s SetSide, o graph.Order, n int) (graph.ListRun, error) {
-	reads := [1]graph.ListRead{{List: s.List, Order: o, Window: s.Window, From: c.from, Limit: min(n, c.left)}}
+func (c *pageBuilder) read(ctx context.Context, s SetSide, o graph.Order, n int) (graph.ListRun, error) {
+	reads := [1]graph.ListRead{{List: s.List, Order: o, Window: s.Window, From: c.from, Limit: min(n, c.budget)}}
 	var runs [1]graph.ListRun
-	token, err := c.of.ReadLists(ctx, c.ro, reads[:], runs[:])
+	token, err := c.lister.ReadLists(ctx, c.ro, reads[:], runs[:])
 	if err != nil {
 		return graph.ListRun{}, err
 	}
-	c.left -= len(runs[0].Peers)
-	c.seen(token)
+	c.budget -= len(runs[0].Peers)
+	c.addToken(token)
 	return runs[0], nil
 }
 
 // find looks for peers in a list and returns the times of those that are in its window.
-func (c *combination) find(ctx context.Context, s SetSide, peers []uint64) (map[uint64]int64, error) {
+func (c *pageBuilder) find(ctx context.Context, s SetSide, peers []uint64) (map[uint64]int64, error) {
 	if len(peers) == 0 {
 		return nil, nil
 	}
 	sorted := slices.Clone(peers)
 	slices.Sort(sorted)
 	var found [1]graph.FoundPeers
-	token, err := c.of.FindPeers(ctx, c.ro, []graph.ListKey{s.List}, sorted, found[:])
+	token, err := c.lister.FindPeers(ctx, c.ro, []graph.ListKey{s.List}, sorted, found[:])
 	if err != nil {
 		return nil, err
 	}
-	times := make(map[uint64]int64, len(found[0].At))
-	for i, at := range found[0].At {
+	times := make(map[uint64]int64, len(found[0].Indexes))
+	for i, at := range found[0].Indexes {
 		if t := found[0].Times[i]; InWindow(s.Window, t) {
 			times[sorted[at]] = t
 		}
 	}
-	c.seen(token)
+	c.addToken(token)
 	return times, nil
 }
 
@@ -232,21 +232,21 @@ func InWindow(w graph.Window, t int64) bool {
 }
 
 // merge reads both lists by id and merges them.
-func (c *combination) merge(ctx context.Context) (more bool, err error) {
+func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	n := c.q.PageSize + 1
-	c.left = max(c.left, 2) // one edge of each, so that every page comes on
-	half := min(n, c.left/2)
+	c.budget = max(c.budget, 2) // one edge of each, so that every page comes on
+	half := min(n, c.budget/2)
 	var reads [2]graph.ListRead
 	var runs [2]graph.ListRun
 	for i, l := range [...]graph.ListKey{c.q.A.List, c.q.B.List} {
 		reads[i] = graph.ListRead{List: l, Order: graph.IDAscending, Window: graph.AllTime(), From: c.from, Limit: half}
 	}
 	for first := 0; first < len(runs); {
-		token, err := c.of.ReadLists(ctx, c.ro, reads[first:], runs[first:])
+		token, err := c.lister.ReadLists(ctx, c.ro, reads[first:], runs[first:])
 		if err != nil {
 			return false, err
 		}
-		c.seen(token)
+		c.addToken(token)
 		for first < len(runs) && runs[first].Done {
 			first++
 		}
@@ -272,54 +272,54 @@ func (c *combination) merge(ctx context.Context) (more bool, err error) {
 	}
 }
 
-func (c *combination) add(m SetMember) {
+func (c *pageBuilder) add(m SetMember) {
 	c.page.Members = append(c.page.Members, m)
 	c.from = &edgelist.Key{ID: m.ID}
 }
 
-// checkSides checks the lists of a set query and resolves them.
-func checkSides(s *graph.Schema, q *SetQuery) error {
+// normalizeSides checks the lists of a set query and resolves them.
+func normalizeSides(s *graph.Schema, q *SetQuery) error {
 	var err error
 	if q.A.List, err = s.Resolve(q.A.List); err != nil {
-		return below("a", err)
+		return prefixField("a", err)
 	}
 	if q.B.List, err = s.Resolve(q.B.List); err != nil {
-		return below("b", err)
+		return prefixField("b", err)
 	}
 	a, b := PeerTypeOf(s, q.A.List.Type, q.A.List.Dir), PeerTypeOf(s, q.B.List.Type, q.B.List.Dir)
 	if a != b {
 		return graph.Invalidf("b.type", "edges whose other ends are of the type that a has, "+s.VertexTypeName(a), "other ends of type %s", s.VertexTypeName(b))
 	}
 	if err := graph.ValidateWindow(q.A.Window); err != nil {
-		return below("a", err)
+		return prefixField("a", err)
 	}
 	if err := graph.ValidateWindow(q.B.Window); err != nil {
-		return below("b", err)
+		return prefixField("b", err)
 	}
 	return nil
 }
 
-func checkSet(s *graph.Schema, q *SetQuery) error {
+func normalizeSetQuery(s *graph.Schema, q *SetQuery) error {
 	if q.Op < Intersect || q.Op > Union {
 		return graph.Invalidf("op", "a set operation", "%d", q.Op)
 	}
-	if err := checkSides(s, q); err != nil {
+	if err := normalizeSides(s, q); err != nil {
 		return err
 	}
 	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
 		return graph.Invalidf("a.window", "none in a union", "a window of time")
 	}
-	if err := checkLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
+	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
 		return err
 	}
-	return checkLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
+	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
-// below puts the field of a mistake under a path.
-func below(path string, err error) error {
-	var bad *graph.InvalidError
-	if !errors.As(err, &bad) {
+// prefixField puts the field of a mistake under a path.
+func prefixField(path string, err error) error {
+	var invalid *graph.InvalidError
+	if !errors.As(err, &invalid) {
 		return err
 	}
-	return &graph.InvalidError{Field: fmt.Sprintf("%s.%s", path, bad.Field), Limit: bad.Limit, Msg: bad.Msg}
+	return &graph.InvalidError{Field: fmt.Sprintf("%s.%s", path, invalid.Field), Limit: invalid.Limit, Msg: invalid.Msg}
 }

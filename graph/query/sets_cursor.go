@@ -20,12 +20,12 @@ type SetCursor struct {
 }
 
 const (
-	setCursorVersion = 2
-	setCursorHead    = 1 + 8 + 1 + 8 + 8
+	setCursorVersion    = 2
+	setCursorHeaderSize = 1 + 8 + 1 + 8 + 8
 )
 
-// print binds a page token to the query that made it: everything but the limits.
-func (q *SetQuery) print() uint64 {
+// fingerprint binds a page token to the query that made it: everything but the limits.
+func (q *SetQuery) fingerprint() uint64 {
 	out := []byte{byte(q.Op)}
 	for _, s := range [...]*SetSide{&q.A, &q.B} {
 		out = binary.BigEndian.AppendUint16(out, uint16(s.List.Vertex.Type))
@@ -40,9 +40,9 @@ func (q *SetQuery) print() uint64 {
 }
 
 func (c SetCursor) Encode(key []byte, q *SetQuery) string {
-	b := make([]byte, 0, setCursorHead+len(c.Token)+graph.PageTokenMACSize)
+	b := make([]byte, 0, setCursorHeaderSize+len(c.Token)+graph.PageTokenMACSize)
 	b = append(b, setCursorVersion)
-	b = binary.BigEndian.AppendUint64(b, q.print())
+	b = binary.BigEndian.AppendUint64(b, q.fingerprint())
 	if c.ByB {
 		b = append(b, 1)
 	} else {
@@ -58,24 +58,24 @@ func ParseSetCursor(key []byte, q *SetQuery) (*SetCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
-	body, err := graph.VerifyPageToken(key, q.PageToken, setCursorVersion, setCursorHead)
+	body, err := graph.VerifyPageToken(key, q.PageToken, setCursorVersion, setCursorHeaderSize)
 	if err != nil {
 		return nil, err
 	}
-	if binary.BigEndian.Uint64(body[1:]) != q.print() {
+	if binary.BigEndian.Uint64(body[1:]) != q.fingerprint() {
 		return nil, graph.InvalidPageToken("belongs to another operation, list or window")
 	}
 	return &SetCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),
-		Token: string(body[setCursorHead:]),
+		Token: string(body[setCursorHeaderSize:]),
 	}, nil
 }
 
 // setStart checks a query, fills in what it leaves out, and returns where its page begins;
 // nil: at the beginning.
-func setStart(g *graph.Metadata, q *SetQuery) (*SetCursor, error) {
-	if err := checkSet(g.Schema(), q); err != nil {
+func setStart(meta *graph.Metadata, q *SetQuery) (*SetCursor, error) {
+	if err := normalizeSetQuery(meta.Schema(), q); err != nil {
 		return nil, err
 	}
-	return ParseSetCursor(g.PageKey(), q)
+	return ParseSetCursor(meta.PageKey(), q)
 }

@@ -27,9 +27,9 @@ const (
 	MaxManyLists       = 1000
 	MaxManyMembers     = 1000
 	DefaultManyMembers = 3
-	// maxManyAnswer bounds the members of all lists together: an answer has to pass a
+	// maxTotalMembers bounds the members of all lists together: an answer has to pass a
 	// client with gRPC's default limit of 4 MiB. What it cuts has More.
-	maxManyAnswer = 100_000
+	maxTotalMembers = 100_000
 )
 
 // ManyResult is the answer for one list: members in the order of the shorter of the two
@@ -40,62 +40,62 @@ type ManyResult struct {
 	More bool
 }
 
-func IntersectMany(ctx context.Context, g *graph.Metadata, of Lister, ro graph.ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
-	if err := checkMany(g.Schema(), &q); err != nil {
+func IntersectMany(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
+	if err := normalizeManyQuery(meta.Schema(), &q); err != nil {
 		return nil, "", err
 	}
-	m := many{graph: g, of: of, ro: ro, q: q, results: make([]ManyResult, len(q.Lists)), look: max(1, q.MaxEdges/len(q.Lists))}
-	short, long, err := m.divide(ctx)
+	m := multiIntersection{meta: meta, lister: lister, ro: ro, q: q, results: make([]ManyResult, len(q.Lists)), budget: max(1, q.MaxEdges/len(q.Lists))}
+	short, long, err := m.partition(ctx)
 	if err == nil && len(short) > 0 {
-		err = m.byLists(ctx, short)
+		err = m.driveByLists(ctx, short)
 	}
 	if err == nil && len(long) > 0 {
-		err = m.byA(ctx, long)
+		err = m.driveByA(ctx, long)
 	}
 	if err != nil {
 		return nil, "", err
 	}
-	token, err := graph.MergeTokens(g.Timeline(), m.tokens)
+	token, err := graph.MergeTokens(meta.Timeline(), m.tokens)
 	return m.results, token, err
 }
 
-func checkMany(s *graph.Schema, q *ManyQuery) error {
+func normalizeManyQuery(s *graph.Schema, q *ManyQuery) error {
 	if len(q.Lists) == 0 || len(q.Lists) > MaxManyLists {
 		return graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "%d", len(q.Lists))
 	}
 	for i, l := range q.Lists {
 		both := SetQuery{A: q.A, B: SetSide{List: l, Window: q.Window}}
-		if err := checkSides(s, &both); err != nil {
+		if err := normalizeSides(s, &both); err != nil {
 			return err
 		}
 		q.A.List, q.Lists[i] = both.A.List, both.B.List
 	}
-	if err := checkLimit("limit", &q.Limit, DefaultManyMembers, MaxManyMembers); err != nil {
+	if err := normalizeLimit("limit", &q.Limit, DefaultManyMembers, MaxManyMembers); err != nil {
 		return err
 	}
-	q.Limit = min(q.Limit, maxManyAnswer/len(q.Lists))
-	return checkLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
+	q.Limit = min(q.Limit, maxTotalMembers/len(q.Lists))
+	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
-// many is a ManyQuery under way.
-type many struct {
-	graph   *graph.Metadata
-	of      Lister
+// multiIntersection is a ManyQuery under way.
+type multiIntersection struct {
+	meta    *graph.Metadata
+	lister  Lister
 	ro      graph.ReadOptions
 	q       ManyQuery
 	results []ManyResult
-	look    int // edges of each driving list that are looked at
+	budget  int // edges of each driving list that are looked at
 	tokens  []string
 }
 
-// divide tells the lists that are shorter than A from the others; empty ones are neither.
-func (m *many) divide(ctx context.Context) (short, long []int, err error) {
+// partition tells the lists that are shorter than A from the others; empty ones are neither.
+func (m *multiIntersection) partition(ctx context.Context) (short, long []int, err error) {
 	var a [1]uint64
 	counts := make([]uint64, len(m.q.Lists))
-	if _, err := m.of.CountEdges(ctx, m.ro, []graph.ListKey{m.q.A.List}, m.q.A.Window, a[:]); err != nil {
+	if _, err := m.lister.CountEdges(ctx, m.ro, []graph.ListKey{m.q.A.List}, m.q.A.Window, a[:]); err != nil {
 		return nil, nil, err
 	}
-	token, err := m.of.CountEdges(ctx, m.ro, m.q.Lists, m.q.Window, counts)
+	token, err := m.lister.CountEdges(ctx, m.ro, m.q.Lists, m.q.Window, counts)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -112,9 +112,9 @@ func (m *many) divide(ctx context.Context) (short, long []int, err error) {
 	return short, long, nil
 }
 
-// byLists reads lists and looks for their peers in A.
-func (m *many) byLists(ctx context.Context, pick []int) error {
-	runs, err := m.readShort(ctx, pick)
+// driveByLists reads lists and looks for their peers in A.
+func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) error {
+	runs, err := m.readShort(ctx, indexes)
 	if err != nil {
 		return err
 	}
@@ -128,12 +128,12 @@ func (m *many) byLists(ctx context.Context, pick []int) error {
 	for len(peers) > 0 {
 		n := min(len(peers), graph.MaxRunEdges)
 		var found [1]graph.FoundPeers
-		token, err := m.of.FindPeers(ctx, m.ro, []graph.ListKey{m.q.A.List}, peers[:n], found[:])
+		token, err := m.lister.FindPeers(ctx, m.ro, []graph.ListKey{m.q.A.List}, peers[:n], found[:])
 		if err != nil {
 			return err
 		}
 		m.tokens = append(m.tokens, token)
-		for i, at := range found[0].At {
+		for i, at := range found[0].Indexes {
 			if t := found[0].Times[i]; InWindow(m.q.A.Window, t) {
 				times[peers[at]] = t
 			}
@@ -141,7 +141,7 @@ func (m *many) byLists(ctx context.Context, pick []int) error {
 		peers = peers[n:]
 	}
 	for i, run := range runs {
-		res := &m.results[pick[i]]
+		res := &m.results[indexes[i]]
 		res.More = run.More
 		for j, peer := range run.Peers {
 			t, ok := times[peer]
@@ -157,33 +157,33 @@ func (m *many) byLists(ctx context.Context, pick []int) error {
 }
 
 // readShort reads the newest edges of lists, in as many rounds as it takes.
-func (m *many) readShort(ctx context.Context, pick []int) ([]graph.ListRun, error) {
-	runs := make([]graph.ListRun, len(pick))
+func (m *multiIntersection) readShort(ctx context.Context, indexes []int) ([]graph.ListRun, error) {
+	runs := make([]graph.ListRun, len(indexes))
 	var todo []int
-	for i := range pick {
+	for i := range indexes {
 		todo = append(todo, i)
 	}
 	for len(todo) > 0 {
 		reads := make([]graph.ListRead, len(todo))
 		for k, i := range todo {
-			reads[k] = graph.ListRead{List: m.q.Lists[pick[i]], Window: m.q.Window, Limit: min(graph.MaxRunEdges, m.look-len(runs[i].Peers))}
+			reads[k] = graph.ListRead{List: m.q.Lists[indexes[i]], Window: m.q.Window, Limit: min(graph.MaxRunEdges, m.budget-len(runs[i].Peers))}
 			if n := len(runs[i].Peers); n > 0 {
 				reads[k].From = &edgelist.Key{Time: runs[i].Times[n-1], ID: runs[i].Peers[n-1]}
 			}
 		}
 		got := make([]graph.ListRun, len(todo))
-		token, err := m.of.ReadLists(ctx, m.ro, reads, got)
+		token, err := m.lister.ReadLists(ctx, m.ro, reads, got)
 		if err != nil {
 			return nil, err
 		}
 		m.tokens = append(m.tokens, token)
-		asked := todo
+		requested := todo
 		todo = nil
-		for k, i := range asked {
+		for k, i := range requested {
 			run := &runs[i]
 			run.Peers, run.Times = append(run.Peers, got[k].Peers...), append(run.Times, got[k].Times...)
 			run.More = got[k].More
-			if !got[k].Done || run.More && len(run.Peers) < m.look {
+			if !got[k].Done || run.More && len(run.Peers) < m.budget {
 				todo = append(todo, i)
 			}
 		}
@@ -191,24 +191,24 @@ func (m *many) readShort(ctx context.Context, pick []int) ([]graph.ListRun, erro
 	return runs, nil
 }
 
-// byA reads A and looks for its peers in lists.
-func (m *many) byA(ctx context.Context, pick []int) error {
-	lists := make([]graph.ListKey, len(pick))
-	for i, j := range pick {
+// driveByA reads A and looks for its peers in lists.
+func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
+	lists := make([]graph.ListKey, len(indexes))
+	for i, j := range indexes {
 		lists[i] = m.q.Lists[j]
 	}
-	c := combination{graph: m.graph, of: m.of, ro: m.ro, left: m.look}
+	c := pageBuilder{meta: m.meta, lister: m.lister, ro: m.ro, budget: m.budget}
 	for {
-		run, err := c.read(ctx, m.q.A, graph.NewestFirst, min(laterProbe, graph.MaxLookups/len(lists)))
+		run, err := c.read(ctx, m.q.A, graph.NewestFirst, min(laterProbeEdges, graph.MaxLookups/len(lists)))
 		if err != nil {
 			return err
 		}
-		if err := m.lookForA(ctx, pick, lists, run); err != nil {
+		if err := m.probeLists(ctx, indexes, lists, run); err != nil {
 			return err
 		}
 		last := len(run.Peers) - 1
-		if !run.More || c.left == 0 || last < 0 || m.full(pick) {
-			for _, j := range pick {
+		if !run.More || c.budget == 0 || last < 0 || m.full(indexes) {
+			for _, j := range indexes {
 				m.results[j].More = m.results[j].More || run.More
 			}
 			m.tokens = append(m.tokens, c.tokens...)
@@ -218,7 +218,7 @@ func (m *many) byA(ctx context.Context, pick []int) error {
 	}
 }
 
-func (m *many) lookForA(ctx context.Context, pick []int, lists []graph.ListKey, run graph.ListRun) error {
+func (m *multiIntersection) probeLists(ctx context.Context, indexes []int, lists []graph.ListKey, run graph.ListRun) error {
 	order := make([]int, len(run.Peers)) // of the run, by peer
 	for i := range order {
 		order[i] = i
@@ -229,22 +229,22 @@ func (m *many) lookForA(ctx context.Context, pick []int, lists []graph.ListKey, 
 		peers[i] = run.Peers[j]
 	}
 	found := make([]graph.FoundPeers, len(lists))
-	token, err := m.of.FindPeers(ctx, m.ro, lists, peers, found)
+	token, err := m.lister.FindPeers(ctx, m.ro, lists, peers, found)
 	if err != nil {
 		return err
 	}
 	m.tokens = append(m.tokens, token)
-	for i, j := range pick {
-		times := make(map[int]int64, len(found[i].At)) // by place in the run
-		var places []int
-		for k, at := range found[i].At {
+	for i, j := range indexes {
+		times := make(map[int]int64, len(found[i].Indexes)) // by place in the run
+		var offsets []int
+		for k, at := range found[i].Indexes {
 			if t := found[i].Times[k]; InWindow(m.q.Window, t) {
 				times[order[at]] = t
-				places = append(places, order[at])
+				offsets = append(offsets, order[at])
 			}
 		}
-		slices.Sort(places) // newest first again
-		for _, k := range places {
+		slices.Sort(offsets) // newest first again
+		for _, k := range offsets {
 			if !m.add(&m.results[j], SetMember{ID: run.Peers[k], InA: true, TimeA: run.Times[k], InB: true, TimeB: times[k]}) {
 				break
 			}
@@ -254,7 +254,7 @@ func (m *many) lookForA(ctx context.Context, pick []int, lists []graph.ListKey, 
 }
 
 // add adds a member; false: there is no room for it.
-func (m *many) add(res *ManyResult, x SetMember) bool {
+func (m *multiIntersection) add(res *ManyResult, x SetMember) bool {
 	if len(res.Members) == m.q.Limit {
 		res.More = true
 		return false
@@ -264,8 +264,8 @@ func (m *many) add(res *ManyResult, x SetMember) bool {
 }
 
 // full reports whether no result has room.
-func (m *many) full(pick []int) bool {
-	for _, j := range pick {
+func (m *multiIntersection) full(indexes []int) bool {
+	for _, j := range indexes {
 		if len(m.results[j].Members) < m.q.Limit {
 			return false
 		}

@@ -14,9 +14,9 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// set is the answer to a set query by the model.
-func set(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
-	a, b := list(g, q.A.List, graph.NewestFirst, q.A.Window), list(g, q.B.List, graph.NewestFirst, q.B.Window)
+// modelSet is the answer to a set query by the model.
+func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
+	a, b := modelList(g, q.A.List, graph.NewestFirst, q.A.Window), modelList(g, q.B.List, graph.NewestFirst, q.B.Window)
 	timesA, timesB := timesOf(a), timesOf(b)
 	drive := a
 	if q.Op == query.Intersect && len(b) < len(a) {
@@ -65,8 +65,8 @@ func randomSide(g *storetest.RandomGraph, op query.SetOp) query.SetSide {
 	return s
 }
 
-// pages reads a set page by page.
-func pages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got []query.SetMember, short int) {
+// readAllPages reads a set page by page.
+func readAllPages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got []query.SetMember, short int) {
 	t.Helper()
 	for i := 0; ; i++ {
 		page, err := g.Routers[i%2].Combine(context.Background(), linearizable, q)
@@ -87,15 +87,15 @@ func pages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got []quer
 	}
 }
 
-func TestSetsAreThoseOfTheModel(t *testing.T) {
+func TestCombineMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 2000, 21)
 	short := 0
 	for range 150 {
 		op := query.SetOp(1 + g.Rand.Intn(3))
 		q := query.SetQuery{Op: op, A: randomSide(g, op), B: randomSide(g, op), PageSize: 1 + g.Rand.Intn(20), MaxEdges: 1 + g.Rand.Intn(60)}
-		got, n := pages(g, t, q)
+		got, n := readAllPages(g, t, q)
 		short += n
-		if want := set(g, q); fmt.Sprint(got) != fmt.Sprint(want) {
+		if want := modelSet(g, q); fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("%+v:\n%v, want\n%v", q, got, want)
 		}
 	}
@@ -104,7 +104,7 @@ func TestSetsAreThoseOfTheModel(t *testing.T) {
 	}
 }
 
-func TestIntersectManyIsTheModel(t *testing.T) {
+func TestIntersectManyMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 2000, 22)
 	full := 0
 	for i := range 60 {
@@ -118,7 +118,7 @@ func TestIntersectManyIsTheModel(t *testing.T) {
 		got, _, err := g.Routers[i%2].IntersectMany(context.Background(), linearizable, q)
 		graphtest.Must(t, err)
 		for j, l := range q.Lists {
-			want := set(g, query.SetQuery{Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window}})
+			want := modelSet(g, query.SetQuery{Op: query.Intersect, A: q.A, B: query.SetSide{List: l, Window: q.Window}})
 			more := len(want) > q.Limit
 			if more {
 				want = want[:q.Limit]
@@ -144,7 +144,7 @@ func TestIntersectManyIsTheModel(t *testing.T) {
 	}
 }
 
-func TestBadSetQueriesAreRefused(t *testing.T) {
+func TestInvalidSetQueriesAreRejected(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 10, 23)
 	a := query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.Out}, Window: graph.AllTime()}
 	liked := query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Like, Dir: graph.Out}, Window: graph.AllTime()}
@@ -164,8 +164,8 @@ func TestBadSetQueriesAreRefused(t *testing.T) {
 			ro = graph.ReadOptions{Token: "x"}
 		}
 		_, err := g.Routers[0].Combine(context.Background(), ro, q)
-		var bad *graph.InvalidError
-		if !errors.As(err, &bad) || bad.Field != field {
+		var invalid *graph.InvalidError
+		if !errors.As(err, &invalid) || invalid.Field != field {
 			t.Errorf("%s: %v", field, err)
 		}
 	}

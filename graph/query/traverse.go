@@ -47,110 +47,110 @@ type Reached struct {
 	From   graph.Vertex
 }
 
-// CutBy says which limit cut a traversal.
-type CutBy uint8
+// LimitKind says which limit cut a traversal.
+type LimitKind uint8
 
-// The limits. After CutByStep the traversal goes on, after the others it ends.
+// The limits. After StepLimit the traversal goes on, after the others it ends.
 const (
-	CutByStep     CutBy = iota + 1 // edges of one vertex
-	CutByLimit                     // vertices
-	CutByMaxEdges                  // edges read
+	StepLimit   LimitKind = iota + 1 // edges of one vertex
+	VertexLimit                      // vertices
+	EdgeLimit                        // edges read
 )
 
-// Cut says that a limit kept vertices of a depth out.
-type Cut struct {
-	By    CutBy
+// Truncation says that a limit kept vertices of a depth out.
+type Truncation struct {
+	By    LimitKind
 	Depth int
 	// Vertices are those whose lists were not read to their end.
 	Vertices int
 }
 
-// TraverseEnd is what became of a traversal: nothing was cut where Cuts is empty. Query
+// TraverseResult is what became of a traversal: nothing was cut where Cuts is empty. Query
 // has the limits that were in force.
-type TraverseEnd struct {
-	Query TraverseQuery
-	Cuts  []Cut
-	Edges int // edges read
-	Token string
+type TraverseResult struct {
+	Query       TraverseQuery
+	Truncations []Truncation
+	Edges       int // edges read
+	Token       string
 }
 
-func Traverse(ctx context.Context, g *graph.Metadata, of Lister, ro graph.ReadOptions, q TraverseQuery, tell func([]Reached) error) (TraverseEnd, error) {
-	schema := g.Schema()
-	if err := checkTraverse(schema, &q); err != nil {
-		return TraverseEnd{}, err
+func Traverse(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q TraverseQuery, emit func([]Reached) error) (TraverseResult, error) {
+	schema := meta.Schema()
+	if err := normalizeTraverseQuery(schema, &q); err != nil {
+		return TraverseResult{}, err
 	}
-	w := walk{
-		of: of, timeline: g.Timeline(), ro: ro, q: q, tell: tell, schema: schema,
-		seen: map[graph.Vertex]struct{}{q.Start: {}}, ends: []uint64{q.Start.ID}, at: q.Start.Type,
+	w := traversal{
+		lister: lister, timeline: meta.Timeline(), ro: ro, q: q, emit: emit, schema: schema,
+		seen: map[graph.Vertex]struct{}{q.Start: {}}, frontier: []uint64{q.Start.ID}, frontierType: q.Start.Type,
 	}
-	for depth := 1; depth <= q.Depth && len(w.ends) > 0 && !w.ended; depth++ {
+	for depth := 1; depth <= q.Depth && len(w.frontier) > 0 && !w.stopped; depth++ {
 		if err := w.hop(ctx, depth); err != nil {
-			return TraverseEnd{}, err
+			return TraverseResult{}, err
 		}
 	}
-	token, err := graph.MergeTokens(g.Timeline(), w.tokens)
-	return TraverseEnd{Query: q, Cuts: w.cuts, Edges: w.edges, Token: token}, err
+	token, err := graph.MergeTokens(meta.Timeline(), w.tokens)
+	return TraverseResult{Query: q, Truncations: w.truncations, Edges: w.edges, Token: token}, err
 }
 
-func checkTraverse(s *graph.Schema, q *TraverseQuery) error {
+func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	if len(q.Steps) == 0 || len(q.Steps) > MaxDepth {
 		return graph.Invalidf("steps", fmt.Sprintf("1 to %d", MaxDepth), "%d steps", len(q.Steps))
 	}
-	if err := checkLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
+	if err := normalizeLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
 		return err
 	}
 	if q.Depth < len(q.Steps) {
 		return graph.Invalidf("depth", "at least the number of steps", "%d, and %d steps", q.Depth, len(q.Steps))
 	}
-	if err := checkLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
+	if err := normalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
 		return err
 	}
-	if err := checkLimit("max_edges", &q.MaxEdges, DefaultTraverseEdges, MaxTraverseEdges); err != nil {
+	if err := normalizeLimit("max_edges", &q.MaxEdges, DefaultTraverseEdges, MaxTraverseEdges); err != nil {
 		return err
 	}
 	at := q.Start
 	for i := range q.Depth {
 		st := &q.Steps[min(i, len(q.Steps)-1)]
 		if _, err := s.Resolve(graph.ListKey{Vertex: at, Type: st.Type, Dir: st.Dir}); err != nil {
-			return underStep(i, len(q.Steps), err)
+			return stepError(i, len(q.Steps), err)
 		}
-		if err := checkLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
-			return underStep(i, len(q.Steps), err)
+		if err := normalizeLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
+			return stepError(i, len(q.Steps), err)
 		}
 		if err := graph.ValidateOrder(st.Order, st.Window); err != nil {
-			return underStep(i, len(q.Steps), err)
+			return stepError(i, len(q.Steps), err)
 		}
 		at.Type = PeerTypeOf(s, st.Type, st.Dir)
 	}
 	return nil
 }
 
-// checkLimit checks a number that is 0 where the default is meant.
-func checkLimit(field string, n *int, otherwise, most int) error {
-	if *n < 0 || *n > most {
-		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", most, otherwise), "%d", *n)
+// normalizeLimit checks a number that is 0 where the default is meant.
+func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
+	if *n < 0 || *n > upperBound {
+		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", upperBound, defaultValue), "%d", *n)
 	}
 	if *n == 0 {
-		*n = otherwise
+		*n = defaultValue
 	}
 	return nil
 }
 
-// underStep names the step that a mistake is in.
-func underStep(i, steps int, err error) error {
-	var bad *graph.InvalidError
-	if !errors.As(err, &bad) {
+// stepError names the step that a mistake is in.
+func stepError(i, steps int, err error) error {
+	var invalid *graph.InvalidError
+	if !errors.As(err, &invalid) {
 		return err
 	}
 	switch {
-	case bad.Field == "vertex.id":
-		return &graph.InvalidError{Field: "start.id", Limit: bad.Limit, Msg: bad.Msg}
-	case i == 0 && bad.Field == "vertex.type":
-		return &graph.InvalidError{Field: "start.type", Limit: bad.Limit, Msg: bad.Msg}
-	case bad.Field == "vertex.type":
-		return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].type", min(i, steps-1)), Limit: bad.Limit, Msg: fmt.Sprintf("hop %d: %s", i+1, bad.Msg)}
+	case invalid.Field == "vertex.id":
+		return &graph.InvalidError{Field: "start.id", Limit: invalid.Limit, Msg: invalid.Msg}
+	case i == 0 && invalid.Field == "vertex.type":
+		return &graph.InvalidError{Field: "start.type", Limit: invalid.Limit, Msg: invalid.Msg}
+	case invalid.Field == "vertex.type":
+		return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].type", min(i, steps-1)), Limit: invalid.Limit, Msg: fmt.Sprintf("hop %d: %s", i+1, invalid.Msg)}
 	}
-	return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].%s", min(i, steps-1), bad.Field), Limit: bad.Limit, Msg: bad.Msg}
+	return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].%s", min(i, steps-1), invalid.Field), Limit: invalid.Limit, Msg: invalid.Msg}
 }
 
 // PeerTypeOf is the type of the vertices at the other end of lists.
@@ -162,56 +162,56 @@ func PeerTypeOf(s *graph.Schema, t graph.EdgeType, d graph.Direction) graph.Vert
 	return def.To
 }
 
-// walk is a traversal under way.
-type walk struct {
-	of       Lister
+// traversal is a traversal under way.
+type traversal struct {
+	lister   Lister
 	timeline uint64
 	ro       graph.ReadOptions
 	q        TraverseQuery
-	tell     func([]Reached) error
+	emit     func([]Reached) error
 	schema   *graph.Schema
 
-	seen map[graph.Vertex]struct{} // the start, and what was told
-	ends []uint64                  // what the last hop reached, all of type at
-	at   graph.VertexType
+	seen         map[graph.Vertex]struct{} // the start, and what was told
+	frontier     []uint64                  // what the last hop reached, all of type at
+	frontierType graph.VertexType
 
-	cuts    []Cut
-	edges   int
-	reached int
-	tokens  []string
-	ended   bool
+	truncations []Truncation
+	edges       int
+	reached     int
+	tokens      []string
+	stopped     bool
 }
 
-// strand is a list that a hop reads, from its place on.
-type strand struct {
-	id   uint64
-	from *edgelist.Key
-	left int // edges that the step allows yet
+// listCursor is a list that a hop reads, from its place on.
+type listCursor struct {
+	id        uint64
+	from      *edgelist.Key
+	remaining int // edges that the step allows yet
 }
 
 // hop goes one step from all ends. Lists are read in rounds: first the beginning of each,
 // so that a total limit is not used up by the first of them.
-func (w *walk) hop(ctx context.Context, depth int) error {
+func (w *traversal) hop(ctx context.Context, depth int) error {
 	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
-	from := w.at
-	w.at = PeerTypeOf(w.schema, step.Type, step.Dir)
-	queue := make([]strand, len(w.ends))
-	for i, id := range w.ends {
-		queue[i] = strand{id: id, left: step.Limit}
+	from := w.frontierType
+	w.frontierType = PeerTypeOf(w.schema, step.Type, step.Dir)
+	queue := make([]listCursor, len(w.frontier))
+	for i, id := range w.frontier {
+		queue[i] = listCursor{id: id, remaining: step.Limit}
 	}
-	w.ends = nil
-	for len(queue) > 0 && !w.ended {
+	w.frontier = nil
+	for len(queue) > 0 && !w.stopped {
 		if w.reached == w.q.Limit { // whether there are more would be known by reading them
-			w.end(CutByLimit, depth, len(queue))
+			w.stop(VertexLimit, depth, len(queue))
 			break
 		}
-		n, reads := w.ask(step, from, queue)
+		n, reads := w.planRound(step, from, queue)
 		if n == 0 {
-			w.end(CutByMaxEdges, depth, len(queue))
+			w.stop(EdgeLimit, depth, len(queue))
 			break
 		}
 		runs := make([]graph.ListRun, n)
-		token, err := w.of.ReadLists(ctx, w.ro, reads, runs)
+		token, err := w.lister.ReadLists(ctx, w.ro, reads, runs)
 		if err != nil {
 			return err
 		}
@@ -221,72 +221,72 @@ func (w *walk) hop(ctx context.Context, depth int) error {
 			}
 			w.tokens = append(w.tokens[:0], token)
 		}
-		asked := queue[:n]
+		requested := queue[:n]
 		queue = queue[n:]
-		if queue, err = w.take(depth, from, asked, runs, queue); err != nil {
+		if queue, err = w.processRound(depth, from, requested, runs, queue); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Edges that are read at once. The lists of a hop share what a round may read, between leastRun
-// and mostRun each: most lists are short, and so one round is enough for them.
+// Edges that are read at once. The lists of a hop share what a round may read, between minRunEdges
+// and maxRunEdges each: most lists are short, and so one round is enough for them.
 const (
 	MinRoundEdges = 256 // however few vertices are wanted yet
-	leastRun      = 16
-	mostRun       = 4096
+	minRunEdges   = 16
+	maxRunEdges   = 4096
 )
 
-// ask makes a round of reads for the first strands of a queue.
-func (w *walk) ask(step Step, from graph.VertexType, queue []strand) (n int, reads []graph.ListRead) {
+// planRound makes a round of reads for the first strands of a queue.
+func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCursor) (n int, reads []graph.ListRead) {
 	// A round reads no more than the limits let it use: of edges read at once some may lead
 	// to what was seen already.
-	left := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(MinRoundEdges, 4*(w.q.Limit-w.reached)))
-	share := min(mostRun, max(leastRun, left/len(queue)))
-	for n < len(queue) && n < graph.MaxBatch && left > 0 {
+	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(MinRoundEdges, 4*(w.q.Limit-w.reached)))
+	perList := min(maxRunEdges, max(minRunEdges, budget/len(queue)))
+	for n < len(queue) && n < graph.MaxBatch && budget > 0 {
 		s := &queue[n]
-		run := min(share, s.left, left)
+		run := min(perList, s.remaining, budget)
 		reads = append(reads, graph.ListRead{
 			List:  graph.ListKey{Vertex: graph.Vertex{Type: from, ID: s.id}, Type: step.Type, Dir: step.Dir},
 			Order: step.Order, Window: step.Window, From: s.from, Limit: run,
 		})
-		left -= run
+		budget -= run
 		n++
 	}
 	return n, reads
 }
 
-// take takes what a round has read, tells what is new in it, and returns the queue with
+// processRound takes what a round has read, tells what is new in it, and returns the queue with
 // the strands that are to be read on.
-func (w *walk) take(depth int, from graph.VertexType, asked []strand, runs []graph.ListRun, queue []strand) ([]strand, error) {
-	var told []Reached
-	for i := range asked {
-		s, run := asked[i], &runs[i]
+func (w *traversal) processRound(depth int, from graph.VertexType, requested []listCursor, runs []graph.ListRun, queue []listCursor) ([]listCursor, error) {
+	var batch []Reached
+	for i := range requested {
+		s, run := requested[i], &runs[i]
 		if !run.Done {
 			queue = append(queue, s)
 			continue
 		}
 		w.edges += len(run.Peers)
 		for _, peer := range run.Peers {
-			x := graph.Vertex{Type: w.at, ID: peer}
+			x := graph.Vertex{Type: w.frontierType, ID: peer}
 			if _, ok := w.seen[x]; ok {
 				continue
 			}
 			if w.reached == w.q.Limit {
-				w.end(CutByLimit, depth, len(asked)-i+len(queue))
-				return nil, w.tellAll(told)
+				w.stop(VertexLimit, depth, len(requested)-i+len(queue))
+				return nil, w.emitIfAny(batch)
 			}
 			w.seen[x] = struct{}{}
-			w.ends = append(w.ends, peer)
+			w.frontier = append(w.frontier, peer)
 			w.reached++
-			told = append(told, Reached{Vertex: x, Depth: depth, From: graph.Vertex{Type: from, ID: s.id}})
+			batch = append(batch, Reached{Vertex: x, Depth: depth, From: graph.Vertex{Type: from, ID: s.id}})
 		}
 		if !run.More {
 			continue
 		}
-		if s.left -= len(run.Peers); s.left == 0 {
-			w.cut(CutByStep, depth, 1)
+		if s.remaining -= len(run.Peers); s.remaining == 0 {
+			w.recordTruncation(StepLimit, depth, 1)
 			continue
 		}
 		if n := len(run.Peers); n > 0 {
@@ -294,25 +294,25 @@ func (w *walk) take(depth int, from graph.VertexType, asked []strand, runs []gra
 		}
 		queue = append(queue, s)
 	}
-	return queue, w.tellAll(told)
+	return queue, w.emitIfAny(batch)
 }
 
-func (w *walk) tellAll(told []Reached) error {
-	if len(told) == 0 {
+func (w *traversal) emitIfAny(batch []Reached) error {
+	if len(batch) == 0 {
 		return nil
 	}
-	return w.tell(told)
+	return w.emit(batch)
 }
 
-func (w *walk) cut(by CutBy, depth, vertices int) {
-	if n := len(w.cuts); n > 0 && w.cuts[n-1].By == by && w.cuts[n-1].Depth == depth {
-		w.cuts[n-1].Vertices += vertices
+func (w *traversal) recordTruncation(by LimitKind, depth, vertices int) {
+	if n := len(w.truncations); n > 0 && w.truncations[n-1].By == by && w.truncations[n-1].Depth == depth {
+		w.truncations[n-1].Vertices += vertices
 		return
 	}
-	w.cuts = append(w.cuts, Cut{By: by, Depth: depth, Vertices: vertices})
+	w.truncations = append(w.truncations, Truncation{By: by, Depth: depth, Vertices: vertices})
 }
 
-func (w *walk) end(by CutBy, depth, vertices int) {
-	w.cut(by, depth, vertices)
-	w.ended = true
+func (w *traversal) stop(by LimitKind, depth, vertices int) {
+	w.recordTruncation(by, depth, vertices)
+	w.stopped = true
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// list is a list of the model in an order and a window.
-func list(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
+// modelList is a list of the model in an order and a window.
+func modelList(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
 	es := slices.DeleteFunc(g.Model.List(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
 	if o >= graph.IDAscending {
 		slices.SortFunc(es, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
@@ -28,9 +28,9 @@ func list(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph.Wind
 	return es
 }
 
-// reach is a traversal of the model: depths of what is reached, and how many lists a
+// modelTraverse is a traversal of the model: depths of what is reached, and how many lists a
 // step's limit cut.
-func reach(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[graph.Vertex]int, cut int) {
+func modelTraverse(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[graph.Vertex]int, truncated int) {
 	s := g.Nodes[0].Store.Schema()
 	depths = map[graph.Vertex]int{q.Start: 0}
 	at := []graph.Vertex{q.Start}
@@ -38,10 +38,10 @@ func reach(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[graph.Ve
 		st := q.Steps[min(d, len(q.Steps))-1]
 		var next []graph.Vertex
 		for _, x := range at {
-			es := list(g, graph.ListKey{Vertex: x, Type: st.Type, Dir: st.Dir}, st.Order, st.Window)
+			es := modelList(g, graph.ListKey{Vertex: x, Type: st.Type, Dir: st.Dir}, st.Order, st.Window)
 			if len(es) > st.Limit {
 				es = es[:st.Limit]
-				cut++
+				truncated++
 			}
 			for _, e := range es {
 				y := graph.Vertex{Type: query.PeerTypeOf(s, st.Type, st.Dir), ID: e.Peer}
@@ -54,7 +54,7 @@ func reach(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[graph.Ve
 		at = next
 	}
 	delete(depths, q.Start)
-	return depths, cut
+	return depths, truncated
 }
 
 func randomSteps(g *storetest.RandomGraph) []query.Step {
@@ -75,16 +75,16 @@ func randomSteps(g *storetest.RandomGraph) []query.Step {
 	return steps
 }
 
-func TestTraverseReachesWhatTheModelDoes(t *testing.T) {
+func TestTraverseMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 1500, 11)
-	cuts := 0
+	totalTruncated := 0
 	for i := range 60 {
 		q := query.TraverseQuery{Start: g.Vertex("user", 1+uint64(g.Rand.Intn(45))), Steps: randomSteps(g)}
 		q.Depth = len(q.Steps)
 		if len(q.Steps) == 1 {
 			q.Depth += g.Rand.Intn(4)
 		}
-		want, cut := reach(g, q)
+		want, truncated := modelTraverse(g, q)
 		got := map[graph.Vertex]int{}
 		depth := 0
 		end, err := g.Routers[i%2].Traverse(context.Background(), linearizable, q, func(rs []query.Reached) error {
@@ -104,41 +104,41 @@ func TestTraverseReachesWhatTheModelDoes(t *testing.T) {
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("%+v: reached\n%v, want\n%v", q, got, want)
 		}
-		told := 0
-		for _, c := range end.Cuts {
-			told += c.Vertices
-			if c.By != query.CutByStep {
+		reported := 0
+		for _, c := range end.Truncations {
+			reported += c.Vertices
+			if c.By != query.StepLimit {
 				t.Fatalf("%+v: cut by %d", q, c.By)
 			}
 		}
-		if told != cut {
-			t.Fatalf("%+v: %d lists cut, want %d", q, told, cut)
+		if reported != truncated {
+			t.Fatalf("%+v: %d lists cut, want %d", q, reported, truncated)
 		}
-		cuts += cut
+		totalTruncated += truncated
 	}
-	if cuts == 0 {
+	if totalTruncated == 0 {
 		t.Fatal("nothing was ever cut")
 	}
 }
 
-func TestTraverseSaysWhichLimitEndedIt(t *testing.T) {
+func TestTraverseReportsLimit(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 1000, 12)
 	step := []query.Step{{Type: g.Follow, Window: graph.AllTime()}}
 	for _, c := range []struct {
 		q    query.TraverseQuery
-		by   query.CutBy
+		by   query.LimitKind
 		most int
 	}{
-		{query.TraverseQuery{Steps: step, Depth: 4, Limit: 7}, query.CutByLimit, 7},
-		{query.TraverseQuery{Steps: step, Depth: 4, MaxEdges: 9}, query.CutByMaxEdges, 9},
-		{query.TraverseQuery{Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Limit: 2}}, Depth: 1}, query.CutByStep, 2},
+		{query.TraverseQuery{Steps: step, Depth: 4, Limit: 7}, query.VertexLimit, 7},
+		{query.TraverseQuery{Steps: step, Depth: 4, MaxEdges: 9}, query.EdgeLimit, 9},
+		{query.TraverseQuery{Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Limit: 2}}, Depth: 1}, query.StepLimit, 2},
 	} {
 		c.q.Start = g.Vertex("user", 5)
 		n := 0
 		end, err := g.Routers[0].Traverse(context.Background(), linearizable, c.q, func(rs []query.Reached) error { n += len(rs); return nil })
 		graphtest.Must(t, err)
-		if n > c.most || n == 0 || len(end.Cuts) == 0 || end.Cuts[len(end.Cuts)-1].By != c.by {
-			t.Errorf("%+v: %d vertices, %+v", c.q, n, end.Cuts)
+		if n > c.most || n == 0 || len(end.Truncations) == 0 || end.Truncations[len(end.Truncations)-1].By != c.by {
+			t.Errorf("%+v: %d vertices, %+v", c.q, n, end.Truncations)
 		}
 		if end.Query.Limit == 0 || end.Query.MaxEdges == 0 || end.Query.Steps[0].Limit == 0 {
 			t.Errorf("the limits in force are not told: %+v", end.Query)
@@ -146,20 +146,20 @@ func TestTraverseSaysWhichLimitEndedIt(t *testing.T) {
 	}
 }
 
-// rounds counts the reads of many lists that a walk makes.
-type rounds struct {
+// countingLister counts the reads of many lists that a walk makes.
+type countingLister struct {
 	query.Lister
 	n int
 }
 
-func (r *rounds) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (r *countingLister) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
 	r.n++
 	return r.Lister.ReadLists(ctx, ro, reads, runs)
 }
 
 // What the followed of somebody like is one round a hop, however many they are, and few more
 // where their lists are longer.
-func TestAHopIsOneRound(t *testing.T) {
+func TestHopOverShortListsTakesOneRound(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	follow, like := w.EdgeType("follow"), w.EdgeType("like")
 	user, _ := w.Store.Schema().VertexType("user")
@@ -178,21 +178,21 @@ func TestAHopIsOneRound(t *testing.T) {
 			}
 		}
 		w.MutateAll(ms)
-		of := &rounds{Lister: w.Store}
+		lister := &countingLister{Lister: w.Store}
 		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}}}
 		reached := 0
-		end, err := query.Traverse(context.Background(), w.Store.Metadata, of, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+		end, err := query.Traverse(context.Background(), w.Store.Metadata, lister, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
 		graphtest.Must(t, err)
-		if reached != friends+c.likes || len(end.Cuts) > 0 || end.Edges != friends*(1+c.likes) {
-			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Cuts)
+		if reached != friends+c.likes || len(end.Truncations) > 0 || end.Edges != friends*(1+c.likes) {
+			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Truncations)
 		}
-		if of.n < c.between[0] || of.n > c.between[1] {
-			t.Errorf("%d likes each: %d rounds, want %v", c.likes, of.n, c.between)
+		if lister.n < c.between[0] || lister.n > c.between[1] {
+			t.Errorf("%d likes each: %d rounds, want %v", c.likes, lister.n, c.between)
 		}
 	}
 }
 
-func TestBadTraversalsAreRefused(t *testing.T) {
+func TestInvalidTraversalsAreRejected(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 10, 13)
 	follow, like := query.Step{Type: g.Follow, Window: graph.AllTime()}, query.Step{Type: g.Like, Window: graph.AllTime()}
 	user := g.Vertex("user", 1)
@@ -209,14 +209,14 @@ func TestBadTraversalsAreRefused(t *testing.T) {
 		"steps[0].order": {Start: user, Steps: []query.Step{{Type: g.Follow, Window: graph.AllTime(), Order: 9}}},
 	} {
 		_, err := g.Routers[0].Traverse(context.Background(), linearizable, q, nil)
-		var bad *graph.InvalidError
-		if !errors.As(err, &bad) || bad.Field != field {
+		var invalid *graph.InvalidError
+		if !errors.As(err, &invalid) || invalid.Field != field {
 			t.Errorf("%s: %v", field, err)
 		}
 	}
 }
 
-func TestCase15TraverseThroughABigVertexSaysWhenItCut(t *testing.T) {
+func TestTraverseReportsTruncatedLongList(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	follow := w.EdgeType("follow")
 	user, _ := w.Store.Schema().VertexType("user")
@@ -234,9 +234,9 @@ func TestCase15TraverseThroughABigVertexSaysWhenItCut(t *testing.T) {
 			reached := 0
 			end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
 			graphtest.Must(t, err)
-			most := end.Query.Steps[0].Limit
-			if reached != min(most, n) || (len(end.Cuts) > 0) != (n > most) {
-				t.Errorf("limit %d of %d: %d reached, cuts %+v", limit, n, reached, end.Cuts)
+			upperBound := end.Query.Steps[0].Limit
+			if reached != min(upperBound, n) || (len(end.Truncations) > 0) != (n > upperBound) {
+				t.Errorf("limit %d of %d: %d reached, cuts %+v", limit, n, reached, end.Truncations)
 			}
 			if c := w.Count(l, graph.AllTime()); c != uint64(n) || !w.Has(follow, hub, hub+1) {
 				t.Errorf("limit %d: count %d of %d", limit, c, n)
@@ -248,7 +248,7 @@ func TestCase15TraverseThroughABigVertexSaysWhenItCut(t *testing.T) {
 	}
 }
 
-func TestCase16TraversalIsBounded(t *testing.T) {
+func TestTraversalIsBounded(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	follow := w.EdgeType("follow")
 	user, _ := w.Store.Schema().VertexType("user")
@@ -287,7 +287,7 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 		{"one of a million", 2000, 10, 1, 1, query.MinRoundEdges, 1},
 	} {
 		seen := map[uint64]bool{}
-		begun := time.Now()
+		start := time.Now()
 		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: steps, Depth: c.depth, Limit: c.limit}
 		end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error {
 			for _, x := range rs {
@@ -302,19 +302,19 @@ func TestCase16TraversalIsBounded(t *testing.T) {
 		if len(seen) != c.reached || end.Edges > c.most {
 			t.Errorf("%s: %d reached by %d edges", c.name, len(seen), end.Edges)
 		}
-		t.Logf("%s: %v", c.name, time.Since(begun))
+		t.Logf("%s: %v", c.name, time.Since(start))
 	}
 	// Cancelled after the first vertices, it ends.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: 2000}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}}, Limit: query.MaxReached}
-	told := 0
+	reported := 0
 	_, err := w.Router().Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error {
-		told++
+		reported++
 		cancel()
 		return nil
 	})
-	if !errors.Is(err, context.Canceled) || told != 1 {
-		t.Errorf("cancelled: %v after it told %d times", err, told)
+	if !errors.Is(err, context.Canceled) || reported != 1 {
+		t.Errorf("cancelled: %v after it told %d times", err, reported)
 	}
 }

@@ -39,8 +39,8 @@ func newRouterAdmission() routerAdmission {
 
 // admit waits until a call with the given number of items may be routed, or rejects it. Reads get a
 // nil permit without waiting.
-func (r *Router) admit(ctx context.Context, p purpose, items int) (*admission.Permit, error) {
-	if p != toWrite {
+func (r *Router) admit(ctx context.Context, kind requestKind, items int) (*admission.Permit, error) {
+	if kind != kindWrite {
 		return nil, nil
 	}
 	if r.cfg.Writable != nil {
@@ -91,7 +91,7 @@ func (t *throttledLister) yield() {
 	}
 }
 
-func (t *throttledLister) beginRound(ctx context.Context, cost int) (err error) {
+func (t *throttledLister) startRound(ctx context.Context, cost int) (err error) {
 	t.yield()
 	if t.cost += cost; t.cost > cheapQueryCost {
 		t.release, err = t.slots.Acquire(ctx)
@@ -100,7 +100,7 @@ func (t *throttledLister) beginRound(ctx context.Context, cost int) (err error) 
 }
 
 func (t *throttledLister) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
-	if err := t.beginRound(ctx, len(reads)*openListCost); err != nil {
+	if err := t.startRound(ctx, len(reads)*openListCost); err != nil {
 		return "", err
 	}
 	token, err := t.Lister.ReadLists(ctx, ro, reads, runs)
@@ -111,7 +111,7 @@ func (t *throttledLister) ReadLists(ctx context.Context, ro graph.ReadOptions, r
 }
 
 func (t *throttledLister) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
-	if err := t.beginRound(ctx, len(lists)*(openListCost+len(peers))); err != nil {
+	if err := t.startRound(ctx, len(lists)*(openListCost+len(peers))); err != nil {
 		return "", err
 	}
 	return t.Lister.FindPeers(ctx, ro, lists, peers, found)

@@ -15,28 +15,28 @@ import (
 const watchGrace = 10*time.Second - graph.LeaderTimeout
 
 // ChangeRows is Graph.ChangeRows of a shard of the cluster.
-func (r *Router) ChangeRows(ctx context.Context, want graph.ChangesRequest) (rows graph.ChangeRows, err error) {
-	p := toReadHere
-	if want.After == graph.ChangesNow {
-		p = toReadLeader
+func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows graph.ChangeRows, err error) {
+	kind := kindLocalRead
+	if req.After == graph.ChangesNow {
+		kind = kindLeaderRead
 	}
 	begun := time.Now()
-	if want.Wait > 0 {
+	if req.Wait > 0 {
 		begun = begun.Add(watchGrace)
 	}
 	for attempt := 0; ; attempt++ {
-		node := r.choose(want.Shard, attempt, p)
+		node := r.chooseNode(req.Shard, attempt, kind)
 		var s Service
 		if s, err = r.service(node); err == nil {
-			err = attemptOf(ctx, p, func(ctx context.Context) (err error) {
-				rows, err = s.ChangeRows(ctx, want)
+			err = runAttempt(ctx, kind, func(ctx context.Context) (err error) {
+				rows, err = s.ChangeRows(ctx, req)
 				return err
 			})
 		}
-		if err != nil || p == toReadLeader {
-			r.learn(want.Shard, node, err)
+		if err != nil || kind == kindLeaderRead {
+			r.observeResponse(req.Shard, node, err)
 		}
-		if !again(err, p) || !r.pause(ctx, begun, attempt) {
+		if !canRetry(err, kind) || !r.pause(ctx, begun, attempt) {
 			return rows, err
 		}
 	}
@@ -45,18 +45,18 @@ func (r *Router) ChangeRows(ctx context.Context, want graph.ChangesRequest) (row
 // LastChanges asks the leaders of slots how far these have come (see Graph.LastChanges). It
 // calls tell for each slot whose leader answers before ctx ends, from several goroutines;
 // a shard that does not answer holds up no other.
-func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, tell func(s graph.Slot, timeline, pos uint64)) error {
-	of := map[uint32][]graph.Slot{}
+func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64)) error {
+	byShard := map[uint32][]graph.Slot{}
 	for _, s := range slots {
 		id := r.meta.ShardOf(s)
-		of[id] = append(of[id], s)
+		byShard[id] = append(byShard[id], s)
 	}
 	var mu sync.Mutex
 	var errs []error
 	var wg sync.WaitGroup
-	for id, part := range of { // any order: each is asked for itself
+	for id, part := range byShard { // any order: each is asked for itself
 		wg.Go(func() {
-			if err := r.lastChangesOf(ctx, id, part, tell); err != nil {
+			if err := r.lastChangesOf(ctx, id, part, emit); err != nil {
 				mu.Lock()
 				errs = append(errs, err)
 				mu.Unlock()
@@ -69,37 +69,37 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, tell func(
 
 // lastChangesOf asks for slots of one shard. Where some have moved on, all are asked for
 // anew.
-func (r *Router) lastChangesOf(ctx context.Context, id uint32, slots []graph.Slot, tell func(s graph.Slot, timeline, pos uint64)) error {
+func (r *Router) lastChangesOf(ctx context.Context, id uint32, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64)) error {
 	begun := time.Now()
 	for attempt := 0; ; attempt++ {
-		node := r.choose(id, attempt, toReadLeader)
-		at := make([]uint64, len(slots))
-		timeline, err := r.lastChangesAt(ctx, node, id, slots, at)
-		r.learn(id, node, err)
+		node := r.chooseNode(id, attempt, kindLeaderRead)
+		positions := make([]uint64, len(slots))
+		timeline, err := r.lastChangesAt(ctx, node, id, slots, positions)
+		r.observeResponse(id, node, err)
 		if err == nil {
 			for i, s := range slots {
-				tell(s, timeline, at[i])
+				emit(s, timeline, positions[i])
 			}
 			return nil
 		}
-		if !again(err, toReadLeader) || !r.pause(ctx, begun, attempt) {
+		if !canRetry(err, kindLeaderRead) || !r.pause(ctx, begun, attempt) {
 			return err
 		}
 		for _, s := range slots {
 			if r.meta.ShardOf(s) != id {
-				return r.LastChanges(ctx, slots, tell)
+				return r.LastChanges(ctx, slots, emit)
 			}
 		}
 	}
 }
 
-func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slots []graph.Slot, at []uint64) (timeline uint64, err error) {
+func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slots []graph.Slot, positions []uint64) (timeline uint64, err error) {
 	s, err := r.service(node)
 	if err != nil {
 		return 0, err
 	}
-	err = attemptOf(ctx, toReadLeader, func(ctx context.Context) (err error) {
-		timeline, err = s.LastChanges(ctx, id, slots, at)
+	err = runAttempt(ctx, kindLeaderRead, func(ctx context.Context) (err error) {
+		timeline, err = s.LastChanges(ctx, id, slots, positions)
 		return err
 	})
 	if err == nil {
@@ -116,9 +116,9 @@ func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slot
 //
 // A watch keeps at most one batch of each shard that tell has not taken: a slow one falls
 // behind and reads the log, until that is trimmed.
-func (r *Router) Watch(ctx context.Context, q watch.Query, tell func(watch.Batch) error) error {
+func (r *Router) Watch(ctx context.Context, q watch.Query, emit func(watch.Batch) error) error {
 	if timeline, ok := q.Timeline(); ok {
-		r.catchUp(ctx, r.meta.CheckTimeline(timeline))
+		r.refreshTimeline(ctx, r.meta.CheckTimeline(timeline))
 	}
-	return r.feeds.Watch(ctx, q, tell)
+	return r.hub.Watch(ctx, q, emit)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-func TestRoutersAnswerLikeTheModel(t *testing.T) {
+func TestRoutersMatchModel(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx := context.Background()
 	rng := rand.New(rand.NewSource(5))
@@ -41,12 +41,12 @@ func TestRoutersAnswerLikeTheModel(t *testing.T) {
 		last = token
 		// The other router reads what was written, on both ends.
 		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: last}
-		compareTown(t, pair.Routers[1-step%2], m, ms, ro)
+		compareWithModel(t, pair.Routers[1-step%2], m, ms, ro)
 	}
 }
 
-// compareTown reads the ends of mutations and compares them with the model.
-func compareTown(t *testing.T, r *router.Router, m graphtest.Model, ms []graph.Mutation, ro graph.ReadOptions) {
+// compareWithModel reads the ends of mutations and compares them with the model.
+func compareWithModel(t *testing.T, r *router.Router, m graphtest.Model, ms []graph.Mutation, ro graph.ReadOptions) {
 	t.Helper()
 	ctx := context.Background()
 	var lists []graph.ListKey
@@ -75,7 +75,7 @@ func compareTown(t *testing.T, r *router.Router, m graphtest.Model, ms []graph.M
 
 // A call that did not reach the other node is made again; one whose answer was lost
 // is not, where it was a write without a request id (RULES B5).
-func TestRuleB5_OnlyWhatIsSafeIsMadeAgain(t *testing.T) {
+func TestAmbiguousWriteIsNotRetried(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx := context.Background()
 	like := pair.Nodes[0].EdgeType("like")
@@ -102,7 +102,7 @@ func TestRuleB5_OnlyWhatIsSafeIsMadeAgain(t *testing.T) {
 	}
 }
 
-func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
+func TestRetriedIncrementsApplyOnce(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx := context.Background()
 	var ins []graph.Increment
@@ -130,13 +130,13 @@ func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
 		t.Fatal("no answer was lost")
 	}
 	// An answer is lost, and the next attempt refused: that does not say that nothing was changed.
-	refused := func() error {
+	rejected := func() error {
 		if calls.Add(1) == 1 {
 			return graph.ErrConnectionLost
 		}
 		return shard.ErrBusy
 	}
-	pair.Fail.Store(&refused)
+	pair.Fail.Store(&rejected)
 	for n := range 2 { // of counters on both nodes, and on the other alone
 		calls.Store(0)
 		some := ins
@@ -158,18 +158,18 @@ func TestIncrementsWithARequestIDCountOnceOverNodes(t *testing.T) {
 }
 
 // A shard without a leader is waited for, but no longer than the caller waits.
-func TestACallWithoutALeaderEnds(t *testing.T) {
+func TestCancellationStopsRetries(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	var calls atomic.Int64
-	gone := func() error {
+	unreachable := func() error {
 		if calls.Add(1) == 5 {
 			cancel()
 		}
 		return fmt.Errorf("refused: %w", graph.ErrUnreachable)
 	}
-	pair.Fail.Store(&gone)
+	pair.Fail.Store(&unreachable)
 	_, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: pair.Nodes[0].EdgeType("like"), Src: pair.UserOn(1), Dst: 1}}, graph.WaitForward)
 	if !errors.Is(err, graph.ErrUnreachable) {
 		t.Fatalf("%v", err)
@@ -178,7 +178,7 @@ func TestACallWithoutALeaderEnds(t *testing.T) {
 
 // Edges without a time get it where their shard is led: a router whose clock is an hour
 // ahead gives none that the others would refuse.
-func TestAWrongClockOfTheRouterIsNobodysMistake(t *testing.T) {
+func TestRouterClockSkewDoesNotRejectWrites(t *testing.T) {
 	pair := storetest.NewPair(t, func(node int, c *store.Config) {
 		if node == 0 {
 			c.Now = func() time.Time { return time.Now().Add(time.Hour) }

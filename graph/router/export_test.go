@@ -9,17 +9,17 @@ import (
 // The tests are in an external package because their harness imports this one.
 
 var (
-	VerticesToCheck   = (*Router).suspects
-	CheckRemoteStates = (*Router).look
+	VerticesToCheck   = (*Router).verticesToCheck
+	CheckRemoteStates = (*Router).checkRemoteStates
 )
 
 func (r *Router) SmallLimiter() *admission.Limiter { return r.admission.small }
 func (r *Router) BatchLimiter() *admission.Limiter { return r.admission.batch }
 func (r *Router) SetQuerySlots(n int)              { r.admission.queries = admission.NewSlots(n) }
-func (r *Router) NodeForWrite(shard uint32) string { return r.choose(shard, 0, toWrite) }
-func (r *Router) ExpireMarkCheck(shard uint32)     { r.plain[shard].Store(1) }
+func (r *Router) NodeForWrite(shard uint32) string { return r.chooseNode(shard, 0, kindWrite) }
+func (r *Router) ExpireMarkCheck(shard uint32)     { r.noMarksUntil[shard].Store(1) }
 func (r *Router) AssumeLocalLeader(shard uint32)   { r.leaders[shard].Store(&r.cfg.Self) }
 
 func (r *Router) WriteToShardZero(ctx context.Context, items int, call func(context.Context, Service, []int) (string, []int, error)) (string, []int, error) {
-	return r.batch(ctx, items, toWrite, func(int) uint32 { return 0 }, call)
+	return r.routeBatch(ctx, items, kindWrite, func(int) uint32 { return 0 }, call)
 }

@@ -28,11 +28,11 @@ func (r *Router) IntersectMany(ctx context.Context, ro graph.ReadOptions, q quer
 // is never among them. Lists are read as they stand when the walk comes to them: a call for
 // each node that leads some, for as many vertices of a hop as a call may answer. It ends
 // soon after ctx.
-func (r *Router) Traverse(ctx context.Context, ro graph.ReadOptions, q query.TraverseQuery, tell func([]query.Reached) error) (query.TraverseEnd, error) {
+func (r *Router) Traverse(ctx context.Context, ro graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error) (query.TraverseResult, error) {
 	lists := r.admission.throttle(r)
 	defer lists.yield()
 	return query.Traverse(ctx, r.meta, lists, ro, q, func(rs []query.Reached) error {
 		lists.yield() // A client that reads slowly must not hold a slot.
-		return tell(rs)
+		return emit(rs)
 	})
 }

@@ -14,23 +14,23 @@ func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 		return "", err
 	}
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reads[i].List.Vertex)) }
-	token, left, err := r.batch(ctx, len(reads), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		got := make([]graph.ListRun, len(pick))
-		token, err := svc.ReadLists(ctx, ro, pickOf(reads, pick), got)
+	token, remaining, err := r.routeBatch(ctx, len(reads), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		got := make([]graph.ListRun, len(indexes))
+		token, err := svc.ReadLists(ctx, ro, selectItems(reads, indexes), got)
 		if err != nil {
 			return "", nil, err
 		}
-		for j, i := range pick {
+		for j, i := range indexes {
 			runs[i] = got[j]
 		}
 		return token, nil, nil
 	})
-	return token, unanswered(left, err)
+	return token, unanswered(remaining, err)
 }
 
 // unanswered is the error of a batch of which items were left.
-func unanswered(left []int, err error) error {
-	if err == nil && len(left) > 0 {
+func unanswered(remaining []int, err error) error {
+	if err == nil && len(remaining) > 0 {
 		return graph.ErrUnreachable
 	}
 	return err
@@ -42,31 +42,31 @@ func (r *Router) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []gr
 		return "", err
 	}
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(lists[i].Vertex)) }
-	token, left, err := r.batch(ctx, len(lists), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		got := make([]graph.FoundPeers, len(pick))
-		token, err := svc.FindPeers(ctx, ro, pickOf(lists, pick), peers, got)
+	token, remaining, err := r.routeBatch(ctx, len(lists), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		got := make([]graph.FoundPeers, len(indexes))
+		token, err := svc.FindPeers(ctx, ro, selectItems(lists, indexes), peers, got)
 		if err != nil {
 			return "", nil, err
 		}
-		for j, i := range pick {
+		for j, i := range indexes {
 			found[i] = got[j]
 		}
 		return token, nil, nil
 	})
-	return token, unanswered(left, err)
+	return token, unanswered(remaining, err)
 }
 
 // ReadFills is Graph.Excerpts over the cluster, by the leaders.
-func (r *Router) ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
-	if err := graph.ValidateFills(wants); err != nil {
+func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
+	if err := graph.ValidateFills(reqs); err != nil {
 		return err
 	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(wants[i].List.Vertex)) }
-	_, _, err := r.batch(ctx, len(wants), toReadLeader, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		found := make([]graph.Fill, len(pick))
-		err := svc.ReadFills(ctx, pickOf(wants, pick), found)
-		for j, i := range pick {
-			got[i] = found[j]
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reqs[i].List.Vertex)) }
+	_, _, err := r.routeBatch(ctx, len(reqs), kindLeaderRead, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		found := make([]graph.Fill, len(indexes))
+		err := svc.ReadFills(ctx, selectItems(reqs, indexes), found)
+		for j, i := range indexes {
+			fills[i] = found[j]
 		}
 		return "", nil, err
 	})
@@ -94,21 +94,21 @@ type Service interface {
 	// Operations on whole vertices, and what is at work in the background.
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
-	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (plain []uint32, err error)
+	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
 	// ChangeRows reads the change log of a shard.
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 	// What caches ask.
 	LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (timeline uint64, err error)
-	ReadFills(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error
+	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }
 
 // HasEdges is Graph.HasEdges over the cluster.
 func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
-	if r.alone() {
-		inner, step := r.enter(ctx, r.cfg.Self)
+	if r.leadsAllShards() {
+		inner, step := r.startSpan(ctx, r.cfg.Self)
 		token, err := r.cfg.Local.HasEdges(inner, ro, t, srcs, dsts, exists)
 		step.End()
-		if !again(err, toReadLeader) {
+		if !canRetry(err, kindLeaderRead) {
 			return token, err
 		}
 	}
@@ -132,14 +132,14 @@ func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 		}
 		return r.meta.ShardOf(graph.SlotOf(def.ForwardList(id).Vertex))
 	}
-	token, _, err := r.batch(ctx, len(dsts), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		from := make([]uint64, len(pick))
-		for j, i := range pick {
+	token, _, err := r.routeBatch(ctx, len(dsts), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		from := make([]uint64, len(indexes))
+		for j, i := range indexes {
 			from[j] = src(i)
 		}
-		found := make([]bool, len(pick))
-		token, err := svc.HasEdges(ctx, ro, t, from, pickOf(dsts, pick), found)
-		for j, i := range pick {
+		found := make([]bool, len(indexes))
+		token, err := svc.HasEdges(ctx, ro, t, from, selectItems(dsts, indexes), found)
+		for j, i := range indexes {
 			exists[i] = found[j]
 		}
 		return token, nil, err
@@ -157,7 +157,7 @@ func (r *Router) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.Edge
 	if def.Symmetric {
 		at = min(src, dst)
 	}
-	err = r.one(ctx, graph.SlotOf(def.ForwardList(at).Vertex), purposeOf(ro), func(ctx context.Context, s Service) error {
+	err = r.routeOne(ctx, graph.SlotOf(def.ForwardList(at).Vertex), readKind(ro), func(ctx context.Context, s Service) error {
 		e, token, err = s.GetEdge(ctx, ro, t, src, dst)
 		return err
 	})
@@ -180,10 +180,10 @@ func (r *Router) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 		}
 	}
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(resolved[i].Vertex)) }
-	token, _, err := r.batch(ctx, len(lists), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		found := make([]uint64, len(pick))
-		token, err := svc.CountEdges(ctx, ro, pickOf(lists, pick), w, found)
-		for j, i := range pick {
+	token, _, err := r.routeBatch(ctx, len(lists), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		found := make([]uint64, len(indexes))
+		token, err := svc.CountEdges(ctx, ro, selectItems(lists, indexes), w, found)
+		for j, i := range indexes {
 			counts[i] = found[j]
 		}
 		return token, nil, err
@@ -200,7 +200,7 @@ func (r *Router) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	if err := graph.NormalizeListQuery(&q); err != nil {
 		return page, err
 	}
-	err = r.one(ctx, graph.SlotOf(l.Vertex), purposeOf(ro), func(ctx context.Context, s Service) error {
+	err = r.routeOne(ctx, graph.SlotOf(l.Vertex), readKind(ro), func(ctx context.Context, s Service) error {
 		page, err = s.ListEdges(ctx, ro, q)
 		return err
 	})
@@ -220,12 +220,12 @@ func (r *Router) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 	}
 	out := make([]graph.CounterValue, len(refs))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(refs[i].Slot()) }
-	token, _, err := r.batch(ctx, len(refs), purposeOf(ro), shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		found, token, err := svc.GetCounters(ctx, ro, pickOf(refs, pick))
+	token, _, err := r.routeBatch(ctx, len(refs), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		found, token, err := svc.GetCounters(ctx, ro, selectItems(refs, indexes))
 		if err != nil {
 			return "", nil, err
 		}
-		for j, i := range pick {
+		for j, i := range indexes {
 			out[i] = found[j]
 		}
 		return token, nil, nil

@@ -54,11 +54,11 @@ type Config struct {
 // call that found no leader is repeated, for up to Patience, where it is certain that
 // nothing was changed (RULES B5). All methods may be called concurrently.
 type Router struct {
-	cfg     Config
-	meta    *graph.Metadata
-	leaders [graph.MaxShards]atomic.Pointer[string] // node that led a shard when last heard of
-	feeds   *watch.Hub
-	plain   [graph.MaxShards]atomic.Int64 // until when a shard is taken to have no hidden vertex; see suspects
+	cfg          Config
+	meta         *graph.Metadata
+	leaders      [graph.MaxShards]atomic.Pointer[string] // node that led a shard when last heard of
+	hub          *watch.Hub
+	noMarksUntil [graph.MaxShards]atomic.Int64 // until when a shard is taken to have no hidden vertex; see suspects
 
 	admission routerAdmission
 }
@@ -69,7 +69,7 @@ func New(cfg Config) *Router {
 		cfg.Timeout = graph.LeaderTimeout
 	}
 	r := &Router{cfg: cfg, meta: cfg.Local.Meta(), admission: newRouterAdmission()}
-	r.feeds = watch.NewHub(cfg.Local.Context(), r.meta, r.ChangeRows)
+	r.hub = watch.NewHub(cfg.Local.Context(), r.meta, r.ChangeRows)
 	return r
 }
 
@@ -79,24 +79,24 @@ const (
 	attemptLast  = 100 * time.Millisecond
 )
 
-// purpose says which replicas may answer.
-type purpose uint8
+// requestKind says which replicas may answer.
+type requestKind uint8
 
 const (
-	toWrite purpose = iota
-	toReadHere
-	toReadLeader
+	kindWrite requestKind = iota
+	kindLocalRead
+	kindLeaderRead
 )
 
-func purposeOf(ro graph.ReadOptions) purpose {
+func readKind(ro graph.ReadOptions) requestKind {
 	if ro.Level == graph.Linearizable {
-		return toReadLeader
+		return kindLeaderRead
 	}
-	return toReadHere
+	return kindLocalRead
 }
 
-// alone reports whether this node leads all shards: then nothing is routed.
-func (r *Router) alone() bool {
+// leadsAllShards reports whether this node leads all shards: then nothing is routed.
+func (r *Router) leadsAllShards() bool {
 	for _, c := range r.meta.Owners() {
 		if !r.cfg.Local.IsLeader(c.Shard) {
 			return false
@@ -105,10 +105,10 @@ func (r *Router) alone() bool {
 	return true
 }
 
-// choose returns the node to ask for a shard. Only the first attempt of a read may
+// chooseNode returns the node to ask for a shard. Only the first attempt of a read may
 // be answered by a replica that follows.
-func (r *Router) choose(id uint32, attempt int, p purpose) string {
-	if r.cfg.Local.IsLeader(id) || attempt == 0 && p == toReadHere && r.cfg.Local.CanServeStale(id) {
+func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
+	if r.cfg.Local.IsLeader(id) || attempt == 0 && kind == kindLocalRead && r.cfg.Local.CanServeStale(id) {
 		return r.cfg.Self
 	}
 	if l := r.leaders[id].Load(); l != nil {
@@ -131,8 +131,8 @@ func (r *Router) service(node string) (Service, error) {
 	return r.cfg.Service(node)
 }
 
-// learn takes what the answer of a node says about the leader of a shard.
-func (r *Router) learn(id uint32, node string, err error) {
+// observeResponse takes what the answer of a node says about the leader of a shard.
+func (r *Router) observeResponse(id uint32, node string, err error) {
 	r.heed(err)
 	var moved *graph.MovedError
 	switch {
@@ -155,10 +155,10 @@ func (r *Router) heed(err error) {
 	}
 }
 
-// again reports whether a call that ended with err may be made anew: it is certain
+// canRetry reports whether a call that ended with err may be made anew: it is certain
 // that it changed nothing, or it was a read.
-func again(err error, p purpose) bool {
-	if p == toWrite {
+func canRetry(err error, kind requestKind) bool {
+	if kind == kindWrite {
 		return graph.CanRetryWrite(err)
 	}
 	return graph.CanRetryRead(err)
@@ -179,38 +179,38 @@ func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
 	}
 }
 
-// readAttempt is how long one node may take over a read before another is asked: it
+// readAttemptTimeout is how long one node may take over a read before another is asked: it
 // may hang, or be cut off.
-const readAttempt = 3 * time.Second
+const readAttemptTimeout = 3 * time.Second
 
-// errSlowRead: a node took longer than readAttempt.
-var errSlowRead = fmt.Errorf("%w: no answer within %v", graph.ErrConnectionLost, readAttempt)
+// errSlowRead: a node took longer than readAttemptTimeout.
+var errSlowRead = fmt.Errorf("%w: no answer within %v", graph.ErrConnectionLost, readAttemptTimeout)
 
-// attemptOf makes one attempt of a call.
-func attemptOf(ctx context.Context, p purpose, call func(context.Context) error) error {
-	if p == toWrite {
+// runAttempt makes one attempt of a call.
+func runAttempt(ctx context.Context, kind requestKind, call func(context.Context) error) error {
+	if kind == kindWrite {
 		return call(ctx)
 	}
-	short, cancel := context.WithTimeoutCause(ctx, readAttempt, errSlowRead)
+	limited, cancel := context.WithTimeoutCause(ctx, readAttemptTimeout, errSlowRead)
 	defer cancel()
-	err := call(short)
-	if err != nil && ctx.Err() == nil && short.Err() != nil {
+	err := call(limited)
+	if err != nil && ctx.Err() == nil && limited.Err() != nil {
 		return errSlowRead
 	}
 	return err
 }
 
-// enter notes that a call goes to a node.
-func (r *Router) enter(ctx context.Context, node string) (context.Context, calltrace.Step) {
+// startSpan notes that a call goes to a node.
+func (r *Router) startSpan(ctx context.Context, node string) (context.Context, calltrace.Step) {
 	if node == r.cfg.Self {
 		return calltrace.Start(ctx, "storage")
 	}
 	return calltrace.Start(ctx, node)
 }
 
-// one makes a call that concerns one shard.
-func (r *Router) one(ctx context.Context, slot graph.Slot, p purpose, call func(context.Context, Service) error) error {
-	permit, err := r.admit(ctx, p, 1)
+// routeOne makes a call that concerns one shard.
+func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind, call func(context.Context, Service) error) error {
+	permit, err := r.admit(ctx, kind, 1)
 	if err != nil {
 		return err
 	}
@@ -218,151 +218,151 @@ func (r *Router) one(ctx context.Context, slot graph.Slot, p purpose, call func(
 	begun := time.Now()
 	for attempt := 0; ; attempt++ {
 		id := r.meta.ShardOf(slot)
-		node := r.choose(id, attempt, p)
+		node := r.chooseNode(id, attempt, kind)
 		s, err := r.service(node)
 		if err == nil {
-			inner, step := r.enter(ctx, node)
-			err = attemptOf(inner, p, func(ctx context.Context) error { return call(ctx, s) })
+			inner, step := r.startSpan(ctx, node)
+			err = runAttempt(inner, kind, func(ctx context.Context) error { return call(ctx, s) })
 			step.End()
 		}
 		permit.Release() // Retries wait for a leader and must not hold capacity.
-		if !again(err, p) {
-			if p != toReadHere {
-				r.learn(id, node, err)
+		if !canRetry(err, kind) {
+			if kind != kindLocalRead {
+				r.observeResponse(id, node, err)
 			}
-			r.catchUp(ctx, err)
+			r.refreshTimeline(ctx, err)
 			return err
 		}
-		r.learn(id, node, err)
+		r.observeResponse(id, node, err)
 		if !r.pause(ctx, begun, attempt) {
 			return err
 		}
 	}
 }
 
-// catchUp has this node learn of a restore, where another refuses a token that is from before
+// refreshTimeline has this node learn of a restore, where another refuses a token that is from before
 // it, or a token comes that is from behind it: a gateway has no shard that would tell.
-func (r *Router) catchUp(ctx context.Context, err error) {
+func (r *Router) refreshTimeline(ctx context.Context, err error) {
 	if errors.Is(err, graph.ErrOldTimeline) || errors.Is(err, graph.ErrNotFresh) {
 		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, uint64, uint64) {}) // the next refusal asks again
 	}
 }
 
-// share is the part of a batch that one node is asked for.
-type share struct {
-	node   string
-	pick   []int // indexes of the items
-	shards []uint32
-	token  string
-	retry  []int // items to be asked for anew
-	err    error
+// nodeBatch is the part of a batch that one node is asked for.
+type nodeBatch struct {
+	node    string
+	indexes []int // indexes of the items
+	shards  []uint32
+	token   string
+	retry   []int // items to be asked for anew
+	err     error
 }
 
-// batch spreads items over the nodes that lead their shards. call asks a node for
+// routeBatch spreads items over the nodes that lead their shards. call asks a node for
 // the items of pick, and returns those that are to be asked for again. A call that
 // fails as a whole where nothing was changed is made again as well. left are the items
 // that found no leader in time, err says why; without left, an error ends the batch.
-func (r *Router) batch(ctx context.Context, n int, p purpose, shardOf func(i int) uint32,
-	call func(ctx context.Context, s Service, pick []int) (token string, retry []int, err error),
-) (token string, left []int, err error) {
-	permit, err := r.admit(ctx, p, n)
+func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32,
+	call func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error),
+) (token string, remaining []int, err error) {
+	permit, err := r.admit(ctx, kind, n)
 	if err != nil {
 		return "", nil, err
 	}
 	defer permit.Release()
-	left = make([]int, n)
-	for i := range left {
-		left[i] = i
+	remaining = make([]int, n)
+	for i := range remaining {
+		remaining[i] = i
 	}
 	var tokens []string
 	begun := time.Now()
 	for attempt := 0; ; attempt++ {
-		shares := r.divide(left, attempt, p, shardOf)
-		r.ask(ctx, shares, p, call)
+		batches := r.groupByNode(remaining, attempt, kind, shardOf)
+		r.sendAll(ctx, batches, kind, call)
 		// Items that wait for a leader must not use up the capacity of the healthy shards.
 		permit.Release()
-		left, err = nil, nil
-		for i := range shares {
-			s := &shares[i]
+		remaining, err = nil, nil
+		for i := range batches {
+			s := &batches[i]
 			for _, id := range s.shards {
-				r.learn(id, s.node, s.err)
+				r.observeResponse(id, s.node, s.err)
 			}
 			switch {
-			case again(s.err, p):
-				left, err = append(left, s.pick...), s.err
+			case canRetry(s.err, kind):
+				remaining, err = append(remaining, s.indexes...), s.err
 			case s.err != nil:
-				r.catchUp(ctx, s.err)
+				r.refreshTimeline(ctx, s.err)
 				return "", nil, s.err
 			default:
 				tokens = append(tokens, s.token)
-				left = append(left, s.retry...)
+				remaining = append(remaining, s.retry...)
 				for _, i := range s.retry {
 					r.leaders[shardOf(i)].Store(nil)
 				}
 			}
 		}
-		if len(left) == 0 || !r.pause(ctx, begun, attempt) {
+		if len(remaining) == 0 || !r.pause(ctx, begun, attempt) {
 			break
 		}
-		slices.Sort(left) // mutations of one source keep their order
+		slices.Sort(remaining) // mutations of one source keep their order
 	}
-	token, bad := graph.MergeTokens(r.meta.Timeline(), tokens)
-	if errors.Is(bad, graph.ErrOldTimeline) {
+	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens)
+	if errors.Is(mergeErr, graph.ErrOldTimeline) {
 		// The caller's token is not at fault, and a part of a write may have been applied.
-		bad = graph.ErrNotFresh
-		if p == toWrite {
-			bad = kv.ErrOutcomeUnknown
+		mergeErr = graph.ErrNotFresh
+		if kind == kindWrite {
+			mergeErr = kv.ErrOutcomeUnknown
 		}
-		return "", nil, fmt.Errorf("a restore took effect during the request: %w", bad)
+		return "", nil, fmt.Errorf("a restore took effect during the request: %w", mergeErr)
 	}
-	if bad != nil {
-		return "", nil, bad
+	if mergeErr != nil {
+		return "", nil, mergeErr
 	}
-	return token, left, err
+	return token, remaining, err
 }
 
-// divide gives each item to a node.
-func (r *Router) divide(items []int, attempt int, p purpose, shardOf func(i int) uint32) []share {
-	var shares []share
-	of := map[uint32]int{} // 1 + index of the share of a shard
+// groupByNode gives each item to a node.
+func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf func(i int) uint32) []nodeBatch {
+	var batches []nodeBatch
+	batchOf := map[uint32]int{} // 1 + index of the share of a shard
 	for _, i := range items {
 		id := shardOf(i)
-		if of[id] == 0 {
-			node := r.choose(id, attempt, p)
-			at := slices.IndexFunc(shares, func(s share) bool { return s.node == node })
+		if batchOf[id] == 0 {
+			node := r.chooseNode(id, attempt, kind)
+			at := slices.IndexFunc(batches, func(s nodeBatch) bool { return s.node == node })
 			if at < 0 {
-				at = len(shares)
-				shares = append(shares, share{node: node})
+				at = len(batches)
+				batches = append(batches, nodeBatch{node: node})
 			}
-			shares[at].shards = append(shares[at].shards, id)
-			of[id] = at + 1
+			batches[at].shards = append(batches[at].shards, id)
+			batchOf[id] = at + 1
 		}
-		s := &shares[of[id]-1]
-		s.pick = append(s.pick, i)
+		s := &batches[batchOf[id]-1]
+		s.indexes = append(s.indexes, i)
 	}
-	return shares
+	return batches
 }
 
-func (r *Router) ask(ctx context.Context, shares []share, p purpose,
-	call func(ctx context.Context, s Service, pick []int) (string, []int, error),
+func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestKind,
+	call func(ctx context.Context, s Service, indexes []int) (string, []int, error),
 ) {
 	var wg sync.WaitGroup
-	for i := range shares {
-		s := &shares[i]
+	for i := range batches {
+		s := &batches[i]
 		do := func() {
 			svc, err := r.service(s.node)
 			if err != nil {
 				s.err = err
 				return
 			}
-			inner, step := r.enter(ctx, s.node)
+			inner, step := r.startSpan(ctx, s.node)
 			defer step.End()
-			s.err = attemptOf(inner, p, func(ctx context.Context) (err error) {
-				s.token, s.retry, err = call(ctx, svc, s.pick)
+			s.err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
+				s.token, s.retry, err = call(ctx, svc, s.indexes)
 				return err
 			})
 		}
-		if i == len(shares)-1 {
+		if i == len(batches)-1 {
 			do()
 		} else {
 			wg.Go(do)
@@ -371,13 +371,13 @@ func (r *Router) ask(ctx context.Context, shares []share, p purpose,
 	wg.Wait()
 }
 
-// pickOf returns the items that pick names.
-func pickOf[T any](items []T, pick []int) []T {
-	if len(pick) == len(items) {
+// selectItems returns the items that pick names.
+func selectItems[T any](items []T, indexes []int) []T {
+	if len(indexes) == len(items) {
 		return items // in order: they are all
 	}
-	out := make([]T, len(pick))
-	for i, j := range pick {
+	out := make([]T, len(indexes))
+	for i, j := range indexes {
 		out[i] = items[j]
 	}
 	return out

@@ -14,14 +14,14 @@ import (
 
 // Who does not know the leader of a shard asks any of its nodes: one of them may stand still, and
 // hold up each call for as long as that has.
-func TestNoNodeIsAlwaysAskedFirst(t *testing.T) {
+func TestRandomReplicaIsTriedIfLeaderIsUnknown(t *testing.T) {
 	r := router.New(router.Config{Local: gateway{}, Replicas: func(uint32) []string { return []string{"a", "b"} }})
-	asked := map[string]bool{}
+	chosen := map[string]bool{}
 	for range 100 {
-		asked[r.NodeForWrite(7)] = true
+		chosen[r.NodeForWrite(7)] = true
 	}
-	if len(asked) != 2 {
-		t.Errorf("asked were %v", asked)
+	if len(chosen) != 2 {
+		t.Errorf("asked were %v", chosen)
 	}
 }
 
@@ -68,17 +68,17 @@ func TestVertexStateChecksAreShared(t *testing.T) {
 	}
 	r.ExpireMarkCheck(r.Meta().ShardOf(graph.SlotOf(note)))
 	s, m := r.Meta().Schema(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: note.ID}}
-	if _, far := router.VerticesToCheck(r, s, m); len(far) != 1 {
-		t.Fatalf("the first writer checks %v, want %v", far, note)
+	if _, remote := router.VerticesToCheck(r, s, m); len(remote) != 1 {
+		t.Fatalf("the first writer checks %v, want %v", remote, note)
 	}
-	if _, far := router.VerticesToCheck(r, s, m); len(far) > 0 {
+	if _, remote := router.VerticesToCheck(r, s, m); len(remote) > 0 {
 		t.Error("a second writer checks concurrently with the first")
 	}
 	states := map[graph.Vertex]graph.VertexState{}
 	if router.CheckRemoteStates(r, t.Context(), []graph.Vertex{note}, states); len(states) > 0 {
 		t.Errorf("got states %v, want none", states)
 	}
-	if _, far := router.VerticesToCheck(r, s, m); len(far) > 0 {
+	if _, remote := router.VerticesToCheck(r, s, m); len(remote) > 0 {
 		t.Error("the shard is checked again at once")
 	}
 }

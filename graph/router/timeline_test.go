@@ -13,9 +13,9 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// newTownAfterRestore returns two nodes, of which node 0 has not learned of a restore. That is the
+// newRoutersAfterRestore returns two nodes, of which node 0 has not learned of a restore. That is the
 // state of a gateway, and of a node that has just joined.
-func newTownAfterRestore(t *testing.T) []*router.Router {
+func newRoutersAfterRestore(t *testing.T) []*router.Router {
 	return storetest.NewPair(t, func(node int, c *store.Config) {
 		if node == 1 {
 			c.Timeline = graph.NextTimeline(c.Timeline)
@@ -24,17 +24,17 @@ func newTownAfterRestore(t *testing.T) []*router.Router {
 }
 
 // keyLedBy returns a counter in a shard that the node leads.
-func keyLedBy(tn []*router.Router, node int) graph.CounterRef {
+func keyLedBy(routers []*router.Router, node int) graph.CounterRef {
 	for i := 0; ; i++ {
-		if c := (graph.CounterRef{Key: fmt.Sprint(i)}); int(tn[0].Meta().ShardOf(c.Slot()))%2 == node {
+		if c := (graph.CounterRef{Key: fmt.Sprint(i)}); int(routers[0].Meta().ShardOf(c.Slot()))%2 == node {
 			return c
 		}
 	}
 }
 
 func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
-	tn := newTownAfterRestore(t)
-	r, key := tn[0], keyLedBy(tn, 1)
+	routers := newRoutersAfterRestore(t)
+	r, key := routers[0], keyLedBy(routers, 1)
 	r.AssumeLocalLeader(r.Meta().ShardOf(key.Slot()))
 	results, token, err := r.IncrBy(t.Context(), []graph.Increment{{Counter: key, Delta: 1}}, "")
 	if err != nil || results[0].Value != 1 {
@@ -49,8 +49,8 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 }
 
 func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
-	tn := newTownAfterRestore(t)
-	r, keys := tn[0], []graph.CounterRef{keyLedBy(tn, 0), keyLedBy(tn, 1)}
+	routers := newRoutersAfterRestore(t)
+	r, keys := routers[0], []graph.CounterRef{keyLedBy(routers, 0), keyLedBy(routers, 1)}
 	_, _, err := r.IncrBy(t.Context(), []graph.Increment{{Counter: keys[0], Delta: 1}, {Counter: keys[1], Delta: 1}}, "")
 	if !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("write: got %v, want an unknown outcome", err)
@@ -61,15 +61,15 @@ func TestBatchThatSpansRestoreCanBeRetried(t *testing.T) {
 }
 
 func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
-	tn := newTownAfterRestore(t)
-	r, keys, old := tn[0], []graph.CounterRef{keyLedBy(tn, 1)}, tn[0].Meta().Timeline()
+	routers := newRoutersAfterRestore(t)
+	r, keys, old := routers[0], []graph.CounterRef{keyLedBy(routers, 1)}, routers[0].Meta().Timeline()
 	results, err := r.EditCounters(t.Context(), []graph.CounterEdit{{Counter: keys[0], Kind: counter.Add, Value: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := graph.NewSession(old)
-	s.Edited(&keys[0], &results[0])
-	if !s.Of(old) || !s.Of(graph.NextTimeline(old)) {
+	s.ObserveEdit(&keys[0], &results[0])
+	if !s.ValidFor(old) || !s.ValidFor(graph.NextTimeline(old)) {
 		t.Error("the session would be discarded, and with it the position of its write")
 	}
 	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(keys)}, keys); err != nil {

@@ -15,11 +15,11 @@ func (r *Router) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Verte
 	if err := graph.ValidateVertexOp(r.meta.Schema(), op, v); err != nil {
 		return job, err
 	}
-	p := toWrite
+	kind := kindWrite
 	if op == graph.VertexGet {
-		p = toReadLeader
+		kind = kindLeaderRead
 	}
-	err = r.one(ctx, graph.SlotOf(v), p, func(ctx context.Context, s Service) error {
+	err = r.routeOne(ctx, graph.SlotOf(v), kind, func(ctx context.Context, s Service) error {
 		job, err = s.VertexJob(ctx, op, v)
 		return err
 	})
@@ -30,14 +30,14 @@ func (r *Router) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Verte
 func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	for _, c := range r.meta.Owners() {
 		var jobs graph.ShardJobs
-		err = r.one(ctx, c.First, toReadLeader, func(ctx context.Context, s Service) error {
+		err = r.routeOne(ctx, c.First, kindLeaderRead, func(ctx context.Context, s Service) error {
 			jobs, err = s.ShardJobs(ctx, r.meta.ShardOf(c.First))
 			return err
 		})
 		if err != nil {
 			return nil, err
 		}
-		jobs.Share = c.Fraction()
+		jobs.SlotFraction = c.Fraction()
 		if len(jobs.Vertices)+len(jobs.Backfills) > 0 {
 			all = append(all, jobs)
 		}
@@ -45,24 +45,24 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	return all, nil
 }
 
-// refusals are the adds among mutations whose destination is being deleted, or is hidden,
+// rejectedAdds are the adds among mutations whose destination is being deleted, or is hidden,
 // with why. The shard of the source knows the state of its own vertices only, so this is
 // asked before: what slips through while a job begins is undone by the job itself.
-func (r *Router) refusals(ctx context.Context, s *graph.Schema, ms []graph.Mutation) (map[int]error, error) {
-	shown, far := r.suspects(s, ms)
-	if len(shown)+len(far) == 0 {
+func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.Mutation) (map[int]error, error) {
+	local, remote := r.verticesToCheck(s, ms)
+	if len(local)+len(remote) == 0 {
 		return nil, nil
 	}
 	states := map[graph.Vertex]graph.VertexState{}
-	if err := r.confirm(ctx, shown, states); err != nil {
+	if err := r.confirm(ctx, local, states); err != nil {
 		return nil, err
 	}
-	r.look(ctx, far, states)
+	r.checkRemoteStates(ctx, remote, states)
 	var hidden []int
 	out := map[int]error{}
-	refuse := func(i int, why error) {
+	reject := func(i int, reason error) {
 		v := r.destination(s, &ms[i])
-		out[i] = fmt.Errorf("%s %d: %w", s.VertexTypeName(v.Type), v.ID, why)
+		out[i] = fmt.Errorf("%s %d: %w", s.VertexTypeName(v.Type), v.ID, reason)
 	}
 	for i := range ms {
 		if ms[i].Op != graph.OpAdd {
@@ -70,13 +70,13 @@ func (r *Router) refusals(ctx context.Context, s *graph.Schema, ms []graph.Mutat
 		}
 		switch state := states[r.destination(s, &ms[i])]; {
 		case state == graph.VertexDeleting:
-			refuse(i, graph.ErrDeleting)
+			reject(i, graph.ErrDeleting)
 		case state.HidesEdges():
 			hidden = append(hidden, i)
 		}
 	}
-	for _, i := range r.absent(ctx, ms, hidden) {
-		refuse(i, graph.ErrHidden)
+	for _, i := range r.missingEdges(ctx, ms, hidden) {
+		reject(i, graph.ErrHidden)
 	}
 	return out, nil
 }
@@ -89,20 +89,20 @@ func (r *Router) destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 
 // Times of looks at shards without a replica on this node.
 const (
-	// plainTime is how long a shard is taken to have no vertex that is hidden or being deleted, once its
+	// noMarksTTL is how long a shard is taken to have no vertex that is hidden or being deleted, once its
 	// leader has said so, or has not answered.
-	plainTime = time.Second
-	// lookTime bounds a look: a write does not wait for a shard without a leader.
-	lookTime = 100 * time.Millisecond
+	noMarksTTL = time.Second
+	// stateCheckTimeout bounds a look: a write does not wait for a shard without a leader.
+	stateCheckTimeout = 100 * time.Millisecond
 )
 
-// suspects are the destinations of adds whose state is to be asked of their shards' leaders. shown are those
+// verticesToCheck are the destinations of adds whose state is to be asked of their shards' leaders. shown are those
 // that a replica here shows as hidden or being deleted. far are those of shards without one; in most graphs
 // nothing is hidden, and then a shard is asked once a second.
-func (r *Router) suspects(s *graph.Schema, ms []graph.Mutation) (shown, far []graph.Vertex) {
+func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
 	now := time.Now()
 	marked := r.cfg.Local.HasVertexMarks()
-	seen, asks := map[graph.Vertex]bool{}, map[uint32]bool{}
+	seen, checking := map[graph.Vertex]bool{}, map[uint32]bool{}
 	for i := range ms {
 		if ms[i].Op != graph.OpAdd {
 			continue
@@ -114,104 +114,104 @@ func (r *Router) suspects(s *graph.Schema, ms []graph.Mutation) (shown, far []gr
 		case here && !marked || seen[v]:
 		case here:
 			if state := r.cfg.Local.LocalVertexState(v); state == graph.VertexDeleting || state.HidesEdges() {
-				shown = append(shown, v)
+				local = append(local, v)
 			}
 			seen[v] = true
-		case asks[id] || r.mayAsk(id, now):
-			asks[id], seen[v] = true, true
-			far = append(far, v)
+		case checking[id] || r.shouldCheckShard(id, now):
+			checking[id], seen[v] = true, true
+			remote = append(remote, v)
 		}
 	}
-	return shown, far
+	return local, remote
 }
 
-// mayAsk reports whether a shard is to be asked for states of vertices. Where its last answer is over, one
+// shouldCheckShard reports whether a shard is to be asked for states of vertices. Where its last answer is over, one
 // caller asks, and the others go on: it may not answer.
-func (r *Router) mayAsk(id uint32, now time.Time) bool {
-	until := r.plain[id].Load()
-	return until == 0 || now.UnixNano() >= until && r.plain[id].CompareAndSwap(until, now.Add(lookTime).UnixNano())
+func (r *Router) shouldCheckShard(id uint32, now time.Time) bool {
+	until := r.noMarksUntil[id].Load()
+	return until == 0 || now.UnixNano() >= until && r.noMarksUntil[id].CompareAndSwap(until, now.Add(stateCheckTimeout).UnixNano())
 }
 
 // confirm puts the states of vertices that a replica here shows as not plain.
 func (r *Router) confirm(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) error {
-	answered, err := r.vertexStates(ctx, vs, into)
+	resolved, err := r.vertexStates(ctx, vs, into)
 	for i, v := range vs {
-		if err == nil && !answered[i] { // the leader has an older program
+		if err == nil && !resolved[i] { // the leader has an older program
 			into[v] = r.cfg.Local.LocalVertexState(v)
 		}
 	}
 	return err
 }
 
-// look puts the states of vertices as far as the leaders of their shards answer at once.
-func (r *Router) look(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) {
-	patience := lookTime
+// checkRemoteStates puts the states of vertices as far as the leaders of their shards answer at once.
+func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) {
+	timeout := stateCheckTimeout
 	if end, ok := ctx.Deadline(); ok {
-		patience = min(patience, time.Until(end)/4)
+		timeout = min(timeout, time.Until(end)/4)
 	}
-	short, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answered, _ := r.vertexStates(short, vs, into)
+	resolved, _ := r.vertexStates(limited, vs, into)
 	for i, v := range vs {
-		if !answered[i] && ctx.Err() == nil {
-			r.plain[r.meta.ShardOf(graph.SlotOf(v))].Store(time.Now().Add(plainTime).UnixNano())
+		if !resolved[i] && ctx.Err() == nil {
+			r.noMarksUntil[r.meta.ShardOf(graph.SlotOf(v))].Store(time.Now().Add(noMarksTTL).UnixNano())
 		}
 	}
 }
 
 // vertexStates asks the leaders for the states of vertices, and puts those that are not plain. Not answered
 // are those whose leader has an older program; with an error, others too.
-func (r *Router) vertexStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) (answered []bool, err error) {
-	answered = make([]bool, len(vs))
+func (r *Router) vertexStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) (resolved []bool, err error) {
+	resolved = make([]bool, len(vs))
 	if len(vs) == 0 {
-		return answered, nil
+		return resolved, nil
 	}
 	states := make([]graph.VertexState, len(vs))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(vs[i])) }
-	_, left, err := r.batch(ctx, len(vs), toReadLeader, shardOf, func(ctx context.Context, s Service, pick []int) (string, []int, error) {
-		got := make([]graph.VertexState, len(pick))
-		plain, err := s.VertexStates(ctx, pickOf(vs, pick), got)
-		if err != nil && !again(err, toReadLeader) && ctx.Err() == nil {
+	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
+		got := make([]graph.VertexState, len(indexes))
+		unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
+		if err != nil && !canRetry(err, kindLeaderRead) && ctx.Err() == nil {
 			return "", nil, nil
 		}
 		if err != nil {
 			return "", nil, err
 		}
-		until := time.Now().Add(plainTime).UnixNano()
+		until := time.Now().Add(noMarksTTL).UnixNano()
 		var retry []int
-		for j, i := range pick {
+		for j, i := range indexes {
 			id := shardOf(i)
 			switch {
 			case got[j] == graph.VertexNotLocal:
 				retry = append(retry, i)
 				continue
-			case slices.Contains(plain, id):
-				r.plain[id].Store(until)
+			case slices.Contains(unmarked, id):
+				r.noMarksUntil[id].Store(until)
 			default:
-				r.plain[id].Store(0)
+				r.noMarksUntil[id].Store(0)
 			}
-			states[i], answered[i] = got[j], true
+			states[i], resolved[i] = got[j], true
 		}
 		return "", retry, nil
 	})
-	if err == nil && len(left) > 0 {
-		err = fmt.Errorf("states of %d vertices: %w", len(left), kv.ErrNotLeader)
+	if err == nil && len(remaining) > 0 {
+		err = fmt.Errorf("states of %d vertices: %w", len(remaining), kv.ErrNotLeader)
 	}
 	for i, v := range vs {
 		if states[i] != graph.VertexActive {
 			into[v] = states[i]
 		}
 	}
-	return answered, err
+	return resolved, err
 }
 
-// absent returns those of some adds whose edges are not there to be seen.
-func (r *Router) absent(ctx context.Context, ms []graph.Mutation, adds []int) (out []int) {
-	of := map[graph.EdgeType][]int{}
+// missingEdges returns those of some adds whose edges are not there to be seen.
+func (r *Router) missingEdges(ctx context.Context, ms []graph.Mutation, adds []int) (out []int) {
+	byType := map[graph.EdgeType][]int{}
 	for _, i := range adds {
-		of[ms[i].Type] = append(of[ms[i].Type], i)
+		byType[ms[i].Type] = append(byType[ms[i].Type], i)
 	}
-	for t, adds := range of {
+	for t, adds := range byType {
 		srcs, dsts, exists := make([]uint64, len(adds)), make([]uint64, len(adds)), make([]bool, len(adds))
 		for j, i := range adds {
 			srcs[j], dsts[j] = ms[i].Src, ms[i].Dst

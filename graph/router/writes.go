@@ -17,27 +17,27 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	if err := r.Shed(ctx, len(ms)); err != nil {
 		return nil, "", err
 	}
-	refused, err := r.refusals(ctx, s, ms)
+	rejected, err := r.rejectedAdds(ctx, s, ms)
 	if err != nil {
 		return nil, "", err
 	}
-	if len(refused) > 0 {
-		return r.mutateRest(ctx, ms, wait, refused)
+	if len(rejected) > 0 {
+		return r.mutateAccepted(ctx, ms, wait, rejected)
 	}
 	return r.mutate(ctx, s, ms, wait)
 }
 
-// mutateRest is Mutate without the mutations that are refused.
-func (r *Router) mutateRest(ctx context.Context, ms []graph.Mutation, wait graph.Wait, refused map[int]error) ([]graph.MutationResult, string, error) {
+// mutateAccepted is Mutate without the mutations that are refused.
+func (r *Router) mutateAccepted(ctx context.Context, ms []graph.Mutation, wait graph.Wait, rejected map[int]error) ([]graph.MutationResult, string, error) {
 	results := make([]graph.MutationResult, len(ms))
 	var rest []graph.Mutation
-	var places []int
+	var indexes []int
 	for i := range ms {
-		if err := refused[i]; err != nil {
+		if err := rejected[i]; err != nil {
 			results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
 			continue
 		}
-		rest, places = append(rest, ms[i]), append(places, i)
+		rest, indexes = append(rest, ms[i]), append(indexes, i)
 	}
 	if len(rest) == 0 {
 		return results, (&graph.Token{Timeline: r.meta.Timeline()}).Encode(), nil
@@ -46,7 +46,7 @@ func (r *Router) mutateRest(ctx context.Context, ms []graph.Mutation, wait graph
 	if err != nil {
 		return nil, "", err
 	}
-	for j, i := range places {
+	for j, i := range indexes {
 		results[i] = done[j]
 	}
 	return results, token, nil
@@ -59,24 +59,24 @@ func (r *Router) mutate(ctx context.Context, s *graph.Schema, ms []graph.Mutatio
 		def, _ := s.EdgeTypeByID(ms[i].Type)
 		return r.meta.ShardOf(graph.SlotOf(def.ForwardList(ms[i].Src).Vertex))
 	}
-	token, left, err := r.batch(ctx, len(ms), toWrite, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		res, token, err := svc.Mutate(ctx, pickOf(ms, pick), wait)
+	token, remaining, err := r.routeBatch(ctx, len(ms), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		res, token, err := svc.Mutate(ctx, selectItems(ms, indexes), wait)
 		if err != nil {
-			return "", nil, refuse(err, results, pick)
+			return "", nil, recordBatchError(err, results, indexes)
 		}
 		var retry []int
-		for j, i := range pick {
+		for j, i := range indexes {
 			results[i] = res[j]
-			if res[j].Outcome == graph.Failed && again(res[j].Err, toWrite) {
+			if res[j].Outcome == graph.Failed && canRetry(res[j].Err, kindWrite) {
 				retry = append(retry, i)
 			}
 		}
 		return token, retry, nil
 	})
-	if len(left) == 0 && err != nil || len(left) == len(ms) && err != nil {
+	if len(remaining) == 0 && err != nil || len(remaining) == len(ms) && err != nil {
 		return nil, "", err
 	}
-	for _, i := range left {
+	for _, i := range remaining {
 		if results[i].Outcome == 0 {
 			results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
 		}
@@ -84,17 +84,17 @@ func (r *Router) mutate(ctx context.Context, s *graph.Schema, ms []graph.Mutatio
 	return results, token, nil
 }
 
-// refuse takes the error of a node's whole share. It is the error of the call where
+// recordBatchError takes the error of a node's whole share. It is the error of the call where
 // the call is made again or was this node's alone, else that of its mutations.
-func refuse(err error, results []graph.MutationResult, pick []int) error {
-	if again(err, toWrite) || len(pick) == len(results) && !graph.IsOutcomeUnknown(err) {
+func recordBatchError(err error, results []graph.MutationResult, indexes []int) error {
+	if canRetry(err, kindWrite) || len(indexes) == len(results) && !graph.IsOutcomeUnknown(err) {
 		return err
 	}
 	out := graph.Failed
 	if graph.IsOutcomeUnknown(err) {
 		out = graph.Unknown
 	}
-	for _, i := range pick {
+	for _, i := range indexes {
 		results[i] = graph.MutationResult{Outcome: out, Err: err}
 	}
 	return nil
@@ -106,51 +106,51 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 	if err := r.meta.ValidateIncrements(ins, requestID); err != nil {
 		return nil, "", err
 	}
-	repeat := func(err error) bool {
-		return again(err, toWrite) || requestID != "" && graph.IsOutcomeUnknown(err)
+	shouldRetry := func(err error) bool {
+		return canRetry(err, kindWrite) || requestID != "" && graph.IsOutcomeUnknown(err)
 	}
-	results, doubts := make([]graph.IncrResult, len(ins)), make([]error, len(ins))
+	results, ambiguous := make([]graph.IncrResult, len(ins)), make([]error, len(ins))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(ins[i].Counter.Slot()) }
-	token, left, err := r.batch(ctx, len(ins), toWrite, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		ordinals := make([]uint32, len(pick))
-		for j, i := range pick {
+	token, remaining, err := r.routeBatch(ctx, len(ins), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		ordinals := make([]uint32, len(indexes))
+		for j, i := range indexes {
 			ordinals[j] = uint32(i)
 		}
-		res, token, err := svc.IncrPart(ctx, pickOf(ins, pick), ordinals, requestID)
-		if err != nil && !repeat(err) && len(pick) == len(ins) {
-			for _, doubt := range doubts {
-				if doubt != nil {
-					return "", nil, doubt
+		res, token, err := svc.IncrPart(ctx, selectItems(ins, indexes), ordinals, requestID)
+		if err != nil && !shouldRetry(err) && len(indexes) == len(ins) {
+			for _, earlier := range ambiguous {
+				if earlier != nil {
+					return "", nil, earlier
 				}
 			}
 			return "", nil, err
 		}
 		var retry []int
-		for j, i := range pick {
+		for j, i := range indexes {
 			results[i] = graph.IncrResult{Err: err}
 			if err == nil {
 				results[i] = res[j]
 			}
 			if graph.IsOutcomeUnknown(results[i].Err) {
-				doubts[i] = results[i].Err
+				ambiguous[i] = results[i].Err
 			}
-			if repeat(results[i].Err) {
+			if shouldRetry(results[i].Err) {
 				retry = append(retry, i)
 			}
 		}
 		return token, retry, nil
 	})
-	if len(left) == 0 && err != nil {
+	if len(remaining) == 0 && err != nil {
 		return nil, "", err
 	}
-	for _, i := range left {
+	for _, i := range remaining {
 		if results[i].Err == nil {
 			results[i].Err = err // no node could be asked
 		}
 	}
 	for i := range results {
-		if results[i].Err != nil && doubts[i] != nil {
-			results[i].Err = doubts[i] // a later refusal does not say that an earlier attempt changed nothing
+		if results[i].Err != nil && ambiguous[i] != nil {
+			results[i].Err = ambiguous[i] // a later refusal does not say that an earlier attempt changed nothing
 		}
 	}
 	return results, token, nil
@@ -158,7 +158,7 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 
 // SetCounter is Graph.SetCounter over the cluster.
 func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (token string, err error) {
-	err = r.one(ctx, c.Slot(), toWrite, func(ctx context.Context, s Service) error {
+	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
 		token, err = s.SetCounter(ctx, c, value, expireAt)
 		return err
 	})
@@ -167,7 +167,7 @@ func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expi
 
 // DeleteCounter is Graph.DeleteCounter over the cluster.
 func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef) (existed bool, token string, err error) {
-	err = r.one(ctx, c.Slot(), toWrite, func(ctx context.Context, s Service) error {
+	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
 		existed, token, err = s.DeleteCounter(ctx, c)
 		return err
 	})
@@ -180,63 +180,63 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	if _, err := r.meta.ValidateEdits(es); err != nil {
 		return nil, err
 	}
-	if !r.alone() {
-		return r.spreadEdits(ctx, es)
+	if !r.leadsAllShards() {
+		return r.routeEdits(ctx, es)
 	}
-	permit, err := r.admit(ctx, toWrite, len(es))
+	permit, err := r.admit(ctx, kindWrite, len(es))
 	if err != nil {
 		return nil, err
 	}
 	defer permit.Release()
 	results, err := r.cfg.Local.EditCounters(ctx, es)
 	permit.Release() // Retries acquire their own.
-	if again(err, toWrite) {
-		return r.spreadEdits(ctx, es)
+	if canRetry(err, kindWrite) {
+		return r.routeEdits(ctx, es)
 	}
-	var left []int // of a shard that was led from here
+	var remaining []int // of a shard that was led from here
 	for i := range results {
-		if again(results[i].Err, toWrite) {
-			left = append(left, i)
+		if canRetry(results[i].Err, kindWrite) {
+			remaining = append(remaining, i)
 		}
 	}
-	if err != nil || len(left) == 0 {
+	if err != nil || len(remaining) == 0 {
 		return results, err
 	}
-	later, err := r.spreadEdits(ctx, pickOf(es, left))
-	for j, i := range left {
+	retried, err := r.routeEdits(ctx, selectItems(es, remaining))
+	for j, i := range remaining {
 		results[i] = graph.EditResult{Err: err}
 		if err == nil {
-			results[i] = later[j]
+			results[i] = retried[j]
 		}
 	}
 	return results, nil
 }
 
-// spreadEdits makes edits by the nodes that lead their shards.
-func (r *Router) spreadEdits(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+// routeEdits makes edits by the nodes that lead their shards.
+func (r *Router) routeEdits(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	results := make([]graph.EditResult, len(es))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(es[i].Counter.Slot()) }
-	_, left, err := r.batch(ctx, len(es), toWrite, shardOf, func(ctx context.Context, svc Service, pick []int) (string, []int, error) {
-		res, err := svc.EditCounters(ctx, pickOf(es, pick))
-		if err != nil && !again(err, toWrite) && len(pick) == len(es) {
+	_, remaining, err := r.routeBatch(ctx, len(es), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		res, err := svc.EditCounters(ctx, selectItems(es, indexes))
+		if err != nil && !canRetry(err, kindWrite) && len(indexes) == len(es) {
 			return "", nil, err
 		}
 		var retry []int
-		for j, i := range pick {
+		for j, i := range indexes {
 			results[i] = graph.EditResult{Err: err}
 			if err == nil {
 				results[i] = res[j]
 			}
-			if again(results[i].Err, toWrite) {
+			if canRetry(results[i].Err, kindWrite) {
 				retry = append(retry, i)
 			}
 		}
 		return "", retry, nil
 	})
-	if len(left) == 0 && err != nil {
+	if len(remaining) == 0 && err != nil {
 		return nil, err
 	}
-	for _, i := range left {
+	for _, i := range remaining {
 		if results[i].Err == nil {
 			results[i].Err = err // no node could be asked
 		}

@@ -17,7 +17,7 @@ func (g *Store) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 		return graph.ChangeBounds{}, err
 	}
 	defer v.Release()
-	return graph.ChangeBounds{Timeline: v.Timeline, Own: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position}, nil
+	return graph.ChangeBounds{Timeline: v.Timeline, Descriptor: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position}, nil
 }
 
 // ReadChanges calls tell with the changes of a shard past a position, in order, and

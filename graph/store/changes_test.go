@@ -50,7 +50,7 @@ func (f *logReader) follow(t *testing.T, w *world, rng *rand.Rand) {
 func (f *logReader) take(t *testing.T, c *graph.Change) {
 	t.Helper()
 	if c.Kind == graph.CounterChanged {
-		if c.Gone {
+		if c.Deleted {
 			delete(f.counters, c.Counter)
 		} else {
 			f.counters[c.Counter] = c.Value
@@ -187,7 +187,7 @@ func TestTheChangeLogTellsOfExpiries(t *testing.T) {
 	graphtest.Must(t, err)
 	var got []string
 	_, err = w.g.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
-		got = append(got, fmt.Sprintf("%s=%d expires:%v gone:%v", c.Counter.Key, c.Value, c.Expires, c.Gone))
+		got = append(got, fmt.Sprintf("%s=%d expires:%v gone:%v", c.Counter.Key, c.Value, c.Expires, c.Deleted))
 	})
 	graphtest.Must(t, err)
 	want := []string{"a=1 expires:true gone:false", "b=1 expires:false gone:false", "a=2 expires:true gone:false", "a=9 expires:false gone:false", "b=0 expires:false gone:true"}

@@ -19,7 +19,7 @@ func (g *Store) ReadFills(ctx context.Context, wants []graph.FillRequest, got []
 func (r *reading) excerpts(ctx context.Context, wants []graph.FillRequest, got []graph.Fill) error {
 	for i := range wants {
 		w := &wants[i]
-		r.least = w.Min
+		r.least = w.MinPosition
 		v, err := r.at(ctx, graph.SlotOf(w.List.Vertex))
 		if err != nil {
 			return err

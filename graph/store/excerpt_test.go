@@ -47,7 +47,7 @@ func TestExcerptsSayWhatReadsSay(t *testing.T) {
 		t.Errorf("the newest edges: %d of %d, want 500 of %d", len(e.Edges), e.Total, len(want))
 	}
 	for _, first := range []uint64{0, 32768, base - base%8, 65536} {
-		e = w.excerpt(graph.FillRequest{Kind: graph.FillPeers, List: l, First: first, Span: graph.MaxFillSpan, Least: 1})
+		e = w.excerpt(graph.FillRequest{Kind: graph.FillPeers, List: l, First: first, Span: graph.MaxFillSpan, MinPeers: 1})
 		n := 0
 		for _, edge := range want {
 			if edge.Peer >= first && edge.Peer < first+graph.MaxFillSpan {
@@ -61,7 +61,7 @@ func TestExcerptsSayWhatReadsSay(t *testing.T) {
 			t.Errorf("peers from %d on: %d, want %d", first, ones(e.Bits), n)
 		}
 	}
-	if e := w.excerpt(graph.FillRequest{Kind: graph.FillPeers, List: l, First: 32768, Span: graph.MaxFillSpan, Least: uint64(len(want)) + 1}); e.Timeline != 0 {
+	if e := w.excerpt(graph.FillRequest{Kind: graph.FillPeers, List: l, First: 32768, Span: graph.MaxFillSpan, MinPeers: uint64(len(want)) + 1}); e.Timeline != 0 {
 		t.Error("a range with few peers was told")
 	}
 }
@@ -111,7 +111,7 @@ func TestAnExcerptWaitsForItsPosition(t *testing.T) {
 	w.add(w.edgeType("like"), 1, 2, 3)
 	now := w.g.lastOf(graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: w.edgeType("like")}
-	wants := []graph.FillRequest{{Kind: graph.FillNewest, List: l, Edges: 1}, {Kind: graph.FillNewest, List: l, Edges: 1, Min: now + 100}}
+	wants := []graph.FillRequest{{Kind: graph.FillNewest, List: l, Edges: 1}, {Kind: graph.FillNewest, List: l, Edges: 1, MinPosition: now + 100}}
 	err := w.g.ReadFills(context.Background(), wants, make([]graph.Fill, 2))
 	if !errors.Is(err, graph.ErrNotFresh) {
 		t.Errorf("error %v, want %v", err, graph.ErrNotFresh)
@@ -237,7 +237,7 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 	graphtest.Must(t, err)
 	b, err := w.g.ChangeBounds(1)
 	graphtest.Must(t, err)
-	if at[0] < b.Floor || b.Own.First != 2048 || len(w.g.LeaderShards()) != 2 {
-		t.Errorf("the child stands at %d, its log begins past %d, it owns %+v; led %+v", at[0], b.Floor, b.Own, w.g.LeaderShards())
+	if at[0] < b.Floor || b.Descriptor.First != 2048 || len(w.g.LeaderShards()) != 2 {
+		t.Errorf("the child stands at %d, its log begins past %d, it owns %+v; led %+v", at[0], b.Floor, b.Descriptor, w.g.LeaderShards())
 	}
 }

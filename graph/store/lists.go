@@ -98,7 +98,7 @@ func findPeers(ctx context.Context, f *graph.FoundPeers, list *edgelist.List, pe
 			return err
 		}
 		if ok {
-			f.At, f.Times = append(f.At, uint32(i)), append(f.Times, t)
+			f.Indexes, f.Times = append(f.Indexes, uint32(i)), append(f.Times, t)
 		}
 	}
 	return nil

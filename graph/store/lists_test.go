@@ -30,8 +30,8 @@ func TestReadsOfManyListsStopWithTheirContext(t *testing.T) {
 	}
 	ended.left = 2
 	found := make([]graph.FoundPeers, 1)
-	if _, err := w.g.FindPeers(ended, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, peers, found); !errors.Is(err, context.Canceled) || len(found[0].At) > 2*looks {
-		t.Errorf("find: %v after %d peers", err, len(found[0].At))
+	if _, err := w.g.FindPeers(ended, graph.ReadOptions{}, []graph.ListKey{reads[0].List}, peers, found); !errors.Is(err, context.Canceled) || len(found[0].Indexes) > 2*looks {
+		t.Errorf("find: %v after %d peers", err, len(found[0].Indexes))
 	}
 }
 

@@ -15,47 +15,47 @@ import (
 
 // Bounds of a feed.
 const (
-	// feedBytes is how much memory the newest changes of a shard that a feed keeps take.
-	feedBytes = 16 << 20
-	// feedWait is how long a feed waits at a shard for a change before it asks anew.
-	feedWait = time.Second
-	// feedPause is how long it waits after an error.
-	feedPause = 100 * time.Millisecond
-	// feedPace is the time between two reads that bring something: under load all watches
+	// feedBufferBytes is how much memory the newest changes of a shard that a feed keeps take.
+	feedBufferBytes = 16 << 20
+	// feedPollTimeout is how long a feed waits at a shard for a change before it asks anew.
+	feedPollTimeout = time.Second
+	// retryDelay is how long it waits after an error.
+	retryDelay = 100 * time.Millisecond
+	// feedReadInterval is the time between two reads that bring something: under load all watches
 	// share fewer and larger batches.
-	feedPace = 10 * time.Millisecond
-	// changeBytes is what a change takes beside its row, with its form.
-	changeBytes = 300
+	feedReadInterval = 10 * time.Millisecond
+	// changeOverhead is what a change takes beside its row, with its form.
+	changeOverhead = 300
 )
 
 // Hub are the feeds of all shards: who follows changes on one node shares the reading of
 // them. A feed runs as long as somebody uses it.
 type Hub struct {
-	ctx   context.Context // canceled when the node shuts down
-	graph *graph.Metadata
-	read  func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
+	ctx  context.Context // canceled when the node shuts down
+	meta *graph.Metadata
+	read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
 
-	mu     sync.Mutex
-	of     map[uint32]*feed
-	births map[uint32]*graph.SplitOrigin // nil: of a shard that was not split off
+	mu      sync.Mutex
+	feeds   map[uint32]*feed
+	origins map[uint32]*graph.SplitOrigin // nil: of a shard that was not split off
 }
 
-func NewHub(ctx context.Context, g *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)) *Hub {
-	return &Hub{ctx: ctx, graph: g, read: read, of: map[uint32]*feed{}, births: map[uint32]*graph.SplitOrigin{}}
+func NewHub(ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)) *Hub {
+	return &Hub{ctx: ctx, meta: meta, read: read, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
 }
 
 // feed keeps the newest changes of a shard.
 type feed struct {
-	feeds *Hub
-	shard uint32
-	users int // guarded by feeds.mu
-	stop  context.CancelFunc
+	hub         *Hub
+	shard       uint32
+	subscribers int // guarded by feeds.mu
+	stop        context.CancelFunc
 
-	done  sync.WaitGroup
-	moved wait.Notifier
-	mu    sync.Mutex
-	begun bool
-	head  uint64 // position up to which the shard was read
+	done    sync.WaitGroup
+	changed wait.Notifier
+	mu      sync.Mutex
+	started bool
+	head    uint64 // position up to which the shard was read
 	// batches follow one another without a gap, up to head.
 	batches []*changeBatch
 	size    int
@@ -64,61 +64,61 @@ type feed struct {
 
 // changeBatch is a run of changes of a shard. Only its forms are made later.
 type changeBatch struct {
-	past, through uint64
-	floor         uint64
-	timeline      uint64
-	owners        graph.Owners
-	changes       []graph.Change
-	size          int
-	full          bool // there may be more
+	after, through uint64
+	floor          uint64
+	timeline       uint64
+	owners         graph.Owners
+	changes        []graph.Change
+	size           int
+	full           bool // there may be more
 
-	forming sync.Mutex
-	forms   []any // of the changes, as Query.Form makes them; nil: not made yet
+	mu        sync.Mutex
+	converted []any // of the changes, as Query.Form makes them; nil: not made yet
 }
 
-// formed returns the forms of the changes. An error is not kept: a newer schema may mend it.
-func (b *changeBatch) formed(form func(*graph.Change) (any, error)) ([]any, error) {
-	b.forming.Lock()
-	defer b.forming.Unlock()
-	if b.forms != nil {
-		return b.forms, nil
+// convert returns the forms of the changes. An error is not kept: a newer schema may mend it.
+func (b *changeBatch) convert(convert func(*graph.Change) (any, error)) ([]any, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.converted != nil {
+		return b.converted, nil
 	}
-	forms := make([]any, len(b.changes))
+	converted := make([]any, len(b.changes))
 	for i := range b.changes {
 		if b.changes[i].Kind == graph.SlotsMoved {
 			continue // told to nobody
 		}
 		var err error
-		if forms[i], err = form(&b.changes[i]); err != nil {
+		if converted[i], err = convert(&b.changes[i]); err != nil {
 			return nil, err
 		}
 	}
-	b.forms = forms
-	return forms, nil
+	b.converted = converted
+	return converted, nil
 }
 
-// join returns the feed of a shard, running; leave is called when it is needed no more.
-func (fs *Hub) join(id uint32) (f *feed, leave func()) {
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	f = fs.of[id]
+// subscribe returns the feed of a shard, running; leave is called when it is needed no more.
+func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f = h.feeds[id]
 	if f == nil {
-		ctx, cancel := context.WithCancel(fs.ctx)
-		f = &feed{feeds: fs, shard: id, stop: cancel}
-		fs.of[id] = f
+		ctx, cancel := context.WithCancel(h.ctx)
+		f = &feed{hub: h, shard: id, stop: cancel}
+		h.feeds[id] = f
 		if ctx.Err() == nil {
 			f.done.Go(func() { f.run(ctx) })
 		}
 	}
-	f.users++
+	f.subscribers++
 	return f, sync.OnceFunc(func() {
-		fs.mu.Lock()
-		f.users--
-		last := f.users == 0
+		h.mu.Lock()
+		f.subscribers--
+		last := f.subscribers == 0
 		if last {
-			delete(fs.of, id)
+			delete(h.feeds, id)
 		}
-		fs.mu.Unlock()
+		h.mu.Unlock()
 		if last {
 			f.stop()
 			f.done.Wait()
@@ -126,72 +126,72 @@ func (fs *Hub) join(id uint32) (f *feed, leave func()) {
 	})
 }
 
-// birth tells of which shard one was split off. Shards never change that.
-func (fs *Hub) birth(ctx context.Context, id uint32) (*graph.SplitOrigin, error) {
-	fs.mu.Lock()
-	b, known := fs.births[id]
-	fs.mu.Unlock()
+// splitOrigin tells of which shard one was split off. Shards never change that.
+func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, error) {
+	h.mu.Lock()
+	b, known := h.origins[id]
+	h.mu.Unlock()
 	if known {
 		return b, nil
 	}
-	rows, err := fs.read(ctx, graph.ChangesRequest{Shard: id, After: graph.ChangesNow})
+	rows, err := h.read(ctx, graph.ChangesRequest{Shard: id, After: graph.ChangesNow})
 	if err != nil {
 		return nil, err
 	}
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	fs.births[id] = rows.Origin
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.origins[id] = rows.Origin
 	return rows.Origin, nil
 }
 
-// batch reads changes past a position at the shard itself.
-func (fs *Hub) batch(ctx context.Context, want graph.ChangesRequest) (*changeBatch, error) {
-	rows, err := fs.read(ctx, want)
+// readBatch reads changes past a position at the shard itself.
+func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
+	rows, err := h.read(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	fs.graph.ObserveTimeline(rows.Timeline)
-	b := &changeBatch{past: want.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
-	if b.changes, err = codec.DecodeChanges(rows.Rows, want.After); err != nil {
-		return nil, fmt.Errorf("shard %d: changes past %d: %w", want.Shard, want.After, err)
+	h.meta.ObserveTimeline(rows.Timeline)
+	b := &changeBatch{after: req.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
+	if b.changes, err = codec.DecodeChanges(rows.Rows, req.After); err != nil {
+		return nil, fmt.Errorf("shard %d: changes past %d: %w", req.Shard, req.After, err)
 	}
-	b.size, b.full = len(b.changes)*changeBytes+rows.Size(), rows.More()
+	b.size, b.full = len(b.changes)*changeOverhead+rows.Size(), rows.More()
 	return b, nil
 }
 
 // run reads the log on and on.
 func (f *feed) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		want := graph.ChangesRequest{Shard: f.shard, After: graph.ChangesNow}
-		if f.begun {
-			want.After, want.Wait = f.head, feedWait
+		req := graph.ChangesRequest{Shard: f.shard, After: graph.ChangesNow}
+		if f.started {
+			req.After, req.Wait = f.head, feedPollTimeout
 		}
-		b, err := f.feeds.batch(ctx, want)
-		f.take(b, err)
+		b, err := f.hub.readBatch(ctx, req)
+		f.update(b, err)
 		switch {
 		case err != nil:
-			_ = wait.Sleep(ctx, feedPause)
+			_ = wait.Sleep(ctx, retryDelay)
 		case len(b.changes) > 0 && !b.full:
-			_ = wait.Sleep(ctx, feedPace)
+			_ = wait.Sleep(ctx, feedReadInterval)
 		}
 	}
 }
 
-func (f *feed) take(b *changeBatch, err error) {
+func (f *feed) update(b *changeBatch, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case err != nil:
 		f.err = err
-	case !f.begun:
-		f.begun, f.head, f.err = true, b.through, nil
+	case !f.started:
+		f.started, f.head, f.err = true, b.through, nil
 	case b.floor > f.head: // what readers missed they learn when they ask for it
 		f.head, f.batches, f.size, f.err = max(b.floor, b.through), nil, 0, nil
 	case b.through > f.head:
 		f.err = nil
 		f.head = b.through
 		f.batches = append(f.batches, b)
-		for f.size += b.size; f.size > feedBytes && len(f.batches) > 1; {
+		for f.size += b.size; f.size > feedBufferBytes && len(f.batches) > 1; {
 			f.size -= f.batches[0].size
 			f.batches = f.batches[1:]
 		}
@@ -199,14 +199,14 @@ func (f *feed) take(b *changeBatch, err error) {
 		f.err = nil
 		return // nothing new: nobody needs to wake
 	}
-	f.moved.Notify()
+	f.changed.Notify()
 }
 
 // next returns a batch that tells what comes past a position, once there is something.
-func (f *feed) next(ctx context.Context, past uint64) (*changeBatch, error) {
+func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	for {
-		moved := f.moved.Changed()
-		b, behind, err := f.look(past)
+		changed := f.changed.Changed()
+		b, behind, err := f.lookup(after)
 		switch {
 		case err != nil:
 			return nil, err
@@ -215,35 +215,35 @@ func (f *feed) next(ctx context.Context, past uint64) (*changeBatch, error) {
 		case behind:
 			// A replica that has not come so far yet may answer: there is more, and perhaps
 			// nothing that wakes who waits for it.
-			b, err := f.feeds.batch(ctx, graph.ChangesRequest{Shard: f.shard, After: past, Wait: feedWait})
-			if err != nil || b.through > past || b.floor > past {
+			b, err := f.hub.readBatch(ctx, graph.ChangesRequest{Shard: f.shard, After: after, Wait: feedPollTimeout})
+			if err != nil || b.through > after || b.floor > after {
 				return b, err
 			}
 			continue
 		}
 		select {
-		case <-moved:
+		case <-changed:
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-f.feeds.ctx.Done():
+		case <-f.hub.ctx.Done():
 			return nil, kv.ErrClosed
 		}
 	}
 }
 
-// look returns the batch of what is kept that goes on past a position. behind: it was kept
+// lookup returns the batch of what is kept that goes on past a position. behind: it was kept
 // once, or never.
-func (f *feed) look(past uint64) (b *changeBatch, behind bool, err error) {
+func (f *feed) lookup(after uint64) (b *changeBatch, behind bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil && !graph.CanRetryRead(f.err) && !errors.Is(f.err, context.Canceled) {
 		return nil, false, f.err
 	}
-	if !f.begun || past >= f.head {
+	if !f.started || after >= f.head {
 		return nil, false, nil
 	}
 	for _, b := range f.batches {
-		if b.past <= past && past < b.through {
+		if b.after <= after && after < b.through {
 			return b, false, nil
 		}
 	}

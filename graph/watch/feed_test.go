@@ -8,16 +8,16 @@ import (
 )
 
 // What a node cannot name today it may know tomorrow, while others keep the batch.
-func TestABatchIsFormedAnewAfterAnError(t *testing.T) {
+func TestConversionErrorIsNotCached(t *testing.T) {
 	b := &changeBatch{changes: []graph.Change{{Kind: graph.EdgeAdded}}}
 	var err error
-	form := func(*graph.Change) (any, error) { return "form", err }
+	convert := func(*graph.Change) (any, error) { return "form", err }
 	err = graph.ErrNotFresh
-	if _, got := b.formed(form); !errors.Is(got, err) {
+	if _, got := b.convert(convert); !errors.Is(got, err) {
 		t.Errorf("error %v, want %v", got, err)
 	}
 	err = nil
-	if forms, err := b.formed(form); err != nil || len(forms) != 1 || forms[0] != "form" {
-		t.Errorf("then %v, %v", forms, err)
+	if converted, err := b.convert(convert); err != nil || len(converted) != 1 || converted[0] != "form" {
+		t.Errorf("then %v, %v", converted, err)
 	}
 }

@@ -22,7 +22,7 @@ type RangePosition struct {
 //	base64url( version [1] timeline [8] | n × (slots, position) (uvarint) | CRC-32C [4] )
 type ResumeToken struct {
 	Timeline uint64
-	Places   []RangePosition
+	Ranges   []RangePosition
 }
 
 const (
@@ -33,7 +33,7 @@ const (
 func (t *ResumeToken) Encode() string {
 	b := []byte{watchTokenVersion}
 	b = binary.BigEndian.AppendUint64(b, t.Timeline)
-	for _, p := range t.Places {
+	for _, p := range t.Ranges {
 		b = binary.AppendUvarint(b, uint64(p.Last-p.First)+1)
 		b = binary.AppendUvarint(b, p.Pos)
 	}
@@ -46,22 +46,22 @@ func ParseResumeToken(text string) (*ResumeToken, error) {
 	if text == "" {
 		return nil, nil
 	}
-	bad := func(why string) error {
-		return graph.Invalidf("resume_token", "as an earlier watch gave it", "%s", why)
+	invalid := func(reason string) error {
+		return graph.Invalidf("resume_token", "as an earlier watch gave it", "%s", reason)
 	}
 	if len(text) > maxWatchToken {
-		return nil, bad("too long")
+		return nil, invalid("too long")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) < 1+8+4 {
-		return nil, bad("not a token, or cut short")
+		return nil, invalid("not a token, or cut short")
 	}
 	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
 	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != sum {
-		return nil, bad("cut or altered")
+		return nil, invalid("cut or altered")
 	}
 	if body[0] != watchTokenVersion {
-		return nil, bad("of another version")
+		return nil, invalid("of another version")
 	}
 	t := &ResumeToken{Timeline: binary.BigEndian.Uint64(body[1:])}
 	d := wire.Decoder{Rest: body[9:]}
@@ -69,13 +69,13 @@ func ParseResumeToken(text string) (*ResumeToken, error) {
 	for len(d.Rest) > 0 && d.Err == nil {
 		n, pos := d.Uvarint(), d.Uvarint()
 		if n == 0 || n > graph.NumSlots-next || pos >= 1<<63 {
-			return nil, bad("malformed")
+			return nil, invalid("malformed")
 		}
-		t.Places = append(t.Places, RangePosition{First: graph.Slot(next), Last: graph.Slot(next + n - 1), Pos: pos})
+		t.Ranges = append(t.Ranges, RangePosition{First: graph.Slot(next), Last: graph.Slot(next + n - 1), Pos: pos})
 		next += n
 	}
 	if d.Err != nil || next != graph.NumSlots {
-		return nil, bad("malformed")
+		return nil, invalid("malformed")
 	}
 	return t, nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func FuzzWatchToken(f *testing.F) {
-	t := ResumeToken{Timeline: 3, Places: []RangePosition{{0, 7, 5}, {8, graph.NumSlots - 1, 1 << 40}}}
+	t := ResumeToken{Timeline: 3, Ranges: []RangePosition{{0, 7, 5}, {8, graph.NumSlots - 1, 1 << 40}}}
 	f.Add(t.Encode())
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -28,9 +28,9 @@ type Query struct {
 	Start     Start
 	Filter    Filter
 	Heartbeat time.Duration // 100 ms to 1 min; 0: DefaultHeartbeat
-	// Form, where set, makes of a change what is told instead. It is called once for all watches
+	// Convert, where set, makes of a change what is told instead. It is called once for all watches
 	// of a node, so they all are to have the same, and to leave what it makes as it is.
-	Form func(*graph.Change) (any, error)
+	Convert func(*graph.Change) (any, error)
 }
 
 // Timeline returns the timeline of the resume token, or false if the query has no valid token.
@@ -56,63 +56,63 @@ type Filter struct {
 // Batch is a part of a watch: changes, and the token that goes on behind them. It is a
 // heartbeat where there are none.
 type Batch struct {
-	Changes []graph.Change
-	Forms   []any // instead of Changes, where the query has a Form
-	Token   string
+	Changes   []graph.Change
+	Converted []any // instead of Changes, where the query has a Form
+	Token     string
 }
 
-func (w *Batch) size() int { return len(w.Changes) + len(w.Forms) }
+func (w *Batch) size() int { return len(w.Changes) + len(w.Converted) }
 
-func (fs *Hub) Watch(ctx context.Context, q Query, tell func(Batch) error) error {
+func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error {
 	if q.Heartbeat == 0 {
 		q.Heartbeat = DefaultHeartbeat
 	}
 	if q.Heartbeat < 100*time.Millisecond || q.Heartbeat > time.Minute {
 		return graph.Invalidf("heartbeat", "100 ms to 1 min", "%v", q.Heartbeat)
 	}
-	places, err := fs.begin(ctx, &q)
+	ranges, err := h.startPositions(ctx, &q)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watch{
-		feeds: fs, filter: q.Filter, form: q.Form, tell: tell, heartbeat: q.Heartbeat,
-		pieces: make(chan piece), failed: make(chan error, 1),
+		hub: h, filter: q.Filter, convert: q.Convert, emit: emit, heartbeat: q.Heartbeat,
+		updates: make(chan rangeUpdate), failed: make(chan error, 1),
 	}
-	defer w.strands.Wait()
+	defer w.readers.Wait()
 	defer cancel()
-	for _, p := range places {
-		w.start(ctx, p)
+	for _, p := range ranges {
+		w.startReader(ctx, p)
 	}
 	return w.run(ctx)
 }
 
-// begin returns the places at which a watch begins: those of its token, or one for each shard.
-func (fs *Hub) begin(ctx context.Context, q *Query) ([]RangePosition, error) {
+// startPositions returns the places at which a watch begins: those of its token, or one for each shard.
+func (h *Hub) startPositions(ctx context.Context, q *Query) ([]RangePosition, error) {
 	t, err := ParseResumeToken(q.Token)
 	if err != nil {
 		return nil, err
 	}
 	if t != nil {
-		if err := fs.graph.CheckTimeline(t.Timeline); err != nil {
+		if err := h.meta.CheckTimeline(t.Timeline); err != nil {
 			return nil, err
 		}
 		// Each place is followed for itself. A watch gives one for each shard, and this node may
 		// not know the latest splits; more of them somebody has made up.
-		if most := 2*len(fs.graph.Owners()) + 64; len(t.Places) > most {
-			return nil, graph.Invalidf("resume_token", "as an earlier watch gave it", "%d places", len(t.Places))
+		if limit := 2*len(h.meta.Owners()) + 64; len(t.Ranges) > limit {
+			return nil, graph.Invalidf("resume_token", "as an earlier watch gave it", "%d places", len(t.Ranges))
 		}
-		return t.Places, nil
+		return t.Ranges, nil
 	}
 	if q.Start > StartOldest {
 		return nil, graph.Invalidf("start", "NOW, OLDEST", "%d", q.Start)
 	}
-	for begun := time.Now(); ; {
-		places, err := fs.ends(ctx, q.Start)
-		if err == nil || !errors.Is(err, errOwnersMoved) || time.Since(begun) > 10*time.Second {
-			return places, err
+	for start := time.Now(); ; {
+		ranges, err := h.logPositions(ctx, q.Start)
+		if err == nil || !errors.Is(err, errOwnersMoved) || time.Since(start) > 10*time.Second {
+			return ranges, err
 		}
-		if err := wait.Sleep(ctx, feedPause); err != nil {
+		if err := wait.Sleep(ctx, retryDelay); err != nil {
 			return nil, err
 		}
 	}
@@ -121,34 +121,34 @@ func (fs *Hub) begin(ctx context.Context, q *Query) ([]RangePosition, error) {
 // errOwnersMoved: slots went to another shard meanwhile.
 var errOwnersMoved = fmt.Errorf("slots are moving: %w", graph.ErrUnreachable)
 
-// ends asks all shards how far their logs are, or where they begin.
-func (fs *Hub) ends(ctx context.Context, start Start) ([]RangePosition, error) {
-	var places []RangePosition
-	for _, c := range fs.graph.Owners() {
-		rows, err := fs.read(ctx, graph.ChangesRequest{Shard: c.Shard, After: graph.ChangesNow})
+// logPositions asks all shards how far their logs are, or where they begin.
+func (h *Hub) logPositions(ctx context.Context, start Start) ([]RangePosition, error) {
+	var ranges []RangePosition
+	for _, c := range h.meta.Owners() {
+		rows, err := h.read(ctx, graph.ChangesRequest{Shard: c.Shard, After: graph.ChangesNow})
 		if err != nil {
 			return nil, err
 		}
-		fs.graph.ObserveOwners(rows.Owners)
+		h.meta.ObserveOwners(rows.Owners)
 		if own := graph.Owners(rows.Owners).OfShard(c.Shard); own == nil || own.First != c.First || own.Last != c.Last {
 			return nil, errOwnersMoved
 		}
 		p := RangePosition{First: c.First, Last: c.Last, Pos: rows.Through}
 		if start == StartOldest {
-			if p.Pos, err = fs.oldest(ctx, rows); err != nil {
+			if p.Pos, err = h.oldestPosition(ctx, rows); err != nil {
 				return nil, err
 			}
 		}
-		places = append(places, p)
+		ranges = append(ranges, p)
 	}
-	return places, nil
+	return ranges, nil
 }
 
-// oldest returns the position behind which the logs tell of the slots of a shard: its own, and
+// oldestPosition returns the position behind which the logs tell of the slots of a shard: its own, and
 // where that begins with its birth, what is left of its parent's.
-func (fs *Hub) oldest(ctx context.Context, rows graph.ChangeRows) (uint64, error) {
+func (h *Hub) oldestPosition(ctx context.Context, rows graph.ChangeRows) (uint64, error) {
 	for rows.Origin != nil && rows.Floor == rows.Origin.Base {
-		parent, err := fs.read(ctx, graph.ChangesRequest{Shard: rows.Origin.Parent, After: graph.ChangesNow})
+		parent, err := h.read(ctx, graph.ChangesRequest{Shard: rows.Origin.Parent, After: graph.ChangesNow})
 		if err != nil {
 			return 0, err
 		}
@@ -162,32 +162,32 @@ func (fs *Hub) oldest(ctx context.Context, rows graph.ChangeRows) (uint64, error
 
 // watch is one call of Watch.
 type watch struct {
-	feeds     *Hub
+	hub       *Hub
 	filter    Filter
-	form      func(*graph.Change) (any, error)
-	tell      func(Batch) error
+	convert   func(*graph.Change) (any, error)
+	emit      func(Batch) error
 	heartbeat time.Duration
 
-	places  []*RangePosition // by first slot; owned by run
-	pieces  chan piece
+	ranges  []*RangePosition // by first slot; owned by run
+	updates chan rangeUpdate
 	failed  chan error
-	strands sync.WaitGroup
+	readers sync.WaitGroup
 }
 
-// piece is what a strand hands on: changes of its place, and where it is then.
-type piece struct {
+// rangeUpdate is what a strand hands on: changes of its place, and where it is then.
+type rangeUpdate struct {
 	Batch
-	place *RangePosition
-	now   []RangePosition // what the place becomes: one, or parts of it
+	target *RangePosition
+	ranges []RangePosition // what the place becomes: one, or parts of it
 }
 
-// start begins to follow a place.
-func (w *watch) start(ctx context.Context, at RangePosition) *RangePosition {
+// startReader begins to follow a place.
+func (w *watch) startReader(ctx context.Context, at RangePosition) *RangePosition {
 	p := &at
-	w.places = append(w.places, p)
-	slices.SortFunc(w.places, func(a, b *RangePosition) int { return int(a.First) - int(b.First) })
-	s := strandOf{watch: w, place: p, at: at}
-	w.strands.Go(func() {
+	w.ranges = append(w.ranges, p)
+	slices.SortFunc(w.ranges, func(a, b *RangePosition) int { return int(a.First) - int(b.First) })
+	s := rangeReader{watch: w, target: p, at: at}
+	w.readers.Go(func() {
 		if err := s.run(ctx); err != nil && ctx.Err() == nil {
 			select {
 			case w.failed <- err:
@@ -198,20 +198,20 @@ func (w *watch) start(ctx context.Context, at RangePosition) *RangePosition {
 	return p
 }
 
-// Under load a watch tells what came within watchPace together, up to watchGather changes:
+// Under load a watch tells what came within emitInterval together, up to maxCoalescedChanges changes:
 // a message costs more than what is in it.
 const (
-	watchPace   = 20 * time.Millisecond
-	watchGather = 1000
+	emitInterval        = 20 * time.Millisecond
+	maxCoalescedChanges = 1000
 )
 
 func (w *watch) run(ctx context.Context) error {
-	if err := w.tell(Batch{Token: w.token()}); err != nil {
+	if err := w.emit(Batch{Token: w.token()}); err != nil {
 		return err
 	}
-	beat := time.NewTimer(w.heartbeat)
-	defer beat.Stop()
-	told := time.Now()
+	heartbeat := time.NewTimer(w.heartbeat)
+	defer heartbeat.Stop()
+	lastEmit := time.Now()
 	for {
 		var next Batch
 		select {
@@ -219,35 +219,35 @@ func (w *watch) run(ctx context.Context) error {
 			return ctx.Err()
 		case err := <-w.failed:
 			return err
-		case p := <-w.pieces:
-			w.move(ctx, p)
+		case p := <-w.updates:
+			w.advance(ctx, p)
 			if next = p.Batch; next.size() == 0 {
 				continue
 			}
-			w.gather(ctx, &next, time.Until(told.Add(watchPace)))
-		case <-beat.C:
+			w.coalesce(ctx, &next, time.Until(lastEmit.Add(emitInterval)))
+		case <-heartbeat.C:
 		}
 		next.Token = w.token()
-		if err := w.tell(next); err != nil {
+		if err := w.emit(next); err != nil {
 			return err
 		}
-		told = time.Now()
-		beat.Reset(w.heartbeat)
+		lastEmit = time.Now()
+		heartbeat.Reset(w.heartbeat)
 	}
 }
 
-// gather adds what comes for some time.
-func (w *watch) gather(ctx context.Context, to *Batch, d time.Duration) {
+// coalesce adds what comes for some time.
+func (w *watch) coalesce(ctx context.Context, to *Batch, d time.Duration) {
 	if d <= 0 {
 		return
 	}
 	end := time.NewTimer(d)
 	defer end.Stop()
-	for to.size() < watchGather {
+	for to.size() < maxCoalescedChanges {
 		select {
-		case p := <-w.pieces:
-			w.move(ctx, p)
-			to.Changes, to.Forms = append(to.Changes, p.Changes...), append(to.Forms, p.Forms...)
+		case p := <-w.updates:
+			w.advance(ctx, p)
+			to.Changes, to.Converted = append(to.Changes, p.Changes...), append(to.Converted, p.Converted...)
 		case <-end.C:
 			return
 		case <-ctx.Done():
@@ -256,36 +256,36 @@ func (w *watch) gather(ctx context.Context, to *Batch, d time.Duration) {
 	}
 }
 
-// move takes where a place is now. Parts of it that are followed elsewhere from now on get
+// advance takes where a place is now. Parts of it that are followed elsewhere from now on get
 // strands of their own; what comes of them is told behind this piece.
-func (w *watch) move(ctx context.Context, p piece) {
-	*p.place = p.now[0]
-	for _, part := range p.now[1:] {
-		w.start(ctx, part)
+func (w *watch) advance(ctx context.Context, p rangeUpdate) {
+	*p.target = p.ranges[0]
+	for _, part := range p.ranges[1:] {
+		w.startReader(ctx, part)
 	}
 }
 
 func (w *watch) token() string {
-	t := ResumeToken{Timeline: w.feeds.graph.Timeline()}
-	for _, p := range w.places {
-		t.Places = append(t.Places, *p)
+	t := ResumeToken{Timeline: w.hub.meta.Timeline()}
+	for _, p := range w.ranges {
+		t.Ranges = append(t.Ranges, *p)
 	}
 	return t.Encode()
 }
 
-// strandOf follows one place.
-type strandOf struct {
+// rangeReader follows one place.
+type rangeReader struct {
 	*watch
-	place *RangePosition // the watch's; only named here
-	at    RangePosition
-	feed  *feed
-	leave func()
+	target      *RangePosition // the watch's; only named here
+	at          RangePosition
+	feed        *feed
+	unsubscribe func()
 }
 
-func (s *strandOf) run(ctx context.Context) error {
+func (s *rangeReader) run(ctx context.Context) error {
 	defer func() {
-		if s.leave != nil {
-			s.leave()
+		if s.unsubscribe != nil {
+			s.unsubscribe()
 		}
 	}()
 	for {
@@ -293,71 +293,71 @@ func (s *strandOf) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		s.use(id)
+		s.switchFeed(id)
 		b, err := s.feed.next(ctx, s.at.Pos)
 		if err != nil {
 			return err
 		}
-		if b.timeline != s.feeds.graph.Timeline() {
+		if b.timeline != s.hub.meta.Timeline() {
 			return graph.ErrOldTimeline
 		}
 		if b.floor > s.at.Pos {
-			return &graph.TrimmedError{Shard: id, Asked: s.at.Pos, Oldest: b.floor}
+			return &graph.TrimmedError{Shard: id, Requested: s.at.Pos, Oldest: b.floor}
 		}
-		chosen, err := s.chosen(b, upTo)
+		selected, err := s.selectChanges(b, upTo)
 		if err != nil {
 			return err
 		}
-		was := s.at
+		previous := s.at
 		s.at.Pos = min(b.through, upTo)
-		now := []RangePosition{s.at}
+		ranges := []RangePosition{s.at}
 		if upTo == graph.ChangesNow {
-			if now, err = s.lost(ctx, id, b, was); err != nil {
+			if ranges, err = s.splitRange(ctx, id, b, previous); err != nil {
 				return err
 			}
 		}
-		if err := s.hand(ctx, chosen, now); err != nil {
+		if err := s.send(ctx, selected, ranges); err != nil {
 			return err
 		}
 	}
 }
 
-// hand gives the watch what was read.
-func (s *strandOf) hand(ctx context.Context, what Batch, now []RangePosition) error {
-	s.at = now[0]
+// send gives the watch what was read.
+func (s *rangeReader) send(ctx context.Context, batch Batch, ranges []RangePosition) error {
+	s.at = ranges[0]
 	select {
-	case s.pieces <- piece{what, s.place, now}:
+	case s.updates <- rangeUpdate{batch, s.target, ranges}:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (s *strandOf) use(id uint32) {
+func (s *rangeReader) switchFeed(id uint32) {
 	if s.feed != nil && s.feed.shard == id {
 		return
 	}
-	if s.leave != nil {
-		s.leave()
+	if s.unsubscribe != nil {
+		s.unsubscribe()
 	}
-	s.feed, s.leave = s.feeds.join(id)
+	s.feed, s.unsubscribe = s.hub.subscribe(id)
 }
 
 // source returns the shard whose log tells what comes next, and up to which position it
 // does: the owner of the slots, or what that was split off from since.
-func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err error) {
+func (s *rangeReader) source(ctx context.Context) (id uint32, upTo uint64, err error) {
 	for {
-		c := s.feeds.graph.Owners().OfSlot(s.at.First)
+		c := s.hub.meta.Owners().OfSlot(s.at.First)
 		if c.Last < s.at.Last { // several own it by now
 			rest := RangePosition{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
-			if err := s.hand(ctx, Batch{}, []RangePosition{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
+			if err := s.send(ctx, Batch{}, []RangePosition{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
 				return 0, 0, err
 			}
 			continue
 		}
 		id, upTo = c.Shard, graph.ChangesNow
 		for {
-			b, err := s.feeds.birth(ctx, id)
+			b, err := s.hub.splitOrigin(ctx, id)
 			if err != nil {
 				return 0, 0, err
 			}
@@ -369,62 +369,62 @@ func (s *strandOf) source(ctx context.Context) (id uint32, upTo uint64, err erro
 	}
 }
 
-// lost returns what the place becomes where a shard has given some of its slots away since
+// splitRange returns what the place becomes where a shard has given some of its slots away since
 // it was at was: each part goes on where its new owner was born.
-func (s *strandOf) lost(ctx context.Context, id uint32, b *changeBatch, was RangePosition) ([]RangePosition, error) {
+func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch, previous RangePosition) ([]RangePosition, error) {
 	own := b.owners.OfShard(id)
 	if own != nil && own.First <= s.at.First && own.Last >= s.at.Last {
 		return []RangePosition{s.at}, nil
 	}
-	s.feeds.graph.ObserveOwners(b.owners)
-	var now []RangePosition
+	s.hub.meta.ObserveOwners(b.owners)
+	var ranges []RangePosition
 	for i := range b.owners {
 		c := &b.owners[i]
 		part := RangePosition{First: max(c.First, s.at.First), Last: min(c.Last, s.at.Last), Pos: s.at.Pos}
 		if part.First > part.Last {
 			continue
 		}
-		for heir := c.Shard; heir != id; {
-			birth, err := s.feeds.birth(ctx, heir)
+		for owner := c.Shard; owner != id; {
+			origin, err := s.hub.splitOrigin(ctx, owner)
 			if err != nil {
 				return nil, err
 			}
-			if birth == nil { // its parent is not known: it may tell again what was told
-				part.Pos = was.Pos
+			if origin == nil { // its parent is not known: it may tell again what was told
+				part.Pos = previous.Pos
 				break
 			}
 			// The batch may end before the split: the rest is in the parent's log.
-			part.Pos, heir = min(part.Pos, birth.Base), birth.Parent
+			part.Pos, owner = min(part.Pos, origin.Base), origin.Parent
 		}
-		now = append(now, part)
+		ranges = append(ranges, part)
 	}
-	return now, nil
+	return ranges, nil
 }
 
-// chosen are the changes of a batch that the watch is to tell.
-func (s *strandOf) chosen(b *changeBatch, upTo uint64) (out Batch, err error) {
+// selectChanges are the changes of a batch that the watch is to tell.
+func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err error) {
 	from, _ := slices.BinarySearchFunc(b.changes, s.at.Pos+1, func(c graph.Change, pos uint64) int {
 		if c.Position < pos {
 			return -1
 		}
 		return 1
 	})
-	var forms []any
-	if s.form != nil {
-		if forms, err = b.formed(s.form); err != nil {
+	var converted []any
+	if s.convert != nil {
+		if converted, err = b.convert(s.convert); err != nil {
 			return out, err
 		}
-		out.Forms = make([]any, 0, len(forms)-from)
+		out.Converted = make([]any, 0, len(converted)-from)
 	}
-	schema := s.feeds.graph.Schema() // it may know more types than when the watch began
+	schema := s.hub.meta.Schema() // it may know more types than when the watch began
 	for i := from; i < len(b.changes); i++ {
 		c := &b.changes[i]
 		if c.Position > upTo {
 			break
 		}
-		if slot := c.Slot(); slot >= s.at.First && slot <= s.at.Last && s.filter.takes(schema, c) {
-			if s.form != nil {
-				out.Forms = append(out.Forms, forms[i])
+		if slot := c.Slot(); slot >= s.at.First && slot <= s.at.Last && s.filter.matches(schema, c) {
+			if s.convert != nil {
+				out.Converted = append(out.Converted, converted[i])
 			} else {
 				out.Changes = append(out.Changes, *c)
 			}
@@ -433,8 +433,8 @@ func (s *strandOf) chosen(b *changeBatch, upTo uint64) (out Batch, err error) {
 	return out, nil
 }
 
-// takes reports whether a change is told: one of a fact or a counter that the filter names.
-func (f *Filter) takes(s *graph.Schema, c *graph.Change) bool {
+// matches reports whether a change is told: one of a fact or a counter that the filter names.
+func (f *Filter) matches(s *graph.Schema, c *graph.Change) bool {
 	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired {
 		return false
 	}
@@ -442,7 +442,7 @@ func (f *Filter) takes(s *graph.Schema, c *graph.Change) bool {
 		return false
 	}
 	if c.Kind == graph.CounterChanged {
-		return f.takesCounter(c)
+		return f.matchesCounter(c)
 	}
 	def, ok := s.EdgeTypeByID(c.List.Type)
 	if ok && def.Symmetric && c.List.Vertex.ID > c.Edge.Peer || c.List.Dir == graph.In {
@@ -461,7 +461,7 @@ func (f *Filter) takes(s *graph.Schema, c *graph.Change) bool {
 	return f.Vertex == nil || *f.Vertex == c.List.Vertex || *f.Vertex == other
 }
 
-func (f *Filter) takesCounter(c *graph.Change) bool {
+func (f *Filter) matchesCounter(c *graph.Change) bool {
 	if len(f.EdgeTypes) > 0 || c.Counter.Key != "" && len(f.VertexTypes) > 0 {
 		return false
 	}
@@ -472,11 +472,11 @@ func (f *Filter) takesCounter(c *graph.Change) bool {
 }
 
 // ForwardChanges returns the changes of the rows past a position, each edge once, and of splits.
-func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, past uint64) ([]graph.Change, error) {
-	all, err := codec.DecodeChanges(r.Rows, past)
+func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, after uint64) ([]graph.Change, error) {
+	all, err := codec.DecodeChanges(r.Rows, after)
 	out := all[:0]
 	for i := range all {
-		if c := &all[i]; c.Kind == graph.SlotsMoved || (&Filter{}).takes(s, c) {
+		if c := &all[i]; c.Kind == graph.SlotsMoved || (&Filter{}).matches(s, c) {
 			out = append(out, *c)
 		}
 	}

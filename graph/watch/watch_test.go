@@ -23,37 +23,37 @@ import (
 type replay struct {
 	t testing.TB
 
-	mu       sync.Mutex
-	edges    graphtest.Model
-	counters map[graph.CounterRef]int64
-	last     map[graph.Slot]uint64
-	token    string
-	told     int
-	beats    int
+	mu         sync.Mutex
+	edges      graphtest.Model
+	counters   map[graph.CounterRef]int64
+	last       map[graph.Slot]uint64
+	token      string
+	changes    int
+	heartbeats int
 }
 
 func newReplay(t testing.TB) *replay {
 	return &replay{t: t, edges: graphtest.Model{}, counters: map[graph.CounterRef]int64{}, last: map[graph.Slot]uint64{}}
 }
 
-func (f *replay) take(w watch.Batch) error {
+func (f *replay) applyBatch(w watch.Batch) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range w.Changes {
-		if err := f.put(&w.Changes[i]); err != nil {
+		if err := f.apply(&w.Changes[i]); err != nil {
 			f.t.Error(err)
 			return err
 		}
 	}
 	if len(w.Changes) == 0 {
-		f.beats++
+		f.heartbeats++
 	}
-	f.told += len(w.Changes)
+	f.changes += len(w.Changes)
 	f.token = w.Token
 	return nil
 }
 
-func (f *replay) put(c *graph.Change) error {
+func (f *replay) apply(c *graph.Change) error {
 	slot := c.Slot()
 	if last := f.last[slot]; c.Position < last || c.Position == last && c.Kind != graph.CounterChanged {
 		return fmt.Errorf("slot %d: position %d after %d", slot, c.Position, last)
@@ -61,15 +61,15 @@ func (f *replay) put(c *graph.Change) error {
 	f.last[slot] = c.Position
 	if c.Kind == graph.CounterChanged {
 		f.counters[c.Counter] = c.Value
-		if c.Gone {
+		if c.Deleted {
 			delete(f.counters, c.Counter)
 		}
 		return nil
 	}
 	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}
-	old, there := f.edges[k]
-	if there == (c.Kind == graph.EdgeAdded) || there && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
-		return fmt.Errorf("%+v is told of %+v (%v)", *c, old, there)
+	old, exists := f.edges[k]
+	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
+		return fmt.Errorf("%+v is told of %+v (%v)", *c, old, exists)
 	}
 	if c.Kind == graph.EdgeDeleted {
 		delete(f.edges, k)
@@ -79,14 +79,14 @@ func (f *replay) put(c *graph.Change) error {
 	return nil
 }
 
-func (f *replay) size() (edges, told int) {
+func (f *replay) size() (edges, received int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return len(f.edges), f.told
+	return len(f.edges), f.changes
 }
 
-// same reports whether the copy is the model.
-func (f *replay) same(m graphtest.Model) bool {
+// equals reports whether the copy is the model.
+func (f *replay) equals(m graphtest.Model) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.edges) != len(m) {
@@ -101,19 +101,19 @@ func (f *replay) same(m graphtest.Model) bool {
 }
 
 type watcher interface {
-	Watch(ctx context.Context, q watch.Query, tell func(watch.Batch) error) error
+	Watch(ctx context.Context, q watch.Query, emit func(watch.Batch) error) error
 }
 
 // follow watches with one of several watchers, is cut at random and goes on with the token,
 // until stop.
 func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from ...watcher) {
 	for n := 0; ctx.Err() == nil; n++ {
-		most := 100 + 5*n // a busy machine needs longer for what there is
-		short, cancel := context.WithTimeout(ctx, time.Duration(1+rng.Intn(most))*time.Millisecond)
+		limit := 100 + 5*n // a busy machine needs longer for what there is
+		short, cancel := context.WithTimeout(ctx, time.Duration(1+rng.Intn(limit))*time.Millisecond)
 		f.mu.Lock()
 		q.Token = f.token
 		f.mu.Unlock()
-		err := from[n%len(from)].Watch(short, q, f.take)
+		err := from[n%len(from)].Watch(short, q, f.applyBatch)
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && !graph.CanRetryRead(err) {
 			f.t.Errorf("watch: %v", err)
@@ -124,7 +124,7 @@ func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from
 
 // A watch replayed into an empty model gives the state, from either node, over any number of
 // resumptions; so does one that began with the oldest changes later.
-func TestAWatchTellsTheState(t *testing.T) {
+func TestReplayedWatchMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 0, 31)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -154,7 +154,7 @@ func TestAWatchTellsTheState(t *testing.T) {
 		late.follow(ctx, rand.New(rand.NewSource(2)), watch.Query{Start: watch.StartOldest}, g.Routers[1], g.Routers[0])
 	})
 	for _, f := range []*replay{f, late} {
-		storetest.Eventually(t, "the copy is the model", func() bool { return f.same(g.Model) })
+		storetest.Eventually(t, "the copy is the model", func() bool { return f.equals(g.Model) })
 		storetest.Eventually(t, "the counters are", func() bool {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -169,7 +169,7 @@ func TestAWatchTellsTheState(t *testing.T) {
 }
 
 // Splits, also of what was split off, and watches that come to them late with old tokens.
-func TestWatchesGoOnOverSplits(t *testing.T) {
+func TestWatchContinuesAcrossSplits(t *testing.T) {
 	for seed := range int64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { watchOverSplits(t, seed) })
 	}
@@ -202,12 +202,12 @@ func watchOverSplits(t *testing.T, seed int64) {
 	}
 	// The late one has a token of before all splits.
 	half, stop := context.WithCancel(ctx)
-	must1 := func(err error) {
+	wantCanceled := func(err error) {
 		if !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
 	}
-	must1(r.Watch(half, watch.Query{}, func(x watch.Batch) error { stop(); return late.take(x) }))
+	wantCanceled(r.Watch(half, watch.Query{}, func(x watch.Batch) error { stop(); return late.applyBatch(x) }))
 	for child := uint32(w.Config.Shards); child < uint32(w.Config.Shards)+6; child++ {
 		write(10)
 		w.SplitRandomShard(rng, child)
@@ -219,11 +219,11 @@ func watchOverSplits(t *testing.T, seed int64) {
 		fresh.follow(ctx, rand.New(rand.NewSource(seed+19)), watch.Query{Start: watch.StartOldest}, r)
 	})
 	for _, f := range []*replay{live, late, fresh} {
-		storetest.Eventually(t, "the copy is the model", func() bool { return f.same(m) })
+		storetest.Eventually(t, "the copy is the model", func() bool { return f.equals(m) })
 	}
 }
 
-func TestAWatchHeedsItsFilter(t *testing.T) {
+func TestFilter(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 400, 32)
 	one := g.Vertex("user", 2)
 	note := g.Vertex("note", 1).Type
@@ -247,19 +247,19 @@ func TestAWatchHeedsItsFilter(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			q := watch.Query{Start: watch.StartOldest, Filter: c.f, Heartbeat: 100 * time.Millisecond}
-			if err := g.Routers[0].Watch(ctx, q, f.take); !errors.Is(err, context.Canceled) {
+			if err := g.Routers[0].Watch(ctx, q, f.applyBatch); !errors.Is(err, context.Canceled) {
 				t.Errorf("%s: %v", name, err)
 			}
 		})
-		storetest.Eventually(t, name, func() bool { return f.same(want) })
-		storetest.Eventually(t, "a heartbeat", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.beats > 1 })
+		storetest.Eventually(t, name, func() bool { return f.equals(want) })
+		storetest.Eventually(t, "a heartbeat", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 1 })
 		cancel()
 		wg.Wait()
 	}
 }
 
 // An edge of a type that is declared while somebody watches is told once, too.
-func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
+func TestWatchUsesCurrentSchema(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	f := newReplay(t)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -267,11 +267,11 @@ func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		if err := w.Router().Watch(ctx, watch.Query{Heartbeat: 100 * time.Millisecond}, f.take); !errors.Is(err, context.Canceled) {
+		if err := w.Router().Watch(ctx, watch.Query{Heartbeat: 100 * time.Millisecond}, f.applyBatch); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 	})
-	storetest.Eventually(t, "the watch begins", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.beats > 0 })
+	storetest.Eventually(t, "the watch begins", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 0 })
 	w.Store.ObserveSchema(graphtest.WithFriends())
 	add := []graph.Mutation{{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: 2, Time: 1}}
 	storetest.Eventually(t, "the shards have the schema", func() bool {
@@ -281,12 +281,12 @@ func TestAWatchHeedsTheSchemaOfNow(t *testing.T) {
 	w.Mutate(add...) // Repeating the write waits for its inverse edge.
 	w.Mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1, Dst: 9, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 2, Dst: 9, Time: 1})
 	storetest.Eventually(t, "what came last is told", func() bool { edges, _ := f.size(); return edges >= 3 })
-	if edges, told := f.size(); edges != 3 || told != 3 {
-		t.Errorf("%d edges are told by %d changes, want 3", edges, told)
+	if edges, received := f.size(); edges != 3 || received != 3 {
+		t.Errorf("%d edges are told by %d changes, want 3", edges, received)
 	}
 }
 
-func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
+func TestUnusableResumeTokensAreRejected(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1; c.Retention = graph.Retention{Entries: 10} })
 	follow := w.EdgeType("follow")
 	token := ""
@@ -316,42 +316,42 @@ func TestAWatchOfTrimmedChangesSaysSo(t *testing.T) {
 		t.Errorf("%v, the log begins past %d", err, b.Floor)
 	}
 	// Another timeline, and what is no token.
-	other := watch.ResumeToken{Timeline: 1, Places: []watch.RangePosition{{0, graph.NumSlots - 1, 0}}}
+	other := watch.ResumeToken{Timeline: 1, Ranges: []watch.RangePosition{{0, graph.NumSlots - 1, 0}}}
 	if err := w.Router().Watch(ctx, watch.Query{Token: other.Encode()}, nil); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Error(err)
 	}
-	var bad *graph.InvalidError
+	var invalid *graph.InvalidError
 	slots := watch.ResumeToken{Timeline: w.Store.Timeline()}
 	for s := range graph.Slot(graph.NumSlots) {
-		slots.Places = append(slots.Places, watch.RangePosition{First: s, Last: s, Pos: 1 << 40})
+		slots.Ranges = append(slots.Ranges, watch.RangePosition{First: s, Last: s, Pos: 1 << 40})
 	}
-	if err := w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+	if err := w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil); !errors.As(err, &invalid) || invalid.Field != "resume_token" {
 		t.Errorf("a token with a place for each slot: %v", err)
 	}
-	if err := w.Router().Watch(ctx, watch.Query{Token: token[1:]}, nil); !errors.As(err, &bad) || bad.Field != "resume_token" {
+	if err := w.Router().Watch(ctx, watch.Query{Token: token[1:]}, nil); !errors.As(err, &invalid) || invalid.Field != "resume_token" {
 		t.Error(err)
 	}
 }
 
 // A watch that stops taking what it is told holds up no other, and no write; and it finds
 // all of it when it goes on.
-func TestAWatchThatStallsHoldsUpNobody(t *testing.T) {
+func TestStalledWatchDoesNotBlockOthers(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	go1 := make(chan struct{})
+	resume := make(chan struct{})
 	stalled, healthy := newReplay(t), newReplay(t)
 	wg.Go(func() {
 		_ = w.Router().Watch(ctx, watch.Query{Start: watch.StartOldest}, func(x watch.Batch) error {
 			if len(x.Changes) > 0 {
-				<-go1
+				<-resume
 			}
-			return stalled.take(x)
+			return stalled.applyBatch(x)
 		})
 	})
-	wg.Go(func() { _ = w.Router().Watch(ctx, watch.Query{Start: watch.StartOldest}, healthy.take) })
+	wg.Go(func() { _ = w.Router().Watch(ctx, watch.Query{Start: watch.StartOldest}, healthy.applyBatch) })
 	like := w.EdgeType("like")
 	m := graphtest.Model{}
 	for i := range 20 {
@@ -362,16 +362,16 @@ func TestAWatchThatStallsHoldsUpNobody(t *testing.T) {
 		}
 		w.Mutate(ms...)
 	}
-	storetest.Eventually(t, "the healthy one has all", func() bool { return healthy.same(m) })
+	storetest.Eventually(t, "the healthy one has all", func() bool { return healthy.equals(m) })
 	if n, _ := stalled.size(); n > 0 {
 		t.Errorf("the stalled one took %d", n)
 	}
-	close(go1)
-	storetest.Eventually(t, "so has the other, later", func() bool { return stalled.same(m) })
+	close(resume)
+	storetest.Eventually(t, "so has the other, later", func() bool { return stalled.equals(m) })
 }
 
 // A shard is split while a watch that is behind reads its log.
-func TestAWatchThatIsBehindASplit(t *testing.T) {
+func TestSplitDuringCatchUp(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	r := w.Router()
 	like := w.EdgeType("like")
@@ -384,7 +384,7 @@ func TestAWatchThatIsBehindASplit(t *testing.T) {
 		w.Mutate(ms...)
 	}
 	var once sync.Once
-	fs := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+	h := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 		if want.After != graph.ChangesNow {
 			once.Do(func() { graphtest.Must(t, w.Store.Split(ctx, 0, 1, graphtest.HalfSlot)) })
 		}
@@ -392,25 +392,25 @@ func TestAWatchThatIsBehindASplit(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	told := 0
-	_ = fs.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
-		if told += len(p.Changes); told >= calls*each {
+	received := 0
+	_ = h.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
+		if received += len(p.Changes); received >= calls*each {
 			cancel()
 		}
 		return nil
 	})
-	if told != calls*each {
-		t.Errorf("%d changes are told, want %d", told, calls*each)
+	if received != calls*each {
+		t.Errorf("%d changes are told, want %d", received, calls*each)
 	}
 }
 
 // A watch that is behind is answered by a replica that is further behind, and then nobody
 // writes.
-func TestAWatchAsksAReplicaThatIsBehind(t *testing.T) {
+func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	w.Add(w.EdgeType("like"), 1, 2, 3)
 	var late sync.Once
-	fs := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+	h := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 		rows, err := w.Store.ChangeRows(ctx, want)
 		if want.After == 0 {
 			late.Do(func() { rows.Rows, rows.Through = nil, 0 })
@@ -419,14 +419,14 @@ func TestAWatchAsksAReplicaThatIsBehind(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	told := 0
-	_ = fs.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
-		if told += len(p.Changes); told > 0 {
+	received := 0
+	_ = h.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
+		if received += len(p.Changes); received > 0 {
 			cancel()
 		}
 		return nil
 	})
-	if told != 1 {
-		t.Errorf("%d changes are told, want 1", told)
+	if received != 1 {
+		t.Errorf("%d changes are told, want 1", received)
 	}
 }

@@ -71,7 +71,7 @@ func fillRequestFromProto(w *peerv1.ExcerptWant) graph.FillRequest {
 			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
 			Type:   graph.EdgeType(w.GetType()), Dir: graph.Direction(w.GetDirection()),
 		},
-		Min: w.GetMin(), First: w.GetFirst(), Span: w.GetSpan(), Least: w.GetLeast(), Edges: int(w.GetEdges()),
+		MinPosition: w.GetMin(), First: w.GetFirst(), Span: w.GetSpan(), MinPeers: w.GetLeast(), Edges: int(w.GetEdges()),
 	}
 }
 
@@ -79,7 +79,7 @@ func fillRequestToProto(w graph.FillRequest) *peerv1.ExcerptWant {
 	return &peerv1.ExcerptWant{
 		Kind: uint32(w.Kind), VertexType: uint32(w.List.Vertex.Type), VertexId: w.List.Vertex.ID,
 		Type: uint32(w.List.Type), Direction: uint32(w.List.Dir),
-		Min: w.Min, First: w.First, Span: w.Span, Least: w.Least, Edges: uint32(w.Edges),
+		Min: w.MinPosition, First: w.First, Span: w.Span, Least: w.MinPeers, Edges: uint32(w.Edges),
 	}
 }
 

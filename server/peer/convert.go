@@ -122,14 +122,14 @@ func counterValueToProto(v graph.CounterValue) *peerv1.CounterValue {
 func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 	return graph.CounterEdit{
 		Counter: counterRefFromProto(e.GetCounter()), Kind: counter.EditKind(e.GetKind()), If: counter.Condition(e.GetConditions()),
-		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), Keep: e.GetKeep(),
+		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(),
 	}
 }
 
 func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 	return &peerv1.CounterEdit{
 		Counter: counterRefToProto(e.Counter), Kind: uint32(e.Kind), Conditions: uint32(e.If),
-		Value: e.Value, ExpireAt: e.ExpireAt, Keep: e.Keep,
+		Value: e.Value, ExpireAt: e.ExpireAt, Keep: e.KeepExpiry,
 	}
 }
 

@@ -65,7 +65,7 @@ func (c *Client) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []gr
 				return "", c.checkLen(int(k)+1, len(peers))
 			}
 		}
-		found[i] = graph.FoundPeers{At: at, Times: deltaDecode(f.GetTimes())}
+		found[i] = graph.FoundPeers{Indexes: at, Times: deltaDecode(f.GetTimes())}
 	}
 	return res.GetToken(), nil
 }
@@ -97,7 +97,7 @@ func listRunToProto(r graph.ListRun) *peerv1.ListRun {
 }
 
 func foundPeersToProto(f graph.FoundPeers) *peerv1.FoundPeers {
-	return &peerv1.FoundPeers{At: deltaEncode(f.At), Times: deltaEncode(f.Times)}
+	return &peerv1.FoundPeers{At: deltaEncode(f.Indexes), Times: deltaEncode(f.Times)}
 }
 
 // deltaEncode replaces each number with its difference from the previous one, in place.

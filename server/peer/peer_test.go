@@ -84,7 +84,7 @@ func (e *fakeNode) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []
 }
 
 func (e *fakeNode) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
-	found[0] = graph.FoundPeers{At: []uint32{0, 2}, Times: []int64{9, 4}}
+	found[0] = graph.FoundPeers{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}
 	return "token", e.record(ctx, []any{ro, lists, peers})
 }
 
@@ -150,7 +150,7 @@ func (e *fakeNode) ReadFills(ctx context.Context, wants []graph.FillRequest, got
 }
 
 func (e *fakeNode) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	return graph.VertexJob{Vertex: v, State: graph.VertexHiding, Began: 5, Total: 1 << 40, Done: 6}, e.record(ctx, []any{op, v})
+	return graph.VertexJob{Vertex: v, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6}, e.record(ctx, []any{op, v})
 }
 
 func (e *fakeNode) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
@@ -273,7 +273,7 @@ func TestCallsRoundTrip(t *testing.T) {
 		{Op: graph.OpDelete, Type: 2, Src: 3, Dst: 4},
 	}
 	edits := []graph.CounterEdit{
-		{Counter: graph.CounterRef{Key: "\xff\x00"}, Kind: counter.Put, If: counter.IfAbsent, Value: -3, ExpireAt: 8, Keep: true},
+		{Counter: graph.CounterRef{Key: "\xff\x00"}, Kind: counter.Put, If: counter.IfAbsent, Value: -3, ExpireAt: 8, KeepExpiry: true},
 		{Counter: metric, Kind: counter.Read},
 	}
 	ins := []graph.Increment{
@@ -281,9 +281,9 @@ func TestCallsRoundTrip(t *testing.T) {
 		{Counter: metric, Delta: 1, Max: 0, HasMax: true},
 	}
 	wants := []graph.FillRequest{
-		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, Min: 4},
-		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillPeers, List: list, First: 1 << 63, Span: 16, Least: 2},
-		{Kind: graph.FillPeers, List: list, Span: 16, Least: 9},
+		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, MinPosition: 4},
+		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillPeers, List: list, First: 1 << 63, Span: 16, MinPeers: 2},
+		{Kind: graph.FillPeers, List: list, Span: 16, MinPeers: 9},
 	}
 	vertex := graph.Vertex{Type: 2, ID: 1 << 63}
 	reads := []graph.ListRead{
@@ -329,7 +329,7 @@ func TestCallsRoundTrip(t *testing.T) {
 			found := make([]graph.FoundPeers, 2)
 			token, err := c.FindPeers(ctx, ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}, found)
 			return []any{found, token}, err
-		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundPeers{{At: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, "token"}},
+		}, []any{ro, []graph.ListKey{list, list}, []uint64{1, 2, 3}}, []any{[]graph.FoundPeers{{Indexes: []uint32{0, 2}, Times: []int64{9, 4}}, {}}, "token"}},
 		{"ChangeRows", func() ([]any, error) {
 			rows, err := c.ChangeRows(ctx, graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second})
 			return []any{rows}, err
@@ -374,7 +374,7 @@ func TestCallsRoundTrip(t *testing.T) {
 		{"VertexJob", func() ([]any, error) {
 			job, err := c.VertexJob(ctx, graph.VertexHide, vertex)
 			return []any{job}, err
-		}, []any{graph.VertexHide, vertex}, []any{graph.VertexJob{Vertex: vertex, State: graph.VertexHiding, Began: 5, Total: 1 << 40, Done: 6}}},
+		}, []any{graph.VertexHide, vertex}, []any{graph.VertexJob{Vertex: vertex, State: graph.VertexHiding, StartTime: 5, Total: 1 << 40, Done: 6}}},
 		{"VertexStates", func() ([]any, error) {
 			states := make([]graph.VertexState, 2)
 			plain, err := c.VertexStates(ctx, []graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, states)

@@ -99,13 +99,13 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 
 func vertexJobToProto(j graph.VertexJob) *peerv1.VertexJob {
 	return &peerv1.VertexJob{
-		VertexType: uint32(j.Vertex.Type), VertexId: j.Vertex.ID, State: uint32(j.State), Began: j.Began, Total: j.Total, Done: j.Done,
+		VertexType: uint32(j.Vertex.Type), VertexId: j.Vertex.ID, State: uint32(j.State), Began: j.StartTime, Total: j.Total, Done: j.Done,
 	}
 }
 
 func vertexJobFromProto(j *peerv1.VertexJob) graph.VertexJob {
 	return graph.VertexJob{
 		Vertex: graph.Vertex{Type: graph.VertexType(j.GetVertexType()), ID: j.GetVertexId()},
-		State:  graph.VertexState(j.GetState()), Began: j.GetBegan(), Total: j.GetTotal(), Done: j.GetDone(),
+		State:  graph.VertexState(j.GetState()), StartTime: j.GetBegan(), Total: j.GetTotal(), Done: j.GetDone(),
 	}
 }

@@ -65,7 +65,7 @@ func (n formatter) appendCounter(out []any, c *graph.Change) []any {
 		out = append(out, "vertex", n.vertex(c.Counter.Vertex), "metric", name)
 	}
 	out = append(out, "value", c.Value)
-	if c.Gone {
+	if c.Deleted {
 		out = append(out, "deleted", 1)
 	}
 	if c.Expires {

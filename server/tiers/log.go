@@ -54,7 +54,7 @@ func (l *Log) Bounds(shard uint32) (cache.Bounds, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c, ok := l.descriptors[shard]; !ok || b.Own == nil || *b.Own != c {
+	if c, ok := l.descriptors[shard]; !ok || b.Descriptor == nil || *b.Descriptor != c {
 		return cache.Bounds{}, fmt.Errorf("slot range of shard %d has changed", shard)
 	}
 	return cache.Bounds{First: b.Floor + 1, Last: b.Last}, nil
@@ -112,7 +112,7 @@ func convertCounterChange(c *graph.Change) cache.Change {
 		List: graph.ListKey{Vertex: c.Counter.Vertex}, Metric: c.Counter.Metric, Value: cache.FieldOf(c.Value),
 	}
 	switch {
-	case c.Gone:
+	case c.Deleted:
 		out.Kind = cache.MetricDeleted
 	case c.Expires:
 		out.Value = cache.Unknown

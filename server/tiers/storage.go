@@ -48,14 +48,14 @@ func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.En
 }
 
 func fillRequest(w *cache.Request) graph.FillRequest {
-	req := graph.FillRequest{List: w.Key.List(), Min: w.Min.Number}
+	req := graph.FillRequest{List: w.Key.List(), MinPosition: w.Min.Number}
 	switch w.Key.Kind {
 	case cache.KindRow:
 		req.Kind = graph.FillCounts
 	case cache.KindWindow:
 		req.Kind, req.Edges = graph.FillNewest, cache.WindowEdges
 	case cache.KindChunk:
-		req.Kind, req.First, req.Span, req.Least = graph.FillPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
+		req.Kind, req.First, req.Span, req.MinPeers = graph.FillPeers, w.Key.Chunk*cache.ChunkPeers, cache.ChunkPeers, cache.MinChunkEdges
 	}
 	return req
 }

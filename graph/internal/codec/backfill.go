@@ -163,16 +163,16 @@ type VertexScanner struct {
 
 // SeekAfter moves to the first vertex past p.
 func (w *VertexScanner) SeekAfter(p VertexPrefix) bool {
-	return w.settle(w.Iter.SeekGE(append(append(w.buf[:0], p[:]...), 0xff)))
+	return w.findVertex(w.Iter.SeekGE(append(append(w.buf[:0], p[:]...), 0xff)))
 }
 
 // Next moves to the next vertex.
 func (w *VertexScanner) Next() bool {
-	return w.settle(w.Iter.SeekGE(append(AppendVertexKey(w.buf[:0], w.Vertex), 0xff)))
+	return w.findVertex(w.Iter.SeekGE(append(AppendVertexKey(w.buf[:0], w.Vertex), 0xff)))
 }
 
-// settle finds the vertex at or behind the key at which the iterator stands.
-func (w *VertexScanner) settle(ok bool) bool {
+// findVertex finds the vertex at or behind the key at which the iterator stands.
+func (w *VertexScanner) findVertex(ok bool) bool {
 	for ok {
 		k := w.Iter.Key()
 		slot, t := binary.BigEndian.Uint16(k), graph.VertexType(binary.BigEndian.Uint16(k[2:]))

@@ -112,10 +112,10 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 }
 
 // EncodeMutate encodes the mutations that pick names, in its order.
-func EncodeMutate(ms []graph.Mutation, pick []int) []byte {
-	b := make([]byte, 0, 16+40*len(pick))
-	b = binary.AppendUvarint(append(b, CmdMutate), uint64(len(pick)))
-	for _, i := range pick {
+func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
+	b := make([]byte, 0, 16+40*len(indexes))
+	b = binary.AppendUvarint(append(b, CmdMutate), uint64(len(indexes)))
+	for _, i := range indexes {
 		b = appendMutation(b, &ms[i])
 	}
 	return b

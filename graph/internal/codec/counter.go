@@ -32,18 +32,18 @@ func AppendCounterKey(b []byte, c *graph.CounterRef) []byte {
 // Commands that edit counters.
 const CmdEdit byte = 0x28
 
-const editKeeps = 1
+const editKeepExpiry = 1
 
 // edits are the content of an edit command.
 //
 //	edit      n | n × (counter | kind [1] conditions [1] flags [1] | value, expiry (varint))
-func EncodeEdits(es []graph.CounterEdit, pick []int) []byte {
-	b := binary.AppendUvarint(append(make([]byte, 0, 8+32*len(pick)), CmdEdit), uint64(len(pick)))
-	for _, i := range pick {
+func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
+	b := binary.AppendUvarint(append(make([]byte, 0, 8+32*len(indexes)), CmdEdit), uint64(len(indexes)))
+	for _, i := range indexes {
 		e := &es[i]
 		var flags byte
-		if e.Keep {
-			flags |= editKeeps
+		if e.KeepExpiry {
+			flags |= editKeepExpiry
 		}
 		b = append(appendCounter(b, &e.Counter), byte(e.Kind), byte(e.If), flags)
 		b = binary.AppendVarint(binary.AppendVarint(b, e.Value), e.ExpireAt)
@@ -54,9 +54,9 @@ func EncodeEdits(es []graph.CounterEdit, pick []int) []byte {
 func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte()), If: counter.Condition(d.Byte())}
 	flags := d.Byte()
-	e.Keep = flags&editKeeps != 0
+	e.KeepExpiry = flags&editKeepExpiry != 0
 	e.Value, e.ExpireAt = d.Varint(), d.Varint()
-	if d.Err == nil && (e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeeps) {
+	if d.Err == nil && (e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeepExpiry) {
 		d.Failf("edit: unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
 	}
 	return e

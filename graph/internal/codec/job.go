@@ -13,7 +13,7 @@ type MarkCommand struct {
 	Vertex graph.Vertex
 }
 
-func appendVertexArg(b []byte, v graph.Vertex) []byte {
+func appendVertex(b []byte, v graph.Vertex) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(v.Type)), v.ID)
 }
 
@@ -22,7 +22,7 @@ func decodeVertex(d *wire.Decoder) graph.Vertex {
 }
 
 func (c MarkCommand) Encode() []byte {
-	return appendVertexArg([]byte{CmdMark, byte(c.Op)}, c.Vertex)
+	return appendVertex([]byte{CmdMark, byte(c.Op)}, c.Vertex)
 }
 
 func DecodeMarkCommand(b []byte) (MarkCommand, error) {
@@ -60,7 +60,7 @@ type JobStep struct {
 }
 
 func (c JobStep) Encode() []byte {
-	b := appendVertexArg([]byte{CmdJobStep}, c.Vertex)
+	b := appendVertex([]byte{CmdJobStep}, c.Vertex)
 	for _, n := range []uint64{c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Peer, c.Edges} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -82,7 +82,7 @@ type JobEnd struct {
 }
 
 func (c JobEnd) Encode() []byte {
-	return binary.AppendUvarint(appendVertexArg([]byte{CmdJobEnd}, c.Vertex), c.Job)
+	return binary.AppendUvarint(appendVertex([]byte{CmdJobEnd}, c.Vertex), c.Job)
 }
 
 func DecodeJobEnd(b []byte) (JobEnd, error) {
@@ -106,7 +106,7 @@ type Mark struct {
 	State graph.VertexState
 	// Job is the position at which it began, and names it.
 	Job         uint64
-	Began       int64
+	StartTime   int64
 	Total, Done uint64
 	// LastRequest is the position of the last ask that the job has sent; 0: none.
 	LastRequest uint64
@@ -125,14 +125,14 @@ const markVersion = 1
 
 func (m *Mark) Encode() []byte {
 	b := []byte{markVersion, byte(m.State), BoolByte(m.Scanned)}
-	for _, n := range []uint64{m.Job, uint64(m.Began), m.Total, m.Done, m.LastRequest, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Peer} {
+	for _, n := range []uint64{m.Job, uint64(m.StartTime), m.Total, m.Done, m.LastRequest, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Peer} {
 		b = binary.AppendUvarint(b, n)
 	}
 	return b
 }
 
-func BoolByte(is bool) byte {
-	if is {
+func BoolByte(ok bool) byte {
+	if ok {
 		return 1
 	}
 	return 0
@@ -144,7 +144,7 @@ func DecodeMark(row []byte) (Mark, error) {
 		d.Failf("mark: version %d", v)
 	}
 	m := Mark{State: graph.VertexState(d.Byte()), Scanned: d.Byte() != 0}
-	m.Job, m.Began, m.Total, m.Done, m.LastRequest = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
+	m.Job, m.StartTime, m.Total, m.Done, m.LastRequest = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
 	m.Cursor = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
 	if (m.State == graph.VertexActive || m.State > graph.VertexRestoring || m.Cursor.Dir > graph.HiddenIn) && d.Err == nil {
 		d.Failf("mark: state %d, direction %d", m.State, m.Cursor.Dir)
@@ -153,7 +153,7 @@ func DecodeMark(row []byte) (Mark, error) {
 }
 
 func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
-	return graph.VertexJob{Vertex: v, State: m.State, Began: m.Began, Total: m.Total, Done: m.Done}
+	return graph.VertexJob{Vertex: v, State: m.State, StartTime: m.StartTime, Total: m.Total, Done: m.Done}
 }
 
 // Running reports whether a job is at work.

@@ -122,8 +122,8 @@ func IsKnownKey(k []byte) bool {
 	case first >= graph.NumSlots:
 		return false
 	case kind == TypeMark:
-		_, is := ParseMarkKey(k)
-		return is
+		_, ok := ParseMarkKey(k)
+		return ok
 	case kind == TypeDedupe, kind == TypeFreeKey:
 		return true
 	case kind > graph.MaxTypeID || len(k) <= 12:

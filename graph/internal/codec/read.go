@@ -82,14 +82,14 @@ func OpenHead(value []byte) (*edgelist.List, error) {
 	if err != nil {
 		return nil, err
 	}
-	return edgelist.Open(headAlone{head})
+	return edgelist.Open(headOnlySource{head})
 }
 
-// headAlone is the source of such a list.
-type headAlone struct{ head *edgelist.Page }
+// headOnlySource is the source of such a list.
+type headOnlySource struct{ head *edgelist.Page }
 
 // Page implements edgelist.Source.
-func (h headAlone) Page(id edgelist.PageID) (*edgelist.Page, error) {
+func (h headOnlySource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	if id == (edgelist.PageID{}) {
 		return h.head, nil
 	}

@@ -18,7 +18,7 @@ import (
 //	          update: old time - time (varint)
 //	          flagPrev: position - previous version of the list (uvarint)
 //	          flagProps: length (uvarint) properties
-//	counter = flagGone: it is there no more, flagExpires: it will not be at some time
+//	counter = flagDeleted: it is there no more, flagExpires: it will not be at some time
 //	          metric (uvarint), flagKey: length (uvarint) key; value (varint)
 //	derived = metric (uvarint) delta (varint)
 //	ask     = edge: of the list that holds the fact
@@ -59,8 +59,8 @@ const (
 	RecRepaired // in a change log: a list was made to say what its fact is
 )
 
-// ofEdge reports whether a record is about an edge.
-func (k RecordKind) ofEdge() bool {
+// isEdge reports whether a record is about an edge.
+func (k RecordKind) isEdge() bool {
 	return k <= RecUpdate || k >= RecRequestDelete && k <= RecDeleteHidden || k == RecSync || k == RecRepaired
 }
 
@@ -76,7 +76,7 @@ const (
 
 	// Of counters, which have neither properties nor a version.
 	flagExpires = flagProps
-	flagGone    = flagPrev
+	flagDeleted = flagPrev
 )
 
 // Record is one change. In a change log the list is the one that changed; in an
@@ -134,14 +134,14 @@ func (w *RowWriter) Add(r *Record) {
 		head |= flagExpires
 	}
 	if r.Deleted {
-		head |= flagGone
+		head |= flagDeleted
 	}
 	b := append(w.Buf, head)
 	b = binary.AppendUvarint(b, r.Pos-w.Pos)
 	b = binary.AppendUvarint(b, uint64(r.List.Vertex.Type))
 	b = binary.AppendUvarint(b, r.List.Vertex.ID)
 	w.Pos = r.Pos
-	if r.Kind.ofEdge() {
+	if r.Kind.isEdge() {
 		w.Buf = w.appendEdge(b, r, head)
 		return
 	}
@@ -172,16 +172,16 @@ func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
 	return b
 }
 
-// rowReader walks the records of a row. Bytes that no RowWriter made end it with
+// RowReader walks the records of a row. Bytes that no RowWriter made end it with
 // an error marked kv.ErrCorruption.
-type rowReader struct {
+type RowReader struct {
 	in   wire.Decoder
 	Rec  Record
 	time int64
 }
 
-func ReadRow(row []byte) rowReader {
-	r := rowReader{in: wire.Decoder{Rest: row}}
+func ReadRow(row []byte) RowReader {
+	r := RowReader{in: wire.Decoder{Rest: row}}
 	if v := r.in.Byte(); v != rowVersion && r.in.Err == nil {
 		r.in.Err = kv.Corruptionf("row: version %d", v)
 	}
@@ -190,7 +190,7 @@ func ReadRow(row []byte) rowReader {
 }
 
 // Next moves to the next record. The record's slices alias the row.
-func (r *rowReader) Next() bool {
+func (r *RowReader) Next() bool {
 	if r.in.Err != nil || len(r.in.Rest) == 0 {
 		return false
 	}
@@ -220,7 +220,7 @@ func (r *rowReader) Next() bool {
 			rec.Props = in.Bytes()
 		}
 	case RecCounter, RecDerived, RecSplit:
-		rec.Expires, rec.Deleted = head&flagExpires != 0, head&flagGone != 0
+		rec.Expires, rec.Deleted = head&flagExpires != 0, head&flagDeleted != 0
 		rec.Metric = graph.Metric(in.Uint16())
 		if head&flagKey != 0 {
 			rec.Key = string(in.Bytes())
@@ -233,7 +233,7 @@ func (r *rowReader) Next() bool {
 	return in.Err == nil
 }
 
-func (r *rowReader) Err() error { return r.in.Err }
+func (r *RowReader) Err() error { return r.in.Err }
 
 // Mending. What a check finds wrong is put right by commands of the logs, while writes go
 // on:
@@ -260,10 +260,10 @@ const (
 
 // DecodeChanges returns the changes of rows that lie past a position, without those of inverse
 // edges. They keep the rows.
-func DecodeChanges(rows [][]byte, past uint64) ([]graph.Change, error) {
+func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
 	var out []graph.Change
 	for _, row := range rows {
-		if _, err := ForEachChange(row, past, func(c *graph.Change) {
+		if _, err := ForEachChange(row, after, func(c *graph.Change) {
 			if c.List.Dir == graph.Out {
 				out = append(out, *c)
 			}
@@ -275,20 +275,20 @@ func DecodeChanges(rows [][]byte, past uint64) ([]graph.Change, error) {
 }
 
 // ForEachChange tells the records of a row that lie past a position.
-func ForEachChange(row []byte, past uint64, tell func(*graph.Change)) (told int, err error) {
+func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (n int, err error) {
 	r := ReadRow(row)
 	for r.Next() {
-		if r.Rec.Pos <= past {
+		if r.Rec.Pos <= after {
 			continue
 		}
 		c, err := changeOf(&r.Rec)
 		if err != nil {
-			return told, err
+			return n, err
 		}
-		tell(&c)
-		told++
+		fn(&c)
+		n++
 	}
-	return told, r.Err()
+	return n, r.Err()
 }
 
 func changeOf(r *Record) (graph.Change, error) {
@@ -301,7 +301,7 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Peer: r.Peer, Time: r.Time}
 	case RecCounter:
 		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
-		c.Value, c.Gone, c.Expires = r.Value, r.Deleted, r.Expires
+		c.Value, c.Deleted, c.Expires = r.Value, r.Deleted, r.Expires
 	case RecSplit:
 		c.Kind, c.Child, c.ChildSlot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
 	default:
@@ -311,11 +311,11 @@ func changeOf(r *Record) (graph.Change, error) {
 }
 
 // ForEachRecordAfter calls do with the records of a row that a cursor has not passed.
-func ForEachRecordAfter(cursor uint64, row []byte, do func(*Record)) error {
+func ForEachRecordAfter(cursor uint64, row []byte, fn func(*Record)) error {
 	r := ReadRow(row)
 	for r.Next() {
 		if r.Rec.Pos > cursor {
-			do(&r.Rec)
+			fn(&r.Rec)
 		}
 	}
 	return r.Err()

@@ -67,9 +67,9 @@ func DecodeRestoreCommand(b []byte) (c RestoreCommand, err error) {
 // ValidateRestoreRows returns why a shard would stop at rows, on every node, when they move.
 func ValidateRestoreRows(rows []byte) error {
 	return backup.EachRow(rows, func(key, value []byte) (err error) {
-		if _, is := ParseMarkKey(key); is {
+		if _, ok := ParseMarkKey(key); ok {
 			_, err = DecodeMark(value)
-		} else if _, page, is := ParseListKey(key); is && len(page) == 0 {
+		} else if _, page, ok := ParseListKey(key); ok && len(page) == 0 {
 			_, err = OpenHead(value)
 		}
 		return err

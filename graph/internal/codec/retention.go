@@ -38,27 +38,27 @@ type LogRetention struct {
 
 // Marks lie no closer than this, so that one range tombstone covers many rows.
 const (
-	MarksPerBound  = 64
-	MinMarkEntries = 1024
-	MinMarkBytes   = 64 << 10
-	leastAge       = time.Second
+	marksPerBound   = 64
+	MinMarkEntries  = 1024
+	MinMarkBytes    = 64 << 10
+	minMarkInterval = time.Second
 )
 
-// step is the distance of marks within a bound.
-func step(bound, least uint64) uint64 {
+// markSpacing is the distance of marks within a bound.
+func markSpacing(bound, minimum uint64) uint64 {
 	if bound == 0 {
 		return math.MaxUint64
 	}
-	return max(bound/MarksPerBound, least)
+	return max(bound/marksPerBound, minimum)
 }
 
 // markInterval is the longest time between a change and the mark behind it, in µs.
 func markInterval(b *graph.Retention) int64 {
-	return int64(min(step(uint64(b.Age.Microseconds()), uint64(leastAge.Microseconds())), math.MaxInt64))
+	return int64(min(markSpacing(uint64(b.Age.Microseconds()), uint64(minMarkInterval.Microseconds())), math.MaxInt64))
 }
 
-// beyond reports whether what lies before a mark is to be trimmed.
-func (r *LogRetention) beyond(m LogMark, pos uint64, now int64) bool {
+// exceedsBounds reports whether what lies before a mark is to be trimmed.
+func (r *LogRetention) exceedsBounds(m LogMark, pos uint64, now int64) bool {
 	b := &r.Bounds
 	return b.Entries > 0 && pos-m.Pos >= b.Entries || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
 		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
@@ -68,11 +68,11 @@ func (r *LogRetention) beyond(m LogMark, pos uint64, now int64) bool {
 // reach back to any more, and reports whether it changed anything.
 func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
-	if pos > last.Pos && (pos-last.Pos >= step(b.Entries, MinMarkEntries) || r.Written-last.Written >= step(b.Bytes, MinMarkBytes) ||
+	if pos > last.Pos && (pos-last.Pos >= markSpacing(b.Entries, MinMarkEntries) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
 		now-last.Time >= markInterval(b)) {
 		r.Marks, changed = append(r.Marks, LogMark{pos, now, r.Written}), true
 	}
-	for len(r.Marks) > 1 && r.beyond(r.Marks[1], pos, now) {
+	for len(r.Marks) > 1 && r.exceedsBounds(r.Marks[1], pos, now) {
 		r.Marks, changed = r.Marks[1:], true
 	}
 	return changed
@@ -94,7 +94,7 @@ func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 }
 
 func (r *LogRetention) Encode() []byte {
-	b := binary.AppendUvarint([]byte{RetainedVersion}, r.Bounds.Entries)
+	b := binary.AppendUvarint([]byte{retentionVersion}, r.Bounds.Entries)
 	b = binary.AppendUvarint(b, r.Bounds.Bytes)
 	b = binary.AppendUvarint(b, uint64(r.Bounds.Age.Microseconds()))
 	var last LogMark
@@ -107,11 +107,11 @@ func (r *LogRetention) Encode() []byte {
 	return b
 }
 
-const RetainedVersion = 1
+const retentionVersion = 1
 
 func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 	d := wire.Decoder{Rest: row}
-	if v := d.Byte(); v != RetainedVersion && d.Err == nil {
+	if v := d.Byte(); v != retentionVersion && d.Err == nil {
 		d.Failf("retained changes: version %d", v)
 	}
 	r.Bounds = DecodeRetention(&d)
@@ -145,9 +145,9 @@ func EncodeSetRetention(r graph.Retention) []byte {
 	return binary.AppendUvarint(b, uint64(r.Age.Microseconds()))
 }
 
-// MinChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
+// minChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
 // do not miss changes.
-const MinChangeLogBytes = 1 << 20
+const minChangeLogBytes = 1 << 20
 
 // Reduced returns bounds that trim about the given fraction of the log, or false if nothing can be
 // trimmed. A log is trimmed only at marks, so the bounds reach at least the next one.
@@ -157,6 +157,6 @@ func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
 	}
 	size, afterNextMark := r.Written-r.Marks[0].Written, r.Written-r.Marks[1].Written
 	bounds := r.Bounds
-	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), MinChangeLogBytes), afterNextMark)
-	return bounds, bounds.Bytes >= MinChangeLogBytes
+	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
+	return bounds, bounds.Bytes >= minChangeLogBytes
 }

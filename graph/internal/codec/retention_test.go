@@ -10,10 +10,10 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func FuzzRetained(f *testing.F) {
+func FuzzLogRetention(f *testing.F) {
 	r := LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 6, Age: time.Second}, Written: 9, Marks: []LogMark{{1, 2, 3}, {5, 2, 9}}}
 	f.Add(r.Encode())
-	f.Add([]byte{RetainedVersion, 0, 0, 0})
+	f.Add([]byte{retentionVersion, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, row []byte) {
 		r, err := DecodeLogRetention(row)
 		if err != nil {

@@ -116,9 +116,9 @@ func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 }
 
 // readOutboxEnds finds the last position given on each outgoing stream.
-func readOutboxEnds(r kv.Reader, own uint32, streams map[uint32]*Stream) error {
+func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error {
 	for id, s := range streams { // any order: each is read for itself
-		it, err := r.NewIter(kv.Span{Lower: OutboxKey(nil, own, id, 0), Upper: OutboxKey(nil, own, id+1, 0)})
+		it, err := r.NewIter(kv.Span{Lower: OutboxKey(nil, shard, id, 0), Upper: OutboxKey(nil, shard, id+1, 0)})
 		if err != nil {
 			return err
 		}

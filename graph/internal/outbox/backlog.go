@@ -10,33 +10,33 @@ func (s *Sender) Backlog() (bytes int, age time.Duration) {
 	if len(s.unacked) > 0 {
 		age = time.Since(s.unacked[0].at)
 	}
-	return s.bytes, age
+	return s.backlogBytes, age
 }
 
-// countBytes is how many bytes of rows countStored counts as one.
-const countBytes = 64 << 10
+// maxGroupBytes is how many bytes of rows recountBacklog counts as one.
+const maxGroupBytes = 64 << 10
 
-// countStored counts what the store holds of the stream and nobody has counted: rows from
+// recountBacklog counts what the store holds of the stream and nobody has counted: rows from
 // before this replica led, and those that a split has moved. Admission knows what is owed
 // then (RULES B2), and goes by the former figure until it does. How long it has been owed is
 // not known, but for what was counted before.
-func (s *Sender) countStored() error {
+func (s *Sender) recountBacklog() error {
 	s.mu.Lock()
-	if !s.uncounted {
+	if !s.needsRecount {
 		s.mu.Unlock()
 		return nil
 	}
-	at, after, upTo := time.Now(), s.acked, s.given
+	at, after, upTo := time.Now(), s.acked, s.last
 	if len(s.unacked) > 0 {
 		at = s.unacked[0].at
 	}
-	s.uncounted = false
+	s.needsRecount = false
 	s.mu.Unlock()
-	counted, err := s.stored(after, upTo, at)
+	counted, err := s.readGroups(after, upTo, at)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil || s.uncounted { // moved again
-		s.uncounted = true
+	if err != nil || s.needsRecount { // moved again
+		s.needsRecount = true
 		return err
 	}
 	for _, r := range s.unacked {
@@ -44,33 +44,33 @@ func (s *Sender) countStored() error {
 			counted = append(counted, r)
 		}
 	}
-	s.unacked, s.bytes = nil, 0
+	s.unacked, s.backlogBytes = nil, 0
 	for _, r := range counted {
 		if r.last > s.acked {
 			s.unacked = append(s.unacked, r)
-			s.bytes += r.bytes
+			s.backlogBytes += r.bytes
 		}
 	}
 	return nil
 }
 
-// stored tells of rows in the store, some at a time.
-func (s *Sender) stored(after, upTo uint64, at time.Time) ([]unackedRow, error) {
+// readGroups tells of rows in the store, some at a time.
+func (s *Sender) readGroups(after, upTo uint64, at time.Time) ([]rowGroup, error) {
 	v, err := s.o.views.Acquire()
 	if err != nil {
 		return nil, err
 	}
 	defer v.Release()
-	var out []unackedRow
+	var out []rowGroup
 	for after < upTo {
-		rows, last, err := v.OutboxRows(s.to, after, upTo, countBytes)
+		rows, last, err := v.OutboxRows(s.to, after, upTo, maxGroupBytes)
 		if err != nil {
 			return nil, err
 		}
 		if len(rows) == 0 {
 			break
 		}
-		r := unackedRow{last: last, rows: len(rows), at: at}
+		r := rowGroup{last: last, rows: len(rows), at: at}
 		for _, row := range rows {
 			r.bytes += len(row)
 		}

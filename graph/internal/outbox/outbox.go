@@ -17,20 +17,20 @@ import (
 type Outbox struct {
 	views *view.Publisher
 
-	mu      sync.Mutex
-	senders map[uint32]*Sender
-	peers   Transport
-	epoch   uint64
-	ctx     context.Context    // of the senders
-	stop    context.CancelFunc // not nil while leading
-	done    sync.WaitGroup
+	mu        sync.Mutex
+	senders   map[uint32]*Sender
+	transport Transport
+	epoch     uint64
+	ctx       context.Context    // of the senders
+	stop      context.CancelFunc // not nil while leading
+	done      sync.WaitGroup
 }
 
 // Transport reach the shards of the store.
 type Transport interface {
 	// Send hands a delivery to the leader of a shard, without waiting. far: it
 	// is another node.
-	Send(ctx context.Context, to uint32, cmd []byte) (d Future, far bool, err error)
+	Send(ctx context.Context, to uint32, cmd []byte) (d Future, remote bool, err error)
 	// ProposeLocal hands a command to the own shard, without waiting.
 	ProposeLocal(own uint32, cmd []byte) error
 	// ObserveOwners takes what a receiver says about the owners of slots.
@@ -48,15 +48,15 @@ type Future interface {
 const (
 	MaxQueueBytes    = 1 << 20                // bytes of rows kept beside the store
 	MaxDeliveryBytes = 256 << 10              // of rows in one deliver command
-	deliveryFlying   = 4                      // deliver commands of a stream at once, within a node
-	trimEvery        = time.Second            // between trims
-	resendFirst      = 5 * time.Millisecond   // after a failed delivery, doubling
-	resendLast       = 500 * time.Millisecond // up to this
+	maxInflight      = 4                      // deliver commands of a stream at once, within a node
+	trimInterval     = time.Second            // between trims
+	minBackoff       = 5 * time.Millisecond   // after a failed delivery, doubling
+	maxBackoff       = 500 * time.Millisecond // up to this
 )
 
 // New returns an outbox that reads rows through views. It sends nothing before Start.
 func New(views *view.Publisher, p Transport) *Outbox {
-	return &Outbox{views: views, peers: p, senders: map[uint32]*Sender{}}
+	return &Outbox{views: views, transport: p, senders: map[uint32]*Sender{}}
 }
 
 // Start starts a sender for every stream that has ever had a record. The outbox must be stopped.
@@ -67,7 +67,7 @@ func (o *Outbox) Start(epoch uint64, streams []*codec.Stream) {
 	o.ctx, o.stop = context.WithCancel(context.Background())
 	for _, s := range streams {
 		if s.Last > 0 {
-			o.start(o.ctx, s.Peer, s)
+			o.startSender(o.ctx, s.Peer, s)
 		}
 	}
 }
@@ -93,18 +93,18 @@ func (o *Outbox) Append(s *codec.Stream, last uint64, row []byte) {
 	}
 	snd, ok := o.senders[s.Peer]
 	if !ok {
-		snd = o.start(o.ctx, s.Peer, s)
+		snd = o.startSender(o.ctx, s.Peer, s)
 	}
 	snd.push(last, row)
 }
 
-// start begins to send a stream from what is trimmed: where the receiver has
+// startSender begins to send a stream from what is trimmed: where the receiver has
 // more, its first answer says so. o.mu is held.
-func (o *Outbox) start(ctx context.Context, to uint32, s *codec.Stream) *Sender {
+func (o *Outbox) startSender(ctx context.Context, to uint32, s *codec.Stream) *Sender {
 	snd := &Sender{
 		o: o, to: to, epoch: o.epoch,
-		acked: s.Trimmed, trimmed: s.Trimmed, scanTo: s.Last, given: s.Last, reach: s.Reach, pred: s.Predecessor,
-		uncounted: s.Last > s.Trimmed, wake: make(chan struct{}, 1),
+		acked: s.Trimmed, trimmed: s.Trimmed, scanTo: s.Last, last: s.Last, reach: s.Reach, pred: s.Predecessor,
+		needsRecount: s.Last > s.Trimmed, wake: make(chan struct{}, 1),
 	}
 	snd.progress.restart()
 	o.senders[to] = snd
@@ -114,7 +114,7 @@ func (o *Outbox) start(ctx context.Context, to uint32, s *codec.Stream) *Sender 
 
 // Reroute has a sender begin anew with what the store holds of its stream, after rows
 // came to it or went to another one.
-func (o *Outbox) Reroute(s *codec.Stream, routing uint64) {
+func (o *Outbox) Reroute(s *codec.Stream, routesVersion uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.stop == nil {
@@ -122,9 +122,9 @@ func (o *Outbox) Reroute(s *codec.Stream, routing uint64) {
 	}
 	snd, ok := o.senders[s.Peer]
 	if !ok {
-		snd = o.start(o.ctx, s.Peer, s)
+		snd = o.startSender(o.ctx, s.Peer, s)
 	}
-	snd.renew(s, routing)
+	snd.reroute(s, routesVersion)
 }
 
 // Sender returns the sender to a shard, nil where nothing was ever sent to it or
@@ -165,7 +165,7 @@ func (o *Outbox) Senders() map[uint32]*Sender {
 func (o *Outbox) AckedUpTo(pos uint64) bool {
 	for _, s := range o.Senders() { // any order: all count
 		s.mu.Lock()
-		done := s.acked >= min(pos, s.given)
+		done := s.acked >= min(pos, s.last)
 		s.mu.Unlock()
 		if !done {
 			return false
@@ -177,7 +177,7 @@ func (o *Outbox) AckedUpTo(pos uint64) bool {
 // Trims are what the receivers are known to have applied.
 func (o *Outbox) Trims() (out []codec.Trim) {
 	for to, s := range o.Senders() {
-		if acked := s.ackedNow(); acked > 0 {
+		if acked := s.ackedPosition(); acked > 0 {
 			out = append(out, codec.Trim{To: to, Epoch: s.epoch, Pos: acked})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // A receiver that is away for hours does not fill the memory of the sender.
-func TestRowsThatNobodyTakesAreCountedTogether(t *testing.T) {
+func TestBacklogGroupsRows(t *testing.T) {
 	s, row := &Sender{o: &Outbox{}, wake: make(chan struct{}, 1)}, make([]byte, 50)
 	const rows = 1_000_000
 	for i := range uint64(rows) {
@@ -25,11 +25,11 @@ func TestRowsThatNobodyTakesAreCountedTogether(t *testing.T) {
 	for _, r := range s.unacked {
 		n += r.rows
 	}
-	if n != rows || s.bytes != rows*len(row) || len(s.unacked) > rows/100 {
-		t.Errorf("%d rows and %d bytes in %d", n, s.bytes, len(s.unacked))
+	if n != rows || s.backlogBytes != rows*len(row) || len(s.unacked) > rows/100 {
+		t.Errorf("%d rows and %d bytes in %d", n, s.backlogBytes, len(s.unacked))
 	}
-	if s.ack(rows); len(s.unacked) > 0 || s.bytes != 0 {
-		t.Errorf("%d bytes are left", s.bytes)
+	if s.ack(rows); len(s.unacked) > 0 || s.backlogBytes != 0 {
+		t.Errorf("%d bytes are left", s.backlogBytes)
 	}
 }
 
@@ -53,12 +53,12 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 			s.ack(pos + 1)
 		}
 		expect("slow progress", false, false)
-		s.note(graph.ErrUnreachable)
+		s.recordError(graph.ErrUnreachable)
 		time.Sleep(outboxStuckAfter)
 		s.push(11, nil)
 		expect("unreachable destination", true, true)
 		s.ack(5)
-		s.note(errors.New("rejected"))
+		s.recordError(errors.New("rejected"))
 		expect("rejected delivery", true, false)
 		s.ack(11)
 		expect("recovered", false, false)
@@ -67,8 +67,8 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 
 // A write that waits for its inverse while the receiver is split looks where its records
 // are now, and does not take for an acknowledgement what the old receiver says later.
-func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
-	snd := &Sender{o: New(&view.Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), given: 5, scanTo: 5}
+func TestSplitReroutesWaiters(t *testing.T) {
+	snd := &Sender{o: New(&view.Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), last: 5, scanTo: 5}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waits := make(chan error, 1)
@@ -78,7 +78,7 @@ func TestRule16_WhoWaitsIsReroutedAtASplit(t *testing.T) {
 		waiting = len(snd.waiters)
 		snd.mu.Unlock()
 	}
-	snd.renew(&codec.Stream{Peer: 1, Last: 5, Reach: 5}, 2)
+	snd.reroute(&codec.Stream{Peer: 1, Last: 5, Reach: 5}, 2)
 	if err := <-waits; !errors.Is(err, ErrRerouted) {
 		t.Errorf("who waited: %v, want rerouted", err)
 	}
@@ -101,8 +101,8 @@ func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- s.WaitAcked(t.Context(), 1, 0) }()
 		failFor := func(d time.Duration) {
-			for start := time.Now(); time.Since(start) < d; time.Sleep(resendLast) {
-				s.note(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
+			for start := time.Now(); time.Since(start) < d; time.Sleep(maxBackoff) {
+				s.recordError(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
 			}
 		}
 		failFor(2 * time.Second)

@@ -48,10 +48,10 @@ func (p *deliveryProgress) leaderless() time.Duration {
 
 // extend records that the stream now ends at last. s.mu is held.
 func (s *Sender) extend(last uint64) {
-	if s.acked >= s.given {
+	if s.acked >= s.last {
 		s.progress.restart()
 	}
-	s.given = last
+	s.last = last
 }
 
 // Status reports whether the stream has been waiting for progress since before t. If it has waited
@@ -60,7 +60,7 @@ func (s *Sender) Status(t time.Time) (waiting bool, stuck *graph.StuckOutbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := &s.progress
-	if s.ended || s.acked >= s.given || p.since.After(t) {
+	if s.stopped || s.acked >= s.last || p.since.After(t) {
 		return false, nil
 	}
 	if d := time.Since(p.since); d >= outboxStuckAfter {

@@ -19,9 +19,9 @@ func (s *Sender) shouldProbe(sent uint64) bool {
 	return s.probed > before
 }
 
-// broken takes note that the receiver has lost what it had acknowledged, up to where
+// handleLostRecords takes note that the receiver has lost what it had acknowledged, up to where
 // its cursor is now. What the sender has still is sent again; what it has not is skipped.
-func (s *Sender) broken(ctx context.Context, cursor uint64) error {
+func (s *Sender) handleLostRecords(ctx context.Context, cursor uint64) error {
 	s.mu.Lock()
 	s.acked = max(cursor, s.trimmed)
 	s.mu.Unlock()
@@ -29,7 +29,7 @@ func (s *Sender) broken(ctx context.Context, cursor uint64) error {
 		return fmt.Errorf("shard %d has lost records that it had acknowledged; they are sent again", s.to)
 	}
 	k := codec.Skip{From: s.o.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}
-	p, _, err := s.o.peers.Send(ctx, s.to, k.Encode())
+	p, _, err := s.o.transport.Send(ctx, s.to, k.Encode())
 	if err != nil {
 		return err
 	}

@@ -20,23 +20,23 @@ type Sender struct {
 	epoch uint64
 	wake  chan struct{}
 
-	mu     sync.Mutex
-	queue  []outRow // rows past scanTo, or none of them
-	memory int      // bytes in queue
-	scanTo uint64   // rows up to here are read from the store
-	given  uint64   // last row published
-	reach  uint64   // the receiver has to come so far, whether or not rows lead there
-	pred   codec.Predecessor
+	mu         sync.Mutex
+	queue      []queuedRow // rows past scanTo, or none of them
+	queueBytes int         // bytes in queue
+	scanTo     uint64      // rows up to here are read from the store
+	last       uint64      // last row published
+	reach      uint64      // the receiver has to come so far, whether or not rows lead there
+	pred       codec.Predecessor
 	// What was given up to renewed may have gone to another stream, as routing says.
-	renewed, routing uint64
-	acked            uint64
-	unacked          []unackedRow
-	bytes            int  // in unacked
-	uncounted        bool // unacked may differ from the rows that the store has up to given
-	waiters          waiters
-	ended            bool // run has returned
-	failed           bool // the receiver has failed or has no leader, so writes do not wait for it
-	progress         deliveryProgress
+	reroutedUpTo, routesVersion uint64
+	acked                       uint64
+	unacked                     []rowGroup
+	backlogBytes                int  // in unacked
+	needsRecount                bool // unacked may differ from the rows that the store has up to given
+	waiters                     waiters
+	stopped                     bool // run has returned
+	failed                      bool // the receiver has failed or has no leader, so writes do not wait for it
+	progress                    deliveryProgress
 
 	// Of run.
 	trimmed  uint64
@@ -44,14 +44,14 @@ type Sender struct {
 	probed   uint64 // see shouldProbe
 }
 
-type outRow struct {
+type queuedRow struct {
 	last uint64
 	row  []byte
 }
 
-// unackedRow is a row that is not acknowledged, or some of them that came within mergeTime, or
+// rowGroup is a row that is not acknowledged, or some of them that came within groupInterval, or
 // before the sender did.
-type unackedRow struct {
+type rowGroup struct {
 	last  uint64
 	bytes int
 	rows  int
@@ -61,18 +61,18 @@ type unackedRow struct {
 // push takes the next row of the stream. Past MaxQueueBytes the store is the queue.
 func (s *Sender) push(last uint64, row []byte) {
 	s.mu.Lock()
-	if last <= s.given && s.scanTo >= last {
+	if last <= s.last && s.scanTo >= last {
 		// The row was there already when the sender began.
 		s.mu.Unlock()
 		return
 	}
 	s.extend(last)
-	s.owe(last, len(row), time.Now())
-	if s.memory+len(row) > MaxQueueBytes {
-		s.queue, s.memory, s.scanTo = nil, 0, last
+	s.addToBacklog(last, len(row), time.Now())
+	if s.queueBytes+len(row) > MaxQueueBytes {
+		s.queue, s.queueBytes, s.scanTo = nil, 0, last
 	} else {
-		s.queue = append(s.queue, outRow{last, row})
-		s.memory += len(row)
+		s.queue = append(s.queue, queuedRow{last, row})
+		s.queueBytes += len(row)
 	}
 	s.mu.Unlock()
 	select {
@@ -81,31 +81,31 @@ func (s *Sender) push(last uint64, row []byte) {
 	}
 }
 
-// mergeTime is within what time rows that are not acknowledged are counted as one: a receiver that is away for
+// groupInterval is within what time rows that are not acknowledged are counted as one: a receiver that is away for
 // hours would cost memory otherwise. It is little beside the age at which writes are refused.
-const mergeTime = 100 * time.Millisecond
+const groupInterval = 100 * time.Millisecond
 
-// owe counts a row that is not acknowledged; s.mu is held.
-func (s *Sender) owe(last uint64, size int, now time.Time) {
-	s.bytes += size
+// addToBacklog counts a row that is not acknowledged; s.mu is held.
+func (s *Sender) addToBacklog(last uint64, size int, now time.Time) {
+	s.backlogBytes += size
 	if n := len(s.unacked); n > 0 {
-		if r := &s.unacked[n-1]; now.Sub(r.at) < mergeTime && r.bytes+size <= countBytes {
+		if r := &s.unacked[n-1]; now.Sub(r.at) < groupInterval && r.bytes+size <= maxGroupBytes {
 			r.last, r.bytes, r.rows = last, r.bytes+size, r.rows+1
 			return
 		}
 	}
-	s.unacked = append(s.unacked, unackedRow{last, size, 1, now})
+	s.unacked = append(s.unacked, rowGroup{last, size, 1, now})
 }
 
-// renew: see outbox.renew. Those who wait have to look where their records are.
-func (s *Sender) renew(st *codec.Stream, routing uint64) {
+// reroute: see outbox.renew. Those who wait have to look where their records are.
+func (s *Sender) reroute(st *codec.Stream, routesVersion uint64) {
 	s.mu.Lock()
-	s.queue, s.memory = nil, 0
+	s.queue, s.queueBytes = nil, 0
 	s.extend(st.Last)
-	s.scanTo, s.reach, s.renewed, s.routing = st.Last, st.Reach, st.Last, routing
-	s.uncounted = true
+	s.scanTo, s.reach, s.reroutedUpTo, s.routesVersion = st.Last, st.Reach, st.Last, routesVersion
+	s.needsRecount = true
 	for _, w := range s.waiters {
-		w.moved, w.index = true, -1
+		w.rerouted, w.index = true, -1
 		close(w.done)
 	}
 	s.waiters = nil
@@ -116,29 +116,29 @@ func (s *Sender) renew(st *codec.Stream, routing uint64) {
 	}
 }
 
-// flying is a deliver command that waits for its answer.
-type flying struct {
+// inflight is a deliver command that waits for its answer.
+type inflight struct {
 	Future
-	last uint64
-	far  bool
+	last   uint64
+	remote bool
 }
 
 func (s *Sender) run(ctx context.Context) {
-	defer s.end()
-	sent, backoff := s.ackedNow(), resendFirst
-	var out []flying
+	defer s.markStopped()
+	sent, backoff := s.ackedPosition(), minBackoff
+	var pending []inflight
 	for {
-		err := s.countStored()
+		err := s.recountBacklog()
 		if err == nil {
-			sent, out, err = s.sendMore(ctx, sent, out)
+			sent, pending, err = s.sendMore(ctx, sent, pending)
 		}
-		if err == nil && len(out) > 0 {
+		if err == nil && len(pending) > 0 {
 			select {
 			case <-ctx.Done():
 				return
-			case <-out[0].Done():
-				if err = s.answered(ctx, out[0]); err == nil {
-					out, backoff = out[1:], resendFirst
+			case <-pending[0].Done():
+				if err = s.handleResult(ctx, pending[0]); err == nil {
+					pending, backoff = pending[1:], minBackoff
 				}
 			case <-s.wake:
 			}
@@ -147,27 +147,27 @@ func (s *Sender) run(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			case <-s.wake:
-			case <-time.After(trimEvery):
+			case <-time.After(trimInterval):
 				s.trim()
 			}
 		}
 		if err == nil {
 			continue
 		}
-		s.note(err)
+		s.recordError(err)
 		// Answers to what flies behind the failed one say nothing new.
-		out, s.probed = nil, 0
+		pending, s.probed = nil, 0
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(backoff):
 		}
-		backoff = min(2*backoff, resendLast)
+		backoff = min(2*backoff, maxBackoff)
 		sent = s.rewind()
 	}
 }
 
-func (s *Sender) ackedNow() uint64 {
+func (s *Sender) ackedPosition() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.acked
@@ -177,18 +177,18 @@ func (s *Sender) ackedNow() uint64 {
 func (s *Sender) rewind() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.queue, s.memory, s.scanTo = nil, 0, s.given
+	s.queue, s.queueBytes, s.scanTo = nil, 0, s.last
 	return s.acked
 }
 
 // sendMore sends rows after sent while there are some and few enough are flying.
 // To another node one flies alone: two could overtake each other on the way, and
 // the second be refused.
-func (s *Sender) sendMore(ctx context.Context, sent uint64, out []flying) (uint64, []flying, error) {
-	for len(out) < deliveryFlying && (len(out) == 0 || !out[0].far) && ctx.Err() == nil {
-		rows, last, reach, version, err := s.take(sent)
+func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) (uint64, []inflight, error) {
+	for len(pending) < maxInflight && (len(pending) == 0 || !pending[0].remote) && ctx.Err() == nil {
+		rows, last, reach, version, err := s.nextRows(sent)
 		if err != nil {
-			return sent, out, err
+			return sent, pending, err
 		}
 		d := codec.Delivery{From: s.o.views.Shard(), Epoch: s.epoch, After: sent, SchemaVersion: version, Rows: rows}
 		if len(rows) == 0 {
@@ -197,22 +197,22 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, out []flying) (uint6
 			}
 			d.UpTo, last = max(sent, reach), max(sent, reach) // An empty delivery advances or probes the cursor.
 		}
-		if d.Predecessor = s.pred; s.ackedNow() >= s.pred.Base {
+		if d.Predecessor = s.pred; s.ackedPosition() >= s.pred.Base {
 			d.Predecessor = codec.Predecessor{}
 		}
-		p, far, err := s.o.peers.Send(ctx, s.to, d.Encode())
+		p, remote, err := s.o.transport.Send(ctx, s.to, d.Encode())
 		if err != nil {
-			return sent, out, err
+			return sent, pending, err
 		}
 		sent = last
-		out = append(out, flying{p, last, far})
+		pending = append(pending, inflight{p, last, remote})
 	}
-	return sent, out, nil
+	return sent, pending, nil
 }
 
-// take returns the rows that follow sent, from memory or from the store. Where there
+// nextRows returns the rows that follow sent, from memory or from the store. Where there
 // are none, none lead up to reach.
-func (s *Sender) take(sent uint64) (rows [][]byte, last, reach, version uint64, err error) {
+func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint64, err error) {
 	s.mu.Lock()
 	scanTo := s.scanTo
 	reach = s.reach // never past scanTo
@@ -225,7 +225,7 @@ func (s *Sender) take(sent uint64) (rows [][]byte, last, reach, version uint64, 
 			n++
 		}
 		s.queue = s.queue[n:]
-		s.memory -= size
+		s.queueBytes -= size
 	}
 	s.mu.Unlock()
 	v, err := s.o.views.Acquire()
@@ -236,18 +236,18 @@ func (s *Sender) take(sent uint64) (rows [][]byte, last, reach, version uint64, 
 	if sent < scanTo {
 		rows, last, err = v.OutboxRows(s.to, sent, scanTo, MaxDeliveryBytes)
 		if len(rows) == 1 && len(rows[0]) > MaxQueueBytes { // never in the queue
-			rows[0], last, err = partOf(rows[0], sent, MaxQueueBytes)
+			rows[0], last, err = sliceRow(rows[0], sent, MaxQueueBytes)
 		}
 	}
 	return rows, last, reach, v.Schema.Version, err
 }
 
-// partOf returns the records of a row after a position, up to about a size, and where they end. One log entry
+// sliceRow returns the records of a row after a position, up to about a size, and where they end. One log entry
 // can make a row that is larger than any command: where many edges with properties are shown again at once.
-func partOf(row []byte, after uint64, most int) (part []byte, last uint64, err error) {
+func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64, err error) {
 	var w codec.RowWriter
 	r := codec.ReadRow(row)
-	for len(w.Buf) < most && r.Next() {
+	for len(w.Buf) < maxBytes && r.Next() {
 		if r.Rec.Pos > after {
 			w.Add(&r.Rec)
 		}
@@ -255,37 +255,37 @@ func partOf(row []byte, after uint64, most int) (part []byte, last uint64, err e
 	return w.Buf, w.Pos, r.Err()
 }
 
-// answered takes the answer to a delivery.
-func (s *Sender) answered(ctx context.Context, f flying) error {
+// handleResult takes the answer to a delivery.
+func (s *Sender) handleResult(ctx context.Context, f inflight) error {
 	res, err := f.Result()
 	if err != nil {
 		return err
 	}
 	r := res.(codec.DeliverResult)
-	if r.Rejected != "" && r.Cursor < s.ackedNow() {
-		return s.broken(ctx, r.Cursor)
+	if r.Rejected != "" && r.Cursor < s.ackedPosition() {
+		return s.handleLostRecords(ctx, r.Cursor)
 	}
 	s.ack(r.Cursor)
-	s.heed(r.Owners)
+	s.observeOwners(r.Owners)
 	if r.Rejected != "" {
 		return fmt.Errorf("delivery from shard %d to %d refused: %s", s.o.views.Shard(), s.to, r.Rejected)
 	}
-	if time.Since(s.trimTime) > trimEvery {
+	if time.Since(s.trimTime) > trimInterval {
 		s.trim()
 	}
 	return nil
 }
 
-// heed takes what the receiver says about the owners of slots: records may have to go
+// observeOwners takes what the receiver says about the owners of slots: records may have to go
 // to another shard.
-func (s *Sender) heed(o graph.Owners) {
+func (s *Sender) observeOwners(o graph.Owners) {
 	if o == nil {
 		return
 	}
-	s.o.peers.ObserveOwners(o)
-	if now := s.o.views.Routes(); now != nil && now.OlderThan(o) {
+	s.o.transport.ObserveOwners(o)
+	if current := s.o.views.Routes(); current != nil && current.OlderThan(o) {
 		// A refused one is made good by the next answer.
-		_ = s.o.peers.ProposeLocal(s.o.views.Shard(), codec.EncodeSetOwners(o))
+		_ = s.o.transport.ProposeLocal(s.o.views.Shard(), codec.EncodeSetOwners(o))
 	}
 }
 
@@ -301,7 +301,7 @@ func (s *Sender) ack(cursor uint64) {
 	s.progress.restart()
 	n := 0
 	for n < len(s.unacked) && s.unacked[n].last <= cursor {
-		s.bytes -= s.unacked[n].bytes
+		s.backlogBytes -= s.unacked[n].bytes
 		n++
 	}
 	s.unacked = s.unacked[n:]
@@ -314,23 +314,23 @@ func (s *Sender) ack(cursor uint64) {
 // trim proposes to delete what is acknowledged. A lost proposal is made good by
 // the next one.
 func (s *Sender) trim() {
-	acked := s.ackedNow()
+	acked := s.ackedPosition()
 	s.trimTime = time.Now()
 	if acked <= s.trimmed {
 		return
 	}
-	if err := s.o.peers.ProposeLocal(s.o.views.Shard(), codec.Trim{To: s.to, Epoch: s.epoch, Pos: acked}.Encode()); err == nil {
+	if err := s.o.transport.ProposeLocal(s.o.views.Shard(), codec.Trim{To: s.to, Epoch: s.epoch, Pos: acked}.Encode()); err == nil {
 		s.trimmed = acked
 	}
 }
 
 // waiter waits for a stream to be acknowledged up to pos.
 type waiter struct {
-	pos   uint64
-	index int
-	done  chan struct{}
-	lost  bool // set before done is closed: not acknowledged
-	moved bool // likewise: the records may be on another stream
+	pos      uint64
+	index    int
+	done     chan struct{}
+	failed   bool // set before done is closed: not acknowledged
+	rerouted bool // likewise: the records may be on another stream
 }
 
 // ErrRerouted: what is waited for may have gone to the stream of another shard.
@@ -339,26 +339,26 @@ var ErrRerouted = errors.New("records may have gone to another stream")
 // WaitAcked returns once everything up to pos is applied by the receiver, or
 // ErrInversePending when ctx ends or leadership is lost first. ErrRerouted: the stream was
 // renewed since the routing that the caller knows.
-func (s *Sender) WaitAcked(ctx context.Context, pos, routing uint64) error {
+func (s *Sender) WaitAcked(ctx context.Context, pos, routesVersion uint64) error {
 	s.mu.Lock()
-	if pos <= s.renewed && routing < s.routing {
+	if pos <= s.reroutedUpTo && routesVersion < s.routesVersion {
 		s.mu.Unlock()
 		return ErrRerouted
 	}
-	if s.acked >= pos || s.ended || s.failed {
+	if s.acked >= pos || s.stopped || s.failed {
 		acked := s.acked
 		s.mu.Unlock()
-		return s.lostUnless(acked >= pos)
+		return s.waitResult(acked >= pos)
 	}
 	w := &waiter{pos: pos, done: make(chan struct{})}
 	heap.Push(&s.waiters, w)
 	s.mu.Unlock()
 	select {
 	case <-w.done:
-		if w.moved {
+		if w.rerouted {
 			return ErrRerouted
 		}
-		return s.lostUnless(!w.lost)
+		return s.waitResult(!w.failed)
 	case <-ctx.Done():
 		s.mu.Lock()
 		if w.index >= 0 {
@@ -369,36 +369,36 @@ func (s *Sender) WaitAcked(ctx context.Context, pos, routing uint64) error {
 	}
 }
 
-func (s *Sender) lostUnless(acked bool) error {
+func (s *Sender) waitResult(acked bool) error {
 	if acked {
 		return nil
 	}
 	return fmt.Errorf("shard %d does not lead, or shard %d is unavailable: %w", s.o.views.Shard(), s.to, graph.ErrInversePending)
 }
 
-// end ends all waits for good.
-func (s *Sender) end() {
+// markStopped ends all waits for good.
+func (s *Sender) markStopped() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ended = true
-	s.releaseAll()
+	s.stopped = true
+	s.failWaiters()
 }
 
-// note records the error of a delivery. If the receiver has failed, or has had no reachable leader
+// recordError records the error of a delivery. If the receiver has failed, or has had no reachable leader
 // for LeaderTimeout, writes do not wait for it until it responds again.
-func (s *Sender) note(err error) {
+func (s *Sender) recordError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.progress.failed(err)
 	if s.failed = errors.Is(err, kv.ErrReplicaFailed) || s.progress.leaderless() >= graph.LeaderTimeout; s.failed {
-		s.releaseAll()
+		s.failWaiters()
 	}
 }
 
-// releaseAll ends all waits without success; s.mu is held.
-func (s *Sender) releaseAll() {
+// failWaiters ends all waits without success; s.mu is held.
+func (s *Sender) failWaiters() {
 	for _, w := range s.waiters {
-		w.lost, w.index = true, -1
+		w.failed, w.index = true, -1
 		close(w.done)
 	}
 	s.waiters = nil

@@ -19,22 +19,22 @@ import (
 // its cuts are numbered from there, and entries of other epochs are not known to it. So
 // a replica that comes or goes leaves what is cached of the others.
 type Cache struct {
-	parts  [cacheParts]cachePart
+	parts  [numPartitions]partition
 	epochs atomic.Uint64
 	hits   atomic.Uint64
-	miss   atomic.Uint64
+	misses atomic.Uint64
 }
 
 const (
-	cacheParts    = 64
-	epochBits     = 40  // of a cut's number that count cuts: years of them
+	numPartitions = 64
+	epochShift    = 40  // of a cut's number that count cuts: years of them
 	entryOverhead = 112 // bytes of map slot, key and entry
 )
 
-// cachePart holds two generations. A hit in the old one moves the entry to the
+// partition holds two generations. A hit in the old one moves the entry to the
 // young one; when the young one is half the budget it becomes the old one, and
 // what was not asked for since then is gone.
-type cachePart struct {
+type partition struct {
 	mu         sync.RWMutex
 	young, old map[Key]cacheEntry
 	size       int // of young
@@ -47,24 +47,24 @@ type Key struct {
 }
 
 type cacheEntry struct {
-	page *edgelist.Page // nil: the page is absent
-	cut  uint64
+	page       *edgelist.Page // nil: the page is absent
+	generation uint64
 }
 
 func New(bytes int) *Cache {
 	c := &Cache{}
 	for i := range c.parts {
 		p := &c.parts[i]
-		p.limit = max(bytes/cacheParts/2, 1)
+		p.limit = max(bytes/numPartitions/2, 1)
 		p.young, p.old = map[Key]cacheEntry{}, map[Key]cacheEntry{}
 	}
 	return c
 }
 
 // NewEpoch returns the number of a first cut, above all of before.
-func (c *Cache) NewEpoch() uint64 { return c.epochs.Add(1) << epochBits }
+func (c *Cache) NewEpoch() uint64 { return c.epochs.Add(1) << epochShift }
 
-func SameEpoch(a, b uint64) bool { return a>>epochBits == b>>epochBits }
+func SameEpoch(a, b uint64) bool { return a>>epochShift == b>>epochShift }
 
 func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 	return Key{
@@ -74,13 +74,13 @@ func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 	}
 }
 
-func (c *Cache) part(k Key) *cachePart {
-	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%cacheParts]
+func (c *Cache) part(k Key) *partition {
+	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%numPartitions]
 }
 
 // Get returns the page as of the view of cut. known is false where the cache
 // cannot say.
-func (c *Cache) Get(k Key, cut uint64) (page *edgelist.Page, known bool) {
+func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) {
 	p := c.part(k)
 	p.mu.RLock()
 	e, ok := p.young[k]
@@ -92,15 +92,15 @@ func (c *Cache) Get(k Key, cut uint64) (page *edgelist.Page, known bool) {
 		}
 	}
 	p.mu.RUnlock()
-	if !ok || e.cut > cut || !SameEpoch(e.cut, cut) {
-		c.miss.Add(1)
+	if !ok || e.generation > generation || !SameEpoch(e.generation, generation) {
+		c.misses.Add(1)
 		return nil, false
 	}
 	c.hits.Add(1)
 	return e.page, true
 }
 
-func (p *cachePart) promote(k Key) (cacheEntry, bool) {
+func (p *partition) promote(k Key) (cacheEntry, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e, ok := p.old[k]
@@ -113,9 +113,9 @@ func (p *cachePart) promote(k Key) (cacheEntry, bool) {
 }
 
 // put stores e; p.mu is held.
-func (p *cachePart) put(k Key, e cacheEntry) {
-	if was, ok := p.young[k]; ok {
-		p.size -= entrySize(was)
+func (p *partition) put(k Key, e cacheEntry) {
+	if previous, ok := p.young[k]; ok {
+		p.size -= entrySize(previous)
 	}
 	delete(p.old, k)
 	p.young[k] = e
@@ -134,21 +134,21 @@ func entrySize(e cacheEntry) int {
 
 // Fill stores a page that was read under cut, unless a later cut has begun: the
 // page may be out of date then. begun is the number of the shard's last cut.
-func (c *Cache) Fill(k Key, page *edgelist.Page, cut uint64, begun *atomic.Uint64) {
+func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
 	p := c.part(k)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if begun.Load() != cut {
+	if latest.Load() != generation {
 		return
 	}
-	p.put(k, cacheEntry{page: page, cut: cut})
+	p.put(k, cacheEntry{page: page, generation: generation})
 }
 
 // Replace stores what cut wrote. Only the shard's writer calls it.
-func (c *Cache) Replace(k Key, page *edgelist.Page, cut uint64) {
+func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
 	p := c.part(k)
 	p.mu.Lock()
-	p.put(k, cacheEntry{page: page, cut: cut})
+	p.put(k, cacheEntry{page: page, generation: generation})
 	p.mu.Unlock()
 }
 
@@ -157,15 +157,15 @@ func (c *Cache) Drop(k Key) {
 	p := c.part(k)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if was, ok := p.young[k]; ok {
-		p.size -= entrySize(was)
+	if previous, ok := p.young[k]; ok {
+		p.size -= entrySize(previous)
 		delete(p.young, k)
 	}
 	delete(p.old, k)
 }
 
 // Contains reports whether the cache knows the page, for a view of cut or a later one.
-func (c *Cache) Contains(k Key, cut uint64) bool {
+func (c *Cache) Contains(k Key, generation uint64) bool {
 	p := c.part(k)
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -173,7 +173,7 @@ func (c *Cache) Contains(k Key, cut uint64) bool {
 	if !ok {
 		e, ok = p.old[k]
 	}
-	return ok && SameEpoch(e.cut, cut)
+	return ok && SameEpoch(e.generation, generation)
 }
 
 // bytes is what the cache holds now.
@@ -198,5 +198,5 @@ type CacheStats struct {
 
 // Stats returns the size and the hit counts of the cache.
 func (c *Cache) Stats() CacheStats {
-	return CacheStats{Bytes: c.bytes(), Hits: c.hits.Load(), Misses: c.miss.Load()}
+	return CacheStats{Bytes: c.bytes(), Hits: c.hits.Load(), Misses: c.misses.Load()}
 }

@@ -4,7 +4,7 @@ import "testing"
 
 // A shard whose state is replaced knows nothing of what was cached of it, and the other
 // shards of the node still know theirs.
-func TestPagesAreOfTheirEpoch(t *testing.T) {
+func TestEpochsIsolatePages(t *testing.T) {
 	c := New(1 << 20)
 	first, other := c.NewEpoch(), c.NewEpoch()
 	k, l := Key{id: 1}, Key{id: 2}

@@ -181,7 +181,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit) (counter.EditResult, error) {
 		return counter.EditResult{}, nil
 	}
 	res, err := cs.state.Edit(counter.Edit{
-		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.Keep,
+		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry,
 	}, cs.meta.clock)
 	if res.Changed {
 		cs.markChanged(e.Counter)

@@ -151,7 +151,7 @@ func mendRecords() []codec.Record {
 }
 
 func sampleMark() *codec.Mark {
-	return &codec.Mark{State: graph.VertexHiding, Job: 77, Began: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80, Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Peer: 9}, Scanned: true}
+	return &codec.Mark{State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80, Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Peer: 9}, Scanned: true}
 }
 
 func hiddenRecords() []codec.Record {
@@ -184,7 +184,7 @@ func sampleIncrements() codec.Increments {
 func sampleEdits() []graph.CounterEdit {
 	return []graph.CounterEdit{
 		{Counter: graph.CounterRef{Key: "k\xff"}, Kind: counter.Add, Value: -2},
-		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}, Kind: counter.Put, If: counter.IfAbsent, Value: 7, Keep: true},
+		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 5}, Metric: 1}, Kind: counter.Put, If: counter.IfAbsent, Value: 7, KeepExpiry: true},
 		{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Expire, If: counter.IfExpiring | counter.IfLater, ExpireAt: 99},
 	}
 }

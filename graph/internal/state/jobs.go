@@ -51,7 +51,7 @@ func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
 		res.Rejected = fmt.Errorf("shard %d already runs %d jobs: %w", jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
 		return res, nil
 	}
-	mark := codec.Mark{State: next, Job: jr.log.reserve(), Began: jr.meta.clock.Now, LastRequest: old.LastRequest}
+	mark := codec.Mark{State: next, Job: jr.log.reserve(), StartTime: jr.meta.clock.Now, LastRequest: old.LastRequest}
 	for _, l := range listsToScan(schema, v, next) {
 		n, err := jr.lists.count(l)
 		if err != nil {

@@ -193,7 +193,7 @@ func randomCounting(rng *rand.Rand, now int64) []byte {
 	case 3, 4:
 		es := []graph.CounterEdit{{Counter: c, Kind: counter.Read}, {
 			Counter: one(), Kind: counter.EditKind(1 + rng.Intn(5)), If: counter.Condition(rng.Intn(64) & rng.Intn(64)),
-			Value: value, ExpireAt: expiry, Keep: rng.Intn(2) == 0,
+			Value: value, ExpireAt: expiry, KeepExpiry: rng.Intn(2) == 0,
 		}}
 		return codec.EncodeEdits(es, []int{0, 1})
 	}

@@ -12,12 +12,12 @@ import (
 // reads and changes pass anyway, by a few instructions each.
 type Activity struct {
 	slots   [graph.NumSlots]slotActivity
-	longest longest
+	longest longestLists
 	deleted atomic.Uint64 // see Space.DeletedBytes
 }
 
-// PaddedCounter shares its cache line with nothing that others read.
-type PaddedCounter struct {
+// paddedCounter shares its cache line with nothing that others read.
+type paddedCounter struct {
 	_ [64]byte
 	atomic.Uint64
 	_ [56]byte
@@ -25,23 +25,23 @@ type PaddedCounter struct {
 
 type slotActivity struct{ reads, writes atomic.Uint64 }
 
-// longest keeps candidates for the longest lists: those that were long when somebody
+// longestLists keeps candidates for the longest lists: those that were long when somebody
 // opened them.
-type longest struct {
-	// floor is the length that a list must have passed to be noted, if it is above leastLong.
+type longestLists struct {
+	// floor is the length that a list must have passed to be noted, if it is above shortListLength.
 	floor atomic.Uint64
 	known atomic.Pointer[map[graph.ListKey]uint64] // with their lengths when they were noted; nil: none
 	mu    sync.Mutex                               // guards changes
 }
 
 const (
-	mostLong  = 128 // candidates
-	leastLong = 10  // a list of so many edges is not long
+	maxCandidates   = 128 // candidates
+	shortListLength = 10  // a list of so many edges is not long
 )
 
-// note is told the length of each list that is opened.
-func (t *longest) note(l graph.ListKey, n uint64) {
-	if n <= leastLong || n <= t.floor.Load() {
+// observe is told the length of each list that is opened.
+func (t *longestLists) observe(l graph.ListKey, n uint64) {
+	if n <= shortListLength || n <= t.floor.Load() {
 		return
 	}
 	if _, ok := t.candidates()[l]; !ok {
@@ -50,7 +50,7 @@ func (t *longest) note(l graph.ListKey, n uint64) {
 }
 
 // candidates are not to be changed.
-func (t *longest) candidates() map[graph.ListKey]uint64 {
+func (t *longestLists) candidates() map[graph.ListKey]uint64 {
 	if known := t.known.Load(); known != nil {
 		return *known
 	}
@@ -58,20 +58,20 @@ func (t *longest) candidates() map[graph.ListKey]uint64 {
 }
 
 // add takes a list in, in the place of the shortest where there are enough.
-func (t *longest) add(l graph.ListKey, n uint64) {
+func (t *longestLists) add(l graph.ListKey, n uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	known := map[graph.ListKey]uint64{l: n}
 	maps.Copy(known, t.candidates())
-	if len(known) > mostLong {
-		least := l
+	if len(known) > maxCandidates {
+		shortest := l
 		for k, n := range known { // any order: of equal ones any may go
-			if n < known[least] {
-				least = k
+			if n < known[shortest] {
+				shortest = k
 			}
 		}
-		t.floor.Store(known[least])
-		delete(known, least)
+		t.floor.Store(known[shortest])
+		delete(known, shortest)
 	}
 	t.known.Store(&known)
 }
@@ -89,7 +89,7 @@ func (a *Activity) Slot(s graph.Slot) (reads, writes uint64) {
 
 // ListWritten records the new length of a list and the number of bytes that were deleted from it.
 func (a *Activity) ListWritten(l graph.ListKey, length, deletedBytes uint64) {
-	a.longest.note(l, length)
+	a.longest.observe(l, length)
 	if deletedBytes > 0 {
 		a.deleted.Add(deletedBytes)
 	}

@@ -19,29 +19,29 @@ func TestLongestListsAreFound(t *testing.T) {
 	for range 200_000 {
 		i := int(r.ExpFloat64()*100) % len(lengths)
 		lengths[i] += uint64(r.Intn(5))
-		a.longest.note(key(i), lengths[i])
+		a.longest.observe(key(i), lengths[i])
 	}
-	for before, looks := a.longest.known.Load(), 0; ; looks++ {
+	for before, passes := a.longest.known.Load(), 0; ; passes++ {
 		for i, n := range lengths {
-			a.longest.note(key(i), n)
+			a.longest.observe(key(i), n)
 		}
 		if after := a.longest.known.Load(); after == before {
 			break
-		} else if before = after; looks == 10 {
+		} else if before = after; passes == 10 {
 			t.Fatal("the candidates go on changing")
 		}
 	}
 	known := a.longest.candidates()
-	if len(known) != mostLong {
+	if len(known) != maxCandidates {
 		t.Fatalf("%d candidates", len(known))
 	}
-	least := uint64(1 << 60)
+	shortest := uint64(1 << 60)
 	for l := range known {
-		least = min(least, lengths[l.Vertex.ID-1])
+		shortest = min(shortest, lengths[l.Vertex.ID-1])
 	}
 	for i, n := range lengths {
-		if _, ok := known[key(i)]; n > least && !ok {
-			t.Errorf("list %d has %d edges and is not known; one with %d is", i, n, least)
+		if _, ok := known[key(i)]; n > shortest && !ok {
+			t.Errorf("list %d has %d edges and is not known; one with %d is", i, n, shortest)
 		}
 	}
 }
@@ -49,8 +49,8 @@ func TestLongestListsAreFound(t *testing.T) {
 func BenchmarkActivity(b *testing.B) {
 	a := new(Activity)
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 7}, Type: 1}
-	for i := range mostLong + 1 {
-		a.longest.note(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 100)}}, uint64(1000+i))
+	for i := range maxCandidates + 1 {
+		a.longest.observe(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: uint64(i + 100)}}, uint64(1000+i))
 	}
 	b.Run("slot", func(b *testing.B) {
 		for b.Loop() {
@@ -59,13 +59,13 @@ func BenchmarkActivity(b *testing.B) {
 	})
 	b.Run("short", func(b *testing.B) {
 		for b.Loop() {
-			a.longest.note(l, 12)
+			a.longest.observe(l, 12)
 		}
 	})
 	b.Run("longest", func(b *testing.B) {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 150}}
 		for b.Loop() {
-			a.longest.note(l, 2000)
+			a.longest.observe(l, 2000)
 		}
 	})
 }

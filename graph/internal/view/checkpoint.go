@@ -5,29 +5,29 @@ import (
 	"time"
 )
 
-// sealKept is how long a sealed view waits to be read: it keeps the store from tidying up.
-const sealKept = time.Minute
+// checkpointTTL is how long a sealed view waits to be read: it keeps the store from tidying up.
+const checkpointTTL = time.Minute
 
 // Checkpoint is a view that was kept under a name.
 type Checkpoint struct {
-	mu   sync.Mutex
-	name uint64
-	view *View
-	at   time.Time
+	mu       sync.Mutex
+	id       uint64
+	view     *View
+	pinnedAt time.Time
 }
 
-func (s *Checkpoint) keep(name uint64, v *View) {
-	s.drop()
+func (s *Checkpoint) pin(id uint64, v *View) {
+	s.release()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.name, s.view, s.at = name, v, time.Now()
+	s.id, s.view, s.pinnedAt = id, v, time.Now()
 }
 
 // Take hands the view of a name over, if it is there.
-func (s *Checkpoint) Take(name uint64) *View {
+func (s *Checkpoint) Take(id uint64) *View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.name != name {
+	if s.id != id {
 		return nil
 	}
 	v := s.view
@@ -35,8 +35,8 @@ func (s *Checkpoint) Take(name uint64) *View {
 	return v
 }
 
-// drop lets go of the view.
-func (s *Checkpoint) drop() {
+// release lets go of the view.
+func (s *Checkpoint) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.view != nil {
@@ -48,9 +48,9 @@ func (s *Checkpoint) drop() {
 // Expire lets go of a view that nobody has read for too long.
 func (s *Checkpoint) Expire() {
 	s.mu.Lock()
-	old := s.view != nil && time.Since(s.at) > sealKept
+	old := s.view != nil && time.Since(s.pinnedAt) > checkpointTTL
 	s.mu.Unlock()
 	if old {
-		s.drop()
+		s.release()
 	}
 }

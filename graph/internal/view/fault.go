@@ -29,8 +29,8 @@ func (f *listFault) Unwrap() error { return f.err }
 
 // healed forgets the fault that reads of a list have met.
 func (p *Publisher) ClearListFault(l graph.ListKey) {
-	fault, of := p.fault.Load(), (*listFault)(nil)
-	if fault != nil && errors.As(*fault, &of) && of.list == l {
+	fault, listErr := p.fault.Load(), (*listFault)(nil)
+	if fault != nil && errors.As(*fault, &listErr) && listErr.list == l {
 		p.fault.CompareAndSwap(fault, nil)
 	}
 }

@@ -11,27 +11,27 @@ import (
 )
 
 // Fill fills e, or leaves it out.
-func (v *View) Fill(w *graph.FillRequest, e *graph.Fill) (err error) {
-	*e = graph.Fill{Timeline: v.Timeline, Position: v.Position}
-	if w.Kind == graph.FillCounts {
-		if e.Metrics, err = v.metrics(w.List.Vertex); err == nil {
-			e.Counts, err = v.Counts(w.List.Vertex)
+func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
+	*fill = graph.Fill{Timeline: v.Timeline, Position: v.Position}
+	if req.Kind == graph.FillCounts {
+		if fill.Metrics, err = v.metrics(req.List.Vertex); err == nil {
+			fill.Counts, err = v.Counts(req.List.Vertex)
 		}
 		return err
 	}
-	list, err := v.List(w.List)
+	list, err := v.List(req.List)
 	if err != nil {
 		return err
 	}
-	switch w.Kind {
+	switch req.Kind {
 	case graph.FillNewest:
-		err = fillNewest(e, list, w.Edges)
+		err = fillNewest(fill, list, req.Edges)
 	case graph.FillPeers:
-		err = fillPeers(e, list, w)
+		err = fillPeers(fill, list, req)
 	default:
-		return graph.Invalidf("wants.kind", "a kind of excerpts", "%d", w.Kind)
+		return graph.Invalidf("wants.kind", "a kind of excerpts", "%d", req.Kind)
 	}
-	return v.ListError(err, w.List)
+	return v.ListError(err, req.List)
 }
 
 // metrics are all metrics of a vertex, at the view's log time.
@@ -45,7 +45,7 @@ func (v *View) metrics(x graph.Vertex) ([]graph.CounterValue, error) {
 	b, err := v.counterRow(codec.CounterRowRef(&ref).Row)
 	if err == nil {
 		row, err = counter.ParseRow(b)
-		err = v.views.counterError(err, &ref)
+		err = v.publisher.counterError(err, &ref)
 	}
 	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return nil, err
@@ -83,41 +83,41 @@ func (v *View) Counts(x graph.Vertex) (out []graph.ListCount, err error) {
 	return out, nil
 }
 
-func fillNewest(e *graph.Fill, l *edgelist.List, n int) error {
-	e.Total = l.Count()
-	e.Edges = make([]edgelist.Edge, 0, min(uint64(n), e.Total))
+func fillNewest(fill *graph.Fill, l *edgelist.List, n int) error {
+	fill.Total = l.Count()
+	fill.Edges = make([]edgelist.Edge, 0, min(uint64(n), fill.Total))
 	it := l.Iter(edgelist.Query{Order: edgelist.ByTime, Descending: true})
-	for len(e.Edges) < n && it.Next() {
+	for len(fill.Edges) < n && it.Next() {
 		edge := it.Edge()
-		e.Props = e.Props || len(edge.Props) > 0
-		e.Edges = append(e.Edges, edgelist.Edge{Peer: edge.Peer, Time: edge.Time})
+		fill.Props = fill.Props || len(edge.Props) > 0
+		fill.Edges = append(fill.Edges, edgelist.Edge{Peer: edge.Peer, Time: edge.Time})
 	}
 	return it.Err()
 }
 
-func fillPeers(e *graph.Fill, l *edgelist.List, w *graph.FillRequest) error {
-	if w.Span == 0 {
-		*e = graph.Fill{}
+func fillPeers(fill *graph.Fill, l *edgelist.List, req *graph.FillRequest) error {
+	if req.Span == 0 {
+		*fill = graph.Fill{}
 		return nil
 	}
-	last := w.First + w.Span - 1
-	n, err := l.CountPeers(w.First, last)
+	last := req.First + req.Span - 1
+	n, err := l.CountPeers(req.First, last)
 	if err != nil {
 		return err
 	}
-	if n < w.Least {
-		*e = graph.Fill{}
+	if n < req.MinPeers {
+		*fill = graph.Fill{}
 		return nil
 	}
-	e.Bits = make([]byte, w.Span/8)
+	fill.Bits = make([]byte, req.Span/8)
 	q := edgelist.Query{Order: edgelist.ByID}
-	if w.First > 0 {
-		q.From = &edgelist.Key{ID: w.First - 1}
+	if req.First > 0 {
+		q.From = &edgelist.Key{ID: req.First - 1}
 	}
 	it := l.Iter(q)
 	for it.Next() && it.Edge().Peer <= last {
-		i := it.Edge().Peer - w.First
-		e.Bits[i/8] |= 0x80 >> (i % 8)
+		i := it.Edge().Peer - req.First
+		fill.Bits[i/8] |= 0x80 >> (i % 8)
 	}
 	return it.Err()
 }

@@ -10,76 +10,76 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func (v *View) ChangeRows(ctx context.Context, past uint64) (rows [][]byte, through uint64, err error) {
-	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, past+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
+func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, after+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
 	if err != nil {
-		return nil, past, err
+		return nil, after, err
 	}
 	defer it.Close()
 	size := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if err := ctx.Err(); err != nil {
-			return nil, past, err
+			return nil, after, err
 		}
 		row, err := it.Value()
 		if err != nil {
-			return nil, past, err
+			return nil, after, err
 		}
 		rows = append(rows, append([]byte(nil), row...))
 		k := it.Key()
-		past = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
+		after = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
 		if size += len(row); size >= graph.MaxChangeBytes {
-			return rows, past, nil
+			return rows, after, nil
 		}
 	}
 	return rows, v.Position, it.Error()
 }
 
-func (v *View) ReadChanges(ctx context.Context, past uint64, limit int, tell func(*graph.Change)) (through uint64, err error) {
-	if past >= v.Position {
-		return past, nil
+func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func(*graph.Change)) (through uint64, err error) {
+	if after >= v.Position {
+		return after, nil
 	}
-	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, past+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, after+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
 	if err != nil {
-		return past, err
+		return after, err
 	}
 	defer it.Close()
-	told := 0
+	count := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if err := ctx.Err(); err != nil {
-			return past, err
+			return after, err
 		}
 		row, err := it.Value()
 		if err != nil {
-			return past, err
+			return after, err
 		}
-		n, err := codec.ForEachChange(row, past, tell)
+		n, err := codec.ForEachChange(row, after, fn)
 		if err != nil {
-			return past, err
+			return after, err
 		}
 		k := it.Key()
-		past = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
-		if told += n; told >= limit {
-			return past, nil
+		after = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
+		if count += n; count >= limit {
+			return after, nil
 		}
 	}
 	if err := it.Error(); err != nil {
-		return past, err
+		return after, err
 	}
 	return v.Position, nil
 }
 
 // OutboxRows reads rows of the outbox to a shard after a position, up to a size, but one at least.
-func (v *View) OutboxRows(to uint32, after, upTo uint64, most int) (rows [][]byte, last uint64, err error) {
+func (v *View) OutboxRows(to uint32, after, upTo uint64, maxBytes int) (rows [][]byte, last uint64, err error) {
 	id := v.Shard
 	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.OutboxKey(nil, id, to, after+1), Upper: codec.OutboxKey(nil, id, to, upTo+1)})
 	if err != nil {
 		return nil, 0, err
 	}
 	size := 0
-	for ok := it.First(); ok && size < most; ok = it.Next() {
+	for ok := it.First(); ok && size < maxBytes; ok = it.Next() {
 		value, err := it.Value()
-		if err != nil || len(rows) > 0 && size+len(value) > most {
+		if err != nil || len(rows) > 0 && size+len(value) > maxBytes {
 			break
 		}
 		k := it.Key()

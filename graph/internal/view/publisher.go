@@ -18,7 +18,7 @@ import (
 // are called by the state machine only. All others are safe for concurrent use.
 type Publisher struct {
 	// Reads counts the reads that the replica has served.
-	Reads PaddedCounter
+	Reads paddedCounter
 	// Mismatches counts delivered records that did not match the inverse list that they were for.
 	Mismatches atomic.Uint64
 	// Checkpoint holds the view that a checksum command has pinned.
@@ -29,14 +29,14 @@ type Publisher struct {
 	activity  *Activity
 	onCorrupt func(error) (stopped bool)
 
-	view       atomic.Pointer[View]
-	routes     atomic.Pointer[Routes]
-	generation atomic.Uint64                  // of the last batch that was started; it versions cached pages
-	last       [graph.NumSlots]atomic.Uint64  // position of each slot's last change
-	received   [graph.MaxShards]atomic.Uint64 // cursor of the stream from each shard
-	moved      wait.Notifier
-	withheld   atomic.Uint32 // first slot whose reads wait for a split
-	leads      atomic.Bool
+	view        atomic.Pointer[View]
+	routes      atomic.Pointer[Routes]
+	generation  atomic.Uint64                  // of the last batch that was started; it versions cached pages
+	last        [graph.NumSlots]atomic.Uint64  // position of each slot's last change
+	received    [graph.MaxShards]atomic.Uint64 // cursor of the stream from each shard
+	changed     wait.Notifier
+	blockedFrom atomic.Uint32 // first slot whose reads wait for a split
+	isLeader    atomic.Bool
 
 	fault   atomic.Pointer[error]
 	stopped atomic.Bool // the fault has stopped the replica
@@ -47,7 +47,7 @@ type Publisher struct {
 // fault and reports whether it stopped the replica. It must not block.
 func NewPublisher(shard uint32, cache *pagecache.Cache, activity *Activity, onCorrupt func(error) bool) *Publisher {
 	p := &Publisher{shard: shard, cache: cache, activity: activity, onCorrupt: onCorrupt}
-	p.withheld.Store(NoSlot)
+	p.blockedFrom.Store(NoSlot)
 	p.Invalidate()
 	return p
 }
@@ -60,16 +60,16 @@ func (p *Publisher) Shard() uint32 { return p.shard }
 func (p *Publisher) Peek() *View { return p.view.Load() }
 
 // Changed returns a channel that the next call of Notify closes.
-func (p *Publisher) Changed() <-chan struct{} { return p.moved.Changed() }
+func (p *Publisher) Changed() <-chan struct{} { return p.changed.Changed() }
 
 // Notify wakes the readers that wait for a newer view.
-func (p *Publisher) Notify() { p.moved.Notify() }
+func (p *Publisher) Notify() { p.changed.Notify() }
 
 // IsLeader reports whether the replica leads and has applied every acknowledged write.
-func (p *Publisher) IsLeader() bool { return p.leads.Load() }
+func (p *Publisher) IsLeader() bool { return p.isLeader.Load() }
 
 // SetLeader sets the result of IsLeader.
-func (p *Publisher) SetLeader(leader bool) { p.leads.Store(leader) }
+func (p *Publisher) SetLeader(leader bool) { p.isLeader.Store(leader) }
 
 // LastChange returns the position of the last change of a slot. It may be ahead of the current view.
 func (p *Publisher) LastChange(s graph.Slot) uint64 { return p.last[s].Load() }
@@ -124,7 +124,7 @@ func (p *Publisher) BeginWrite() { p.generation.Add(1) }
 
 // Pages returns a source that reads the latest pages of a list from r through the page cache.
 func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
-	return &pageSource{key: l, cache: p.cache, read: r, cut: p.Generation(), begun: &p.generation}
+	return &pageSource{key: l, cache: p.cache, read: r, generation: p.Generation(), latest: &p.generation}
 }
 
 // Publish makes v the current view and takes ownership of snap. If checkpoint is not 0, the view is
@@ -137,18 +137,18 @@ func (p *Publisher) Publish(v *View, snap kv.Snapshot, checkpoint uint64) {
 // PublishOverlay makes v the current view and lets it share the snapshot of the previous one. It
 // does nothing after Close.
 func (p *Publisher) PublishOverlay(v *View) {
-	if last := p.view.Load(); last != nil && last.Snapshot.share() {
+	if last := p.view.Load(); last != nil && last.Snapshot.tryRef() {
 		v.Snapshot = last.Snapshot
 		p.install(v, 0)
 	}
 }
 
 func (p *Publisher) install(v *View, checkpoint uint64) {
-	v.views, v.Shard, v.generation = p, p.shard, p.Generation()
+	v.publisher, v.Shard, v.generation = p, p.shard, p.Generation()
 	v.refs.Store(1)
 	if checkpoint != 0 {
 		v.refs.Add(1)
-		p.Checkpoint.keep(checkpoint, v)
+		p.Checkpoint.pin(checkpoint, v)
 	}
 	if old := p.view.Swap(v); old != nil {
 		old.Release()
@@ -163,7 +163,7 @@ func (p *Publisher) install(v *View, checkpoint uint64) {
 func (p *Publisher) Close() {
 	p.closed.Store(true)
 	p.dropView()
-	p.Checkpoint.drop()
+	p.Checkpoint.release()
 	p.Notify()
 }
 
@@ -186,21 +186,21 @@ const NoSlot = graph.NumSlots
 
 // withhold makes reads of slots from at on wait. It ends with NoSlot.
 func (p *Publisher) BlockReadsFrom(at graph.Slot) {
-	p.withheld.Store(uint32(at))
+	p.blockedFrom.Store(uint32(at))
 	if at == NoSlot {
-		p.moved.Notify()
+		p.changed.Notify()
 	}
 }
 
 // atHand waits until reads of a slot are not withheld.
 func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
-	for uint32(slot) >= p.withheld.Load() {
-		moved := p.moved.Changed()
-		if uint32(slot) < p.withheld.Load() {
+	for uint32(slot) >= p.blockedFrom.Load() {
+		changed := p.changed.Changed()
+		if uint32(slot) < p.blockedFrom.Load() {
 			break
 		}
 		select {
-		case <-moved:
+		case <-changed:
 		case <-ctx.Done():
 			return fmt.Errorf("shard %d: waiting for its split: %w", p.shard, ctx.Err())
 		}

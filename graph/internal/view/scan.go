@@ -23,7 +23,7 @@ type StoredRow struct {
 }
 
 // Scan calls do for each list and counter row of the view's shard, in key order.
-func (v *View) Scan(ctx context.Context, do func(*StoredRow) error) error {
+func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 	it, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (v *View) Scan(ctx context.Context, do func(*StoredRow) error) error {
 		default:
 			ok = it.Next()
 		}
-		if err := do(&row); err != nil {
+		if err := fn(&row); err != nil {
 			return err
 		}
 	}
@@ -80,7 +80,7 @@ func (r *StoredRow) ConsumeList(it kv.Iterator) bool {
 }
 
 // ForEachEdge calls do with the edges of a list.
-func ForEachEdge(ctx context.Context, list *edgelist.List, do func(*edgelist.Edge) error) error {
+func ForEachEdge(ctx context.Context, list *edgelist.List, fn func(*edgelist.Edge) error) error {
 	it := list.Iter(edgelist.Query{Order: edgelist.ByID})
 	for n := 0; it.Next(); n++ {
 		if n%1024 == 0 {
@@ -89,7 +89,7 @@ func ForEachEdge(ctx context.Context, list *edgelist.List, do func(*edgelist.Edg
 			}
 		}
 		e := it.Edge()
-		if err := do(&e); err != nil {
+		if err := fn(&e); err != nil {
 			return err
 		}
 	}

@@ -20,9 +20,9 @@ import (
 // end. The machine publishes one after each cut; readers hold it while they
 // read, and the last to let go closes its snapshot.
 type View struct {
-	views    *Publisher
-	Shard    uint32
-	Snapshot *snapshot
+	publisher *Publisher
+	Shard     uint32
+	Snapshot  *snapshot
 	// Overlay are the counters that the snapshot does not show as they are, under number; nil:
 	// none. All else is in it, but for the change log: see member.settled.
 	Overlay        *counter.Overlay
@@ -60,28 +60,28 @@ type View struct {
 // snapshot is one of the store, which views have in common between two cuts.
 type snapshot struct {
 	kv.Snapshot
-	views atomic.Int64
+	refs atomic.Int64
 }
 
-func newSnapshot(of kv.Snapshot) *snapshot {
-	s := &snapshot{Snapshot: of}
-	s.views.Store(1)
+func newSnapshot(snap kv.Snapshot) *snapshot {
+	s := &snapshot{Snapshot: snap}
+	s.refs.Store(1)
 	return s
 }
 
-// share takes the snapshot for another view; false: it is closed.
-func (s *snapshot) share() bool { return acquired(&s.views) }
+// tryRef takes the snapshot for another view; false: it is closed.
+func (s *snapshot) tryRef() bool { return tryRef(&s.refs) }
 
 // Close lets go of the snapshot for one view.
 func (s *snapshot) Close() error {
-	if s.views.Add(-1) > 0 {
+	if s.refs.Add(-1) > 0 {
 		return nil
 	}
 	return s.Snapshot.Close()
 }
 
-// acquired adds one to references, unless the last is gone.
-func acquired(refs *atomic.Int64) bool {
+// tryRef adds one to references, unless the last is gone.
+func tryRef(refs *atomic.Int64) bool {
 	for n := refs.Load(); n > 0; n = refs.Load() {
 		if refs.CompareAndSwap(n, n+1) {
 			return true
@@ -98,29 +98,29 @@ func (p *Publisher) Acquire() (*View, error) {
 		if v == nil {
 			return nil, kv.ErrStopped
 		}
-		if acquired(&v.refs) {
+		if tryRef(&v.refs) {
 			return v, nil
 		}
 	}
 }
 
 // acquireAt returns a view at or past f, and waits for it up to the given time.
-func (p *Publisher) AcquireAt(ctx context.Context, patience time.Duration, f Freshness) (*View, error) {
-	v, err := p.acquireIf(f)
+func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Freshness) (*View, error) {
+	v, err := p.acquireIfFresh(f)
 	if v != nil || err != nil {
 		return v, err
 	}
 	ctx, step := calltrace.Start(ctx, "newer state")
 	defer step.End()
-	timeout := time.NewTimer(patience)
+	timeout := time.NewTimer(maxWait)
 	defer timeout.Stop()
 	for {
-		moved := p.moved.Changed()
-		if v, err := p.acquireIf(f); v != nil || err != nil {
+		changed := p.changed.Changed()
+		if v, err := p.acquireIfFresh(f); v != nil || err != nil {
 			return v, err
 		}
 		select {
-		case <-moved:
+		case <-changed:
 		case <-ctx.Done():
 			return nil, fmt.Errorf("shard %d: waiting for position %d: %w", p.shard, f.Pos, ctx.Err())
 		case <-timeout.C:
@@ -129,9 +129,9 @@ func (p *Publisher) AcquireAt(ctx context.Context, patience time.Duration, f Fre
 	}
 }
 
-// acquireIf returns the newest view if it is at or past f, else nil. Deliveries
+// acquireIfFresh returns the newest view if it is at or past f, else nil. Deliveries
 // are looked at first: they are told after the view that holds them is out.
-func (p *Publisher) acquireIf(f Freshness) (*View, error) {
+func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
 	if !p.HasReceived(f.Incoming) {
 		return nil, nil
 	}
@@ -171,7 +171,7 @@ func (v *View) Release() {
 // Validate fails where the state under the view was replaced while it was read: rows vanish from
 // snapshots then (RULES A6), and what was read means nothing.
 func (v *View) Validate() error {
-	if v.views.closed.Load() || !pagecache.SameEpoch(v.generation, v.views.Generation()) {
+	if v.publisher.closed.Load() || !pagecache.SameEpoch(v.generation, v.publisher.Generation()) {
 		return fmt.Errorf("shard %d was sent the state of another replica meanwhile: %w", v.Shard, graph.ErrReplicaBehind)
 	}
 	return nil
@@ -182,52 +182,52 @@ func (v *View) ListError(err error, l graph.ListKey) error {
 	if err == nil {
 		return nil
 	}
-	if gone := v.Validate(); gone != nil {
-		return gone
+	if replaced := v.Validate(); replaced != nil {
+		return replaced
 	}
-	return v.views.listError(err, l)
+	return v.publisher.listError(err, l)
 }
 
 // List opens an edge list as the view shows it.
 func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
-	list, err := edgelist.Open(&pageSource{key: l, cache: v.views.cache, read: v.Snapshot, cut: v.generation, begun: &v.views.generation})
+	list, err := edgelist.Open(&pageSource{key: l, cache: v.publisher.cache, read: v.Snapshot, generation: v.generation, latest: &v.publisher.generation})
 	if err != nil {
 		return nil, v.ListError(err, l)
 	}
-	v.views.activity.longest.note(l, list.Count())
+	v.publisher.activity.longest.observe(l, list.Count())
 	return list, nil
 }
 
 // pageSource reads the pages of one list through the cache.
 type pageSource struct {
-	key   graph.ListKey
-	cache *pagecache.Cache
-	read  kv.Reader
-	cut   uint64
-	begun *atomic.Uint64
-	buf   [codec.HeadSize + codec.PageSuffix]byte
+	key        graph.ListKey
+	cache      *pagecache.Cache
+	read       kv.Reader
+	generation uint64
+	latest     *atomic.Uint64
+	buf        [codec.HeadSize + codec.PageSuffix]byte
 }
 
 // Page implements edgelist.Source.
 func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	k := pagecache.MakeKey(&s.key, id)
-	if page, known := s.cache.Get(k, s.cut); known {
+	if page, known := s.cache.Get(k, s.generation); known {
 		return page, nil
 	}
 	page, err := codec.ReadPage(s.read, codec.AppendPageKey(s.buf[:0], s.key, id))
 	if err != nil {
 		return nil, err
 	}
-	s.cache.Fill(k, page, s.cut, s.begun)
+	s.cache.Fill(k, page, s.generation, s.latest)
 	return page, nil
 }
 
 // Publisher returns the publisher of the view.
-func (v *View) Publisher() *Publisher { return v.views }
+func (v *View) Publisher() *Publisher { return v.publisher }
 
 // NextBackfill returns the step that follows what the view shows, which sends the sums of
 // at most so many vertices and looks at so many; false: there is none.
-func (v *View) NextBackfill(maxOwned, maxWalked int) (s codec.BackfillStep, ok bool, err error) {
+func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok bool, err error) {
 	if len(v.Backfills) == 0 || v.Descriptor == nil {
 		return s, false, nil
 	}
@@ -244,12 +244,12 @@ func (v *View) NextBackfill(maxOwned, maxWalked int) (s codec.BackfillStep, ok b
 	}
 	defer it.Close()
 	w := codec.VertexScanner{Iter: it, Type: def}
-	owned, walked := 0, 0
+	sums, scanned := 0, 0
 	for ok := w.SeekAfter(from); ok; ok = w.Next() {
 		if w.HasInEdges {
-			owned++
+			sums++
 		}
-		if walked++; owned == maxOwned || walked == maxWalked {
+		if scanned++; sums == maxSums || scanned == maxScanned {
 			s.To = codec.PrefixOf(w.Vertex)
 			break
 		}
@@ -283,7 +283,7 @@ func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
 	}
 	row, err := counter.ParseRow(b)
 	if err != nil {
-		return out, v.views.Fail(fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err))
+		return out, v.publisher.Fail(fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err))
 	}
 	got := row.Get(ref.Field, v.Now)
 	out.Value, out.Exists, out.ExpireAt = got.Value, got.Exists, got.ExpireAt
@@ -304,7 +304,7 @@ func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	}
 	mk, err := codec.DecodeMark(row)
 	if err != nil {
-		err = v.views.Fail(fmt.Errorf("shard %d: mark of vertex %v: %w", v.Shard, x, err))
+		err = v.publisher.Fail(fmt.Errorf("shard %d: mark of vertex %v: %w", v.Shard, x, err))
 	}
 	return mk, err
 }

@@ -42,7 +42,7 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	if err != nil {
 		return err
 	}
-	q.Form = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
+	q.Convert = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 	ctx := stream.Context()
 	token := q.Token
 	err = s.backend.Watch(ctx, q, func(w watch.Batch) error {
@@ -152,17 +152,17 @@ func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
 func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Batch) error {
 	for {
 		size, n := 0, 0
-		for ; n < len(w.Forms) && n < watchMessageChanges && size <= watchMessageBytes; n++ {
-			size += len(w.Forms[n].(encodedChange))
+		for ; n < len(w.Converted) && n < watchMessageChanges && size <= watchMessageBytes; n++ {
+			size += len(w.Converted[n].(encodedChange))
 		}
 		changes := make([]byte, 0, size)
-		for _, f := range w.Forms[:n] {
+		for _, f := range w.Converted[:n] {
 			changes = append(changes, f.(encodedChange)...)
 		}
-		w.Forms = w.Forms[n:]
+		w.Converted = w.Converted[n:]
 		m := new(pb.WatchResponse)
 		m.ProtoReflect().SetUnknown(changes)
-		if len(w.Forms) == 0 {
+		if len(w.Converted) == 0 {
 			m.ResumeToken = w.Token
 			return stream.Send(m)
 		}
@@ -178,7 +178,7 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	}
 	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot()), Position: c.Position}
 	if c.Kind == graph.CounterChanged {
-		out.Counter, out.Value, out.Deleted, out.Expires = sc.encodeCounter(c.Counter), c.Value, c.Gone, c.Expires
+		out.Counter, out.Value, out.Deleted, out.Expires = sc.encodeCounter(c.Counter), c.Value, c.Deleted, c.Expires
 		return out, nil
 	}
 	props, err := graph.DecodeProps(c.Edge.Props)

@@ -14,7 +14,7 @@ type traverser interface {
 	// Traverse calls emit from one goroutine, in order of depth.
 	Traverse(
 		ctx context.Context, opts graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error,
-	) (query.TraverseEnd, error)
+	) (query.TraverseResult, error)
 }
 
 // traverseMessageVertices keeps a TraverseResponse well below 4 MiB even with the longest names.
@@ -87,18 +87,18 @@ func (sc schemaCodec) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 	return out
 }
 
-func encodeTraverseEnd(e query.TraverseEnd) *pb.TraverseEnd {
+func encodeTraverseEnd(e query.TraverseResult) *pb.TraverseEnd {
 	out := &pb.TraverseEnd{
 		Limit: int32(e.Query.Limit), MaxEdges: int32(e.Query.MaxEdges), EdgesRead: uint64(e.Edges), Token: e.Token,
 	}
 	for _, st := range e.Query.Steps {
 		out.StepLimits = append(out.StepLimits, int32(st.Limit))
 	}
-	by := map[query.CutBy]pb.TraverseTruncation_Limit{
-		query.CutByStep: pb.TraverseTruncation_STEP_LIMIT, query.CutByLimit: pb.TraverseTruncation_VERTICES,
-		query.CutByMaxEdges: pb.TraverseTruncation_MAX_EDGES,
+	by := map[query.LimitKind]pb.TraverseTruncation_Limit{
+		query.StepLimit: pb.TraverseTruncation_STEP_LIMIT, query.VertexLimit: pb.TraverseTruncation_VERTICES,
+		query.EdgeLimit: pb.TraverseTruncation_MAX_EDGES,
 	}
-	for _, c := range e.Cuts {
+	for _, c := range e.Truncations {
 		out.Truncations = append(out.Truncations, &pb.TraverseTruncation{
 			Limit: by[c.By], Depth: uint32(c.Depth), Vertices: uint32(c.Vertices),
 		})

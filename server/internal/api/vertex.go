@@ -61,7 +61,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 			resp.Vertices = append(resp.Vertices, sc.encodeVertexJob(j))
 		}
 		for _, b := range shard.Backfills {
-			remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.Share
+			remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.SlotFraction
 		}
 	}
 	order := slices.SortedFunc(maps.Keys(remaining), func(a, b graph.Backfill) int {
@@ -77,7 +77,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 func (sc schemaCodec) encodeVertexJob(j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
 		Vertex: &pb.Vertex{Type: sc.VertexTypeName(j.Vertex.Type), Id: j.Vertex.ID},
-		State:  encodeVertexState(j.State), StartTime: j.Began, Total: j.Total, Done: j.Done,
+		State:  encodeVertexState(j.State), StartTime: j.StartTime, Total: j.Total, Done: j.Done,
 	}
 }
 

@@ -143,7 +143,7 @@ func (b *batch) write(ctx context.Context, backend Backend, s *graph.Session, fr
 			continue
 		}
 		b.results[i] = res[i-from]
-		s.Edited(&b.edits[i].Counter, &b.results[i])
+		s.ObserveEdit(&b.edits[i].Counter, &b.results[i])
 	}
 }
 
@@ -170,6 +170,6 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 		}}
 	}
 	if err == nil {
-		s.Read(token)
+		s.ObserveRead(token)
 	}
 }

@@ -163,8 +163,8 @@ func planSet(p *planner, args [][]byte) {
 		case equalFold(a, "GET"):
 			get = true
 		case equalFold(a, "KEEPTTL") && unit == "":
-			e.Keep = true
-		case isCompatibleUnit(a, unit) && !e.Keep && i+1 < len(args):
+			e.KeepExpiry = true
+		case isCompatibleUnit(a, unit) && !e.KeepExpiry && i+1 < len(args):
 			unit, amount = lower(a), args[i+1]
 			i++
 		default:

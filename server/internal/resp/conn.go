@@ -230,7 +230,7 @@ func (c *conn) processBatch(args [][]byte) error {
 		return c.flush()
 	}
 	c.batch = c.server.getBatch(backend.Schema())
-	if c.session == nil || !c.session.Of(backend.Timeline()) { // a restore invalidates earlier positions
+	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // a restore invalidates earlier positions
 		c.session = graph.NewSession(backend.Timeline())
 	}
 	decodeErr := c.planBatch(args)

@@ -85,7 +85,7 @@ func (s *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 			bounds = counter.Bounds{Min: def.Min, Max: def.Max, HasMin: def.Min != math.MinInt64, HasMax: def.Max != math.MaxInt64}
 		}
 		r, err := s.state.Edit(counter.Edit{
-			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.Keep,
+			Ref: refOf(e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry,
 		}, counter.Clock{Now: now, Elapsed: now})
 		if err != nil {
 			return nil, err
