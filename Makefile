@@ -1,4 +1,4 @@
-# `make` lists the targets. What each one needs and costs: docs/development.md.
+# Run `make` to list the targets. docs/development.md describes them.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -12,15 +12,13 @@ BUF         := github.com/bufbuild/buf/cmd/buf@v1.57.2
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS := -X main.version=$(VERSION)
 
-# Everything but the race detector compiles in one way, so that the binaries, the
-# linters and the tests that build a server share what the build cache holds.
+# All builds without the race detector use the same flags, so that they share the build cache.
 PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false)'
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 
-# Folders with Go code, in the order of the layers: what the rest stands on is
-# tested first, but for cmd/lianad: its tests wait on real processes and take about
-# as long as all others. cmd/arch checks the sources and needs no race detector.
+# Packages are tested from the lowest layer up. cmd/lianad starts first because its tests take the
+# longest. cmd/arch only reads the sources, so it does not need the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs -name node_modules -prune -o -name '*.go' -print)
 TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
@@ -28,10 +26,10 @@ TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 # These black-box tests take minutes with the race detector, so only test-long enables it for them.
 SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete)$$
 
-# What `make dist` builds for, as GOOS-GOARCH.
+# Platforms of `make dist`, as GOOS-GOARCH.
 PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
 
-# What may be set from outside.
+# These variables can be set on the command line.
 DATA_DIR    ?= ./liana-data
 RUN_FLAGS   ?=
 TEST_FLAGS  ?=
@@ -53,12 +51,12 @@ build: ## Build bin/lianad, bin/liana and bin/lianabench
 	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/lianad ./cmd/liana ./cmd/lianabench
 
 .PHONY: run
-run: build ## Build and start a server of one node (DATA_DIR, RUN_FLAGS)
+run: build ## Build and start a single-node server (DATA_DIR, RUN_FLAGS)
 	@echo
 	@echo 'Liana keeps its data in $(DATA_DIR); Ctrl-C stops it. When it says "liana ready", try in a second terminal:'
 	@echo '  bin/liana edge add user:42 like note:7'
 	@echo '  bin/liana demo'
-	@echo 'The README goes on from there.'
+	@echo 'See the README for more.'
 	@echo
 	@exec bin/lianad start --data-dir $(DATA_DIR) $(RUN_FLAGS)
 
@@ -82,12 +80,12 @@ cluster: build ## Build and start three nodes on this machine (DATA_DIR)
 	wait
 
 .PHONY: dist
-dist: ## Build archives for release in dist/, the same bytes on any machine (VERSION)
+dist: ## Build reproducible release archives in dist/ (VERSION)
 	@rm -rf dist && mkdir -p dist
 	@.ci/dist '$(VERSION)' $(PLATFORMS)
 
 .PHONY: clean
-clean: ## Remove what was built and measured (never a data directory)
+clean: ## Remove binaries and benchmark results (never a data directory)
 	rm -rf bin bench-out dist
 
 ##@ Tests
@@ -116,7 +114,7 @@ test-long: build ## Run the long tests, then each fuzz target for FUZZTIME
 	.ci/fuzz $(FUZZTIME)
 
 .PHONY: tour
-tour: build ## Run the commands of README, api.md, clients.md and resp.md
+tour: build ## Run the commands in the README and the guides
 	@.ci/deps
 	LIANA_TOUR=1 $(PLAIN) go test -count 1 -run TestTours $(TEST_FLAGS) ./cmd/arch
 
@@ -140,7 +138,7 @@ lint: fmt-check vet staticcheck ## Check format, go vet, staticcheck, layers and
 	$(PLAIN) go test ./cmd/arch
 
 .PHONY: fmt-check
-fmt-check: ## Name the Go files that gofmt would change
+fmt-check: ## List the Go files that gofmt would change
 	@unformatted=$$(gofmt -l $(GO_FILES)); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
 
@@ -166,5 +164,5 @@ proto: ## Regenerate the Go code of proto/ with pinned tools
 	cd proto && $(PLAIN) go run $(BUF) generate && $(PLAIN) go run $(BUF) generate --template buf.gen.web.yaml
 
 .PHONY: proto-check
-proto-check: ## Check that the generated code is what the .proto files say
+proto-check: ## Check that the generated code matches the .proto files
 	@$(PLAIN) .ci/proto-check $(BUF)

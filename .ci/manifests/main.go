@@ -1,6 +1,5 @@
-// Command manifests checks the files of docs/deploy against the definitions of those who read
-// them: the types of Kubernetes, the schema of compose files, the instructions of Dockerfiles.
-// It is a module of its own, so that Liana does not depend on theirs.
+// Command manifests validates the Kubernetes, Compose and Docker files in docs/deploy with the
+// parsers of those projects. It is a separate module, so that Liana does not depend on them.
 package main
 
 import (
@@ -47,7 +46,7 @@ func checked(file string, check func(file string, text []byte) error) error {
 	return nil
 }
 
-// kubernetes fails for an object with a field that its type does not have, or one twice.
+// kubernetes rejects objects with unknown or duplicate fields.
 func kubernetes(_ string, text []byte) error {
 	for i, part := range bytes.Split(text, []byte("\n---\n")) {
 		var head struct {
@@ -64,7 +63,7 @@ func kubernetes(_ string, text []byte) error {
 		name := head.APIVersion + " " + head.Kind
 		object := kinds[name]
 		if object == nil {
-			return fmt.Errorf("object %d: %q is no kind that is known here", i+1, name)
+			return fmt.Errorf("object %d: unsupported kind %q", i+1, name)
 		}
 		if err := yaml.UnmarshalStrict(part, object); err != nil {
 			return fmt.Errorf("object %d, %s: %w", i+1, name, err)

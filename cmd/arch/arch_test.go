@@ -19,81 +19,175 @@ const (
 	root   = "../.."
 )
 
-// layer is one package and what it may import. A name that ends in "/..." means
-// the package and all below it, "..." every package but other commands.
+// layer lists the packages of this module that a package may import. A pattern that ends in "/..."
+// includes all sub-packages.
 type layer struct {
-	pkg     string   // within the module
-	imports []string // within the module, not counting tests
+	pkg     string
+	imports []string // Tests may import any package.
 }
 
-// layers is the import table, from the bottom up. Every package of the module
-// has a row, and every row a package.
+// layers is the import table, from the lowest layer up. It must cover every package.
 var layers = []layer{
 	{"edgelist", nil},
 	{"kv", nil},
 	{"kv/localpath", nil},
-	{"kv/kvtest", []string{"kv"}},
-	{"kv/pebblekv", []string{"kv"}},
-	{"kv/shard", []string{"kv"}},
+	{"kv/shard/internal/golden", nil},
 	{"kv/counter", []string{"kv"}},
 	{"kv/datadir", []string{"kv"}},
-	{"kv/backup", []string{"kv", "kv/datadir"}},
-	{"kv/catalog", []string{"kv", "kv/shard"}},
-	{"graph/calltrace", nil},
+	{"kv/kvtest", []string{"kv"}},
+	{"kv/shard/internal/ids", []string{"kv"}},
+	{"kv/statemachine", []string{"kv"}},
+	{"kv/wire", []string{"kv"}},
+	{"kv/backup", []string{"kv", "kv/datadir", "kv/wire"}},
+	{"kv/catalog", []string{"kv", "kv/statemachine", "kv/wire"}},
+	{"kv/pebblekv", []string{"kv", "kv/wire"}},
+	{"kv/shard/internal/diskmon", []string{"kv/shard/internal/ids"}},
+	{"kv/shard/internal/raftlog", []string{"kv", "kv/shard/internal/ids", "kv/wire"}},
+	{"kv/shard/internal/stablestore", []string{"kv", "kv/wire"}},
+	{"kv/shard/internal/transport", []string{"kv", "kv/shard/internal/ids", "kv/wire"}},
+	{"kv/shard/internal/snapshot", []string{"kv", "kv/shard/internal/raftlog", "kv/wire"}},
+	{"kv/shard/internal/override", []string{
+		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/ids", "kv/shard/internal/raftlog",
+		"kv/shard/internal/snapshot", "kv/shard/internal/stablestore", "kv/shard/internal/transport",
+	}},
+	{"kv/shard", []string{
+		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/ids", "kv/shard/internal/override",
+		"kv/shard/internal/raftlog", "kv/shard/internal/snapshot", "kv/shard/internal/stablestore",
+		"kv/shard/internal/transport", "kv/statemachine", "kv/wire",
+	}},
 	{"graph/admission", nil},
-	{"graph", []string{"graph/admission", "graph/calltrace", "edgelist", "kv", "kv/shard", "kv/counter", "kv/backup"}},
-	{"cache", nil},
+	{"graph/calltrace", nil},
+	{"graph/internal/wait", nil},
+	{"graph/background", []string{"graph/internal/wait"}},
+	{"graph", []string{"edgelist", "kv", "kv/counter", "kv/wire"}},
+	{"graph/internal/codec", []string{"edgelist", "graph", "kv", "kv/backup", "kv/counter", "kv/wire"}},
+	{"graph/internal/pagecache", []string{"edgelist", "graph"}},
+	{"graph/query", []string{"edgelist", "graph"}},
+	{"graph/internal/view", []string{
+		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/internal/codec",
+		"graph/internal/pagecache", "graph/internal/wait", "kv", "kv/counter",
+	}},
+	{"graph/watch", []string{"graph", "graph/internal/codec", "graph/internal/wait", "kv", "kv/wire"}},
+	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
+	{"graph/internal/state", []string{
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/view", "kv",
+		"kv/backup", "kv/counter", "kv/statemachine", "kv/wire",
+	}},
+	{"graph/router", []string{
+		"edgelist", "graph", "graph/admission", "graph/calltrace", "graph/query", "graph/watch", "kv",
+	}},
+	{"graph/check", []string{
+		"edgelist", "graph", "graph/background", "graph/internal/codec", "graph/internal/outbox",
+		"graph/internal/pagecache", "graph/internal/state", "graph/internal/view", "graph/internal/wait", "kv",
+		"kv/counter", "kv/shard", "kv/statemachine",
+	}},
+	{"graph/internal/graphtest", []string{
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
+		"graph/internal/state", "graph/internal/view", "kv", "kv/statemachine",
+	}},
+	{"graph/archive", []string{
+		"edgelist", "graph", "graph/check", "graph/internal/codec", "graph/internal/outbox",
+		"graph/internal/pagecache", "graph/internal/state", "graph/internal/wait", "kv", "kv/shard",
+		"kv/statemachine",
+	}},
+	{"graph/store", []string{
+		"edgelist", "graph", "graph/calltrace", "graph/check", "graph/internal/codec", "graph/internal/outbox",
+		"graph/internal/pagecache", "graph/internal/state", "graph/internal/view", "graph/internal/wait", "kv",
+		"kv/backup", "kv/counter", "kv/shard",
+	}},
+	{"graph/storetest", []string{
+		"edgelist", "graph", "graph/check", "graph/internal/graphtest", "graph/router", "graph/store", "kv",
+		"kv/pebblekv", "kv/shard",
+	}},
 	{"cache/redislimit", nil},
-	{"cache/cachetest", []string{"cache"}},
-	{"cache/rediscache", []string{"cache"}},
+	{"cache", []string{"graph"}},
+	{"cache/cachetest", []string{"cache", "graph"}},
+	{"cache/rediscache", []string{"cache", "graph"}},
 	{"proto/liana/v1", nil},
 	{"proto/peer/v1", []string{"proto/liana/v1"}},
+	{"server/auth", nil},
+	{"server/freeport", nil},
+	{"server/internal/connlimit", nil},
+	{"server/internal/inproc", nil},
+	{"server/testenv", nil},
+	{"server/internal/activity", []string{"proto/liana/v1"}},
+	{"server/internal/reclaim", []string{"kv"}},
+	{"server/internal/tracing", []string{"graph/calltrace"}},
 	{"server/internal/web/gateway", []string{"proto/liana/v1"}},
 	{"server/internal/web", []string{"proto/liana/v1", "server/internal/web/gateway"}},
-	{"server/auth", nil},
-	{"server/internal/connlimit", nil},
-	{"server/freeport", nil},
-	{"server/testenv", nil},
-	{"server/internal/tracing", []string{"graph/calltrace"}},
-	{"server/internal/activity", []string{"proto/liana/v1"}},
 	{"server/health", []string{"graph", "proto/liana/v1"}},
 	{"server/internal/console", []string{"graph", "proto/liana/v1"}},
-	{"server", []string{"edgelist", "kv", "kv/shard", "kv/counter", "graph", "graph/admission", "graph/calltrace", "cache", "proto/...", "server/internal/tracing", "server/auth", "server/internal/resp", "server/internal/web", "server/internal/activity", "server/health", "server/internal/console", "server/internal/connlimit"}},
+	{"server/internal/diskspace", []string{"graph"}},
 	{"server/internal/resp", []string{"graph", "kv/counter", "server/auth", "server/internal/connlimit"}},
-	{"server/peer", []string{"edgelist", "kv", "kv/shard", "kv/counter", "kv/backup", "graph", "graph/calltrace", "proto/...", "server/internal/connlimit"}},
-	{"server/internal/reclaim", []string{"kv"}},
-	{"server/sink", []string{"graph", "server/health"}},
-	{"server/tiers", []string{"edgelist", "graph", "graph/calltrace", "cache", "cache/rediscache", "proto/...", "server", "server/peer"}},
-	{"server/cluster", []string{"kv", "kv/shard", "kv/catalog", "kv/backup", "graph", "proto/...", "server", "server/auth", "server/health", "server/peer"}},
+	{"server/sink", []string{"graph", "graph/watch", "server/health"}},
+	{"server/internal/backend", []string{
+		"graph", "graph/check", "graph/store", "proto/liana/v1", "server/auth", "server/health",
+	}},
+	{"server/peer", []string{
+		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/check", "graph/router", "graph/store",
+		"kv", "kv/backup", "kv/counter", "kv/shard", "proto/liana/v1", "proto/peer/v1",
+		"server/internal/connlimit",
+	}},
+	{"server/cluster/internal/clusterbackup", []string{
+		"graph", "graph/store", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/peer",
+	}},
+	{"server/cluster/internal/clustercheck", []string{
+		"graph", "graph/background", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",
+	}},
+	{"server/internal/rpcerr", []string{
+		"edgelist", "graph", "graph/admission", "kv", "kv/shard", "server/auth", "server/internal/backend",
+		"server/internal/resp",
+	}},
+	{"server/tiers", []string{
+		"cache", "cache/rediscache", "edgelist", "graph", "graph/calltrace", "graph/router", "graph/store",
+		"proto/liana/v1", "proto/peer/v1", "server/internal/backend", "server/peer",
+	}},
+	{"server/cluster", []string{
+		"graph", "kv", "kv/catalog", "kv/shard", "proto/liana/v1", "proto/peer/v1", "server/auth",
+		"server/cluster/internal/clusterbackup", "server/cluster/internal/clustercheck", "server/health",
+		"server/internal/backend", "server/internal/diskspace", "server/peer",
+	}},
+	{"server/internal/api", []string{
+		"edgelist", "graph", "graph/check", "graph/query", "graph/store", "graph/watch", "kv", "proto/liana/v1",
+		"server/auth", "server/health", "server/internal/activity", "server/internal/backend",
+		"server/internal/rpcerr",
+	}},
+	{"server", []string{
+		"graph", "graph/admission", "graph/calltrace", "graph/store", "kv", "kv/shard", "proto/liana/v1",
+		"server/auth", "server/health", "server/internal/activity", "server/internal/api",
+		"server/internal/backend", "server/internal/connlimit", "server/internal/console",
+		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",
+		"server/internal/tracing", "server/internal/web",
+	}},
 	{"docs/examples/go", []string{"proto/liana/v1"}},
 	{"cmd/arch", nil},
+	{"server/node/...", []string{"..."}},
 	{"cmd/lianad/...", []string{"..."}},
 	{"cmd/liana/...", []string{"..."}},
 	{"cmd/lianabench/...", []string{"..."}},
 }
 
-// owner says who may import a third-party module. testsOf may do so in their
-// tests only.
+// owner lists the packages that may import a third-party module. Those in testsOf may do so only in
+// tests.
 type owner struct {
 	path    string // import path prefix
 	pkgs    []string
 	testsOf []string
 }
 
-// owners lists every third-party module that the module may import directly. A
-// new dependency needs a row here, and so somebody who answers for it.
+// owners lists every third-party module that may be imported directly.
 var owners = []owner{
 	{"github.com/cockroachdb/pebble/v2", []string{"kv/pebblekv"}, nil},
-	{"github.com/hashicorp/raft", []string{"kv/shard"}, nil},
-	{"github.com/hashicorp/raft-boltdb/v2", []string{"kv/shard"}, nil},
-	{"github.com/hashicorp/go-hclog", []string{"kv/shard"}, nil},
-	{"github.com/hashicorp/go-metrics", []string{"kv/shard"}, nil},
-	{"go.etcd.io/bbolt", []string{"kv/shard"}, nil},
+	{"github.com/hashicorp/raft", []string{"kv/shard/..."}, nil},
+	{"github.com/hashicorp/raft-boltdb/v2", []string{"kv/shard/..."}, nil},
+	{"github.com/hashicorp/go-hclog", []string{"kv/shard/..."}, nil},
+	{"github.com/hashicorp/go-metrics", []string{"kv/shard/..."}, nil},
+	{"go.etcd.io/bbolt", []string{"kv/shard/..."}, nil},
 	{"github.com/klauspost/compress", []string{"kv/backup"}, nil},
-	{"github.com/redis/go-redis/v9", []string{"cache/rediscache", "server/sink", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, nil},
-	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/sqltable"}, []string{"cmd/liana"}},
-	{"github.com/go-sql-driver/mysql", []string{"cmd/liana/sqltable"}, []string{"cmd/liana"}},
-	{"github.com/parquet-go/parquet-go", []string{"cmd/liana"}, nil},
+	{"github.com/redis/go-redis/v9", []string{"server/node/...", "cache/rediscache", "server/sink", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, nil},
+	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
+	{"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
+	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},
 	{"github.com/prometheus/client_golang", []string{"server/..."}, []string{"cmd/lianad/..."}},
@@ -110,36 +204,44 @@ var owners = []owner{
 	{"github.com/google/btree", []string{"..."}, nil},
 	{"github.com/cespare/xxhash/v2", []string{"..."}, nil},
 	{"golang.org/x/sync", []string{"..."}, nil},
-	{"golang.org/x/time", []string{"server/auth"}, nil},
+	{"golang.org/x/time", []string{"..."}, nil},
 	{"golang.org/x/sys", []string{"..."}, nil},
 	{"go.uber.org/goleak", nil, []string{"..."}},
 	{"github.com/cockroachdb/datadriven", nil, []string{"..."}},
-	{"github.com/coder/websocket", nil, []string{"server/internal/console"}},
+	{"github.com/chromedp", nil, []string{"server/internal/console"}},
+	{"github.com/cenkalti/backoff/v5", []string{"..."}, nil},
+	{"github.com/dustin/go-humanize", []string{"server/internal/console", "cmd/..."}, nil},
+	{"github.com/prometheus/procfs", []string{"cmd/lianabench/..."}, nil},
+	{"github.com/sony/gobreaker/v2", []string{"cache/rediscache"}, nil},
+	{"github.com/swaggest/swgui", []string{"server/internal/web"}, nil},
 	{"github.com/anishathalye/porcupine", nil, []string{"..."}},
 }
 
-// unreachable names what a package must not pull in by any path.
+// unreachable lists the dependencies that a package must not have, even indirectly.
 var unreachable = []struct {
 	pkg     string
 	modules []string
 }{
 	{"edgelist", []string{"github.com/cockroachdb/pebble/v2", "github.com/hashicorp/raft", "google.golang.org/grpc", "google.golang.org/protobuf"}},
-	{"graph", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "google.golang.org/grpc", "google.golang.org/protobuf"}},
+	{"graph", []string{"github.com/hashicorp/raft", "net"}},
+	{"graph/internal/state", []string{"github.com/hashicorp/raft", "net", module + "/graph/internal/outbox"}},
+	{"graph/store", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "google.golang.org/grpc", "google.golang.org/protobuf"}},
 	{"server", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "server/internal/connlimit"}},
 	{"proto/liana/v1", []string{"github.com/grpc-ecosystem/grpc-gateway/v2"}}, // clients import it
 }
 
-// topLevel is what may lie at the top of the tree, beside dot-files.
+// topLevel lists the allowed entries of the repository root, except for hidden files.
 var topLevel = []string{
 	"cmd", "graph", "edgelist", "kv", "cache", "server", "proto", // the code
 	"docs", "LICENSE", "README.md", "Makefile", "go.mod", "go.sum",
-	"bin", "bench-out", "dist", "liana-data", // made here, never committed
+	"bin", "bench-out", "dist", "liana-data", // ignored by Git
 }
 
-// listed is what `go list -json` says about a package.
-type listed struct {
+// listedPackage is a package in the output of `go list -json`.
+type listedPackage struct {
 	ImportPath   string
 	Dir          string
+	Doc          string
 	Export       string
 	Standard     bool
 	GoFiles      []string
@@ -149,11 +251,11 @@ type listed struct {
 	XTestImports []string
 }
 
-func (p listed) name() string { return strings.TrimPrefix(p.ImportPath, module+"/") }
+func (p listedPackage) name() string { return strings.TrimPrefix(p.ImportPath, module+"/") }
 
 // goList runs `go list` over the whole module with the flags given.
-func goList(flags ...string) (map[string]listed, error) {
-	args := append([]string{"list", "-json=ImportPath,Dir,Export,Standard,GoFiles,Imports,Deps,TestImports,XTestImports"}, flags...)
+func goList(flags ...string) (map[string]listedPackage, error) {
+	args := append([]string{"list", "-json=ImportPath,Dir,Doc,Export,Standard,GoFiles,Imports,Deps,TestImports,XTestImports"}, flags...)
 	cmd := exec.Command("go", append(args, "./...")...)
 	cmd.Dir = root
 	var stderr bytes.Buffer
@@ -162,9 +264,9 @@ func goList(flags ...string) (map[string]listed, error) {
 	if err != nil {
 		return nil, errors.Join(err, errors.New(stderr.String()))
 	}
-	pkgs := map[string]listed{}
+	pkgs := map[string]listedPackage{}
 	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
-		var p listed
+		var p listedPackage
 		if err := dec.Decode(&p); err == io.EOF {
 			return pkgs, nil
 		} else if err != nil {
@@ -175,9 +277,9 @@ func goList(flags ...string) (map[string]listed, error) {
 }
 
 // modulePackages is the result of one `go list` that the tests share.
-var modulePackages = sync.OnceValues(func() (map[string]listed, error) { return goList() })
+var modulePackages = sync.OnceValues(func() (map[string]listedPackage, error) { return goList() })
 
-func listModule(t *testing.T) map[string]listed {
+func listModule(t *testing.T) map[string]listedPackage {
 	t.Helper()
 	pkgs, err := modulePackages()
 	if err != nil {
@@ -197,12 +299,12 @@ func matches(patterns []string, name string) bool {
 	})
 }
 
-// within reports whether path is base or lies below it.
+// within reports whether path is base or a descendant of it.
 func within(path, base string) bool {
 	return path == base || strings.HasPrefix(path, base+"/")
 }
 
-// ownerOf finds the row of a third-party import: the longest that covers it.
+// ownerOf returns the entry with the longest prefix of an import path.
 func ownerOf(path string) (owner, bool) {
 	var best owner
 	for _, o := range owners {
@@ -218,7 +320,7 @@ func isStandard(path string) bool {
 	return !strings.Contains(first, ".")
 }
 
-// layerOf finds the row of a package.
+// layerOf returns the first entry that matches a package.
 func layerOf(name string) (layer, bool) {
 	i := slices.IndexFunc(layers, func(l layer) bool { return matches([]string{l.pkg}, name) })
 	if i < 0 {
@@ -227,12 +329,12 @@ func layerOf(name string) (layer, bool) {
 	return layers[i], true
 }
 
-func TestEveryPackageHasItsRowAndEveryRowItsPackage(t *testing.T) {
+func TestImportTableIsComplete(t *testing.T) {
 	pkgs := listModule(t)
 	for _, l := range layers {
 		name := strings.TrimSuffix(l.pkg, "/...")
 		if _, ok := pkgs[name]; !ok {
-			t.Errorf("package %s has vanished: bring it back, or take its row and what DESIGN.md files say about it away", name)
+			t.Errorf("package %s does not exist; remove it from the import table", name)
 		}
 	}
 	for name := range pkgs {
@@ -254,9 +356,7 @@ func TestImportsFollowTheTable(t *testing.T) {
 	}
 }
 
-// checkImport judges one direct import of package name. Tests may use any
-// package of the module, so as to run against real engines; a command belongs to
-// nobody but itself.
+// checkImport checks one direct import. No package may import a part of another command.
 func checkImport(t *testing.T, name string, allowed []string, imp string, inTest bool) {
 	t.Helper()
 	if isStandard(imp) {
@@ -273,27 +373,27 @@ func checkImport(t *testing.T, name string, allowed []string, imp string, inTest
 	}
 	o, ok := ownerOf(imp)
 	if !ok {
-		t.Errorf("%s imports %s: no row in owners; is the dependency worth having?", name, imp)
+		t.Errorf("%s imports %s, which is not listed in owners", name, imp)
 		return
 	}
 	if !matches(o.pkgs, name) && !(inTest && matches(o.testsOf, name)) {
-		t.Errorf("%s imports %s (test: %v); that belongs to %v", name, imp, inTest, o.pkgs)
+		t.Errorf("%s imports %s (test: %v); only %v may import it", name, imp, inTest, o.pkgs)
 	}
 }
 
-// command is the first two parts of a package's name: cmd/liana of cmd/liana/x.
+// command returns the first two elements of a package path, such as cmd/liana.
 func command(name string) string {
 	parts := strings.SplitN(name, "/", 3)
 	return strings.Join(parts[:min(2, len(parts))], "/")
 }
 
-func TestDependenciesStayOutOfReach(t *testing.T) {
+func TestForbiddenIndirectDependencies(t *testing.T) {
 	pkgs := listModule(t)
 	for _, u := range unreachable {
 		for _, dep := range pkgs[u.pkg].Deps {
 			for _, m := range u.modules {
 				if within(dep, m) {
-					t.Errorf("%s reaches %s", u.pkg, dep)
+					t.Errorf("%s must not depend on %s", u.pkg, dep)
 				}
 			}
 		}
@@ -312,8 +412,7 @@ func TestTopLevelIsFixed(t *testing.T) {
 	}
 }
 
-// sourceFiles calls f with each file of the tree that people write, by its path
-// from the top. Generated code, test data and build output are left out.
+// sourceFiles calls f with each hand-written file. Paths are relative to the repository root.
 func sourceFiles(t *testing.T, f func(path string, content []byte)) {
 	t.Helper()
 	skipped := []string{".git", "bin", "bench-out", "liana-data", "testdata", "node_modules"}

@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"path"
 	"strings"
 	"testing"
@@ -14,19 +15,12 @@ import (
 const (
 	maxFileLines     = 600
 	maxFunctionLines = 70
+	maxPackageFiles  = 35
+	maxMethods       = 70
+	maxFields        = 35
 )
 
-// tooLong is the ratchet: functions over the limit, with their present length
-// and why they are so long. A row goes when its function is short enough; a
-// function that got shorter lowers its row. Rows are not added for comfort: a
-// long function is usually two.
-var tooLong = map[string]struct {
-	lines  int
-	reason string
-}{}
-
-// isTestCode reports whether a file is a test or belongs to a suite of them, such
-// as kv/kvtest.
+// isTestCode reports whether a file is a test or part of a test support package such as kv/kvtest.
 func isTestCode(file string) bool {
 	return strings.HasSuffix(file, "_test.go") || strings.HasSuffix(path.Dir(file), "test")
 }
@@ -37,13 +31,12 @@ func TestFilesAreShort(t *testing.T) {
 			return
 		}
 		if n := bytes.Count(content, []byte("\n")); n > maxFileLines {
-			t.Errorf("%s has %d lines, the limit is %d: split it by noun", file, n, maxFileLines)
+			t.Errorf("%s has %d lines, the limit is %d", file, n, maxFileLines)
 		}
 	})
 }
 
 func TestFunctionsAreShort(t *testing.T) {
-	found := map[string]bool{}
 	sourceFiles(t, func(file string, content []byte) {
 		if !strings.HasSuffix(file, ".go") || isTestCode(file) {
 			return
@@ -60,32 +53,14 @@ func TestFunctionsAreShort(t *testing.T) {
 				continue
 			}
 			lines := fset.Position(f.End()).Line - fset.Position(f.Pos()).Line + 1
-			name := file + ":" + functionName(f)
-			row, excused := tooLong[name]
-			found[name] = true
-			switch {
-			case excused && lines <= maxFunctionLines:
-				t.Errorf("%s is short enough now (%d lines): take its row away", name, lines)
-			case excused && lines < row.lines:
-				t.Errorf("%s has %d lines: lower its row from %d", name, lines, row.lines)
-			case excused && lines > row.lines:
-				t.Errorf("%s grew from %d to %d lines: it may only shrink", name, row.lines, lines)
-			case !excused && lines > maxFunctionLines:
-				t.Errorf("%s has %d lines, the limit is %d: split it", name, lines, maxFunctionLines)
+			if lines > maxFunctionLines {
+				t.Errorf("%s: %s has %d lines, the limit is %d", file, functionName(f), lines, maxFunctionLines)
 			}
 		}
 	})
-	for name, row := range tooLong {
-		if !found[name] {
-			t.Errorf("%s is gone: take its row away", name)
-		}
-		if row.reason == "" {
-			t.Errorf("%s has no reason", name)
-		}
-	}
 }
 
-// functionName is the name that a row of tooLong uses: Func, or Type.Method.
+// functionName returns "Func" or "Type.Method".
 func functionName(f *ast.FuncDecl) string {
 	if f.Recv == nil {
 		return f.Name.Name
@@ -101,4 +76,23 @@ func functionName(f *ast.FuncDecl) string {
 		recv = generic.X
 	}
 	return fmt.Sprintf("%s.%s", recv, f.Name.Name)
+}
+
+func TestPackagesAndTypesAreSmall(t *testing.T) {
+	for _, c := range typeCheck(t) {
+		if len(c.files) > maxPackageFiles {
+			t.Errorf("%s has %d files, the limit is %d", c.name, len(c.files), maxPackageFiles)
+		}
+		for _, obj := range c.info.Defs {
+			if _, ok := obj.(*types.TypeName); !ok {
+				continue
+			}
+			if named, ok := obj.Type().(*types.Named); ok && named.NumMethods() > maxMethods {
+				t.Errorf("%s has %d methods, the limit is %d", named, named.NumMethods(), maxMethods)
+			}
+			if s, ok := obj.Type().Underlying().(*types.Struct); ok && s.NumFields() > maxFields {
+				t.Errorf("%s has %d fields, the limit is %d", obj.Type(), s.NumFields(), maxFields)
+			}
+		}
+	}
 }

@@ -16,8 +16,8 @@ import (
 	"testing"
 )
 
-// checked is one package of the module, without its tests, with types.
-type checked struct {
+// typedPackage is a type-checked package without its tests.
+type typedPackage struct {
 	name  string
 	fset  *token.FileSet
 	files []*ast.File
@@ -26,15 +26,15 @@ type checked struct {
 	findings []string
 }
 
-// find records what is wrong with n.
-func (c *checked) find(n ast.Node, format string, args ...any) {
+// report records a violation at n.
+func (c *typedPackage) report(n ast.Node, format string, args ...any) {
 	p := c.fset.Position(n.Pos())
 	where := fmt.Sprintf("%s:%d: ", path.Join(c.name, filepath.Base(p.Filename)), p.Line)
 	c.findings = append(c.findings, where+fmt.Sprintf(format, args...))
 }
 
 // check runs every rule over the package.
-func (c *checked) check() []string {
+func (c *typedPackage) check() []string {
 	for _, file := range c.files {
 		c.checkUses(file)
 		c.checkDeclarations(file)
@@ -43,9 +43,8 @@ func (c *checked) check() []string {
 	return c.findings
 }
 
-// compiled lists the module and all that it stands on, with an importer of their
-// export data.
-func compiled(t *testing.T, fset *token.FileSet) (map[string]listed, types.Importer) {
+// compiled lists the module and its dependencies and returns an importer for their export data.
+func compiled(t *testing.T, fset *token.FileSet) (map[string]listedPackage, types.Importer) {
 	t.Helper()
 	pkgs, err := goList("-deps", "-export")
 	if err != nil {
@@ -59,12 +58,12 @@ func compiled(t *testing.T, fset *token.FileSet) (map[string]listed, types.Impor
 	return pkgs, importer.ForCompiler(fset, "gc", open)
 }
 
-// typeCheck loads every package that people write.
-func typeCheck(t *testing.T) []*checked {
+// typeCheck loads every hand-written package.
+func typeCheck(t *testing.T) []*typedPackage {
 	t.Helper()
 	fset := token.NewFileSet()
 	pkgs, imp := compiled(t, fset)
-	var all []*checked
+	var all []*typedPackage
 	for name, p := range pkgs {
 		if !within(p.ImportPath, module) || within(name, "proto") {
 			continue
@@ -73,7 +72,7 @@ func typeCheck(t *testing.T) []*checked {
 		for _, f := range p.GoFiles {
 			sources = append(sources, filepath.Join(p.Dir, f))
 		}
-		c, err := newChecked(name, fset, imp, sources)
+		c, err := newTypedPackage(name, fset, imp, sources)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,8 +81,8 @@ func typeCheck(t *testing.T) []*checked {
 	return all
 }
 
-func newChecked(name string, fset *token.FileSet, imp types.Importer, sources []string) (*checked, error) {
-	c := &checked{name: name, fset: fset, info: &types.Info{
+func newTypedPackage(name string, fset *token.FileSet, imp types.Importer, sources []string) (*typedPackage, error) {
+	c := &typedPackage{name: name, fset: fset, info: &types.Info{
 		Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{},
 	}}
 	for _, source := range sources {
@@ -98,9 +97,9 @@ func newChecked(name string, fset *token.FileSet, imp types.Importer, sources []
 	return c, err
 }
 
-// used is the name of a function or variable that an identifier stands for, with
-// its import path: "os.Exit". Methods and locals have none.
-func (c *checked) used(id *ast.Ident) string {
+// qualifiedName returns the qualified name that an identifier refers to, such as "os.Exit". It returns ""
+// for methods and local names.
+func (c *typedPackage) qualifiedName(id *ast.Ident) string {
 	obj := c.info.Uses[id]
 	if obj == nil {
 		return ""
@@ -114,10 +113,10 @@ func (c *checked) used(id *ast.Ident) string {
 	return obj.Pkg().Path() + "." + obj.Name()
 }
 
-// bans are the names that most of the code may not use, and what to do instead.
+// bans lists forbidden functions and their alternatives.
 var bans = []struct {
 	names   []string
-	applies func(file string) bool // by path from the top
+	applies func(file string) bool // file is relative to the repository root
 	instead string
 }{
 	{
@@ -127,7 +126,7 @@ var bans = []struct {
 	},
 	{
 		names:   []string{"log.Print", "log.Printf", "log.Println", "fmt.Print", "fmt.Printf", "fmt.Println", "log/slog.Default", "log/slog.SetDefault"},
-		applies: func(file string) bool { return !within(file, "docs") }, // examples show what they did
+		applies: func(file string) bool { return !within(file, "docs") }, // Examples print their results.
 		instead: "take a *slog.Logger or an io.Writer",
 	},
 	{
@@ -140,21 +139,18 @@ var bans = []struct {
 	},
 }
 
-// panics names the functions that end the process on purpose, and why.
+// panics lists the functions that may panic, with the reason.
 var panics = map[string]string{
-	"kv/pebblekv/events.go:events.Fatalf": "the engine calls it where it cannot go on, and relies on it not to return",
-	"kv/pebblekv/store.go:openDB":         "hands on a panic that it does not understand",
+	"kv/pebblekv/events.go:events.Fatalf": "Pebble calls it on a fatal error and requires that it does not return",
+	"kv/pebblekv/store.go:openDB":         "it rethrows panics that it does not recognize",
 }
 
-// isDeterministic reports whether a file belongs to a replicated state machine,
-// or to the pure code under it: same entries, same state, on every replica.
+// isDeterministic reports whether a file must produce the same state on every replica.
 func isDeterministic(file string) bool {
-	base := path.Base(file)
-	return within(file, "edgelist") || within(file, "kv/counter") ||
-		within(file, "graph") && (strings.HasPrefix(base, "machine") || strings.HasPrefix(base, "apply"))
+	return matches([]string{"edgelist", "kv/counter", "graph/internal/codec", "graph/internal/state"}, path.Dir(file))
 }
 
-func TestCodeKeepsTheRules(t *testing.T) {
+func TestSourceRules(t *testing.T) {
 	for _, c := range typeCheck(t) {
 		for _, finding := range c.check() {
 			t.Error(finding)
@@ -162,9 +158,9 @@ func TestCodeKeepsTheRules(t *testing.T) {
 	}
 }
 
-// checkUses looks for banned names, for panics that are no assertion, and in
-// deterministic files for randomness and the order of maps.
-func (c *checked) checkUses(file *ast.File) {
+// checkUses reports banned functions and panics that are not assertions. In deterministic files, it
+// also reports randomness and iteration over maps.
+func (c *typedPackage) checkUses(file *ast.File) {
 	name := path.Join(c.name, filepath.Base(c.fset.Position(file.Pos()).Filename))
 	function, sorted := "", map[*ast.RangeStmt]bool{}
 	ast.Inspect(file, func(n ast.Node) bool {
@@ -175,24 +171,23 @@ func (c *checked) checkUses(file *ast.File) {
 			c.checkName(n, name)
 		case *ast.CallExpr:
 			id, ok := n.Fun.(*ast.Ident)
-			if ok && c.used(id) == "panic" && !isAssertion(n) && panics[function] == "" {
-				c.find(n, `panic: return an error, or, for what only a bug can cause, panic("bug: …")`)
+			if ok && c.qualifiedName(id) == "panic" && !isAssertion(n) && panics[function] == "" {
+				c.report(n, `panic: return an error, or use panic("bug: …") for an assertion`)
 			}
 		case *ast.BlockStmt:
 			c.markSorted(n.List, sorted)
 		case *ast.RangeStmt:
 			_, overMap := c.info.Types[n.X].Type.Underlying().(*types.Map)
-			if overMap && isDeterministic(name) && !sorted[n] && !c.remarked(file, n, "any order:") {
-				c.find(n, `range over a map: sort, or say why it does not matter: "// any order: …"`)
+			if overMap && isDeterministic(name) && !sorted[n] && !c.hasComment(file, n, "any order:") {
+				c.report(n, `range over a map: sort, or say why it does not matter: "// any order: …"`)
 			}
 		}
 		return true
 	})
 }
 
-// markSorted finds the ranges whose next statement sorts: what they collected has
-// one order again.
-func (c *checked) markSorted(list []ast.Stmt, sorted map[*ast.RangeStmt]bool) {
+// markSorted marks the range loops that are directly followed by a sort.
+func (c *typedPackage) markSorted(list []ast.Stmt, sorted map[*ast.RangeStmt]bool) {
 	for i, stmt := range list[:max(0, len(list)-1)] {
 		loop, ok := stmt.(*ast.RangeStmt)
 		next, isExpr := list[i+1].(*ast.ExprStmt)
@@ -200,26 +195,26 @@ func (c *checked) markSorted(list []ast.Stmt, sorted map[*ast.RangeStmt]bool) {
 			continue
 		}
 		if call, ok := next.X.(*ast.CallExpr); ok {
-			if sel, ok := call.Fun.(*ast.SelectorExpr); ok && strings.HasPrefix(c.used(sel.Sel), "slices.Sort") {
+			if sel, ok := call.Fun.(*ast.SelectorExpr); ok && strings.HasPrefix(c.qualifiedName(sel.Sel), "slices.Sort") {
 				sorted[loop] = true
 			}
 		}
 	}
 }
 
-func (c *checked) checkName(id *ast.Ident, file string) {
-	use := c.used(id)
+func (c *typedPackage) checkName(id *ast.Ident, file string) {
+	use := c.qualifiedName(id)
 	for _, b := range bans {
 		if slices.Contains(b.names, use) && b.applies(file) {
-			c.find(id, "%s: %s", use, b.instead)
+			c.report(id, "%s: %s", use, b.instead)
 		}
 	}
 	if isDeterministic(file) && (strings.HasPrefix(use, "math/rand") || strings.HasPrefix(use, "crypto/rand")) {
-		c.find(id, "%s: take it from the log entry: replicas must agree", use)
+		c.report(id, "%s: take it from the log entry: replicas must agree", use)
 	}
 }
 
-// isAssertion reports whether a panic says that it found a bug.
+// isAssertion reports whether the message of a panic starts with "bug: ".
 func isAssertion(call *ast.CallExpr) bool {
 	bug := false
 	ast.Inspect(call.Args[0], func(n ast.Node) bool {
@@ -231,9 +226,9 @@ func isAssertion(call *ast.CallExpr) bool {
 	return bug
 }
 
-// remarked reports whether a comment with the mark stands on the line of n or
-// ends on the line above.
-func (c *checked) remarked(file *ast.File, n ast.Node, mark string) bool {
+// hasComment reports whether a comment that contains mark is on the line of n or ends on the line
+// above.
+func (c *typedPackage) hasComment(file *ast.File, n ast.Node, mark string) bool {
 	line := c.fset.Position(n.Pos()).Line
 	return slices.ContainsFunc(file.Comments, func(g *ast.CommentGroup) bool {
 		end := c.fset.Position(g.End()).Line
@@ -241,14 +236,13 @@ func (c *checked) remarked(file *ast.File, n ast.Node, mark string) bool {
 	})
 }
 
-// checkDeclarations looks for init functions and for package variables that can
-// only be there to be changed.
-func (c *checked) checkDeclarations(file *ast.File) {
+// checkDeclarations reports init functions and package variables that are inherently mutable.
+func (c *typedPackage) checkDeclarations(file *ast.File) {
 	for _, d := range file.Decls {
 		switch d := d.(type) {
 		case *ast.FuncDecl:
 			if d.Recv == nil && d.Name.Name == "init" {
-				c.find(d, "func init: do it in a constructor")
+				c.report(d, "func init: do it in a constructor")
 			}
 		case *ast.GenDecl:
 			for _, spec := range d.Specs {
@@ -260,7 +254,7 @@ func (c *checked) checkDeclarations(file *ast.File) {
 	}
 }
 
-func (c *checked) checkVariable(d *ast.GenDecl, v *ast.ValueSpec) {
+func (c *typedPackage) checkVariable(d *ast.GenDecl, v *ast.ValueSpec) {
 	embedded := func(g *ast.CommentGroup) bool {
 		return g != nil && slices.ContainsFunc(g.List, func(l *ast.Comment) bool { return strings.HasPrefix(l.Text, "//go:embed") })
 	}
@@ -270,15 +264,14 @@ func (c *checked) checkVariable(d *ast.GenDecl, v *ast.ValueSpec) {
 		}
 		typ := c.info.Defs[id].Type()
 		if len(v.Values) == 0 {
-			c.find(id, "package variable %s without a value: put it in a struct", id.Name)
+			c.report(id, "package variable %s without a value: put it in a struct", id.Name)
 		} else if held := mutableType(typ, nil); held != "" {
-			c.find(id, "package variable %s holds a %s: put it in a struct", id.Name, held)
+			c.report(id, "package variable %s holds a %s: put it in a struct", id.Name, held)
 		}
 	}
 }
 
-// mutableType names a type made to be changed (a lock, an atomic, a channel)
-// that lies within typ.
+// mutableType returns the name of a lock, atomic or channel type in typ, or "" if there is none.
 func mutableType(typ types.Type, seen []types.Type) string {
 	if slices.Contains(seen, typ) {
 		return ""
@@ -289,7 +282,7 @@ func mutableType(typ types.Type, seen []types.Type) string {
 		case "sync", "sync/atomic":
 			return named.String()
 		case "regexp", "errors", "time", "reflect", "text/template", "html/template":
-			return "" // not changed by use, whatever they hold
+			return "" // These types are effectively immutable.
 		}
 	}
 	switch u := typ.Underlying().(type) {
@@ -307,16 +300,15 @@ func mutableType(typ types.Type, seen []types.Type) string {
 	return ""
 }
 
-// checkChanges looks for package variables that are assigned, incremented,
-// emptied or lent out by address after their declaration.
-func (c *checked) checkChanges(file *ast.File) {
+// checkChanges reports package variables that are modified or have their address taken.
+func (c *typedPackage) checkChanges(file *ast.File) {
 	changed := func(target ast.Expr) {
 		id := c.base(target)
 		if id == nil {
 			return
 		}
 		if v, ok := c.info.Uses[id].(*types.Var); ok && v.Pkg() != nil && v.Parent() == v.Pkg().Scope() {
-			c.find(id, "package variable %s is changed: put it in a struct", id.Name)
+			c.report(id, "package variable %s is changed: put it in a struct", id.Name)
 		}
 	}
 	ast.Inspect(file, func(n ast.Node) bool {
@@ -333,7 +325,7 @@ func (c *checked) checkChanges(file *ast.File) {
 			}
 		case *ast.CallExpr:
 			id, ok := n.Fun.(*ast.Ident)
-			if ok && slices.Contains([]string{"delete", "clear", "copy"}, c.used(id)) {
+			if ok && slices.Contains([]string{"delete", "clear", "copy"}, c.qualifiedName(id)) {
 				changed(n.Args[0])
 			}
 		}
@@ -341,9 +333,8 @@ func (c *checked) checkChanges(file *ast.File) {
 	})
 }
 
-// base is the variable that a change of e changes: v of v, v[i], v.f and *v; of
-// pkg.V it is V.
-func (c *checked) base(e ast.Expr) *ast.Ident {
+// base returns the variable that an assignment to e modifies: v for v, v[i], v.f, *v and pkg.v.
+func (c *typedPackage) base(e ast.Expr) *ast.Ident {
 	switch e := e.(type) {
 	case *ast.Ident:
 		return e
@@ -366,13 +357,12 @@ func (c *checked) base(e ast.Expr) *ast.Ident {
 	return nil
 }
 
-// TestRulesAreNoticed runs the rules over a file that breaks each of them. The
-// file says where, and with which words.
-func TestRulesAreNoticed(t *testing.T) {
+// The test file violates every rule. Its "want" comments give the expected findings.
+func TestSourceRulesDetectViolations(t *testing.T) {
 	const source = "testdata/machine_bad.go"
 	fset := token.NewFileSet()
 	_, imp := compiled(t, fset)
-	c, err := newChecked("graph", fset, imp, []string{source})
+	c, err := newTypedPackage("graph/internal/state", fset, imp, []string{source})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -382,7 +372,7 @@ func TestRulesAreNoticed(t *testing.T) {
 	}
 	findings := c.check()
 	for i, line := range strings.Split(string(content), "\n") {
-		where := fmt.Sprintf("graph/machine_bad.go:%d: ", i+1)
+		where := fmt.Sprintf("graph/internal/state/machine_bad.go:%d: ", i+1)
 		at := slices.IndexFunc(findings, func(f string) bool { return strings.HasPrefix(f, where) })
 		_, want, wanted := strings.Cut(line, "// want: ")
 		switch {
@@ -391,7 +381,7 @@ func TestRulesAreNoticed(t *testing.T) {
 		case wanted && !strings.Contains(findings[at], want):
 			t.Errorf("%q, want %q", findings[at], want)
 		case !wanted && at >= 0:
-			t.Errorf("found what is allowed: %s", findings[at])
+			t.Errorf("unexpected finding: %s", findings[at])
 		}
 	}
 }

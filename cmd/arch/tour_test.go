@@ -16,12 +16,12 @@ import (
 	"time"
 )
 
-// tours are the documents whose commands are executed, each against a server of its
-// own, and where: in an empty directory, or at the top of the tree.
+// tours lists the documents whose commands are executed. Each gets its own server. The commands run
+// in the repository root or in an empty directory.
 var tours = []struct {
-	file  string
-	atTop bool
-	least int // commands
+	file        string
+	inRoot      bool
+	minCommands int
 }{
 	{"README.md", false, 10},
 	{"docs/api.md", false, 20},
@@ -31,13 +31,13 @@ var tours = []struct {
 
 // step is one command of a tour.
 type step struct {
-	line    int    // in the document
-	command string // as it is pasted
-	shows   string // what the README says the output holds; empty: nothing
+	line    int // in the document
+	command string
+	want    string // expected part of the output; may be empty
 }
 
-// tourMark stands on the line before each block of commands of the tour. A
-// command's remark "# → text" says what its output holds.
+// tourMark precedes each code block that is executed. A trailing "# → text" gives expected
+// output.
 const tourMark = "<!-- tour -->"
 
 // readTour extracts the commands of a document's tour.
@@ -53,7 +53,7 @@ func readTour(text string) ([]step, error) {
 			}
 		case fence:
 			if line != "```sh" {
-				return nil, fmt.Errorf("line %d: %q after the mark of the tour, want ```sh", i+1, line)
+				return nil, fmt.Errorf("line %d: got %q after the tour marker, want ```sh", i+1, line)
 			}
 			state = inside
 		case inside:
@@ -68,7 +68,7 @@ func readTour(text string) ([]step, error) {
 		}
 	}
 	if state != before {
-		return nil, errors.New("a block of the tour does not end")
+		return nil, errors.New("unterminated code block")
 	}
 	return steps, nil
 }
@@ -98,36 +98,36 @@ func TestTours(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", tour.file, err)
 		}
-		if len(steps) < tour.least {
-			t.Errorf("%s has %d commands, want at least %d", tour.file, len(steps), tour.least)
+		if len(steps) < tour.minCommands {
+			t.Errorf("%s has %d commands, want at least %d", tour.file, len(steps), tour.minCommands)
 		}
 		t.Run(filepath.Base(tour.file), func(t *testing.T) {
 			if os.Getenv("LIANA_TOUR") == "" {
 				t.Skipf("%d commands found; `make tour` executes them", len(steps))
 			}
-			// Not t.Context(): that one ends before the server was asked to stop.
+			// t.Context would be canceled before the cleanup stops the server.
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 			t.Cleanup(cancel)
-			takeTour(ctx, t, tour.file, tour.atTop, steps)
+			runTour(ctx, t, tour.file, tour.inRoot, steps)
 		})
 	}
 }
 
-func takeTour(ctx context.Context, t *testing.T, file string, atTop bool, steps []step) {
+func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps []step) {
 	bin, err := filepath.Abs(filepath.Join(root, "bin"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	at := startServer(ctx, t, filepath.Join(bin, "lianad"), dir)
-	standIn(t, dir, filepath.Join(bin, "liana"), at.grpc)
-	if atTop {
+	writeCLIWrapper(t, dir, filepath.Join(bin, "liana"), at.grpc)
+	if inRoot {
 		dir = root
 	}
 	for _, s := range steps {
 		if program, _, _ := strings.Cut(strings.TrimPrefix(s.command, "until "), " "); program != "go" && !strings.HasPrefix(program, "bin/") {
 			if _, err := exec.LookPath(program); err != nil && regexp.MustCompile(`^\w+$`).MatchString(program) {
-				t.Logf("%s:%d: left out: there is no %s here; .ci/deps says how to install it", file, s.line, program)
+				t.Logf("%s:%d: skipped because %s is not installed; run .ci/deps", file, s.line, program)
 				continue
 			}
 		}
@@ -135,39 +135,38 @@ func takeTour(ctx context.Context, t *testing.T, file string, atTop bool, steps 
 	}
 }
 
-// runStep executes one command as a shell would on a paste.
+// runStep runs one command in a shell and checks its output.
 func runStep(ctx context.Context, t *testing.T, dir, file string, at addresses, s step) {
 	t.Helper()
-	cmd := exec.CommandContext(ctx, "sh", "-c", at.in(s.command))
+	cmd := exec.CommandContext(ctx, "sh", "-c", at.substitute(s.command))
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()
 	t.Logf("$ %s\n%s", s.command, out)
 	if err != nil {
 		t.Errorf("%s:%d: %s: %v\n%s", file, s.line, s.command, err, out)
-	} else if !shows(string(out), s.shows) {
-		t.Errorf("%s:%d: %s: printed\n%swant %q in it", file, s.line, s.command, out, s.shows)
+	} else if !containsWords(string(out), s.want) {
+		t.Errorf("%s:%d: %s: printed\n%swant %q in it", file, s.line, s.command, out, s.want)
 	}
 }
 
-// shows reports whether text stands in out in whole words, however the columns
-// are spaced: 1 does not stand in 14.
-func shows(out, text string) bool {
+// containsWords reports whether out contains text as whole words, ignoring differences in spacing.
+func containsWords(out, text string) bool {
 	words := " " + strings.Join(strings.Fields(out), " ") + " "
 	return text == "" || regexp.MustCompile(`\W`+regexp.QuoteMeta(text)+`\W`).MatchString(words)
 }
 
-func TestShows(t *testing.T) {
+func TestContainsWords(t *testing.T) {
 	const out = "NOTE    LIKES\nnote:7  14\n{\"device\":1}\n"
 	for text, want := range map[string]bool{"": true, "note:7 14": true, "14": true, "device": true, "1": true, "4": false, "note": true, "not": false} {
-		if shows(out, text) != want {
+		if containsWords(out, text) != want {
 			t.Errorf("%q in the output: %v, want %v", text, !want, want)
 		}
 	}
 }
 
-// standIn puts a bin/liana into dir that talks to addr, so that the commands run
-// as written although the server has another port than the README's.
-func standIn(t *testing.T, dir, liana, addr string) {
+// writeCLIWrapper writes a bin/liana script to dir that adds the server's address, so that the documented
+// commands run unchanged.
+func writeCLIWrapper(t *testing.T, dir, liana, addr string) {
 	t.Helper()
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o755); err != nil {
 		t.Fatal(err)
@@ -181,17 +180,16 @@ func standIn(t *testing.T, dir, liana, addr string) {
 // addresses are where a server listens.
 type addresses struct{ grpc, http, resp string }
 
-// in puts the addresses into a command in place of the default ones.
-func (a addresses) in(command string) string {
+// substitute replaces the default addresses in a command.
+func (a addresses) substitute(command string) string {
 	port := a.resp[strings.LastIndexByte(a.resp, ':')+1:]
 	return strings.NewReplacer("127.0.0.1:7400", a.grpc, "127.0.0.1:7401", a.http, "127.0.0.1:7402", a.resp, "-p 7402", "-p "+port).Replace(command)
 }
 
 var readyLine = regexp.MustCompile(`\bgrpc=(\S+) http=(\S+) resp=(\S+)`)
 
-// startServer starts a server on free ports, waits until it is ready and returns its
-// addresses. At the end of the test it is stopped the way an operator does, and must end
-// well.
+// startServer starts a server on free ports and waits until it is ready. The cleanup sends SIGTERM
+// and requires a clean exit.
 func startServer(ctx context.Context, t *testing.T, lianad, dir string) addresses {
 	t.Helper()
 	const free = "127.0.0.1:0"
@@ -217,7 +215,7 @@ func startServer(ctx context.Context, t *testing.T, lianad, dir string) addresse
 		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			t.Error(err)
 		}
-		for lines.Scan() { // so that the server is never blocked on its output
+		for lines.Scan() { // Drain the output so that the server cannot block.
 		}
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("lianad: %v\n%s", err, &stderr)

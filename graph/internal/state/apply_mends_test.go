@@ -68,7 +68,7 @@ func TestMisfitsAreMadeToFit(t *testing.T) {
 			if got := fmt.Sprint(times); got != c.want {
 				t.Errorf("the inverse list has %s, want %s", got, c.want)
 			}
-			if len(told) != 1 || !strings.Contains(told[0], "did not fit") {
+			if len(told) != 1 || !strings.Contains(told[0], "did not match") {
 				t.Errorf("told: %q", told)
 			}
 		})
