@@ -177,7 +177,7 @@ func (n *Node) Router() *router.Router {
 		Local: n.Store, Self: self, Timeout: time.Minute,
 		Replicas: func(uint32) []string { return []string{self} },
 		Service: func(node string) (router.Service, error) {
-			return nil, fmt.Errorf("node %s: %n", node, graph.ErrUnreachable)
+			return nil, fmt.Errorf("node %s: %w", node, graph.ErrUnreachable)
 		},
 	})
 }

@@ -1,4 +1,4 @@
-package store
+package check_test
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 )
@@ -20,67 +22,65 @@ import (
 func TestShardRestartsAfterListRecovery(t *testing.T) {
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
-	w := newWorld(t, true, func(c *Config) { c.Lists, c.Schema = small, graphtest.WithFriends() })
-	like, _ := w.g.Schema().EdgeType("like")
+	n := storetest.NewNode(t, true, func(c *store.Config) { c.Lists, c.Schema = small, graphtest.WithFriends() })
+	like, _ := n.Store.Schema().EdgeType("like")
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
 	const user, hiddenNote = 50, 7
 	for i := uint64(1); i <= 100; i++ {
-		w.mutate(graph.Mutation{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: i, Time: int64(i), Props: props})
+		n.Mutate(graph.Mutation{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: i, Time: int64(i), Props: props})
 		if i != user {
-			w.add(graphtest.FriendType, min(i, user), max(i, user), int64(i))
+			n.Add(graphtest.FriendType, min(i, user), max(i, user), int64(i))
 		}
 	}
-	w.change(graph.VertexHide, graph.Vertex{Type: 2, ID: hiddenNote})
-	w.become(t, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexHidden)
-	waitForDeliveries(t, w.g)
-	w.check()
-	w.close()
+	runVertexJob(t, n.Store, graph.VertexHide, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexHidden)
+	waitForDeliveries(t, n.Store)
+	n.Check()
+	n.Close()
 
-	d := faultFixture{t: t, w: w, store: w.state}
+	f := faultFixture{t: t, node: n, store: n.State}
 	friends := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: user}, Type: graphtest.FriendType, Dir: graph.Out}
 	lists := []graph.ListKey{like.ForwardList(user), like.ForwardList(user).WithDir(graph.HiddenOut), friends}
-	_, original := graphtest.FactLists(t, w.state)
+	_, original := graphtest.FactLists(t, n.State)
 	for _, l := range lists {
-		rows := d.rows(w.state, l)
-		d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[0][0], []byte("no head"))) })
+		rows := f.rows(n.State, l)
+		f.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[0][0], []byte("no head"))) })
 	}
-	w.open()
+	n.Open()
 	writeCtx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if r, _, err := w.g.Mutate(writeCtx, []graph.Mutation{{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: 101, Time: 101}}, graph.WaitBoth); err != nil || r[0].Err == nil {
+	if r, _, err := n.Store.Mutate(writeCtx, []graph.Mutation{{Op: graph.OpAdd, Type: like.ID, Src: user, Dst: 101, Time: 101}}, graph.WaitBoth); err != nil || r[0].Err == nil {
 		t.Fatalf("write to an unreadable list: got %v, %v; want a failed mutation", r, err)
 	}
-	w.close()
-	if err := w.tryOpen(); err == nil {
-		waitFor(t, "the shard to stop again", func() bool { return w.g.Fault(w.g.ShardOf(graph.SlotOf(friends.Vertex))) != nil })
-		w.close()
+	n.Close()
+	if err := n.TryOpen(); err == nil {
+		storetest.Eventually(t, "the shard stops again", func() bool { return n.Store.Fault(n.Store.ShardOf(graph.SlotOf(friends.Vertex))) != nil })
+		n.Close()
 	}
-	recoverAndCompare(t, w, original, lists)
-	recoverAndCompare(t, w, original, nil)
+	recoverAndCompare(t, n, original, lists)
+	recoverAndCompare(t, n, original, nil)
 
-	w.open()
-	repairAll(t, w.g)
-	w.change(graph.VertexRestore, graph.Vertex{Type: 2, ID: hiddenNote})
-	w.become(t, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexActive)
+	n.Open()
+	repairAll(t, n.Store)
+	runVertexJob(t, n.Store, graph.VertexRestore, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexActive)
 	for i := uint64(1); i <= 101; i++ {
-		if !w.has(like.ID, user, i) {
+		if !n.Has(like.ID, user, i) {
 			t.Errorf("the like of note %d is missing", i)
 		}
 	}
-	if got := w.count(friends, graph.AllTime()); got != 99 {
+	if got := n.Count(friends, graph.AllTime()); got != 99 {
 		t.Errorf("got %d friends, want 99", got)
 	}
-	w.check()
+	n.Check()
 }
 
 // recoverAndCompare rebuilds the lost lists and compares them with their original edges.
-func recoverAndCompare(t *testing.T, w *world, original map[graph.ListKey][]edgelist.Edge, want []graph.ListKey) {
+func recoverAndCompare(t *testing.T, n *storetest.Node, original map[graph.ListKey][]edgelist.Edge, want []graph.ListKey) {
 	t.Helper()
-	node, err := shard.OpenNode(shard.NodeConfig{State: w.state, Log: w.log, StablePath: filepath.Join(w.dir, "raft.db")})
+	node, err := shard.OpenNode(shard.NodeConfig{State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db")})
 	graphtest.Must(t, err)
 	defer node.Close()
-	lost, _, err := check.FindLostLists(t.Context(), w.state, node)
+	lost, _, err := check.FindLostLists(t.Context(), n.State, node)
 	graphtest.Must(t, err)
 	if len(lost) != len(want) {
 		t.Fatalf("got %d lost lists, want %d", len(lost), len(want))
@@ -95,5 +95,5 @@ func recoverAndCompare(t *testing.T, w *world, original map[graph.ListKey][]edge
 			t.Errorf("list %v: got %+v, want %+v", l, got, before)
 		}
 	}
-	graphtest.Must(t, check.RecoverLists(w.state, node, lost))
+	graphtest.Must(t, check.RecoverLists(n.State, node, lost))
 }

@@ -1,4 +1,4 @@
-package store
+package check_test
 
 import (
 	"context"
@@ -12,15 +12,17 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 )
 
 // nonzeroBuckets returns the derived counter sums that do not cancel out over all shards.
-func nonzeroBuckets(t *testing.T, g *Store, seed uint64) []uint64 {
+func nonzeroBuckets(t *testing.T, s *store.Store, seed uint64) []uint64 {
 	t.Helper()
-	sums := make([]uint64, 1<<18)
-	for id := range g.cfg.Shards {
-		part, err := NewChecker(g).SumDerived(context.Background(), uint32(id), seed)
+	sums := make([]uint64, check.NumBuckets)
+	for id := range s.Owners() {
+		part, err := store.NewChecker(s).SumDerived(context.Background(), uint32(id), seed)
 		graphtest.Must(t, err)
 		for i := range sums {
 			sums[i] += part[i]
@@ -30,40 +32,40 @@ func nonzeroBuckets(t *testing.T, g *Store, seed uint64) []uint64 {
 }
 
 func TestDerivedBucketsRevealWrongCounter(t *testing.T) {
-	d := newFaultFixture(t)
-	d.w.open()
-	settleAll(t, d.w)
-	if bad := nonzeroBuckets(t, d.w.g, 7); len(bad) > 0 {
+	f := newFaultFixture(t)
+	f.node.Open()
+	waitForDeliveries(t, f.node.Store)
+	if bad := nonzeroBuckets(t, f.node.Store, 7); len(bad) > 0 {
 		t.Fatalf("got nonzero buckets %v, want none", bad)
 	}
-	d.w.close()
-	key := d.counterKey()
-	row, err := d.twin.Get(nil, key)
+	f.node.Close()
+	key := f.counterKey()
+	row, err := f.twin.Get(nil, key)
 	graphtest.Must(t, err)
-	d.write(func(b kv.Batch) { graphtest.Must(t, b.Set(key, row)) })
-	d.w.open()
-	bad := nonzeroBuckets(t, d.w.g, 7)
+	f.write(func(b kv.Batch) { graphtest.Must(t, b.Set(key, row)) })
+	f.node.Open()
+	bad := nonzeroBuckets(t, f.node.Store, 7)
 	if len(bad) != 1 {
 		t.Fatalf("got nonzero buckets %v, want one", bad)
 	}
-	wrong := wrongDerived(t, d.w.g)
+	wrong := wrongDerived(t, f.node.Store)
 	if got := fmt.Sprint(wrong); got != "[{1:900 1 101 102}]" {
 		t.Errorf("got faults %s, want user 900 with sum 101 and value 102", got)
 	}
 }
 
-func newComparison(g *Store) *check.Comparison {
-	c := &check.Comparison{Source: NewChecker(g), ShardOf: g.ShardOf, Schema: g.Schema(), Seed: 7, Report: &check.Report{}}
-	for id := range g.cfg.Shards {
+func newComparison(s *store.Store) *check.Comparison {
+	c := &check.Comparison{Source: store.NewChecker(s), ShardOf: s.ShardOf, Schema: s.Schema(), Seed: 7, Report: &check.Report{}}
+	for id := range s.Owners() {
 		c.Shards = append(c.Shards, uint32(id))
 	}
 	return c
 }
 
 // wrongDerived returns the wrong derived counters. It fails the test if any cannot be verified.
-func wrongDerived(t *testing.T, g *Store) []check.DerivedFault {
+func wrongDerived(t *testing.T, s *store.Store) []check.DerivedFault {
 	t.Helper()
-	c := newComparison(g)
+	c := newComparison(s)
 	graphtest.Must(t, c.CheckDerived(t.Context()))
 	if c.Report.Skipped > 0 {
 		t.Error("the comparison was inconclusive")
@@ -72,10 +74,10 @@ func wrongDerived(t *testing.T, g *Store) []check.DerivedFault {
 }
 
 func TestDerivedCountersAreVerifiedUnderLoad(t *testing.T) {
-	w := newWorld(t, true, nil)
-	like, published := w.edgeType("like"), w.edgeType("published")
+	node := storetest.NewNode(t, true, nil)
+	like, published := node.EdgeType("like"), node.EdgeType("published")
 	for note := uint64(1); note <= 20; note++ {
-		w.add(published, author, note, 1)
+		node.Add(published, author, note, 1)
 	}
 	var stop atomic.Bool
 	var writers sync.WaitGroup
@@ -90,7 +92,7 @@ func TestDerivedCountersAreVerifiedUnderLoad(t *testing.T) {
 				if rng.Intn(4) == 0 {
 					batch[0] = graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: published, Src: author, Dst: uint64(1 + rng.Intn(20))}
 				}
-				if _, _, err := w.g.Mutate(context.Background(), batch, graph.WaitForward); err != nil {
+				if _, _, err := node.Store.Mutate(context.Background(), batch, graph.WaitForward); err != nil {
 					t.Errorf("seed %d: %v", seed, err)
 					return
 				}
@@ -98,12 +100,12 @@ func TestDerivedCountersAreVerifiedUnderLoad(t *testing.T) {
 		})
 	}
 	for range 20 {
-		if wrong := wrongDerived(t, w.g); len(wrong) > 0 {
+		if wrong := wrongDerived(t, node.Store); len(wrong) > 0 {
 			t.Errorf("got faults during concurrent writes: %v", wrong)
 			break
 		}
 	}
 	stop.Store(true)
 	writers.Wait()
-	w.check()
+	node.Check()
 }

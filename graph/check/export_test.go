@@ -1,0 +1,6 @@
+package check
+
+const (
+	NumBuckets       = numBuckets
+	SuspectBatchSize = suspectBatchSize
+)
