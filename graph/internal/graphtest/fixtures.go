@@ -65,7 +65,7 @@ func WithFriends() *graph.Schema {
 const FriendType graph.EdgeType = 5
 
 // DistantPair returns a user in shard 0 of two and a note in shard 1.
-func DistantPair() (x, n uint64) {
+func DistantPair() (user, note uint64) {
 	return IDInSlots(1, 0, HalfSlot-1, 1), IDInSlots(2, HalfSlot, graph.NumSlots-1, 1)
 }
 

@@ -44,11 +44,11 @@ func Commit(t testing.TB, m *state.Machine) {
 }
 
 func MutateCommand(ms ...graph.Mutation) []byte {
-	pick := make([]int, len(ms))
-	for i := range pick {
-		pick[i] = i
+	indexes := make([]int, len(ms))
+	for i := range indexes {
+		indexes[i] = i
 	}
-	return codec.EncodeMutate(ms, pick)
+	return codec.EncodeMutate(ms, indexes)
 }
 
 func MustApply(t testing.TB, m *state.Machine, at int64, cmds ...[]byte) []any {

@@ -12,25 +12,25 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 )
 
-// step makes the next step of a shard's backfill, if it has one.
-func (s *shards) step(m *state.Machine, cut bool, owned, walked int) bool {
+// stepBackfill makes the next step of a shard's backfill, if it has one.
+func (s *testCluster) stepBackfill(m *state.Machine, commit bool, maxOwned, maxScanned int) bool {
 	s.t.Helper()
 	v, err := m.Views().Acquire()
 	graphtest.Must(s.t, err)
 	defer v.Release()
-	step, ok, err := v.NextBackfill(owned, walked)
+	step, ok, err := v.NextBackfill(maxOwned, maxScanned)
 	graphtest.Must(s.t, err)
 	if ok {
-		s.apply(m, cut, step.Encode())
+		s.apply(m, commit, step.Encode())
 	}
 	return ok
 }
 
-func (s *shards) compareReceived(sum graph.EdgeType, metric graph.Metric) {
+func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Metric) {
 	s.t.Helper()
 	for user := uint64(1); user <= 30; user++ {
 		want := s.model.Received(user, sum)
-		if got := s.value(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: metric}); got != want {
+		if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: metric}); got != want {
 			s.t.Errorf("metric %d of user %d: %d, the sum is %d", metric, user, got, want)
 		}
 	}
@@ -39,7 +39,7 @@ func (s *shards) compareReceived(sum graph.EdgeType, metric graph.Metric) {
 // A derived counter is declared while edges come and go, shards are split, deliveries
 // are delayed, repeated and out of order, steps are made twice and shards start again: it
 // comes to the sums of the model, and a check finds no fault at any place in between.
-func TestBackfillsAtRandomAgreeWithTheModel(t *testing.T) {
+func TestRandomBackfillsMatchModel(t *testing.T) {
 	seeds := int64(60)
 	if graphtest.RaceEnabled {
 		seeds = 12
@@ -48,18 +48,18 @@ func TestBackfillsAtRandomAgreeWithTheModel(t *testing.T) {
 		seeds = 2000
 	}
 	for seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { backfillAtRandom(t, seed) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { runRandomBackfill(t, seed) })
 	}
 }
 
-func backfillAtRandom(t *testing.T, seed int64) {
+func runRandomBackfill(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
-	s := newShards(t, 1+rng.Intn(3))
+	s := newTestCluster(t, 1+rng.Intn(3))
 	types := []graph.EdgeType{1, 2, 2, 4, 4}
 	for range 80 {
 		s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
 	}
-	next := codec.EncodeInit(77, graphtest.WithFavorites(t), len(s.machines))
+	newSchemaCmd := codec.EncodeInit(77, graphtest.WithFavorites(t), len(s.machines))
 	pick := func() *state.Machine { ids := s.ids(); return s.machines[ids[rng.Intn(len(ids))]] }
 	for step := range 200 {
 		switch n := rng.Intn(20); {
@@ -67,13 +67,13 @@ func backfillAtRandom(t *testing.T, seed int64) {
 			s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
 		case n < 12:
 			from, to := pick().Config().ID, pick().Config().ID
-			if d := s.next(from, to, 1+rng.Intn(3)); d != nil && from != to {
+			if d := s.nextDelivery(from, to, 1+rng.Intn(3)); d != nil && from != to {
 				s.deliver(to, d, rng.Intn(2) == 0)
 			}
 		case n < 15:
-			s.step(pick(), rng.Intn(2) == 0, 1+rng.Intn(2), 1+rng.Intn(4))
+			s.stepBackfill(pick(), rng.Intn(2) == 0, 1+rng.Intn(2), 1+rng.Intn(4))
 		case n == 15:
-			s.apply(pick(), rng.Intn(2) == 0, next)
+			s.apply(pick(), rng.Intn(2) == 0, newSchemaCmd)
 		case n == 16 && rng.Intn(3) == 0:
 			s.restart(pick().Config().ID)
 		case n == 17 && len(s.machines) < 6:
@@ -83,17 +83,17 @@ func backfillAtRandom(t *testing.T, seed int64) {
 				s.apply(m, false, codec.Split{Child: uint32(len(s.machines)), At: at}.Encode())
 			}
 		case n == 18 && step%40 == 0:
-			s.settle()
-			s.check()
+			s.drain()
+			s.verify()
 		}
 	}
 	for _, id := range s.ids() {
-		s.apply(s.machines[id], false, next)
+		s.apply(s.machines[id], false, newSchemaCmd)
 	}
-	s.settle()
-	s.check() // proves what is counted already
+	s.drain()
+	s.verify() // proves what is counted already
 	for _, id := range s.ids() {
-		for s.step(s.machines[id], rng.Intn(2) == 0, 2, 3) {
+		for s.stepBackfill(s.machines[id], rng.Intn(2) == 0, 2, 3) {
 			s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
 			graphtest.Commit(t, s.machines[id])
 		}
@@ -101,15 +101,15 @@ func backfillAtRandom(t *testing.T, seed int64) {
 			t.Errorf("shard %d is not through: %+v", id, b)
 		}
 	}
-	s.settle()
-	s.check()
-	s.compareReceived(1, 1)
-	s.compareReceived(2, 2)
+	s.drain()
+	s.verify()
+	s.verifyDerivedCounters(1, 1)
+	s.verifyDerivedCounters(2, 2)
 }
 
 // A step that comes a second time, or is of another place, does nothing.
-func TestBackfillStepsAreMadeOnce(t *testing.T) {
-	s := newShards(t, 1)
+func TestBackfillStepsAreIdempotent(t *testing.T) {
+	s := newTestCluster(t, 1)
 	for note := uint64(1); note <= 6; note++ {
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: note, Time: 1}, false)
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 9, Dst: note, Time: 1}, true)
@@ -124,26 +124,26 @@ func TestBackfillStepsAreMadeOnce(t *testing.T) {
 	if !ok {
 		t.Fatal("there is nothing to backfill")
 	}
-	foreign := first
-	foreign.From[0]++
+	wrongCursor := first
+	wrongCursor.From[0]++
 	for range 3 {
-		s.apply(m, true, first.Encode(), foreign.Encode())
+		s.apply(m, true, first.Encode(), wrongCursor.Encode())
 	}
 	ref := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}
-	if got := s.value(ref); got != 2 {
+	if got := s.counterValue(ref); got != 2 {
 		t.Errorf("after a step of two notes, made three times, the counter is %d", got)
 	}
-	for s.step(m, true, 2, 100) {
+	for s.stepBackfill(m, true, 2, 100) {
 	}
-	if got := s.value(ref); got != 6 {
+	if got := s.counterValue(ref); got != 6 {
 		t.Errorf("%d at the end, want 6", got)
 	}
 }
 
 // Behind the vertices of a slot lie free-form counters, whose keys may be shorter. Whoever walked
 // back from one to the vertices never came past it, and the shard stood still.
-func TestBackfillsPassWhatIsNoVertex(t *testing.T) {
-	s := newShards(t, 1)
+func TestBackfillSkipsNonVertexKeys(t *testing.T) {
+	s := newTestCluster(t, 1)
 	m := s.machines[0]
 	for note := uint64(1); note <= 6; note++ {
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: note, Time: 1}, false)
@@ -151,17 +151,17 @@ func TestBackfillsPassWhatIsNoVertex(t *testing.T) {
 		s.apply(m, true, codec.EncodeSetCounter(&graph.CounterRef{Key: string(rune('a' + note))}, 1, 0))
 	}
 	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
-	for s.step(m, true, 2, 100) {
+	for s.stepBackfill(m, true, 2, 100) {
 	}
-	if got := s.value(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 6 {
+	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 6 {
 		t.Errorf("%d, want 6", got)
 	}
 }
 
 // A step sees what came after its view and before it in the log, cut or not, and in its
 // own entry.
-func TestBackfillStepsSeeWhatIsNotCut(t *testing.T) {
-	s := newShards(t, 1)
+func TestBackfillStepSeesUnwrittenChanges(t *testing.T) {
+	s := newTestCluster(t, 1)
 	add := func(et graph.EdgeType, src, note uint64) graph.Mutation {
 		return graph.Mutation{Op: graph.OpAdd, Type: et, Src: src, Dst: note, Time: 1}
 	}
@@ -177,22 +177,22 @@ func TestBackfillStepsSeeWhatIsNotCut(t *testing.T) {
 	s.mutate(add(4, 1, 2), false)
 	s.mutate(add(2, 5, 2), false)
 	s.apply(m, true, graphtest.MutateCommand(add(4, 1, 3), add(2, 5, 3), add(2, 6, 3)), all.Encode(), graphtest.MutateCommand(add(2, 7, 3)))
-	if got := s.value(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 5 {
+	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 5 {
 		t.Errorf("%d, want 5", got)
 	}
 }
 
 // A derived counter over edge types of which a shard has none is counted at once.
-func TestNothingIsBackfilledWhereThereIsNothing(t *testing.T) {
-	s := newShards(t, 1)
+func TestNoBackfillWithoutEdges(t *testing.T) {
+	s := newTestCluster(t, 1)
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: 7, Time: 1}, true)
 	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
 	if b := s.machines[0].Applied().Backfills; len(b) > 0 {
 		t.Errorf("%+v", b)
 	}
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 3, Dst: 7, Time: 1}, true)
-	s.settle()
-	if got := s.value(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 1 {
+	s.drain()
+	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 1 {
 		t.Errorf("%d, want 1", got)
 	}
 }

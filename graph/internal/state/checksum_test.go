@@ -11,72 +11,72 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 )
 
-// digestOf hashes what a machine says now.
-func digestOf(t testing.TB, m *state.Machine) check.Checksum {
+// computeChecksum hashes what a machine says now.
+func computeChecksum(t testing.TB, m *state.Machine) check.Checksum {
 	t.Helper()
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
-	d, err := check.ComputeChecksum(context.Background(), v)
+	sum, err := check.ComputeChecksum(context.Background(), v)
 	graphtest.Must(t, err)
-	return d
+	return sum
 }
 
 // A digest changes with everything that is said, and with nothing else.
-func TestDigestTellsContentApart(t *testing.T) {
+func TestChecksumChangesWithContent(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
 	seen := map[uint64]string{}
-	look := func(what string) {
+	expectNewChecksum := func(what string) {
 		t.Helper()
-		d := digestOf(t, m)
-		if old, ok := seen[d.Hash]; ok {
+		sum := computeChecksum(t, m)
+		if old, ok := seen[sum.Hash]; ok {
 			t.Errorf("after %s the digest is the one after %s", what, old)
 		}
-		seen[d.Hash] = what
+		seen[sum.Hash] = what
 	}
 	edge := func(op graph.Op, time int64, props []byte) []byte {
 		return graphtest.MutateCommand(graph.Mutation{Op: op, Type: 1, Src: 1, Dst: 2, Time: time, Props: props})
 	}
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
-	look("the schema")
+	expectNewChecksum("the schema")
 	graphtest.MustApply(t, m, 1, edge(graph.OpAdd, 5, nil))
-	look("an edge")
+	expectNewChecksum("an edge")
 	graphtest.MustApply(t, m, 2, edge(graph.OpUpdate, 6, nil))
-	look("another time")
+	expectNewChecksum("another time")
 	graphtest.MustApply(t, m, 3, edge(graph.OpUpdate, 6, props))
-	look("properties")
+	expectNewChecksum("properties")
 	graphtest.MustApply(t, m, 4, edge(graph.OpDelete, 0, nil))
-	look("a deletion")
+	expectNewChecksum("a deletion")
 	graphtest.MustApply(t, m, 5, (&codec.Increments{RequestID: "a", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}}).Encode())
-	look("a counter and its request id")
+	expectNewChecksum("a counter and its request id")
 	graphtest.MustApply(t, m, 6, (&codec.Increments{RequestID: "b", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 0}}}).Encode())
-	look("another request id")
+	expectNewChecksum("another request id")
 }
 
 // The pages of a list, and that it is a tree, are no content.
-func TestDigestLeavesTheFormOut(t *testing.T) {
-	plain, tree := graphtest.NewMachine(t, 0, 1), graphtest.NewMachine(t, 0, 1)
-	defer plain.Close()
+func TestChecksumIgnoresPageLayout(t *testing.T) {
+	packed, tree := graphtest.NewMachine(t, 0, 1), graphtest.NewMachine(t, 0, 1)
+	defer packed.Close()
 	defer tree.Close()
 	tree.Config().Lists.SplitEntries, tree.Config().Lists.MaxChildren, tree.Config().Lists.MaxDeltas = 6, 4, 3
-	var digests []check.Checksum
-	for _, m := range []*state.Machine{plain, tree} {
+	var checksums []check.Checksum
+	for _, m := range []*state.Machine{packed, tree} {
 		for i := range int64(200) {
 			graphtest.MustApply(t, m, i+1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(i + 1), Dst: 2, Time: i}))
 		}
-		d := digestOf(t, m)
-		digests = append(digests, d)
+		sum := computeChecksum(t, m)
+		checksums = append(checksums, sum)
 	}
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 2}, Type: 1, Dir: graph.In}
 	v, err := tree.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
-	if marked, err := codec.HasTreeRow(v.Snapshot, v.Shard, in); err != nil || !marked {
+	if isTree, err := codec.HasTreeRow(v.Snapshot, v.Shard, in); err != nil || !isTree {
 		t.Fatalf("the list is no tree: %v", err)
 	}
-	if digests[0] != digests[1] {
-		t.Errorf("digests %x of a list and %x of the same as a tree", digests[0].Hash, digests[1].Hash)
+	if checksums[0] != checksums[1] {
+		t.Errorf("digests %x of a list and %x of the same as a tree", checksums[0].Hash, checksums[1].Hash)
 	}
 }

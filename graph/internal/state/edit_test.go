@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-func TestEditsComeBackAsTheyWereEncoded(t *testing.T) {
+func TestEditsRoundTrip(t *testing.T) {
 	want := sampleEdits()
 	cmd := codec.EncodeEdits(want, []int{2, 0, 1})
 	d := wire.Decoder{Rest: cmd[1:]}
@@ -54,10 +54,10 @@ func FuzzEdits(f *testing.F) {
 		if d.Finish() != nil {
 			return
 		}
-		back := wire.Decoder{Rest: codec.EncodeEdits(es, pick)[1:]}
-		back.Count()
+		decoded := wire.Decoder{Rest: codec.EncodeEdits(es, pick)[1:]}
+		decoded.Count()
 		for i := range es {
-			if got := codec.DecodeEdit(&back); got != es[i] {
+			if got := codec.DecodeEdit(&decoded); got != es[i] {
 				t.Fatalf("edit %+v, want %+v", got, es[i])
 			}
 		}
@@ -65,7 +65,7 @@ func FuzzEdits(f *testing.F) {
 }
 
 // What edits change is in the change log, once an entry and counter, with what it came to.
-func TestEditsAreChanges(t *testing.T) {
+func TestEditsAppearInChangeLog(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	before := m.Applied().Position
 	res := graphtest.MustApply(t, m, 5, codec.EncodeEdits([]graph.CounterEdit{

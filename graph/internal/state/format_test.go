@@ -24,10 +24,10 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 
-// TestFormatsAreFrozen compares everything that is stored or logged with golden
+// TestFormatsMatchGolden compares everything that is stored or logged with golden
 // bytes. A difference means that existing data directories would be misread: do not
 // rewrite the file, give the format a new version.
-func TestFormatsAreFrozen(t *testing.T) {
+func TestFormatsMatchGolden(t *testing.T) {
 	var b strings.Builder
 	line := func(name string, v []byte) { fmt.Fprintf(&b, "%-28s %s\n", name, hex.EncodeToString(v)) }
 
@@ -94,10 +94,10 @@ func TestFormatsAreFrozen(t *testing.T) {
 	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
 	line("cmd tell", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
-	line("cmd amend", sampleAmendment().Encode())
+	line("cmd amend", sampleAdjustment().Encode())
 	line("cmd seal", codec.EncodeCheckpoint(300))
 	w = codec.RowWriter{}
-	for _, r := range mendRecords() {
+	for _, r := range repairRecords() {
 		w.Add(&r)
 	}
 	line("row of mends", w.Buf)
@@ -106,10 +106,10 @@ func TestFormatsAreFrozen(t *testing.T) {
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
 	line("page token", []byte(graph.PageCursor{Time: -1, ID: 2, Token: "x"}.Encode(graphtest.PageKey, &q)))
 
-	golden(t, "formats.txt", b.String())
+	compareGolden(t, "formats.txt", b.String())
 }
 
-func golden(t *testing.T, name, got string) {
+func compareGolden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	if *rewrite {
@@ -137,11 +137,11 @@ func sampleRecords() []codec.Record {
 	}
 }
 
-func sampleAmendment() *codec.Adjustment {
+func sampleAdjustment() *codec.Adjustment {
 	return &codec.Adjustment{ID: "mend:1", Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 42}, Metric: 2}, Delta: -3, Type: 1, TotalDeltas: [4]int64{1, -1, 0, 2}}
 }
 
-func mendRecords() []codec.Record {
+func repairRecords() []codec.Record {
 	at := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
 	return []codec.Record{
 		{Pos: 5, Kind: codec.RecSync, List: at, Peer: 9, Time: 44, Props: []byte("p"), Bits: codec.SyncVisible},
@@ -197,7 +197,7 @@ func sampleToken() graph.Token {
 	return t
 }
 
-func TestRowsAndCommandsComeBackAsTheyWere(t *testing.T) {
+func TestRowsAndCommandsRoundTrip(t *testing.T) {
 	recs := append(sampleRecords(), hiddenRecords()...)
 	for i := range hiddenRecords() {
 		recs[len(sampleRecords())+i].Pos += 2000
@@ -224,9 +224,9 @@ func TestRowsAndCommandsComeBackAsTheyWere(t *testing.T) {
 		t.Errorf("after the last record: %v", r.Err())
 	}
 	inc := sampleIncrements()
-	back, err := codec.DecodeIncrements(inc.Encode()[1:])
+	decoded, err := codec.DecodeIncrements(inc.Encode()[1:])
 	graphtest.Must(t, err)
-	if got, want := fmt.Sprintf("%+v", *back), fmt.Sprintf("%+v", inc); got != want {
+	if got, want := fmt.Sprintf("%+v", *decoded), fmt.Sprintf("%+v", inc); got != want {
 		t.Errorf("increments: %s, want %s", got, want)
 	}
 	tok := sampleToken()
@@ -243,14 +243,14 @@ func TestRowsAndCommandsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-func TestPropsComeBackAndAreSorted(t *testing.T) {
+func TestPropsRoundTripAndValidation(t *testing.T) {
 	m := map[string]string{"z": "", "a": "x", "m": "\x00ü"}
 	b, err := graph.EncodeProps(m)
 	graphtest.Must(t, err)
-	back, err := graph.DecodeProps(b)
+	decoded, err := graph.DecodeProps(b)
 	graphtest.Must(t, err)
-	if fmt.Sprint(back) != fmt.Sprint(m) {
-		t.Errorf("%v, want %v", back, m)
+	if fmt.Sprint(decoded) != fmt.Sprint(m) {
+		t.Errorf("%v, want %v", decoded, m)
 	}
 	for _, bad := range []map[string]string{{"": "x"}, {"a": "\xff"}, {"a": strings.Repeat("x", graph.MaxProps)}} {
 		if _, err := graph.EncodeProps(bad); err == nil {
@@ -264,7 +264,7 @@ func TestPropsComeBackAndAreSorted(t *testing.T) {
 
 // keySpaces: rows of different kinds never share a key, and a shard's data is
 // one span.
-func TestKeysSortBySlotThenVertex(t *testing.T) {
+func TestDataKeysAreDistinctAndWithinSlotSpan(t *testing.T) {
 	var keys [][]byte
 	for id := uint64(1); id < 200; id++ {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1}
@@ -337,7 +337,7 @@ func FuzzDecoders(f *testing.F) {
 		_, _ = new(codec.Stream).DecodeIncoming(b), new(codec.Stream).DecodeOutgoing(b)
 		_, _ = codec.DecodeMeta(b)
 		if m, err := graph.DecodeProps(b); err == nil && len(b) <= graph.MaxProps {
-			if back, err := graph.EncodeProps(m); err == nil && len(back) > len(b) {
+			if decoded, err := graph.EncodeProps(m); err == nil && len(decoded) > len(b) {
 				t.Fatal("properties grew")
 			}
 		}
@@ -368,7 +368,7 @@ func FuzzSchema(f *testing.F) {
 // marked as corruption, never with a panic.
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
-	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), sampleAmendment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
+	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, cmd []byte) {

@@ -36,10 +36,10 @@ func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := newReopenTest(t, seed, applied)
 			for range 3 {
-				r.steps(60)
+				r.runSteps(60)
 				r.backupAndRestore()
 			}
-			r.steps(100)
+			r.runSteps(100)
 			r.compareStores()
 			ran++
 		})
@@ -60,21 +60,21 @@ func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
 type reopenTest struct {
 	t                 *testing.T
 	rng               *rand.Rand
-	running, reopened *shards
+	running, reopened *testCluster
 	restores          uint64
 	restoring         bool
 }
 
 func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest {
 	r := &reopenTest{t: t, rng: rand.New(rand.NewSource(seed))}
-	r.running, r.reopened = newLots(t, 2).shards, newLots(t, 2).shards
-	for _, s := range []*shards{r.running, r.reopened} {
-		s.small = seed%2 == 0
+	r.running, r.reopened = newJobCluster(t, 2).testCluster, newJobCluster(t, 2).testCluster
+	for _, s := range []*testCluster{r.running, r.reopened} {
+		s.smallPages = seed%2 == 0
 		for _, m := range s.machines {
-			s.shrink(m)
+			s.configurePages(m)
 		}
 	}
-	r.running.applied = func(id uint32, e statemachine.Entry, want []any) {
+	r.running.onApply = func(id uint32, e statemachine.Entry, want []any) {
 		for _, cmd := range e.Commands {
 			applied[cmd[0]] = true
 		}
@@ -86,7 +86,7 @@ func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest 
 // replay applies an entry to the second set of machines, reopens the machine and compares it.
 func (r *reopenTest) replay(id uint32, e statemachine.Entry, want []any) {
 	running, s := r.running.machines[id], r.reopened
-	s.ahead = r.running.ahead
+	s.clockOffset = r.running.clockOffset
 	if got := s.apply(s.machines[id], true, e.Commands...); !reflect.DeepEqual(got, want) {
 		r.t.Fatalf("shard %d, entry %d (%.40x): the reopened machine returned %+v, want %+v", id, e.Index, e.Commands, got, want)
 	}
@@ -124,7 +124,7 @@ func (r *reopenTest) compare(what, reopened, running string) {
 }
 
 func (r *reopenTest) compareStores() {
-	for _, s := range []*shards{r.running, r.reopened} {
+	for _, s := range []*testCluster{r.running, r.reopened} {
 		for range 2 { // The second pass gives every view the rows of all shards.
 			for _, m := range s.machines {
 				graphtest.Commit(r.t, m)
@@ -132,19 +132,19 @@ func (r *reopenTest) compareStores() {
 		}
 	}
 	for id, m := range r.running.machines {
-		r.compare(fmt.Sprintf("rows of shard %d", id), contents(r.t, r.reopened.machines[id]), contents(r.t, m))
+		r.compare(fmt.Sprintf("rows of shard %d", id), dumpState(r.t, r.reopened.machines[id]), dumpState(r.t, m))
 	}
 }
 
-func (r *reopenTest) steps(n int) {
+func (r *reopenTest) runSteps(n int) {
 	s := r.running
 	for range n {
 		ids := s.ids()
 		m, peer := s.machines[ids[r.rng.Intn(len(ids))]], ids[r.rng.Intn(len(ids))]
-		s.ahead += r.rng.Int63n(3 * time.Second.Microseconds())
+		s.clockOffset += r.rng.Int63n(3 * time.Second.Microseconds())
 		if r.rng.Intn(4) == 0 {
 			graphtest.Commit(r.t, m)
-			if d := s.next(m.Config().ID, peer, 1+r.rng.Intn(9)); d != nil && peer != m.Config().ID {
+			if d := s.nextDelivery(m.Config().ID, peer, 1+r.rng.Intn(9)); d != nil && peer != m.Config().ID {
 				s.deliver(peer, d, true)
 			}
 			continue
@@ -167,7 +167,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	if rng.Intn(2) == 0 {
 		ref = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: vertex.ID}, Metric: 1}
 	}
-	expiry := rng.Int63n(2) * (s.ahead + rng.Int63n(time.Minute.Microseconds()))
+	expiry := rng.Int63n(2) * (s.clockOffset + rng.Int63n(time.Minute.Microseconds()))
 	switch rng.Intn(28) {
 	case 0:
 		inc := codec.Increments{RequestID: fmt.Sprint(rng.Intn(5)), Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: ref, Delta: 1, ExpireAt: expiry}}}
@@ -248,7 +248,7 @@ func withFriendsAndFavorites(t *testing.T) *graph.Schema {
 // restore in four is canceled.
 func (r *reopenTest) backupAndRestore() {
 	s := r.running
-	s.settle()
+	s.drain()
 	r.compareStores()
 	rows, position := map[uint32][]byte{}, uint64(0)
 	for id, m := range s.machines {
@@ -264,14 +264,14 @@ func (r *reopenTest) backupAndRestore() {
 	for _, op := range phases {
 		for _, id := range s.ids() {
 			c := codec.RestoreCommand{Op: op, ID: r.restores, Position: position, Schema: schema, Last: true, Rows: rows[id]}
-			if refused := s.restoreStep(id, c); refused != "" {
-				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, refused)
+			if rejected := s.applyRestore(id, c); rejected != "" {
+				r.t.Fatalf("shard %d rejected restore operation %d: %s", id, op, rejected)
 			}
 		}
 		if op == codec.RestoreOpSwitch {
 			clear(s.acked)
 		}
-		r.steps(3)
+		r.runSteps(3)
 	}
 	r.restoring = false
 }

@@ -21,9 +21,9 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// contents are the rows of a store that say what the state is: lists of the machine's own slots
+// dumpState are the rows of a store that say what the state is: lists of the machine's own slots
 // as their edges, all but lists as bytes. The form of a list, and which lists are trees, is left out.
-func contents(t testing.TB, m *state.Machine) string {
+func dumpState(t testing.TB, m *state.Machine) string {
 	t.Helper()
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
@@ -59,7 +59,7 @@ func contents(t testing.TB, m *state.Machine) string {
 
 // A shard that went down between the entry that opened its first term and its init
 // command comes up empty, and takes the init command then.
-func TestShardCutBeforeInitComesUp(t *testing.T) {
+func TestRestartBeforeInit(t *testing.T) {
 	store := kv.NewMem(graph.Merger())
 	cfg := state.Config{Store: store, Lists: edgelist.DefaultOptions()}
 	m, err := state.Open(cfg, pagecache.New(1<<20))
@@ -76,7 +76,7 @@ func TestShardCutBeforeInitComesUp(t *testing.T) {
 	}
 }
 
-func TestForeignCommandsStopTheShard(t *testing.T) {
+func TestInvalidCommandsStopShard(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
 	for _, cmd := range [][]byte{{}, {200}, {codec.CmdMutate}, {codec.CmdMutate, 1, 9}, {codec.CmdDeliver, 1}, {codec.CmdInit, 1}} {
@@ -110,7 +110,7 @@ func deliveryEnd(cmd []byte) (last uint64) {
 }
 
 // What one log entry makes for another shard can be larger than the largest command. It is sent in parts.
-func TestALargeRowIsDeliveredInParts(t *testing.T) {
+func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	a, b := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 1, 2)
 	defer a.Close()
 	defer b.Close()
@@ -155,7 +155,7 @@ func TestALargeRowIsDeliveredInParts(t *testing.T) {
 }
 
 // RULES 23 and B1: deliveries that overlap, repeat or leave a gap.
-func TestRuleB1DeliveriesApplyOnceAndInOrder(t *testing.T) {
+func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	a, b := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 1, 2)
 	defer a.Close()
 	defer b.Close()
@@ -188,11 +188,11 @@ func TestRuleB1DeliveriesApplyOnceAndInOrder(t *testing.T) {
 	if r := send(0, 3, 0); r.Rejected != "" || r.Cursor != last(rows[2]) {
 		t.Errorf("the first delivery: %+v", r)
 	}
-	before := contents(t, b)
+	before := dumpState(t, b)
 	if r := send(0, 2, 0); r.Rejected != "" || r.Cursor != last(rows[2]) {
 		t.Errorf("a repeated delivery: %+v", r)
 	}
-	if got := contents(t, b); got != before {
+	if got := dumpState(t, b); got != before {
 		t.Error("a repeated delivery changed something")
 	}
 	if r := send(1, 6, last(rows[0])); r.Rejected != "" || r.Cursor != last(rows[5]) {
@@ -214,7 +214,7 @@ func TestRuleB1DeliveriesApplyOnceAndInOrder(t *testing.T) {
 
 // RULES B7: a delivery that needs a newer schema than the shard has is refused,
 // and taken once the schema is there.
-func TestRuleB7DeliveryWaitsForItsSchema(t *testing.T) {
+func TestDeliveryWaitsForSchema(t *testing.T) {
 	m := graphtest.NewMachine(t, 1, 2)
 	defer m.Close()
 	_, dst := graphtest.CrossShardPair()
@@ -233,11 +233,11 @@ func TestRuleB7DeliveryWaitsForItsSchema(t *testing.T) {
 }
 
 // RULES F1: ownership is checked where a command is applied.
-func TestRuleF1ForeignSlotsAreRefusedAtApply(t *testing.T) {
+func TestApplyRejectsUnownedSlots(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 2)
 	defer m.Close()
 	src, dst := graphtest.CrossShardPair()
-	res := graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: foreignUser(), Dst: dst, Time: 1}))
+	res := graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: userInSecondShard(), Dst: dst, Time: 1}))
 	if out := res[0].(*codec.MutateResult).Outcomes[0]; out != graph.Failed {
 		t.Errorf("a mutation of a foreign vertex: outcome %d", out)
 	}
@@ -249,7 +249,7 @@ func TestRuleF1ForeignSlotsAreRefusedAtApply(t *testing.T) {
 	}
 }
 
-func foreignUser() uint64 {
+func userInSecondShard() uint64 {
 	id := uint64(1)
 	for graph.SlotOf(graph.Vertex{Type: 1, ID: id}) < graph.NumSlots/2 {
 		id++
@@ -259,7 +259,7 @@ func foreignUser() uint64 {
 
 // RULES 26a and 26b, C4: operations of one entry act in order on derived
 // counters, however they are gathered.
-func TestRuleC4DerivedCountersSeeEarlierOperationsOfTheEntry(t *testing.T) {
+func TestDerivedCountersSeeEarlierOperationsInEntry(t *testing.T) {
 	like, publish := graph.EdgeType(1), graph.EdgeType(4)
 	note := uint64(7)
 	author := graph.Vertex{Type: 1, ID: 500}

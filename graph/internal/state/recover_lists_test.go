@@ -18,19 +18,19 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// laggard is a shard whose state has lost its last entries, which its log has.
-type laggard struct {
-	id   uint32
-	then *kv.Mem
-	tail []statemachine.Entry
+// laggingShard is a shard whose state has lost its last entries, which its log has.
+type laggingShard struct {
+	id       uint32
+	snapshot *kv.Mem
+	tail     []statemachine.Entry
 }
 
 // ForEachUnapplied implements StoppedLogs.
-func (l *laggard) ForEachUnapplied(id uint32, do func([]byte) error) (err error) {
+func (l *laggingShard) ForEachUnapplied(id uint32, fn func([]byte) error) (err error) {
 	for _, e := range l.tail {
 		for _, cmd := range e.Commands {
 			if id == l.id {
-				err = errors.Join(err, do(cmd))
+				err = errors.Join(err, fn(cmd))
 			}
 		}
 	}
@@ -38,14 +38,14 @@ func (l *laggard) ForEachUnapplied(id uint32, do func([]byte) error) (err error)
 }
 
 // TruncateApplied implements StoppedLogs.
-func (*laggard) TruncateApplied(uint32) error { return nil }
+func (*laggingShard) TruncateApplied(uint32) error { return nil }
 
-// lag has a shard lose what it is given from now on.
-func (s *shards) lag(m *state.Machine) *laggard {
+// startLagging has a shard lose what it is given from now on.
+func (s *testCluster) startLagging(m *state.Machine) *laggingShard {
 	s.t.Helper()
 	graphtest.Commit(s.t, m)
-	l := &laggard{id: m.Config().ID, then: s.store.(*kv.Mem).AfterKill()}
-	s.applied = func(id uint32, e statemachine.Entry, _ []any) {
+	l := &laggingShard{id: m.Config().ID, snapshot: s.store.(*kv.Mem).AfterKill()}
+	s.onApply = func(id uint32, e statemachine.Entry, _ []any) {
 		if id == l.id {
 			l.tail = append(l.tail, e)
 		}
@@ -53,10 +53,10 @@ func (s *shards) lag(m *state.Machine) *laggard {
 	return l
 }
 
-// stop closes all machines, and takes from the laggard what it loses.
-func (s *shards) stop(l *laggard) {
+// stopAndRollBack closes all machines, and takes from the laggard what it loses.
+func (s *testCluster) stopAndRollBack(l *laggingShard) {
 	s.t.Helper()
-	s.applied = nil
+	s.onApply = nil
 	b := s.store.NewBatch()
 	for id, m := range s.machines {
 		graphtest.Commit(s.t, m)
@@ -66,7 +66,7 @@ func (s *shards) stop(l *laggard) {
 		}
 		for _, span := range codec.ShardParts(id, m.Applied().Descriptor).Spans() {
 			graphtest.Must(s.t, b.DeleteRange(span))
-			it, err := l.then.NewIter(span)
+			it, err := l.snapshot.NewIter(span)
 			graphtest.Must(s.t, err)
 			for ok := it.First(); ok; ok = it.Next() {
 				value, err := it.Value()
@@ -78,8 +78,8 @@ func (s *shards) stop(l *laggard) {
 	graphtest.Must(s.t, errors.Join(b.Commit(kv.NoSync), b.Close()))
 }
 
-// start opens the machines again, and the laggard applies its log.
-func (s *shards) start(l *laggard) {
+// startAndReplay opens the machines again, and the laggard applies its log.
+func (s *testCluster) startAndReplay(l *laggingShard) {
 	s.t.Helper()
 	for _, id := range s.ids() {
 		s.open(id)
@@ -97,7 +97,7 @@ func (s *shards) start(l *laggard) {
 
 // Lists of facts are lost at random moments, beside records that are in an outbox or in a log
 // alone. What other lists and these tell is what was lost, and the shards go on from there.
-func TestLostListsComeBackFromTheOtherEnds(t *testing.T) {
+func TestLostListsAreRebuiltFromInverseEdges(t *testing.T) {
 	seeds := int64(50)
 	if graphtest.RaceEnabled {
 		seeds = 20
@@ -106,37 +106,37 @@ func TestLostListsComeBackFromTheOtherEnds(t *testing.T) {
 		seeds = 1000
 	}
 	for seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { loseAtRandom(t, seed) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { runRandomListLoss(t, seed) })
 	}
 }
 
-func loseAtRandom(t *testing.T, seed int64) {
+func runRandomListLoss(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
-	s := newLots(t, 1+rng.Intn(3))
-	s.small = seed%2 == 0
+	s := newJobCluster(t, 1+rng.Intn(3))
+	s.smallPages = seed%2 == 0
 	for _, m := range s.machines {
-		s.shrink(m)
+		s.configurePages(m)
 	}
 	for range 300 {
-		s.anything(rng)
+		s.randomStep(rng)
 	}
-	behind := s.lag(s.pick(rng))
+	lagging := s.startLagging(s.randomMachine(rng))
 	for n := len(s.machines); rng.Intn(40) > 0 && n == len(s.machines); {
-		s.anything(rng)
+		s.randomStep(rng)
 		if n < len(s.machines) { // a split is cut at once
-			behind = s.lag(s.machines[behind.id])
+			lagging = s.startLagging(s.machines[lagging.id])
 		}
 	}
-	own := s.machines[behind.id].Applied().Descriptor
-	s.stop(behind)
-	keys, had := graphtest.FactLists(t, s.store)
-	damage := map[graph.ListKey]bool{}
+	own := s.machines[lagging.id].Applied().Descriptor
+	s.stopAndRollBack(lagging)
+	keys, original := graphtest.FactLists(t, s.store)
+	corrupted := map[graph.ListKey]bool{}
 	for range 4 {
 		l := keys[rng.Intn(len(keys))]
-		if l.Type == graphtest.FriendType || own.Owns(graph.SlotOf(l.Vertex)) || damage[l] {
+		if l.Type == graphtest.FriendType || own.Owns(graph.SlotOf(l.Vertex)) || corrupted[l] {
 			continue
 		}
-		damage[l] = true
+		corrupted[l] = true
 		it, err := s.store.NewIter(codec.ListSpan(l))
 		graphtest.Must(t, err)
 		var pages [][]byte
@@ -146,31 +146,31 @@ func loseAtRandom(t *testing.T, seed int64) {
 		b := s.store.NewBatch()
 		graphtest.Must(t, errors.Join(it.Close(), b.Set(pages[rng.Intn(len(pages))], []byte("no page")), b.Commit(kv.NoSync), b.Close()))
 	}
-	lost, _, err := check.FindLostLists(t.Context(), s.store, behind)
+	lost, _, err := check.FindLostLists(t.Context(), s.store, lagging)
 	graphtest.Must(t, err)
-	if len(lost) != len(damage) {
-		t.Fatalf("%d lists are told of %d", len(lost), len(damage))
+	if len(lost) != len(corrupted) {
+		t.Fatalf("%d lists are told of %d", len(lost), len(corrupted))
 	}
 	for i := range lost {
 		l, got := lost[i].Key, lost[i].Edges
 		if l.Dir == graph.HiddenOut { // what the other end does not have is lost
 			got = graphtest.Bare(got)
-			for _, e := range had[l] {
+			for _, e := range original[l] {
 				if k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer}); s.model[k].Time == e.Time {
 					s.model[k] = edgelist.Edge{Time: e.Time}
 				}
 			}
-			had[l] = graphtest.Bare(had[l])
+			original[l] = graphtest.Bare(original[l])
 		}
-		if !graphtest.SameEdges(got, had[l]) {
-			t.Errorf("list %v: %+v, had %+v", l, got, had[l])
+		if !graphtest.SameEdges(got, original[l]) {
+			t.Errorf("list %v: %+v, had %+v", l, got, original[l])
 		}
 	}
-	graphtest.Must(t, check.RecoverLists(s.store, behind, lost))
-	s.start(behind)
-	s.old = nil
+	graphtest.Must(t, check.RecoverLists(s.store, lagging, lost))
+	s.startAndReplay(lagging)
+	s.delivered = nil
 	for range 100 {
-		s.anything(rng)
+		s.randomStep(rng)
 	}
-	s.prove()
+	s.finishAndVerify()
 }

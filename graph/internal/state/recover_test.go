@@ -14,7 +14,7 @@ import (
 )
 
 // Nobody skips anything in a shard that lost nothing.
-func TestASkipInAShardThatWasNotRecoveredChangesNothing(t *testing.T) {
+func TestSkipRequiresRecovery(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 2)
 	defer m.Close()
 	k := codec.Skip{From: 1, Cursor: 0, To: 9}
@@ -36,23 +36,23 @@ func TestASkipInAShardThatWasNotRecoveredChangesNothing(t *testing.T) {
 }
 
 // A recovered shard has forgotten records that its receiver has.
-func TestRule17_JobsEndInARecoveredShard(t *testing.T) {
-	s := newLots(t, 2)
+func TestJobsFinishAfterRecovery(t *testing.T) {
+	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
-	s.put(s.like(graph.OpAdd, x, n), true)
-	s.settle()
+	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
+	s.drain()
 	in := s.machines[1].Stream(0)
 	s.machines[1].SetCursor(0, in.Cursor+5) // of records that are lost
 	s.acked[[2]uint32{0, 1}] = in.Cursor
 	s.apply(s.machines[0], true, store.RecoverCommand())
-	near := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
-	s.put(s.like(graph.OpAdd, x, near), true)
-	s.ask(graph.VertexHide, graph.Vertex{Type: 2, ID: near}, true)
-	s.finish()
+	localNote := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
+	s.mutateEdge(s.like(graph.OpAdd, x, localNote), true)
+	s.markVertex(graph.VertexHide, graph.Vertex{Type: 2, ID: localNote}, true)
+	s.finishJobs()
 }
 
 // The log of what is left may end before the shard had anything.
-func TestAShardThatNeverBeganIsRecovered(t *testing.T) {
+func TestRecoverUninitializedShard(t *testing.T) {
 	m, err := state.Open(state.Config{Store: kv.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer m.Close()

@@ -18,12 +18,12 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// applied is an entry of the log of a shard, what it answered, and the counters behind it; nil:
+// appliedEntry is an entry of the log of a shard, what it answered, and the counters behind it; nil:
 // nobody looked.
-type applied struct {
+type appliedEntry struct {
 	shard    uint32
 	entry    statemachine.Entry
-	answers  []any
+	results  []any
 	counters []graph.CounterValue
 }
 
@@ -39,66 +39,66 @@ func TestReplicasAgree(t *testing.T) {
 		seeds = 2000
 	}
 	for seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { replicasAgree(t, seed) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { runRandomReplicas(t, seed) })
 	}
 }
 
-func replicasAgree(t *testing.T, seed int64) {
+func runRandomReplicas(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
-	founding := 1 + rng.Intn(3)
-	s := newLots(t, founding)
-	var log []applied
-	s.applied = func(id uint32, e statemachine.Entry, res []any) {
-		log = append(log, applied{shard: id, entry: e, answers: res})
+	numShards := 1 + rng.Intn(3)
+	s := newJobCluster(t, numShards)
+	var log []appliedEntry
+	s.onApply = func(id uint32, e statemachine.Entry, res []any) {
+		log = append(log, appliedEntry{shard: id, entry: e, results: res})
 	}
 	for range 400 {
-		m := s.pick(rng)
+		m := s.randomMachine(rng)
 		switch n := rng.Intn(20); {
 		case n < 11:
-			s.anything(rng)
+			s.randomStep(rng)
 		case n == 11:
-			s.ahead += int64(rng.Intn(200e6)) // minutes, so that requests are forgotten
+			s.clockOffset += int64(rng.Intn(200e6)) // minutes, so that requests are forgotten
 		case n == 12 && rng.Intn(4) == 0:
 			s.apply(m, false, codec.EncodeSetRetention(graph.Retention{Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18))}))
 		default:
-			s.apply(m, true, randomCounting(rng, int64(s.index)+s.ahead), randomCounting(rng, int64(s.index)+s.ahead))
-			log[len(log)-1].counters = countersOf(t, m)
+			s.apply(m, true, randomCounterCommand(rng, int64(s.index)+s.clockOffset), randomCounterCommand(rng, int64(s.index)+s.clockOffset))
+			log[len(log)-1].counters = readCounters(t, m)
 		}
 	}
-	want := s.contents()
+	want := s.dumpAll()
 	for range 2 {
-		r := replica{lots: newLots(t, founding), rng: rng, rows: 1 + rng.Intn(50), since: map[uint32][]*applied{}}
-		r.small = rng.Intn(2) == 0
+		r := replica{jobCluster: newJobCluster(t, numShards), rng: rng, counterRows: 1 + rng.Intn(50), unwritten: map[uint32][]*appliedEntry{}}
+		r.smallPages = rng.Intn(2) == 0
 		for _, id := range r.ids() {
 			r.restart(id)
 		}
 		for i := range log {
-			r.follow(&log[i])
+			r.applyAndMaybeCrash(&log[i])
 		}
-		if got := r.contents(); got != want {
+		if got := r.dumpAll(); got != want {
 			t.Fatalf("the state differs:\n%s\nwant\n%s", got, want)
 		}
 	}
 }
 
-// contents are those of all machines, cut.
-func (s *shards) contents() (out string) {
+// dumpAll are those of all machines, cut.
+func (s *testCluster) dumpAll() (out string) {
 	s.t.Helper()
 	for _, id := range slices.Repeat(s.ids(), 2) { // the first is to show what the last has cut, too
 		graphtest.Commit(s.t, s.machines[id])
 	}
 	for _, id := range s.ids() {
-		out += fmt.Sprintf("shard %d: digest %x\n%s", id, digestOf(s.t, s.machines[id]).Hash, contents(s.t, s.machines[id]))
+		out += fmt.Sprintf("shard %d: digest %x\n%s", id, computeChecksum(s.t, s.machines[id]).Hash, dumpState(s.t, s.machines[id]))
 	}
 	return out
 }
 
 // replica applies logs in its own way.
 type replica struct {
-	*lots
-	rng   *rand.Rand
-	rows  int                   // of counters that are kept decoded
-	since map[uint32][]*applied // by shard, what is not cut
+	*jobCluster
+	rng         *rand.Rand
+	counterRows int                        // of counters that are kept decoded
+	unwritten   map[uint32][]*appliedEntry // by shard, what is not cut
 }
 
 func (r *replica) restart(id uint32) {
@@ -106,56 +106,56 @@ func (r *replica) restart(id uint32) {
 	if m := r.machines[id]; m != nil {
 		m.Close()
 	}
-	m, err := state.Open(state.Config{ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.rows}, pagecache.New(1<<20))
+	m, err := state.Open(state.Config{ID: id, Store: r.store, Lists: edgelist.DefaultOptions(), CounterRows: r.counterRows}, pagecache.New(1<<20))
 	graphtest.Must(r.t, err)
 	r.machines[id] = m
-	r.shrink(m)
+	r.configurePages(m)
 }
 
-func (r *replica) follow(a *applied) {
+func (r *replica) applyAndMaybeCrash(a *appliedEntry) {
 	r.t.Helper()
 	r.apply(a)
 	if r.rng.Intn(40) > 0 {
 		return
 	}
-	again := r.since[a.shard]
-	r.since[a.shard] = nil
+	replay := r.unwritten[a.shard]
+	r.unwritten[a.shard] = nil
 	r.restart(a.shard) // killed
-	for _, a := range again {
+	for _, a := range replay {
 		r.apply(a)
 	}
 }
 
 // apply applies an entry, and has readers see it now or later.
-func (r *replica) apply(a *applied) {
+func (r *replica) apply(a *appliedEntry) {
 	r.t.Helper()
 	m := r.machines[a.shard]
 	got, err := m.Apply(a.entry)
 	graphtest.Must(r.t, err)
-	if !reflect.DeepEqual(got, a.answers) {
-		r.t.Fatalf("shard %d, entry %d: %+v, want %+v", a.shard, a.entry.Index, got, a.answers)
+	if !reflect.DeepEqual(got, a.results) {
+		r.t.Fatalf("shard %d, entry %d: %+v, want %+v", a.shard, a.entry.Index, got, a.results)
 	}
-	r.since[a.shard] = append(r.since[a.shard], a)
-	due, seen := m.AfterEntry(), false
-	if due.Write || r.rng.Intn(6) == 0 {
+	r.unwritten[a.shard] = append(r.unwritten[a.shard], a)
+	effects, published := m.AfterEntry(), false
+	if effects.Write || r.rng.Intn(6) == 0 {
 		graphtest.Commit(r.t, m)
-		r.since[a.shard], seen = nil, true
+		r.unwritten[a.shard], published = nil, true
 	} else if r.rng.Intn(2) == 0 {
-		seen = m.PublishUnwritten(a.entry.Index)
+		published = m.PublishUnwritten(a.entry.Index)
 	}
-	if due.Split {
-		r.restart(due.Child)
+	if effects.Split {
+		r.restart(effects.Child)
 	}
-	if seen && a.counters != nil {
-		if got := countersOf(r.t, m); !reflect.DeepEqual(got, a.counters) {
+	if published && a.counters != nil {
+		if got := readCounters(r.t, m); !reflect.DeepEqual(got, a.counters) {
 			r.t.Fatalf("shard %d, entry %d: counters %+v, want %+v", a.shard, a.entry.Index, got, a.counters)
 		}
 	}
 }
 
-// countersOf are the counters that randomCounting may change, and derived ones, as readers of a
+// readCounters are the counters that randomCounterCommand may change, and derived ones, as readers of a
 // shard see them.
-func countersOf(t *testing.T, m *state.Machine) []graph.CounterValue {
+func readCounters(t *testing.T, m *state.Machine) []graph.CounterValue {
 	t.Helper()
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
@@ -173,16 +173,16 @@ func countersOf(t *testing.T, m *state.Machine) []graph.CounterValue {
 	return out
 }
 
-// randomCounting is a command on some of few counters, at a log time.
-func randomCounting(rng *rand.Rand, now int64) []byte {
-	one := func() graph.CounterRef {
+// randomCounterCommand is a command on some of few counters, at a log time.
+func randomCounterCommand(rng *rand.Rand, now int64) []byte {
+	randomRef := func() graph.CounterRef {
 		if rng.Intn(2) == 0 {
 			return graph.CounterRef{Key: fmt.Sprint(rng.Intn(4))}
 		}
 		return graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: uint64(1 + rng.Intn(4))}, Metric: graph.Metric(1 + rng.Intn(3))}
 	}
 	expiry := [...]int64{0, 0, max(0, now-5+int64(rng.Intn(40))), now + int64(rng.Intn(100e6))}[rng.Intn(4)]
-	c, value := one(), int64(rng.Intn(9)-3)
+	c, value := randomRef(), int64(rng.Intn(9)-3)
 	switch rng.Intn(8) {
 	case 0:
 		return codec.EncodeSetCounter(&c, value, expiry)
@@ -192,12 +192,12 @@ func randomCounting(rng *rand.Rand, now int64) []byte {
 		return []byte{codec.CmdExpire}
 	case 3, 4:
 		es := []graph.CounterEdit{{Counter: c, Kind: counter.Read}, {
-			Counter: one(), Kind: counter.EditKind(1 + rng.Intn(5)), If: counter.Condition(rng.Intn(64) & rng.Intn(64)),
+			Counter: randomRef(), Kind: counter.EditKind(1 + rng.Intn(5)), If: counter.Condition(rng.Intn(64) & rng.Intn(64)),
 			Value: value, ExpireAt: expiry, KeepExpiry: rng.Intn(2) == 0,
 		}}
 		return codec.EncodeEdits(es, []int{0, 1})
 	}
-	inc := codec.Increments{Ordinals: []uint32{0, 1}, Items: []graph.Increment{{Counter: c, Delta: value, ExpireAt: expiry}, {Counter: one(), Delta: 5, HasMax: true, Max: 20}}}
+	inc := codec.Increments{Ordinals: []uint32{0, 1}, Items: []graph.Increment{{Counter: c, Delta: value, ExpireAt: expiry}, {Counter: randomRef(), Delta: 5, HasMax: true, Max: 20}}}
 	if rng.Intn(2) == 0 {
 		inc.RequestID = fmt.Sprint(rng.Intn(20))
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // The commands and the row of restores are frozen: logs and states hold them.
-func TestTheFormatsOfRestoresAreFrozen(t *testing.T) {
+func TestRestoreFormatsMatchGolden(t *testing.T) {
 	state := restoreState{phase: graph.RestoreSwitching, id: 1, lastDone: 2, epoch: 3, parts: 4, position: 500, schema: []byte("s"), cursor: []byte("p")}
 	waiting := restoreState{phase: graph.RestoreStaged, id: 1, lastActive: 300}
 	for _, c := range []struct{ got, want string }{
@@ -25,8 +25,8 @@ func TestTheFormatsOfRestoresAreFrozen(t *testing.T) {
 			t.Errorf("written as %s, was %s", c.got, c.want)
 		}
 	}
-	if back, err := decodeRestore(state.encode()); err != nil || fmt.Sprint(back) != fmt.Sprint(state) {
-		t.Errorf("read as %+v, %v", back, err)
+	if decoded, err := decodeRestore(state.encode()); err != nil || fmt.Sprint(decoded) != fmt.Sprint(state) {
+		t.Errorf("read as %+v, %v", decoded, err)
 	}
 }
 

@@ -1,14 +1,96 @@
 package state_test
 
 import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/backup"
 )
 
-// aMarkRow is a row of a state that is to be restored.
-func aMarkRow(vertex uint64) []byte {
-	b, m := backup.Builder{}, codec.Mark{State: graph.VertexHidden}
-	b.Add(codec.MarkKey(nil, graph.Vertex{Type: 1, ID: vertex}), m.Encode())
-	return b.Content
+// step makes a step of a restore in a shard, and returns why it was refused.
+func (s *testCluster) applyRestore(id uint32, c codec.RestoreCommand) (rejected string) {
+	s.t.Helper()
+	return s.apply(s.machines[id], true, c.Encode())[0].(codec.DeliverResult).Rejected
+}
+
+// A shard that has not heard of the backup's schema yet would count derived counters anew on
+// top of restored ones, once it does.
+func TestRestoreWaitsForBackupSchema(t *testing.T) {
+	s := newTestCluster(t, 1)
+	begin := codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: graphtest.WithFavorites(t).Encode()}
+	if reason := s.applyRestore(0, begin); !strings.Contains(reason, "does not have the backup's schema yet") {
+		t.Fatalf("refused: %q", reason)
+	}
+	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
+	if reason := s.applyRestore(0, begin); reason != "" {
+		t.Fatal(reason)
+	}
+}
+
+// What comes late for a stream of before, while the rows move, does not keep the new one from
+// flowing.
+func TestRestoreResetsStreams(t *testing.T) {
+	s := newTestCluster(t, 2)
+	m := s.machines[0]
+	s.apply(m, true, store.RecoverCommand())
+	var b backup.Builder
+	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out}
+	for page := range uint32(2) { // more than one step moves
+		b.Add(codec.AppendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, state.MaxSwitchBytes))
+	}
+	for _, c := range []codec.RestoreCommand{
+		{Op: codec.RestoreOpBegin, ID: 5, Schema: graph.DefaultSchema().Encode()}, {Op: codec.RestoreOpStage, ID: 5, Last: true, Rows: b.Content},
+		{Op: codec.RestoreOpClose, ID: 5}, {Op: codec.RestoreOpSwitch, ID: 5},
+	} {
+		if reason := s.applyRestore(0, c); reason != "" {
+			t.Fatal(reason)
+		}
+	}
+	if m.RestorePhase() != graph.RestoreSwitching {
+		t.Fatalf("%v: the test is wrong", m.RestorePhase())
+	}
+	s.apply(m, true, codec.Skip{From: 1, To: 9}.Encode())
+	for m.RestorePhase() == graph.RestoreSwitching {
+		s.applyRestore(0, codec.RestoreCommand{Op: codec.RestoreOpSwitch, ID: 5})
+	}
+	s.applyRestore(0, codec.RestoreCommand{Op: codec.RestoreOpOpen, ID: 5})
+	d := codec.Delivery{From: 1, Epoch: m.Epoch(), UpTo: 3}
+	if res := s.apply(m, true, d.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
+		t.Errorf("a delivery is refused: %s", res.Rejected)
+	}
+}
+
+// Who brought the rows of a restore may have been killed: some time later a split ends it.
+func TestAbandonedRestoreDoesNotBlockSplits(t *testing.T) {
+	s := newTestCluster(t, 1)
+	m := s.machines[0]
+	start := time.Unix(1e9, 0)
+	do := func(after time.Duration, cmd []byte) any {
+		t.Helper()
+		res, err := graphtest.ApplyCommands(m, start.Add(after).UnixMicro(), cmd)
+		graphtest.Must(t, err)
+		graphtest.Commit(t, m)
+		return res[0]
+	}
+	do(0, (&codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: graph.DefaultSchema().Encode()}).Encode())
+	do(9*time.Minute, (&codec.RestoreCommand{Op: codec.RestoreOpStatus, ID: 5}).Encode())
+	if decoded, err := state.RestoreLastActive(m.RestoreRow()); err != nil || decoded != start.Add(9*time.Minute).UnixMicro() {
+		t.Fatalf("stored: %+v, %v", decoded, err)
+	}
+	if res := do(18*time.Minute, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected == "" {
+		t.Fatal("split while somebody works at a restore")
+	}
+	if res := do(20*time.Minute, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected != "" {
+		t.Fatal(res.Rejected)
+	}
+	if res := do(20*time.Minute, (&codec.RestoreCommand{Op: codec.RestoreOpStage, ID: 5, Last: true}).Encode()).(codec.DeliverResult); res.Rejected == "" {
+		t.Error("the restore goes on in a part of the shard")
+	}
 }

@@ -12,15 +12,15 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// logged is a row of the change log, as a test remembers it.
-type logged struct {
+// loggedEntry is a row of the change log, as a test remembers it.
+type loggedEntry struct {
 	pos, bytes uint64
 	at         int64
 }
 
 // A change log has what lies within all of its bounds, and of the rest no more than lies
 // between two marks, over restarts and changes of the bounds.
-func TestTheChangeLogKeepsToItsBounds(t *testing.T) {
+func TestChangeLogRespectsRetention(t *testing.T) {
 	const steps = 150
 	for name, bounds := range map[string][]graph.Retention{
 		"entries": {{Entries: 3000}},
@@ -33,11 +33,11 @@ func TestTheChangeLogKeepsToItsBounds(t *testing.T) {
 			rng, m := rand.New(rand.NewSource(5)), graphtest.NewMachine(t, 0, 1)
 			defer func() { m.Close() }()
 			now, n := int64(1e9), uint64(0)
-			var told []logged
-			gone := uint64(0) // by earlier bounds
+			var history []loggedEntry
+			prevFloor := uint64(0) // by earlier bounds
 			for i := range steps {
 				if i%(steps/len(bounds)) == 0 {
-					gone = m.Applied().ChangeFloor
+					prevFloor = m.Applied().ChangeFloor
 					graphtest.MustApply(t, m, now, codec.EncodeSetRetention(bounds[i*len(bounds)/steps]))
 				}
 				now += int64(rng.Intn(4_000_000))
@@ -48,13 +48,13 @@ func TestTheChangeLogKeepsToItsBounds(t *testing.T) {
 				}
 				written := m.Applied().Retention.Written
 				graphtest.MustApply(t, m, now, graphtest.MutateCommand(ms...))
-				told = append(told, logged{m.Applied().Position, m.Applied().Retention.Written - written, now})
+				history = append(history, loggedEntry{m.Applied().Position, m.Applied().Retention.Written - written, now})
 				if rng.Intn(20) == 0 {
 					m.Close()
 					m = graphtest.OpenInitialized(t, m.Config().Store, 0, 1)
 				}
 				if i%7 == 0 || i == steps-1 {
-					compareLog(t, m, told, gone, now)
+					verifyRetention(t, m, history, prevFloor, now)
 				}
 			}
 			if m.Applied().ChangeFloor == 0 || len(m.Applied().Retention.Encode()) > 4<<10 {
@@ -64,22 +64,22 @@ func TestTheChangeLogKeepsToItsBounds(t *testing.T) {
 	}
 }
 
-// compareLog compares what a log has with all that was ever in it.
-func compareLog(t *testing.T, m *state.Machine, told []logged, before uint64, now int64) {
+// verifyRetention compares what a log has with all that was ever in it.
+func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prevFloor uint64, now int64) {
 	t.Helper()
 	b := m.Applied().Retention.Bounds
 	var bytes uint64 // behind an entry
-	for i := len(told) - 1; i >= 0; i-- {
-		e := told[i]
-		past := func(slack uint64) bool {
+	for i := len(history) - 1; i >= 0; i-- {
+		e := history[i]
+		exceedsLimits := func(slack uint64) bool {
 			entries, size, age := m.Applied().Position-e.pos, bytes, uint64(now-e.at)
 			return b.Entries > 0 && entries >= b.Entries+slack*2*codec.MinMarkEntries || b.Bytes > 0 && size >= b.Bytes+slack*2*codec.MinMarkBytes ||
 				b.Age > 0 && age >= uint64(b.Age.Microseconds())+slack*5_000_000
 		}
-		switch gone := e.pos <= m.Applied().ChangeFloor; {
-		case gone && e.pos > before && !past(0):
+		switch trimmed := e.pos <= m.Applied().ChangeFloor; {
+		case trimmed && e.pos > prevFloor && !exceedsLimits(0):
 			t.Fatalf("a change is gone that is within %+v: %d changes, %d bytes, %d µs behind it", b, m.Applied().Position-e.pos, bytes, now-e.at)
-		case !gone && past(1):
+		case !trimmed && exceedsLimits(1):
 			t.Fatalf("a change is there that is beyond %+v: %d changes, %d bytes, %d µs behind it", b, m.Applied().Position-e.pos, bytes, now-e.at)
 		}
 		bytes += e.bytes
@@ -94,14 +94,14 @@ func compareLog(t *testing.T, m *state.Machine, told []logged, before uint64, no
 		stored += uint64(len(it.Key()) + len(v))
 	}
 	graphtest.Must(t, it.Error())
-	if says := m.Applied().Retention.Written - m.Applied().Retention.Marks[0].Written; says != stored {
-		t.Fatalf("the log has %d bytes, and says %d", stored, says)
+	if tracked := m.Applied().Retention.Written - m.Applied().Retention.Marks[0].Written; tracked != stored {
+		t.Fatalf("the log has %d bytes, and says %d", stored, tracked)
 	}
 }
 
 // A child keeps its parent's bounds, and begins an own log.
-func TestAChildHasTheBoundsOfItsParent(t *testing.T) {
-	s := newShards(t, 1)
+func TestChildInheritsRetention(t *testing.T) {
+	s := newTestCluster(t, 1)
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 5000, Age: time.Hour}))
 	for i := range 50 {
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), 7), true)
@@ -116,6 +116,6 @@ func TestAChildHasTheBoundsOfItsParent(t *testing.T) {
 		t.Errorf("the child's log begins at %d with %d bytes, its position is %d", c.Applied().ChangeFloor, c.Applied().Retention.Written, c.Applied().Position)
 	}
 	s.restart(1)
-	s.settle()
-	s.check()
+	s.drain()
+	s.verify()
 }

@@ -8,32 +8,32 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
-// derivedPair is two shards, an author in the first and a note in the second.
-func derivedPair(t *testing.T) (s *shards, author, note uint64, ref graph.CounterRef) {
+// setUpAuthorAndNote is two shards, an author in the first and a note in the second.
+func setUpAuthorAndNote(t *testing.T) (s *testCluster, author, note uint64, ref graph.CounterRef) {
 	author, note = graphtest.DistantPair()
-	return newShards(t, 2), author, note, graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: author}, Metric: 1}
+	return newTestCluster(t, 2), author, note, graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: author}, Metric: 1}
 }
 
 // RULES 26a: one group holds like, publish, like. The sum that is sent for the publication
 // is of the likes before it, and the second like adds its own.
-func TestRule26a_LikePublishLikeInOneGroup(t *testing.T) {
-	s, author, note, ref := derivedPair(t)
+func TestLikePublishLikeInOneEntry(t *testing.T) {
+	s, author, note, ref := setUpAuthorAndNote(t)
 	liker := graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1)
 	publish := graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}
 	s.apply(s.machines[0], true, graphtest.MutateCommand(publish))
 	// The publication comes by its stream, in the entry of the likes.
-	s.apply(s.machines[1], true, graphtest.MutateCommand(s.like(graph.OpAdd, liker, note)), s.next(0, 1, 9).Encode(),
+	s.apply(s.machines[1], true, graphtest.MutateCommand(s.like(graph.OpAdd, liker, note)), s.nextDelivery(0, 1, 9).Encode(),
 		graphtest.MutateCommand(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 2), note)))
-	s.settle()
-	if got := s.value(ref); got != 2 {
+	s.drain()
+	if got := s.counterValue(ref); got != 2 {
 		t.Errorf("likes_received is %d, want 2", got)
 	}
 }
 
 // RULES 26b: likes lie in the store as operands of a list that was never read, and others
 // in the group itself; the publication sums all of them.
-func TestRule26b_ASumSeesWhatWasAddedUnread(t *testing.T) {
-	s, author, note, ref := derivedPair(t)
+func TestDerivedCounterIncludesBlindAdds(t *testing.T) {
+	s, author, note, ref := setUpAuthorAndNote(t)
 	m := s.machines[1]
 	for i := range 10 {
 		s.apply(m, true, graphtest.MutateCommand(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, i+1), note)))
@@ -46,26 +46,26 @@ func TestRule26b_ASumSeesWhatWasAddedUnread(t *testing.T) {
 		t.Fatal("the list has been read: the test is of no use")
 	}
 	s.apply(s.machines[0], true, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}))
-	s.apply(m, true, s.next(0, 1, 9).Encode())
-	s.settle()
-	if got := s.value(ref); got != 15 {
+	s.apply(m, true, s.nextDelivery(0, 1, 9).Encode())
+	s.drain()
+	if got := s.counterValue(ref); got != 15 {
 		t.Errorf("likes_received is %d, want 15", got)
 	}
 }
 
 // RULES 26c: no client's increment, caps or assignment comes between a derived metric and
 // its deltas, neither at the door nor in the log; they may come in any order.
-func TestRule26c_DerivedMetricsTakeNothingFromClients(t *testing.T) {
-	s, author, note, ref := derivedPair(t)
+func TestDerivedCounterRejectsClientWrites(t *testing.T) {
+	s, author, note, ref := setUpAuthorAndNote(t)
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), note), true)
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}, true)
-	s.settle()
+	s.drain()
 	incr := codec.Increments{Items: []graph.Increment{{Counter: ref, Delta: 5, HasMax: true, Max: 100, ExpireAt: 1 << 60}}, Ordinals: []uint32{0}}
 	res := s.apply(s.machines[0], true, incr.Encode(), codec.EncodeSetCounter(&ref, 77, 0), codec.EncodeRemoveCounter(&ref))
 	if res[0].(*codec.IncrementResult).Items[0].Outcome != 0 || res[1].(codec.SetResult).Outcome != 0 || !res[2].(codec.RemoveResult).Rejected {
 		t.Errorf("a shard has taken %+v", res)
 	}
-	if got := s.value(ref); got != 1 {
+	if got := s.counterValue(ref); got != 1 {
 		t.Errorf("likes_received is %d, want 1", got)
 	}
 	// A transfer: the loss may come before the gain.
@@ -73,7 +73,7 @@ func TestRule26c_DerivedMetricsTakeNothingFromClients(t *testing.T) {
 	s.mutate(graph.Mutation{Op: graph.OpDelete, Type: 4, Src: author, Dst: note}, true)
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: other, Dst: note, Time: 1}, true)
 	s.mutate(s.like(graph.OpDelete, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), note), true)
-	s.settle()
+	s.drain()
 	for _, u := range []uint64{author, other} {
 		c := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: u}, Metric: 1}
 		v, err := s.view(graph.ListKey{Vertex: c.Vertex}).Counter(&c)
@@ -82,5 +82,5 @@ func TestRule26c_DerivedMetricsTakeNothingFromClients(t *testing.T) {
 			t.Errorf("the counter of user %d is there, at %d", u, v.Value)
 		}
 	}
-	s.check()
+	s.verify()
 }

@@ -16,7 +16,7 @@ import (
 
 // A view shows counters as they were when it was taken, whether they were cut since, before, or
 // not at all.
-func TestViewsShowCountersAsTheyWere(t *testing.T) {
+func TestCountersInViewAreImmutable(t *testing.T) {
 	seed := rand.Int63()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
@@ -26,12 +26,12 @@ func TestViewsShowCountersAsTheyWere(t *testing.T) {
 	for i := range 5 {
 		refs = append(refs, graph.CounterRef{Key: fmt.Sprint("key ", i)})
 	}
-	type held struct {
+	type heldView struct {
 		*view.View
 		values map[graph.CounterRef]int64
 	}
-	var views []held
-	values, shown := map[graph.CounterRef]int64{}, 0
+	var views []heldView
+	values, published := map[graph.CounterRef]int64{}, 0
 	for step := range 2000 {
 		e := graph.CounterEdit{Counter: refs[rng.Intn(len(refs))], Kind: counter.Add, Value: 1}
 		if rng.Intn(4) == 0 {
@@ -45,11 +45,11 @@ func TestViewsShowCountersAsTheyWere(t *testing.T) {
 		} else if !m.PublishUnwritten(uint64(step)) {
 			t.Fatalf("step %d: a change of a counter alone is not shown", step)
 		} else {
-			shown++
+			published++
 		}
 		v, err := m.Views().Acquire()
 		graphtest.Must(t, err)
-		if views = append(views, held{v, maps.Clone(values)}); len(views) > 50 {
+		if views = append(views, heldView{v, maps.Clone(values)}); len(views) > 50 {
 			i := rng.Intn(len(views))
 			views[i].Release()
 			views = append(views[:i], views[i+1:]...)
@@ -67,7 +67,7 @@ func TestViewsShowCountersAsTheyWere(t *testing.T) {
 	for _, h := range views {
 		h.Release()
 	}
-	if shown == 0 {
+	if published == 0 {
 		t.Error("nothing was shown")
 	}
 	_, err := graphtest.ApplyCommands(m, 3000, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
@@ -79,21 +79,21 @@ func TestViewsShowCountersAsTheyWere(t *testing.T) {
 
 // Increments of one counter share its changes, and each leaves its answer to be written: these
 // count too.
-func TestOneHotCounterIsCutBeforeMuchIsLeft(t *testing.T) {
+func TestHotCounterBoundsUnwrittenChanges(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
-	left := 0
+	unwritten := 0
 	for entry := uint64(1); entry == 1 || m.PublishUnwritten(entry); entry++ {
 		var cmds [][]byte
 		for range 1000 {
-			left++
-			one := codec.Increments{RequestID: fmt.Sprint("request ", left), Items: []graph.Increment{{Counter: graph.CounterRef{Key: "hot"}, Delta: 1}}, Ordinals: []uint32{0}}
-			cmds = append(cmds, one.Encode())
+			unwritten++
+			inc := codec.Increments{RequestID: fmt.Sprint("request ", unwritten), Items: []graph.Increment{{Counter: graph.CounterRef{Key: "hot"}, Delta: 1}}, Ordinals: []uint32{0}}
+			cmds = append(cmds, inc.Encode())
 		}
 		_, err := graphtest.ApplyCommands(m, int64(entry), cmds...)
 		graphtest.Must(t, err)
-		if left > 2*state.MaxUnwrittenChanges {
-			t.Fatalf("%d increments wait to be cut", left)
+		if unwritten > 2*state.MaxUnwrittenChanges {
+			t.Fatalf("%d increments wait to be cut", unwritten)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 // A mirror that is not as its fact is made to fit by whatever comes next for it; the shard
 // goes on.
-func TestMisfitsAreMadeToFit(t *testing.T) {
+func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
@@ -28,36 +28,36 @@ func TestMisfitsAreMadeToFit(t *testing.T) {
 	update := graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: src, Dst: dst, Time: 9, Props: props} // with properties none is added unread
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
 	for name, c := range map[string]struct {
-		before []graph.Mutation // as both ends have it
-		lost   bool             // then the inverse is lost, else the fact
-		next   graph.Mutation
-		want   string
+		before      []graph.Mutation // as both ends have it
+		loseInverse bool             // then the inverse is lost, else the fact
+		next        graph.Mutation
+		want        string
 	}{
 		"an update of a lost inverse":  {[]graph.Mutation{add}, true, update, "[9]"},
 		"a delete of a lost inverse":   {[]graph.Mutation{add}, true, del, "[]"},
 		"an add whose inverse is left": {[]graph.Mutation{add}, false, withOp(update, graph.OpAdd), "[9]"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newShards(t, 2)
+			s := newTestCluster(t, 2)
 			for _, mu := range c.before {
 				s.apply(s.machines[0], true, graphtest.MutateCommand(mu))
 			}
-			s.send(0, 1)
+			s.drainStream(0, 1)
 			lost := in
-			if !c.lost {
+			if !c.loseInverse {
 				lost = graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: 1, Dir: graph.Out}
 			}
 			b := s.store.NewBatch()
 			graphtest.Must(t, b.Delete(codec.AppendHeadKey(nil, lost)))
 			graphtest.Must(t, b.Commit(kv.NoSync))
 			graphtest.Must(t, b.Close())
-			var told []string
+			var mismatches []string
 			for id := range uint32(2) {
 				s.restart(id)
-				s.machines[id].Config().OnMismatch = func(err error) { told = append(told, err.Error()) }
+				s.machines[id].Config().OnMismatch = func(err error) { mismatches = append(mismatches, err.Error()) }
 			}
 			s.apply(s.machines[0], true, graphtest.MutateCommand(c.next))
-			s.send(0, 1)
+			s.drainStream(0, 1)
 			v, err := s.machines[1].Views().Acquire()
 			graphtest.Must(t, err)
 			defer v.Release()
@@ -68,8 +68,8 @@ func TestMisfitsAreMadeToFit(t *testing.T) {
 			if got := fmt.Sprint(times); got != c.want {
 				t.Errorf("the inverse list has %s, want %s", got, c.want)
 			}
-			if len(told) != 1 || !strings.Contains(told[0], "did not match") {
-				t.Errorf("told: %q", told)
+			if len(mismatches) != 1 || !strings.Contains(mismatches[0], "did not match") {
+				t.Errorf("told: %q", mismatches)
 			}
 		})
 	}
@@ -81,7 +81,7 @@ func withOp(mu graph.Mutation, op graph.Op) graph.Mutation {
 }
 
 // An amendment counts once under its name, however often it comes.
-func TestAmendmentsCountOnce(t *testing.T) {
+func TestAdjustmentsAreIdempotent(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
 	author := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 9}, Metric: 1}
@@ -101,8 +101,8 @@ func TestAmendmentsCountOnce(t *testing.T) {
 	}
 }
 
-// addedTwice are deliveries of an edge that the facts' shard has forgotten between them.
-func addedTwice(l graph.ListKey, src uint64) (ds []codec.Delivery) {
+// duplicateAddDeliveries are deliveries of an edge that the facts' shard has forgotten between them.
+func duplicateAddDeliveries(l graph.ListKey, src uint64) (ds []codec.Delivery) {
 	for i, rec := range []codec.Record{{Pos: 5, Time: 7}, {Pos: 6, Time: 9}} {
 		rec.Kind, rec.List, rec.Peer = codec.RecAdd, l, src
 		w := codec.RowWriter{}
@@ -113,11 +113,11 @@ func addedTwice(l graph.ListKey, src uint64) (ds []codec.Delivery) {
 }
 
 // Both reach the mirror within one cut.
-func TestTwoAddsOfAPeerWithinOneCut(t *testing.T) {
+func TestDuplicateAddInOneBatch(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	m := graphtest.NewMachine(t, 1, 2)
 	defer m.Close()
-	for i, d := range addedTwice(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, src) {
+	for i, d := range duplicateAddDeliveries(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, src) {
 		_, err := graphtest.ApplyCommands(m, int64(i+2), d.Encode())
 		graphtest.Must(t, err)
 	}
@@ -126,14 +126,14 @@ func TestTwoAddsOfAPeerWithinOneCut(t *testing.T) {
 
 // Two replicas end in the same state though only one of them has a list in its cache, and so
 // sees that an add does not fit.
-func TestAMisfitLeavesReplicasEqual(t *testing.T) {
+func TestReplicasAgreeAfterMismatch(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
-	var digests []check.Checksum
+	var checksums []check.Checksum
 	for _, warm := range []bool{true, false} {
 		m := graphtest.NewMachine(t, 1, 2)
 		defer m.Close()
-		for i, d := range addedTwice(list, src) {
+		for i, d := range duplicateAddDeliveries(list, src) {
 			if !warm {
 				m.Views().Invalidate()
 			}
@@ -147,15 +147,15 @@ func TestAMisfitLeavesReplicasEqual(t *testing.T) {
 		if got := m.Views().Mismatches.Load() > 0; got != warm {
 			t.Errorf("warm %v: a misfit was met: %v", warm, got)
 		}
-		digests = append(digests, digestOf(t, m))
+		checksums = append(checksums, computeChecksum(t, m))
 	}
-	if digests[0].Hash != digests[1].Hash {
+	if checksums[0].Hash != checksums[1].Hash {
 		t.Error("the replicas differ")
 	}
 }
 
 // A damaged list of hidden mirrors does not stop the only replica either.
-func TestDamagedHiddenMirrorsAreSpared(t *testing.T) {
+func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 	_, dst := graphtest.CrossShardPair()
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
 	m := graphtest.NewMachine(t, 1, 2)

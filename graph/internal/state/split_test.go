@@ -1,21 +1,23 @@
 package state_test
 
 import (
-	"encoding/binary"
 	"errors"
+	"fmt"
+	"math/rand"
+	"os"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
-	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
 )
 
-func (s *shards) edgeType(name string) graph.EdgeType {
+func (s *testCluster) edgeType(name string) graph.EdgeType {
 	s.t.Helper()
 	def, ok := graph.DefaultSchema().EdgeType(name)
 	if !ok {
@@ -25,40 +27,40 @@ func (s *shards) edgeType(name string) graph.EdgeType {
 }
 
 // like makes a mutation of an edge from a user to a note.
-func (s *shards) like(op graph.Op, src, dst uint64) graph.Mutation {
+func (s *testCluster) like(op graph.Op, src, dst uint64) graph.Mutation {
 	return graph.Mutation{Op: op, Type: s.edgeType("like"), Src: src, Dst: dst, Time: 1000}
 }
 
 // split splits a shard.
-func (s *shards) split(id, child uint32, at graph.Slot) {
+func (s *testCluster) split(id, child uint32, at graph.Slot) {
 	s.t.Helper()
 	res := s.apply(s.machines[id], false, codec.Split{Child: child, At: at}.Encode())
-	if why := res[0].(codec.SplitResult).Rejected; why != "" {
-		s.t.Fatalf("shard %d is not split: %s", id, why)
+	if reason := res[0].(codec.SplitResult).Rejected; reason != "" {
+		s.t.Fatalf("shard %d is not split: %s", id, reason)
 	}
 }
 
-// claims tells shards the newest owners.
-func (s *shards) claims(ids ...uint32) {
+// updateOwners tells shards the newest owners.
+func (s *testCluster) updateOwners(ids ...uint32) {
 	s.t.Helper()
 	for _, id := range ids {
 		s.apply(s.machines[id], true, codec.EncodeSetOwners(s.owners()))
 	}
 }
 
-// send delivers what a shard owes another, until nothing is left, and fails where the
+// drainStream delivers what a shard owes another, until nothing is left, and fails where the
 // other refuses it.
-func (s *shards) send(from, to uint32) {
+func (s *testCluster) drainStream(from, to uint32) {
 	s.t.Helper()
-	for d := s.next(from, to, 100); d != nil; d = s.next(from, to, 100) {
+	for d := s.nextDelivery(from, to, 100); d != nil; d = s.nextDelivery(from, to, 100) {
 		if res := s.deliver(to, d, false); res.Rejected != "" {
 			s.t.Fatalf("shard %d refuses what shard %d sends: %s", to, from, res.Rejected)
 		}
 	}
 }
 
-// has reports whether the inverse of an edge is there, at whoever owns it.
-func (s *shards) has(m graph.Mutation) bool {
+// hasInverse reports whether the inverse of an edge is there, at whoever owns it.
+func (s *testCluster) hasInverse(m graph.Mutation) bool {
 	s.t.Helper()
 	def, _ := graph.DefaultSchema().EdgeTypeByID(m.Type)
 	l := def.InverseList(m.Dst)
@@ -71,8 +73,8 @@ func (s *shards) has(m graph.Mutation) bool {
 
 // RULES 34: a split comes when thousands of operations were applied and none was cut. The
 // child begins with all of them: lists small and large, counters, answers to request ids.
-func TestRule34_ASplitTakesWhatWasNotCut(t *testing.T) {
-	s := newShards(t, 1)
+func TestSplitIncludesUnwrittenChanges(t *testing.T) {
+	s := newTestCluster(t, 1)
 	hot := graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
 	for i := range 3000 { // far into the form of a tree
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), hot), false)
@@ -81,36 +83,36 @@ func TestRule34_ASplitTakesWhatWasNotCut(t *testing.T) {
 		s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.Upper, graph.NumSlots-1, 1), uint64(i+1)), false)
 		s.mutate(s.like(graph.OpDelete, uint64(i+1), hot), false)
 	}
-	counted := graph.Increment{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: hot}, Metric: views}, Delta: 7}
-	once := codec.Increments{RequestID: "once", Items: []graph.Increment{counted}, Ordinals: []uint32{0}}
+	inc := graph.Increment{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: hot}, Metric: viewsMetric}, Delta: 7}
+	once := codec.Increments{RequestID: "once", Items: []graph.Increment{inc}, Ordinals: []uint32{0}}
 	s.apply(s.machines[0], false, once.Encode())
 	s.split(0, 1, graphtest.HalfSlot)
 	if !s.machines[1].Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: hot})) {
 		t.Fatal("the child does not have the slot")
 	}
-	if got := s.value(counted.Counter); got != 7 {
+	if got := s.counterValue(inc.Counter); got != 7 {
 		t.Errorf("the counter is %d at the child, 7 were added", got)
 	}
-	s.settle()
-	s.check()
+	s.drain()
+	s.verify()
 }
 
 // CASES 46: a state of a newer program may hold rows of a kind that this one does not
 // know, and then it is not taken. All that this program writes it knows.
-func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
-	s := newShards(t, 2)
+func TestValidateKeyRejectsUnknownRows(t *testing.T) {
+	s := newTestCluster(t, 2)
 	hot := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
 	for i := range 1500 {
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), hot), i%100 == 0)
 	}
-	for i, c := range []graph.CounterRef{{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: views}, {Key: "page"}, {Key: "\xff\x10"}} {
+	for i, c := range []graph.CounterRef{{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: viewsMetric}, {Key: "page"}, {Key: "\xff\x10"}} {
 		for _, m := range s.machines {
 			in := graph.Increment{Counter: c, Delta: 1, ExpireAt: 1 << 50}
 			s.apply(m, true, (&codec.Increments{RequestID: "r", Items: []graph.Increment{in}, Ordinals: []uint32{uint32(i)}}).Encode())
 		}
 	}
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
-	s.send(0, 1)
+	s.drainStream(0, 1)
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 2), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
 	for _, kind := range []graph.EdgeType{2, 4} { // for a backfill
 		s.apply(s.machines[1], true, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: kind, Src: graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), Dst: hot, Time: 1}))
@@ -119,8 +121,8 @@ func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))
 	s.apply(s.machines[0], true, store.RecoverCommand())
 	s.split(1, 2, graphtest.Upper)
-	s.claims(0)
-	for _, c := range []codec.RestoreCommand{{Op: codec.RestoreOpBegin, ID: 1, Schema: graph.DefaultSchema().Encode()}, {Op: codec.RestoreOpStage, ID: 1, Rows: aMarkRow(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}} {
+	s.updateOwners(0)
+	for _, c := range []codec.RestoreCommand{{Op: codec.RestoreOpBegin, ID: 1, Schema: graph.DefaultSchema().Encode()}, {Op: codec.RestoreOpStage, ID: 1, Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}} {
 		if res := s.apply(s.machines[0], true, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
 			t.Fatal(res.Rejected)
 		}
@@ -154,10 +156,10 @@ func TestCase46_RowsOfUnknownKindsAreRefused(t *testing.T) {
 	}
 }
 
-const views graph.Metric = 1 // of notes
+const viewsMetric graph.Metric = 1 // of notes
 
-// value reads a counter at whoever owns it.
-func (s *shards) value(c graph.CounterRef) int64 {
+// counterValue reads a counter at whoever owns it.
+func (s *testCluster) counterValue(c graph.CounterRef) int64 {
 	s.t.Helper()
 	v, err := s.view(graph.ListKey{Vertex: c.Vertex}).Counter(&c)
 	graphtest.Must(s.t, err)
@@ -166,18 +168,18 @@ func (s *shards) value(c graph.CounterRef) int64 {
 
 // RULES 37: a request is applied, its answer lost, the shard split, and the retry goes to
 // the child: it is answered as the first time, and not counted again.
-func TestRule37_ARetryAtTheChildIsNotCountedAgain(t *testing.T) {
-	s := newShards(t, 1)
+func TestRetryAfterSplitIsDeduplicated(t *testing.T) {
+	s := newTestCluster(t, 1)
 	stays, moves := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
 	type request struct {
-		of    graph.CounterRef
+		ref   graph.CounterRef
 		cmd   []byte
 		first counter.Result
 	}
 	var requests []request
 	for i, note := range []uint64{stays, moves} {
-		r := request{of: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: note}, Metric: views}}
-		r.cmd = (&codec.Increments{RequestID: "lost", Items: []graph.Increment{{Counter: r.of, Delta: 5}}, Ordinals: []uint32{uint32(i)}}).Encode()
+		r := request{ref: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: note}, Metric: viewsMetric}}
+		r.cmd = (&codec.Increments{RequestID: "lost", Items: []graph.Increment{{Counter: r.ref, Delta: 5}}, Ordinals: []uint32{uint32(i)}}).Encode()
 		r.first = s.apply(s.machines[0], false, r.cmd)[0].(*codec.IncrementResult).Items[0]
 		requests = append(requests, r)
 	}
@@ -187,7 +189,7 @@ func TestRule37_ARetryAtTheChildIsNotCountedAgain(t *testing.T) {
 		if !again.Repeated || again.Value != r.first.Value {
 			t.Errorf("shard %d answers the retry with %+v, the first was %+v", id, again, r.first)
 		}
-		if got := s.value(r.of); got != 5 {
+		if got := s.counterValue(r.ref); got != 5 {
 			t.Errorf("shard %d counts %d, want 5", id, got)
 		}
 	}
@@ -195,15 +197,15 @@ func TestRule37_ARetryAtTheChildIsNotCountedAgain(t *testing.T) {
 
 // What answers such a retry is the table that lies under the child's slots, and nothing
 // else: without its rows, the test above would see the request counted twice.
-func TestRule37_TheTableUnderTheChildsSlotsAnswers(t *testing.T) {
-	s := newShards(t, 1)
+func TestChildDeduplicatesFromStoredRequestIDs(t *testing.T) {
+	s := newTestCluster(t, 1)
 	note := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
-	of := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: note}, Metric: views}
-	cmd := (&codec.Increments{RequestID: "lost", Items: []graph.Increment{{Counter: of, Delta: 5}}, Ordinals: []uint32{0}}).Encode()
+	ref := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: note}, Metric: viewsMetric}
+	cmd := (&codec.Increments{RequestID: "lost", Items: []graph.Increment{{Counter: ref, Delta: 5}}, Ordinals: []uint32{0}}).Encode()
 	s.apply(s.machines[0], false, cmd)
 	s.split(0, 1, graphtest.HalfSlot)
 	s.restart(1)
-	prefix := codec.CounterConfig(s.machines[1].Applied().Descriptor).Prefix(nil, uint16(graph.SlotOf(of.Vertex)))
+	prefix := codec.CounterConfig(s.machines[1].Applied().Descriptor).Prefix(nil, uint16(graph.SlotOf(ref.Vertex)))
 	b := s.store.NewBatch()
 	graphtest.Must(t, b.DeleteRange(kv.PrefixSpan(prefix)))
 	graphtest.Must(t, b.Commit(kv.Sync))
@@ -212,70 +214,70 @@ func TestRule37_TheTableUnderTheChildsSlotsAnswers(t *testing.T) {
 	if again := s.apply(s.machines[1], true, cmd)[0].(*codec.IncrementResult).Items[0]; again.Repeated {
 		t.Errorf("answered from elsewhere: %+v", again)
 	}
-	if got := s.value(of); got != 10 {
+	if got := s.counterValue(ref); got != 10 {
 		t.Errorf("the child counts %d, want 10", got)
 	}
 }
 
 // RULES 16, B3: one receiver is dead while sender and receiver are split. It holds up its
 // own records and nobody else's; those of a child wait for their predecessors at it only.
-func TestRule16_ADeadReceiverHoldsUpItsOwnRecordsOnly(t *testing.T) {
-	s := newShards(t, 2) // 0: to half, 1: from half; 1 is going to be dead
+func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
+	s := newTestCluster(t, 2) // 0: to half, 1: from half; 1 is going to be dead
 	src := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1)
 	moved := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1)
-	dead, heir := graphtest.IDInSlots(2, graphtest.HalfSlot, graphtest.Upper-1, 1), graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
-	s.mutate(s.like(graph.OpAdd, src, dead), true)
-	s.mutate(s.like(graph.OpAdd, src, heir), true)
-	s.mutate(s.like(graph.OpAdd, moved, dead), true)
-	s.mutate(s.like(graph.OpAdd, moved, heir), true)
+	unreachableDst, childDst := graphtest.IDInSlots(2, graphtest.HalfSlot, graphtest.Upper-1, 1), graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
+	s.mutate(s.like(graph.OpAdd, src, unreachableDst), true)
+	s.mutate(s.like(graph.OpAdd, src, childDst), true)
+	s.mutate(s.like(graph.OpAdd, moved, unreachableDst), true)
+	s.mutate(s.like(graph.OpAdd, moved, childDst), true)
 	s.split(1, 2, graphtest.Upper)
-	s.claims(0)
+	s.updateOwners(0)
 	s.split(0, 3, graphtest.QuarterSlot)
-	s.mutate(s.like(graph.OpDelete, moved, heir), true) // by shard 3 now
-	s.mutate(s.like(graph.OpDelete, moved, dead), true)
-	s.claims(3)
+	s.mutate(s.like(graph.OpDelete, moved, childDst), true) // by shard 3 now
+	s.mutate(s.like(graph.OpDelete, moved, unreachableDst), true)
+	s.updateOwners(3)
 	// Nothing is delivered to 1. The heir gets what it is owed, in order.
-	d := s.next(3, 2, 100)
+	d := s.nextDelivery(3, 2, 100)
 	if d == nil {
 		t.Fatal("shard 3 owes shard 2 nothing")
 	}
 	if res := s.deliver(2, d, false); res.Rejected == "" {
 		t.Error("shard 2 takes what shard 3 sends before what shard 0 owes it")
 	}
-	s.send(0, 2)
-	if !s.has(s.like(graph.OpAdd, src, heir)) || !s.has(s.like(graph.OpAdd, moved, heir)) {
+	s.drainStream(0, 2)
+	if !s.hasInverse(s.like(graph.OpAdd, src, childDst)) || !s.hasInverse(s.like(graph.OpAdd, moved, childDst)) {
 		t.Error("the heir lacks what shard 0 owed it")
 	}
-	s.send(3, 2)
-	if s.has(s.like(graph.OpAdd, moved, heir)) {
+	s.drainStream(3, 2)
+	if s.hasInverse(s.like(graph.OpAdd, moved, childDst)) {
 		t.Error("the heir has an edge that was deleted")
 	}
-	if s.has(s.like(graph.OpAdd, src, dead)) {
+	if s.hasInverse(s.like(graph.OpAdd, src, unreachableDst)) {
 		t.Error("the dead receiver has been sent something: the test is wrong")
 	}
-	s.settle() // it is back
-	s.check()
+	s.drain() // it is back
+	s.verify()
 }
 
 // RULES 16: the sender is split while its receiver lacks records, and then the receiver
 // is: what the sender's child hands on to the receiver's child still waits for the records
 // of its predecessor. An ADD that its DELETE overtook would stay for ever.
-func TestRule16_AChildsRecordsWaitForTheirPredecessorsAtAnHeir(t *testing.T) {
-	s := newShards(t, 2)
+func TestRecordsStayOrderedWhenSenderAndReceiverSplit(t *testing.T) {
+	s := newTestCluster(t, 2)
 	x, n := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
 	edge := s.like(graph.OpAdd, x, n)
 	s.mutate(edge, true)                 // shard 0 owes shard 1 the ADD
 	s.split(0, 2, graphtest.QuarterSlot) // x goes to shard 2
-	gone := edge
-	gone.Op = graph.OpDelete
-	s.mutate(gone, true)           // shard 2 owes shard 1 the DELETE
+	del := edge
+	del.Op = graph.OpDelete
+	s.mutate(del, true)            // shard 2 owes shard 1 the DELETE
 	s.split(1, 3, graphtest.Upper) // n goes to shard 3
-	s.claims(0, 2)                 // both hand on what they owe
-	for _, again := range []bool{false, true} {
-		if again {
+	s.updateOwners(0, 2)           // both hand on what they owe
+	for _, restart := range []bool{false, true} {
+		if restart {
 			s.restart(2) // the predecessor is part of the state
 		}
-		d := s.next(2, 3, 100)
+		d := s.nextDelivery(2, 3, 100)
 		if d == nil {
 			t.Fatal("shard 2 owes shard 3 nothing")
 		}
@@ -283,71 +285,31 @@ func TestRule16_AChildsRecordsWaitForTheirPredecessorsAtAnHeir(t *testing.T) {
 			t.Fatal("the DELETE is applied before the ADD")
 		}
 	}
-	s.send(0, 3)
-	if !s.has(edge) {
+	s.drainStream(0, 3)
+	if !s.hasInverse(edge) {
 		t.Error("the ADD is not applied")
 	}
-	s.send(2, 3)
-	if s.has(edge) {
+	s.drainStream(2, 3)
+	if s.hasInverse(edge) {
 		t.Error("the DELETE is not applied")
 	}
-	s.settle()
-	s.check()
-}
-
-// RULES 40, F2: replica 3 of the parent has not applied the split when the child's state
-// comes, or its own of before the split when the child is there. Neither takes rows of
-// the other, and what goes away is what is left of the old span.
-func TestRule40_AStateThatAnotherReplicaHereWouldLoseIsRefused(t *testing.T) {
-	s := newShards(t, 1)
-	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)), true)
-	old := s.machines[0].Parts()
-	s.split(0, 1, graphtest.HalfSlot)
-	parent, child := s.machines[0], s.machines[1]
-	whole := graph.ShardDescriptor{First: 0, Last: graph.NumSlots - 1, Shard: 0}
-	of := func(m *state.Machine, others ...graph.ShardDescriptor) *state.Machine {
-		m.Config().OtherReplicas = func(uint32) []graph.ShardDescriptor { return others }
-		return m
-	}
-	if got, err := of(child, whole).PartsToReplace(child.Parts()); err == nil {
-		t.Errorf("the child's state replaces %v, which the parent has not given away", got)
-	}
-	if got, err := of(parent, *child.Applied().Descriptor).PartsToReplace(old); err == nil {
-		t.Errorf("the parent's state of before the split replaces %v, which are the child's", got)
-	}
-	got, err := of(parent, *child.Applied().Descriptor).PartsToReplace(parent.Parts())
-	graphtest.Must(t, err)
-	if first, end, _ := slotsOf(got.Data); first != 0 || end != int(graphtest.HalfSlot) {
-		t.Errorf("the parent's state replaces slots %d to %d", first, end)
-	}
-	// A parent that is behind gives way with all it had, but for what the child has here.
-	behind := graphtest.OpenInitialized(t, newShards(t, 1).store, 0, 1)
-	defer behind.Close()
-	for _, with := range []struct {
-		others []graph.ShardDescriptor
-		end    int
-	}{{nil, graph.NumSlots}, {[]graph.ShardDescriptor{*child.Applied().Descriptor}, int(graphtest.HalfSlot)}} {
-		got, err = of(behind, with.others...).PartsToReplace(parent.Parts())
-		graphtest.Must(t, err)
-		if first, end, _ := slotsOf(got.Data); first != 0 || end != with.end {
-			t.Errorf("beside %v a replica that is behind gives way in slots %d to %d, want %d", with.others, first, end-1, with.end-1)
-		}
-	}
+	s.drain()
+	s.verify()
 }
 
 // A shard that has lost its majority, and with it the end of its log, may have been split there. The
 // child lives on, and the parent's edges to its vertices have to reach it.
-func TestRule39_ARecoveredParentKnowsOfALostSplit(t *testing.T) {
-	s := newShards(t, 2)
+func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
+	s := newTestCluster(t, 2)
 	src, dst := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1), graphtest.IDInSlots(2, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1)
 	s.mutate(s.like(graph.OpAdd, src, dst), true)
-	before := s.lag(s.machines[0])
+	before := s.startLagging(s.machines[0])
 	s.split(0, 2, graphtest.QuarterSlot)
-	s.claims(1, 2)
+	s.updateOwners(1, 2)
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), dst), true)
-	s.send(1, 2)
-	claims := s.owners()
-	s.stop(before)
+	s.drainStream(1, 2)
+	owners := s.owners()
+	s.stopAndRollBack(before)
 	for _, id := range []uint32{0, 1, 2} {
 		s.open(id)
 	}
@@ -355,41 +317,41 @@ func TestRule39_ARecoveredParentKnowsOfALostSplit(t *testing.T) {
 	if !parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) {
 		t.Fatal("the parent knows of the split")
 	}
-	s.apply(parent, false, store.RecoverCommand(), store.RecoverOwners(claims))
+	s.apply(parent, false, store.RecoverCommand(), store.RecoverOwners(owners))
 	if parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) || !parent.WasSplit() {
 		t.Fatal("the parent takes the child's slots for its own")
 	}
 	for n := 2; n < 10; n++ {
 		m := s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, n), dst)
 		s.mutate(m, true)
-		s.send(0, 2)
-		if !s.has(m) {
+		s.drainStream(0, 2)
+		if !s.hasInverse(m) {
 			t.Fatalf("edge %d has not come to the child", n)
 		}
 	}
-	r := s.checked()
+	r := s.runOfflineCheck()
 	if uint64(len(r.Repairs.Totals)) != r.Faults {
 		t.Errorf("more is wrong than totals: %q", r.Findings)
 	}
-	of := r.Repairs.Totals[0].Type
+	edgeType := r.Repairs.Totals[0].Type
 	for _, f := range r.Repairs.Totals { // of before the split
 		a := codec.Adjustment{ID: "mend", Type: f.Type, TotalDeltas: f.Deltas}
 		s.apply(s.machines[f.Shard], false, a.Encode())
 	}
 	s.split(0, 3, graphtest.QuarterSlot/2)
-	if r = s.checked(); r.Faults > 0 {
+	if r = s.runOfflineCheck(); r.Faults > 0 {
 		t.Errorf("after another split: %q", r.Findings)
 	}
-	wrong := codec.Adjustment{ID: "wrong", Type: of, TotalDeltas: [4]int64{1}}
+	wrong := codec.Adjustment{ID: "wrong", Type: edgeType, TotalDeltas: [4]int64{1}}
 	s.apply(s.machines[3], false, wrong.Encode())
-	if r = s.checked(); r.Faults != 1 {
+	if r = s.runOfflineCheck(); r.Faults != 1 {
 		t.Errorf("a wrong total of the new family: %q", r.Findings)
 	}
 }
 
-// checked starts all shards anew and checks them.
-func (s *shards) checked() check.Report {
-	s.settle()
+// runOfflineCheck starts all shards anew and checks them.
+func (s *testCluster) runOfflineCheck() check.Report {
+	s.drain()
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
@@ -398,7 +360,70 @@ func (s *shards) checked() check.Report {
 	return r
 }
 
-// slotsOf returns the half-open slot range of a data span.
-func slotsOf(s kv.Span) (first, end int, ok bool) {
-	return int(binary.BigEndian.Uint16(s.Lower)), int(binary.BigEndian.Uint16(s.Upper)), len(s.Lower) == 2
+// backupRowsWithMark is a row of a state that is to be restored.
+func backupRowsWithMark(vertex uint64) []byte {
+	b, m := backup.Builder{}, codec.Mark{State: graph.VertexHidden}
+	b.Add(codec.MarkKey(nil, graph.Vertex{Type: 1, ID: vertex}), m.Encode())
+	return b.Content
+}
+
+// Shards are split at random moments, with deliveries delayed, repeated and out of order
+// between streams, claims that arrive late or never, trims and restarts: at the end both
+// ends of all edges agree, and totals and derived counters are right.
+func TestRandomSplitsMatchModel(t *testing.T) {
+	seeds := int64(50)
+	if os.Getenv("LIANA_LONG") != "" {
+		seeds = 2000
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { runRandomSplits(t, seed) })
+	}
+}
+
+func runRandomSplits(t *testing.T, seed int64) {
+	rng := rand.New(rand.NewSource(seed))
+	s := newTestCluster(t, 1+rng.Intn(3))
+	type sent struct {
+		to uint32
+		d  *codec.Delivery
+	}
+	var delivered []sent
+	pick := func() uint32 { ids := s.ids(); return ids[rng.Intn(len(ids))] }
+	next := uint32(len(s.machines))
+	types := []graph.EdgeType{1, 2, 3, 4}
+	for range 300 {
+		switch n := rng.Intn(20); {
+		case n < 9:
+			s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
+		case n < 14:
+			from, to := pick(), pick()
+			if d := s.nextDelivery(from, to, 1+rng.Intn(3)); d != nil && from != to {
+				s.deliver(to, d, rng.Intn(2) == 0)
+				delivered = append(delivered, sent{to, d})
+			}
+		case n == 14 && len(delivered) > 0:
+			o := delivered[rng.Intn(len(delivered))]
+			s.deliver(o.to, o.d, false)
+		case n == 15:
+			from, to := pick(), pick()
+			s.apply(s.machines[from], true, codec.Trim{To: to, Pos: s.acked[[2]uint32{from, to}]}.Encode())
+		case n == 16:
+			s.apply(s.machines[pick()], true, codec.EncodeSetOwners(s.machines[pick()].Applied().Owners))
+		case n == 17 && rng.Intn(3) == 0:
+			s.restart(pick())
+		case n == 18 && len(s.machines) < 8:
+			m := s.machines[pick()]
+			if m.Applied().Descriptor.First == m.Applied().Descriptor.Last {
+				continue
+			}
+			at := m.Applied().Descriptor.First + 1 + graph.Slot(rng.Intn(int(m.Applied().Descriptor.Last-m.Applied().Descriptor.First)))
+			if rng.Intn(2) == 0 { // near a vertex that is used
+				at = max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: 1, ID: uint64(1 + rng.Intn(30))})))
+			}
+			s.apply(m, false, codec.Split{Child: next, At: at}.Encode())
+			next++
+		}
+	}
+	s.drain()
+	s.verify()
 }
