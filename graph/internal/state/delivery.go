@@ -28,7 +28,9 @@ func (m *Machine) applyDeliver(body []byte) (codec.DeliverResult, error) {
 			s.setCursor(r.Rec.Pos)
 		}
 	}
-	s.setCursor(max(s.Cursor, d.UpTo))
+	if !s.HasCursor || d.UpTo > s.Cursor {
+		s.setCursor(d.UpTo)
+	}
 	return codec.DeliverResult{Cursor: s.Cursor}, nil
 }
 

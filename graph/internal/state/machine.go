@@ -98,7 +98,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 // load creates the components and reads their rows.
 func (m *Machine) load(clock counter.Clock) error {
 	rows := shardRows{store: m.cfg.Store, shard: m.cfg.ID}
-	m.batch = batchState{}
+	m.batch = batchState{checkpoint: m.batch.checkpoint}
 	m.restore = &restoreState{rows: rows}
 	m.meta = &metadata{rows: rows, restore: m.restore, clock: clock}
 	m.log = newChangeLog(rows, m.cfg.Activity)
@@ -251,8 +251,8 @@ func (m *Machine) applyInit(body []byte) error {
 	if err != nil || old != nil && schema.Version <= old.Version {
 		return err
 	}
-	m.meta.setSchema(schema)
 	if old != nil {
+		m.meta.setSchema(schema)
 		m.derived.startBackfills(old)
 		return nil
 	}
@@ -270,6 +270,7 @@ func (m *Machine) applyInit(body []byte) error {
 		}
 	}
 	m.log.timeline = timeline
+	m.meta.setSchema(schema)
 	m.meta.setOwners(owners)
 	return m.openSlots()
 }
