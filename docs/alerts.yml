@@ -1,5 +1,5 @@
 # Prometheus alerting rules. They assume that every node is a target of the job "liana". Adjust the
-# thresholds to your service level objectives. operations.md explains how to respond.
+# thresholds to your service level objectives. troubleshooting.md explains how to respond.
 groups:
   - name: liana
     rules:

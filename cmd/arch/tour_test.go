@@ -27,6 +27,9 @@ var tours = []struct {
 	{"docs/api.md", false, 20},
 	{"docs/clients.md", true, 4},
 	{"docs/resp.md", false, 4},
+	{"docs/schema.md", false, 8},
+	{"docs/changes.md", false, 2},
+	{"docs/migration.md", false, 5},
 }
 
 // step is one command of a tour.

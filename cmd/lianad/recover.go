@@ -14,7 +14,7 @@ func newRecoverCommand(host node.Host) *cobra.Command {
 		Use:   "recover",
 		Short: "Repair a stopped node after quorum loss or data corruption",
 		Long: `Repair the data directory of a stopped node. These commands are a last resort and can
-lose acknowledged writes. See docs/operations.md for the procedures.
+lose acknowledged writes. See docs/recovery.md for the procedures.
 
 If a majority of a shard's replicas is permanently lost, run "report" and then "apply" on
 every surviving node. If the only replica of a shard is corrupt, run "log" or "lists".`,

@@ -1,4 +1,4 @@
-# Liana in a container: lianad and liana, and nothing else.
+# A minimal image with lianad and liana. Build it from the repository root:
 #
 #   docker build -f docs/deploy/Dockerfile --build-arg VERSION=$(git describe --tags --always) -t liana .
 FROM golang:1.26 AS build

@@ -1,10 +1,7 @@
-# Three nodes with three replicas of each shard, and a Redis that takes reads off them.
+# A three-node cluster with a Redis cache. See README.md for usage.
 #
-#   docker compose -f docs/deploy/compose.yaml up --build
-#   docker compose -f docs/deploy/compose.yaml exec node1 liana cluster status
-#
-# The containers' network is private, and only this machine reaches the published ports: so the nodes are
-# told --insecure. For anything else, give them certificates and keys: docs/security.md.
+# The nodes run with --insecure because their network is private and the ports are published only
+# on loopback. For any other setup, configure TLS and API keys (see docs/security.md).
 name: liana
 
 x-node: &node
@@ -22,8 +19,8 @@ services:
     restart: unless-stopped
     command: [redis-server, --save, "", --appendonly, "no", --maxmemory, 1gb, --maxmemory-policy, allkeys-lfu]
 
-  # It founds the cluster, once. When all three run, give it --join "node2:7403,node3:7403" too: should its
-  # volume be lost, it then joins them again instead of founding another cluster.
+  # This node creates the cluster. Once all nodes are running, add --join "node2:7403,node3:7403".
+  # Otherwise it creates a new, empty cluster if it loses its volume.
   node1:
     <<: *node
     hostname: node1

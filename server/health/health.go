@@ -8,7 +8,7 @@
 // Readiness is narrower than health. A condition that can affect all nodes while reads still work,
 // such as low disk space, must not remove them all from the load balancer.
 //
-// A new Condition needs an alert in docs/alerts.yml and a row in docs/operations.md.
+// A new Condition needs an alert in docs/alerts.yml and a row in docs/troubleshooting.md.
 package health
 
 import (
@@ -37,7 +37,7 @@ func (s State) String() string { return [...]string{"healthy", "degraded", "unkn
 // Condition is a kind of problem. Its value appears in the API and in metrics.
 type Condition string
 
-// The conditions. docs/operations.md describes each one and its remedy.
+// The conditions. docs/troubleshooting.md describes each one and its remedy.
 const (
 	NoQuorum        Condition = "no_quorum"
 	Bootstrapping   Condition = "bootstrapping"

@@ -90,7 +90,7 @@ func TestProblemOfAnotherNode(t *testing.T) {
 }
 
 func TestEveryConditionHasAlertAndDocumentation(t *testing.T) {
-	for file, format := range map[string]string{"alerts.yml": `liana_health_problems{condition="%s"}`, "operations.md": "| `%s` | "} {
+	for file, format := range map[string]string{"alerts.yml": `liana_health_problems{condition="%s"}`, "troubleshooting.md": "| `%s` | "} {
 		text, err := os.ReadFile("../../docs/" + file)
 		if err != nil {
 			t.Fatal(err)

@@ -1,22 +1,15 @@
-# Three nodes with three replicas of each shard.
+# A three-node cluster. See docs/deploy/README.md for usage. Drain nodes before you scale down.
 #
-#   kubectl create namespace liana
-#   kubectl -n liana apply -f docs/deploy/kubernetes/liana.yaml
-#   kubectl -n liana exec liana-first-0 -- liana cluster status
-#
-# More nodes: kubectl -n liana scale statefulset liana --replicas 5. Before there are fewer, drain those that go:
-# liana cluster drain NODE (docs/operations.md).
-#
-# The nodes are told --insecure: whoever reaches the pods may do everything. The NetworkPolicy at the end lets in
-# only pods with the label liana-client, and only where the network plugin heeds policies: Calico and Cilium do, others
-# take them and do nothing. For more, mount certificates and make keys: docs/security.md.
+# The nodes run with --insecure, so anyone who can reach them has full access. The NetworkPolicy
+# below restricts access only if your network plugin enforces policies. For production, configure
+# TLS and API keys (see docs/security.md).
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: liana
   labels: {app: liana}
 data:
-  # All keys are in docs/configuration.md. The HTTP port answers to these names; add the namespace's if it is another.
+  # See docs/configuration.md. Update the allowed host names if the namespace is not "liana".
   liana.yaml: |
     http: {hosts: "liana,liana.liana,liana.liana.svc,liana.liana.svc.cluster.local"}
 ---
@@ -26,7 +19,7 @@ metadata:
   name: liana-nodes
   labels: {app: liana}
 spec:
-  # Gives each pod its name. Nodes must find each other before they are ready.
+  # This service gives each pod a DNS name. Nodes must find each other before they are ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app: liana}
@@ -45,8 +38,8 @@ spec:
     - {name: http, port: 7401}
     - {name: resp, port: 7402}
 ---
-# Founds the cluster, once. When all nodes run, give it the flag that is commented out: should its volume be lost, it
-# then joins the others again instead of founding another cluster.
+# This node creates the cluster. Once all nodes are running, uncomment --join below. Otherwise it
+# creates a new, empty cluster if it loses its volume.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -102,7 +95,7 @@ spec:
             - {name: http, containerPort: 7401}
             - {name: resp, containerPort: 7402}
             - {name: peer, containerPort: 7403}
-          # A node that replays its log is alive, and not ready.
+          # Do not use /readyz for liveness: a node is not ready while it replays its log.
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
@@ -213,7 +206,7 @@ spec:
         resources:
           requests: {storage: 100Gi}
 ---
-# Of three replicas one may be away at a time.
+# A shard with three replicas loses its quorum if more than one is unavailable.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -10,77 +10,76 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// index is what a program makes of the changes of likes. The token says up to where: keep
-// both in one transaction, and nothing is missed or lost whatever dies.
+// index is a local copy of the likes. A real consumer should store the data and the resume token
+// in one transaction, so that a crash cannot lose changes.
 type index struct {
 	likes map[string]bool
-	token string // empty: from now on
+	token string // resume token; if empty, the watch starts now
 }
 
-// put takes a part of a watch. A change may come again, so it sets what is, and counts nothing.
-func (x *index) put(m *lianav1.WatchResponse) {
-	for _, c := range m.GetChanges() {
+// apply updates the index. It must be idempotent, because a change can be delivered twice.
+func (idx *index) apply(resp *lianav1.WatchResponse) {
+	for _, c := range resp.GetChanges() {
 		like := fmt.Sprintf("user %d, note %d", c.GetEdge().GetSrc().GetId(), c.GetEdge().GetDst().GetId())
 		if c.GetKind() == lianav1.ChangeKind_EDGE_DELETED {
-			delete(x.likes, like)
+			delete(idx.likes, like)
 		} else {
-			x.likes[like] = true
+			idx.likes[like] = true
 		}
 		fmt.Println("change:", c.GetKind(), like)
 	}
-	if m.GetResumeToken() != "" { // else this is a part of a batch, and more comes
-		x.token = m.GetResumeToken()
+	if resp.GetResumeToken() != "" { // Only the last message of a batch has a token.
+		idx.token = resp.GetResumeToken()
 	}
 }
 
-// follow keeps an index up to date until enough says so. It goes on where it was when the server
-// restarts or the connection is lost. An error means that the token is of no use any more
-// (CHANGES_TRIMMED, OLD_TIMELINE): begin anew, as docs/api.md has it under "Snapshot, then follow".
-func follow(ctx context.Context, c lianav1.ChangesClient, x *index, enough func() bool) error {
+// follow updates idx until done returns true, and resumes after transient errors. After
+// CHANGES_TRIMMED or OLD_TIMELINE, the caller must rebuild the index (see docs/changes.md).
+func follow(ctx context.Context, c lianav1.ChangesClient, idx *index, done func() bool) error {
 	for {
-		err := followOnce(ctx, c, x, enough)
-		wait, again := repeats(err)
-		if !again || ctx.Err() != nil {
+		err := followOnce(ctx, c, idx, done)
+		delay, retryable := retryDelay(err)
+		if !retryable || ctx.Err() != nil {
 			return err
 		}
-		time.Sleep(wait)
+		time.Sleep(delay)
 	}
 }
 
-func followOnce(ctx context.Context, c lianav1.ChangesClient, x *index, enough func() bool) error {
+func followOnce(ctx context.Context, c lianav1.ChangesClient, idx *index, done func() bool) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // ends the stream
-	stream, err := c.Watch(ctx, &lianav1.WatchRequest{ResumeToken: x.token, EdgeTypes: []string{"like"}, Vertex: note(9)})
+	defer cancel() // Close the stream.
+	stream, err := c.Watch(ctx, &lianav1.WatchRequest{ResumeToken: idx.token, EdgeTypes: []string{"like"}, Vertex: note(9)})
 	if err != nil {
 		return err
 	}
 	for {
-		m, err := stream.Recv()
+		resp, err := stream.Recv()
 		if err != nil {
 			return err
 		}
-		if x.put(m); enough() {
+		if idx.apply(resp); done() {
 			return nil
 		}
 	}
 }
 
-// changes likes a note and takes it back, and hears of both though it did not listen.
-func changes(ctx context.Context, conn *grpc.ClientConn) error {
+// watchLikes shows that a resumed watch receives the changes made while it was disconnected.
+func watchLikes(ctx context.Context, conn *grpc.ClientConn) error {
 	c, g := lianav1.NewChangesClient(conn), lianav1.NewGraphClient(conn)
-	x := &index{likes: map[string]bool{}}
-	// The first message has no changes, only the token at which the watch begins.
-	if err := follow(ctx, c, x, func() bool { return x.token != "" }); err != nil {
+	idx := &index{likes: map[string]bool{}}
+	// The first message contains only the initial resume token.
+	if err := follow(ctx, c, idx, func() bool { return idx.token != "" }); err != nil {
 		return err
 	}
 	if _, err := g.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: &lianav1.Edge{Src: user(199), Type: "like", Dst: note(9)}}); err != nil {
 		return err
 	}
-	if err := follow(ctx, c, x, func() bool { return len(x.likes) == 1 }); err != nil {
+	if err := follow(ctx, c, idx, func() bool { return len(idx.likes) == 1 }); err != nil {
 		return err
 	}
 	if _, err := g.DeleteEdge(ctx, &lianav1.DeleteEdgeRequest{Src: user(199), Type: "like", Dst: note(9)}); err != nil {
 		return err
 	}
-	return follow(ctx, c, x, func() bool { return len(x.likes) == 0 })
+	return follow(ctx, c, idx, func() bool { return len(idx.likes) == 0 })
 }

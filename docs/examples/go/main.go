@@ -1,5 +1,5 @@
-// Command go is a client of Liana from end to end: likes, counts, pages, tokens,
-// counters, retries and changes. docs/clients.md walks through it.
+// This example client demonstrates edges, pagination, consistency tokens, counters, retries and
+// change streams. See docs/clients.md.
 //
 //	go run ./docs/examples/go [ADDR]
 package main
@@ -40,13 +40,13 @@ func run(ctx context.Context, addr string) error {
 		return err
 	}
 	defer conn.Close()
-	if err := edges(ctx, lianav1.NewGraphClient(conn)); err != nil {
+	if err := addAndReadLikes(ctx, lianav1.NewGraphClient(conn)); err != nil {
 		return fmt.Errorf("edges: %w", err)
 	}
-	if err := counters(ctx, lianav1.NewCountersClient(conn)); err != nil {
+	if err := incrementCounter(ctx, lianav1.NewCountersClient(conn)); err != nil {
 		return fmt.Errorf("counters: %w", err)
 	}
-	if err := changes(ctx, conn); err != nil {
+	if err := watchLikes(ctx, conn); err != nil {
 		return fmt.Errorf("changes: %w", err)
 	}
 	return nil
@@ -55,9 +55,9 @@ func run(ctx context.Context, addr string) error {
 func user(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: "user", Id: id} }
 func note(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: "note", Id: id} }
 
-// edges likes a note and reads it back.
-func edges(ctx context.Context, g lianav1.GraphClient) error {
-	var token string // what the last write has seen
+// addAndReadLikes adds five likes to a note and reads them back.
+func addAndReadLikes(ctx context.Context, g lianav1.GraphClient) error {
+	var token string // consistency token of the last write
 	for id := range uint64(5) {
 		err := retry(ctx, func() error {
 			added, err := g.AddEdge(ctx, &lianav1.AddEdgeRequest{
@@ -70,27 +70,32 @@ func edges(ctx context.Context, g lianav1.GraphClient) error {
 			return err
 		}
 	}
-	// With the token a read is at least as fresh as the write, at any node.
-	sees := &lianav1.Consistency{Token: token}
+	// A read with this token sees the write on any node.
+	consistency := &lianav1.Consistency{Token: token}
 
-	has, err := g.HasEdges(ctx, &lianav1.HasEdgesRequest{Type: "like", SrcIds: []uint64{105}, DstIds: []uint64{9, 10}, Consistency: sees})
+	has, err := g.HasEdges(ctx, &lianav1.HasEdgesRequest{
+		Type: "like", SrcIds: []uint64{105}, DstIds: []uint64{9, 10}, Consistency: consistency,
+	})
 	if err != nil {
 		return err
 	}
 	fmt.Println("user 105 likes notes 9 and 10:", has.GetExists())
 
-	count, err := g.CountEdges(ctx, &lianav1.CountEdgesRequest{Vertex: note(9), Type: "like", Direction: lianav1.Direction_IN, Consistency: sees})
+	count, err := g.CountEdges(ctx, &lianav1.CountEdgesRequest{
+		Vertex: note(9), Type: "like", Direction: lianav1.Direction_IN, Consistency: consistency,
+	})
 	if err != nil {
 		return err
 	}
 	fmt.Println("likes of note 9:", count.GetCount())
-	return pages(ctx, g, sees)
+	return listLikes(ctx, g, consistency)
 }
 
-// pages reads a list to its end, oldest first.
-func pages(ctx context.Context, g lianav1.GraphClient, sees *lianav1.Consistency) error {
+// listLikes prints all likes of the note, oldest first, one page at a time.
+func listLikes(ctx context.Context, g lianav1.GraphClient, consistency *lianav1.Consistency) error {
 	req := &lianav1.ListEdgesRequest{
-		Vertex: note(9), Type: "like", Direction: lianav1.Direction_IN, Order: lianav1.Order_OLDEST_FIRST, PageSize: 2, Consistency: sees,
+		Vertex: note(9), Type: "like", Direction: lianav1.Direction_IN,
+		Order: lianav1.Order_OLDEST_FIRST, PageSize: 2, Consistency: consistency,
 	}
 	for {
 		page, err := g.ListEdges(ctx, req)
@@ -109,13 +114,13 @@ func pages(ctx context.Context, g lianav1.GraphClient, sees *lianav1.Consistency
 	}
 }
 
-// counters adds with a request id, so that a repeated call counts once.
-func counters(ctx context.Context, c lianav1.CountersClient) error {
+// incrementCounter shows that an increment with a request ID is applied only once.
+func incrementCounter(ctx context.Context, c lianav1.CountersClient) error {
 	id := fmt.Sprintf("view-%x", rand.Uint64())
 	req := &lianav1.IncrByRequest{
 		Increment: &lianav1.Increment{Counter: &lianav1.CounterRef{Key: "example:" + id}, Delta: 3}, RequestId: id,
 	}
-	for range 2 { // the second time is what a retry would do
+	for range 2 { // The second iteration simulates a retry.
 		err := retry(ctx, func() error {
 			sum, err := c.IncrBy(ctx, req)
 			if err == nil {
@@ -130,42 +135,42 @@ func counters(ctx context.Context, c lianav1.CountersClient) error {
 	return nil
 }
 
-// retry repeats a call that may be repeated: edge writes, reads, and increments with a
-// request id. It gives up with the context.
+// retry runs call until it succeeds, fails permanently or ctx is done. Use it only for idempotent
+// requests: reads, edge writes and increments with a request ID.
 func retry(ctx context.Context, call func() error) error {
 	for {
 		err := call()
-		wait, again := repeats(err)
-		if !again {
+		delay, retryable := retryDelay(err)
+		if !retryable {
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return errors.Join(err, ctx.Err())
-		case <-time.After(wait + rand.N(wait)): // clients that failed together come back apart
+		case <-time.After(delay + rand.N(delay)): // Jitter keeps clients from retrying in lockstep.
 		}
 	}
 }
 
-// repeats reports whether the same call may succeed later, and after what time.
-func repeats(err error) (wait time.Duration, again bool) {
-	wait = 50 * time.Millisecond
+// retryDelay reports whether to retry an idempotent request after err, and how long to wait.
+func retryDelay(err error) (delay time.Duration, retryable bool) {
+	delay = 50 * time.Millisecond
 	st := status.Convert(err)
 	switch st.Code() {
 	case codes.OK:
 		return 0, false
-	case codes.Unknown, codes.Aborted: // the outcome is unknown, or half of it is to come
-		again = true
-	case codes.Unavailable: // also without details: the connection is gone
-		again = true
+	case codes.Unknown, codes.Aborted: // OUTCOME_UNKNOWN, INVERSE_PENDING or SLOW_WATCHER
+		retryable = true
+	case codes.Unavailable: // This includes connection failures, which have no details.
+		retryable = true
 	}
 	for _, d := range st.Details() {
 		switch d := d.(type) {
 		case *errdetails.ErrorInfo:
-			again = again || d.GetMetadata()["retryable"] == "true"
+			retryable = retryable || d.GetMetadata()["retryable"] == "true"
 		case *errdetails.RetryInfo:
-			wait = d.GetRetryDelay().AsDuration()
+			delay = d.GetRetryDelay().AsDuration()
 		}
 	}
-	return wait, again
+	return delay, retryable
 }

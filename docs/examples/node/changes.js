@@ -1,5 +1,4 @@
-// Follows the likes of a note over lost connections and restarts: the token of the last
-// message is kept, and the next watch goes on behind it. docs/clients.md walks through it.
+// This example watches the likes of a note and resumes after a disconnect. See docs/changes.md.
 //
 //   node changes.js [ADDR]
 "use strict";
@@ -21,46 +20,45 @@ const address = process.argv[2] || "127.0.0.1:7400";
 const graph = new Graph(address, grpc.credentials.createInsecure());
 const changes = new Changes(address, grpc.credentials.createInsecure());
 
-// What the program makes of the changes, and up to where. Keep both in one transaction, and
-// nothing is missed or lost whatever dies.
+// index is a local copy of the likes. A real consumer should store the data and the resume token
+// in one transaction, so that a crash cannot lose changes.
 const index = { likes: new Set(), token: "" };
 
-// put takes a message. A change may come again, so it sets what is, and counts nothing.
-function put(message) {
+// apply updates the index. It must be idempotent, because a change can be delivered twice.
+function apply(message) {
   for (const { kind, edge } of message.changes) {
     if (kind === "EDGE_DELETED") index.likes.delete(edge.src.id);
     else index.likes.add(edge.src.id);
     console.log("change:", kind, "user", edge.src.id);
   }
-  // Without a token it is a part of a batch, and more comes.
+  // Only the last message of a batch has a token.
   if (message.resume_token !== "") index.token = message.resume_token;
 }
 
-// followOnce resolves when enough() says so, and rejects when the stream ends.
-function followOnce(enough) {
+// followOnce resolves when done() returns true, and rejects if the stream ends first.
+function followOnce(done) {
   return new Promise((resolve, reject) => {
     const stream = changes.Watch({ resume_token: index.token, edge_types: ["like"], vertex: { type: "note", id: 12 } });
     stream.on("data", (message) => {
-      put(message);
-      if (!enough()) return;
+      apply(message);
+      if (!done()) return;
       resolve();
       stream.cancel();
     });
-    stream.on("error", reject); // also of a cancelled one, which is resolved already
+    stream.on("error", reject); // This has no effect after resolve().
     stream.on("end", () => reject(new Error("the stream ended")));
   });
 }
 
-// Codes after which the same token goes on. With others (CHANGES_TRIMMED, OLD_TIMELINE) begin
-// anew, as docs/api.md has it under "Snapshot, then follow".
-const goesOn = new Set([grpc.status.UNAVAILABLE, grpc.status.ABORTED, grpc.status.UNKNOWN]);
+// A watch can resume after these codes. After CHANGES_TRIMMED or OLD_TIMELINE, rebuild the index.
+const retryableCodes = new Set([grpc.status.UNAVAILABLE, grpc.status.ABORTED, grpc.status.UNKNOWN]);
 
-async function follow(enough) {
+async function follow(done) {
   for (;;) {
     try {
-      return await followOnce(enough);
+      return await followOnce(done);
     } catch (err) {
-      if (!goesOn.has(err.code)) throw err;
+      if (!retryableCodes.has(err.code)) throw err;
       await new Promise((resolve) => setTimeout(resolve, 200));
     }
   }
@@ -68,16 +66,16 @@ async function follow(enough) {
 
 function call(method, request) {
   return new Promise((resolve, reject) => {
-    graph[method](request, { deadline: Date.now() + 5000 }, (err, answer) => (err ? reject(err) : resolve(answer)));
+    graph[method](request, { deadline: Date.now() + 5000 }, (err, response) => (err ? reject(err) : resolve(response)));
   });
 }
 
 async function main() {
   const src = { type: "user", id: 299 };
   const dst = { type: "note", id: 12 };
-  // The first message has no changes, only the token at which the watch begins.
+  // The first message contains only the initial resume token.
   await follow(() => index.token !== "");
-  await call("AddEdge", { edge: { src, type: "like", dst } }); // nobody listens now
+  await call("AddEdge", { edge: { src, type: "like", dst } }); // No watch is open at this point.
   await follow(() => index.likes.size === 1);
   await call("DeleteEdge", { src, type: "like", dst });
   await follow(() => index.likes.size === 0);

@@ -1,5 +1,5 @@
-// A client of Liana from end to end, from the .proto files alone: likes, counts, pages,
-// tokens, counters and retries. docs/clients.md walks through it.
+// This example demonstrates edges, pagination, consistency tokens, counters and retries over gRPC.
+// See docs/clients.md.
 //
 //   node likes.js [ADDR]
 "use strict";
@@ -9,13 +9,13 @@ const path = require("node:path");
 const grpc = require("@grpc/grpc-js");
 const loader = require("@grpc/proto-loader");
 
-// The folder proto/ of Liana's repository; in a service of your own, a copy of it.
+// In your own service, use a copy of Liana's proto directory.
 const protos = path.join(__dirname, "../../../proto");
 
 const definition = loader.loadSync(["liana/v1/graph.proto", "liana/v1/counters.proto"], {
   includeDirs: [protos],
-  keepCase: true, // page_size, as everywhere in Liana
-  longs: String, // 64-bit numbers do not fit a number
+  keepCase: true, // Use page_size instead of pageSize.
+  longs: String, // JavaScript numbers cannot represent all 64-bit integers.
   enums: String,
   defaults: true,
 });
@@ -25,26 +25,26 @@ const address = process.argv[2] || "127.0.0.1:7400";
 const graph = new Graph(address, grpc.credentials.createInsecure());
 const counters = new Counters(address, grpc.credentials.createInsecure());
 
-// call makes a promise of a unary call, with a deadline.
+// call sends a unary request with a deadline and returns a promise.
 function call(client, method, request) {
   return new Promise((resolve, reject) => {
-    client[method](request, { deadline: Date.now() + 5000 }, (err, answer) => (err ? reject(err) : resolve(answer)));
+    client[method](request, { deadline: Date.now() + 5000 }, (err, response) => (err ? reject(err) : resolve(response)));
   });
 }
 
-// mayRepeat are the codes under which the same call may succeed later. Edge writes, reads
-// and increments with a request id may be repeated even when their outcome is unknown.
-const mayRepeat = new Set([
+// These codes include unknown outcomes, so retry only idempotent requests: reads, edge writes and
+// increments with a request ID.
+const retryableCodes = new Set([
   grpc.status.UNAVAILABLE, grpc.status.UNKNOWN, grpc.status.ABORTED, grpc.status.RESOURCE_EXHAUSTED,
 ]);
 
-async function retry(attempt, tries = 10) {
+async function retry(attempt, maxAttempts = 10) {
   for (let i = 1; ; i++) {
     try {
       return await attempt();
     } catch (err) {
-      if (!mayRepeat.has(err.code) || i === tries) throw err;
-      // Clients that failed together come back apart.
+      if (!retryableCodes.has(err.code) || i === maxAttempts) throw err;
+      // Jitter keeps clients from retrying in lockstep.
       await new Promise((resolve) => setTimeout(resolve, 50 * 2 ** Math.min(i, 6) * (0.5 + Math.random())));
     }
   }
@@ -53,13 +53,13 @@ async function retry(attempt, tries = 10) {
 const user = (id) => ({ type: "user", id });
 const note = (id) => ({ type: "note", id });
 
-async function edges() {
-  let token = ""; // what the last write has seen
+async function addAndReadLikes() {
+  let token = ""; // consistency token of the last write
   for (let id = 201; id <= 205; id++) {
     const added = await retry(() => call(graph, "AddEdge", { edge: { src: user(id), type: "like", dst: note(11) } }));
     token = added.token;
   }
-  // With the token a read is at least as fresh as the write, at any node.
+  // A read with this token sees the write on any node.
   const consistency = { token };
 
   const has = await call(graph, "HasEdges", { type: "like", src_ids: [205], dst_ids: [11, 12], consistency });
@@ -76,25 +76,27 @@ async function edges() {
     page_token = page.next_page_token;
   } while (page_token !== "");
 
-  // The largest id there is goes through unharmed.
-  const last = "18446744073709551614";
-  await retry(() => call(graph, "AddEdge", { edge: { src: user(last), type: "like", dst: note(11) } }));
-  const got = await call(graph, "GetEdge", { src: user(last), type: "like", dst: note(11) });
+  // Pass large IDs as strings to preserve their precision.
+  const maxId = "18446744073709551614";
+  const added = await retry(() => call(graph, "AddEdge", { edge: { src: user(maxId), type: "like", dst: note(11) } }));
+  const got = await call(graph, "GetEdge", {
+    src: user(maxId), type: "like", dst: note(11), consistency: { token: added.token },
+  });
   console.log("liked by user", got.edge.src.id);
 }
 
-async function count() {
-  // With a request id a repeated call counts once.
+async function incrementCounter() {
+  // An increment with a request ID is applied only once.
   const request_id = crypto.randomUUID();
   const increment = { counter: { key: "example:" + request_id }, delta: 3 };
-  for (let i = 0; i < 2; i++) { // the second time is what a retry would do
+  for (let i = 0; i < 2; i++) { // The second iteration simulates a retry.
     const sum = await retry(() => call(counters, "IncrBy", { increment, request_id }));
     console.log("counter:", sum.value);
   }
 }
 
-edges()
-  .then(count)
+addAndReadLikes()
+  .then(incrementCounter)
   .catch((err) => {
     console.error(err.message);
     process.exitCode = 1;

@@ -44,7 +44,7 @@ func TestEveryCallAndReasonIsDocumented(t *testing.T) {
 			t.Errorf("docs/api.md does not explain %s", reason)
 		}
 	}
-	for line := range strings.Lines(doc[strings.Index(doc, "| reason |"):]) {
+	for line := range strings.Lines(doc[strings.Index(doc, "| Reason |"):]) {
 		cells := strings.Split(line, "`")
 		if strings.HasPrefix(line, "| `") && !known[cells[1]] {
 			t.Errorf("docs/api.md documents %s, which the server never returns", cells[1])

@@ -37,7 +37,7 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 		}
 		remedy = fmt.Sprintf("no other replica is known: run `lianad recover log --data-dir %s` to see what can be recovered", path)
 	}
-	return fmt.Errorf("%w; %s (docs/operations.md, \"A corrupt log or raft.db\")", err, remedy)
+	return fmt.Errorf("%w; %s (docs/recovery.md, \"Corrupt log or raft.db\")", err, remedy)
 }
 
 // rebuildSources returns the addresses of a few nodes through which node can join again. It
