@@ -14,8 +14,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// WithFavorites is the default schema with one more derived counter, over edges that
-// were always there: how often an author's notes are favourites.
+// WithFavorites returns the default schema plus the derived counter "favorites_received". The
+// counter sums an existing edge type, so applying this schema can start a backfill.
 func WithFavorites(t testing.TB) *graph.Schema {
 	t.Helper()
 	const version = 2
@@ -24,8 +24,10 @@ func WithFavorites(t testing.TB) *graph.Schema {
 	return s
 }
 
+// PageKey is the key that tests use to sign page tokens.
 var PageKey = []byte("0123456789abcdef0123456789abcdef")
 
+// Must stops the test if err is non-nil.
 func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -33,6 +35,7 @@ func Must(t testing.TB, err error) {
 	}
 }
 
+// LikesOfNote returns the key of a note's incoming like list.
 func LikesOfNote(id uint64) graph.ListKey {
 	return graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1, Dir: graph.In}
 }
@@ -52,7 +55,7 @@ func ExtendedSchema(version uint64, friends, favorites bool) (*graph.Schema, err
 	return graph.DecodeSchema([]byte(text))
 }
 
-// WithFriends is the default schema with a symmetric edge type.
+// WithFriends returns the default schema plus the symmetric edge type "friend".
 func WithFriends() *graph.Schema {
 	const version = 2
 	s, err := ExtendedSchema(version, true, false)
@@ -62,14 +65,15 @@ func WithFriends() *graph.Schema {
 	return s
 }
 
+// FriendType is the ID of the edge type that WithFriends adds.
 const FriendType graph.EdgeType = 5
 
-// DistantPair returns a user in shard 0 of two and a note in shard 1.
+// DistantPair returns the IDs of a user in shard 0 and a note in shard 1 of a two-shard cluster.
 func DistantPair() (user, note uint64) {
 	return IDInSlots(1, 0, HalfSlot-1, 1), IDInSlots(2, HalfSlot, graph.NumSlots-1, 1)
 }
 
-// CrossShardPair returns a source in shard 0 of 2 and a destination in shard 1.
+// CrossShardPair returns a source in shard 0 and a destination in shard 1 of a two-shard cluster.
 func CrossShardPair() (src, dst uint64) {
 	for src = 1; graph.SlotOf(graph.Vertex{Type: 1, ID: src}) >= graph.NumSlots/2; src++ {
 	}
@@ -78,7 +82,7 @@ func CrossShardPair() (src, dst uint64) {
 	return src, dst
 }
 
-// FactLists are the lists of facts in a store, with their edges.
+// FactLists returns the keys and edges of all forward lists in store.
 func FactLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map[graph.ListKey][]edgelist.Edge) {
 	t.Helper()
 	edges = map[graph.ListKey][]edgelist.Edge{}
@@ -101,7 +105,7 @@ func FactLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map[gr
 	return keys, edges
 }
 
-// Bare are edges without properties.
+// Bare returns a copy of edges without their properties.
 func Bare(edges []edgelist.Edge) (out []edgelist.Edge) {
 	for _, e := range edges {
 		out = append(out, edgelist.Edge{Peer: e.Peer, Time: e.Time})
@@ -109,7 +113,8 @@ func Bare(edges []edgelist.Edge) (out []edgelist.Edge) {
 	return out
 }
 
-// IDInSlots returns the n-th id, from 1, whose vertex of a type lies in slots first to last.
+// IDInSlots returns the nth smallest ID of vertex type t whose slot is in [first, last]. The count
+// n starts at 1.
 func IDInSlots(t graph.VertexType, first, last graph.Slot, n int) uint64 {
 	for id := uint64(1); ; id++ {
 		if s := graph.SlotOf(graph.Vertex{Type: t, ID: id}); s >= first && s <= last {
@@ -120,8 +125,8 @@ func IDInSlots(t graph.VertexType, first, last graph.Slot, n int) uint64 {
 	}
 }
 
-// Of two shards of the founding, 0 has the first of these and 1 the other two. A split of
-// 1 in its middle gives the upper to a child, one of 0 in its middle the lower.
+// These constants divide the slots into quarters. In a two-shard cluster, shard 1 starts at
+// HalfSlot. QuarterSlot is the midpoint of shard 0, and Upper is the midpoint of shard 1.
 const (
 	QuarterSlot = graph.Slot(graph.NumSlots / 4)
 	HalfSlot    = 2 * QuarterSlot

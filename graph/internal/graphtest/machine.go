@@ -13,13 +13,14 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// NewMachine opens the machine of shard id of n on an in-memory store, and
-// applies its init command.
+// NewMachine returns an initialized state machine for shard id of an n-shard cluster. The machine
+// uses a new in-memory store.
 func NewMachine(t testing.TB, id, n uint32) *state.Machine {
 	t.Helper()
 	return OpenInitialized(t, kv.NewMem(graph.Merger()), id, n)
 }
 
+// OpenInitialized opens shard id of an n-shard cluster on store, and initializes it if it is new.
 func OpenInitialized(t testing.TB, store kv.Store, id, n uint32) *state.Machine {
 	t.Helper()
 	m, err := state.Open(state.Config{
@@ -34,15 +35,18 @@ func OpenInitialized(t testing.TB, store kv.Store, id, n uint32) *state.Machine 
 	return m
 }
 
+// ApplyCommands applies cmds as one entry at the given log time in microseconds, without committing.
 func ApplyCommands(m *state.Machine, at int64, cmds ...[]byte) ([]any, error) {
 	return m.Apply(statemachine.Entry{Index: 1, Term: 1, Now: at, Elapsed: at, Commands: cmds})
 }
 
+// Commit writes m's pending batch and publishes a new view. It stops the test on error.
 func Commit(t testing.TB, m *state.Machine) {
 	t.Helper()
 	Must(t, m.Commit())
 }
 
+// MutateCommand encodes the mutations as one command.
 func MutateCommand(ms ...graph.Mutation) []byte {
 	indexes := make([]int, len(ms))
 	for i := range indexes {
@@ -51,6 +55,7 @@ func MutateCommand(ms ...graph.Mutation) []byte {
 	return codec.EncodeMutate(ms, indexes)
 }
 
+// MustApply applies cmds as one entry, commits it and returns one result per command.
 func MustApply(t testing.TB, m *state.Machine, at int64, cmds ...[]byte) []any {
 	t.Helper()
 	res, err := ApplyCommands(m, at, cmds...)
@@ -59,7 +64,7 @@ func MustApply(t testing.TB, m *state.Machine, at int64, cmds ...[]byte) []any {
 	return res
 }
 
-// OutboxTo returns the rows of the outbox to a shard.
+// OutboxTo returns m's outbox rows for the given shard, up to the size of one delivery.
 func OutboxTo(t *testing.T, m *state.Machine, to uint32) [][]byte {
 	t.Helper()
 	v, err := m.Views().Acquire()

@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Received is what a derived counter of a user should be: the edges of a type that reach
-// what the user has published.
+// Received returns the expected value of a user's derived counter: the number of edges of type sum
+// that point to notes that the user has published.
 func (m Model) Received(user uint64, sum graph.EdgeType) (n int64) {
 	for k := range m {
 		if k.Type == 4 && k.Src == user {
@@ -21,24 +21,28 @@ func (m Model) Received(user uint64, sum graph.EdgeType) (n int64) {
 	return n
 }
 
+// Ends returns the source and destination vertices of the edge.
 func (k EdgeKey) Ends() (src, dst graph.Vertex) {
 	def, _ := WithFriends().EdgeTypeByID(k.Type)
 	return graph.Vertex{Type: def.From, ID: k.Src}, graph.Vertex{Type: def.To, ID: k.Dst}
 }
 
+// Touches reports whether v is an endpoint of the edge.
 func (k EdgeKey) Touches(v graph.Vertex) bool {
 	src, dst := k.Ends()
 	return src == v || dst == v
 }
 
-// Model is the trivial graph: a map of edges.
+// Model is a reference implementation of the graph that stores all edges in a map.
 type Model map[EdgeKey]edgelist.Edge
 
+// EdgeKey identifies an edge in a Model.
 type EdgeKey struct {
 	Type     graph.EdgeType
 	Src, Dst uint64
 }
 
+// Apply applies a mutation and returns the outcome that a shard should report.
 func (m Model) Apply(mu graph.Mutation) graph.Outcome {
 	k := EdgeKey{mu.Type, mu.Src, mu.Dst}
 	old, ok := m[k]
@@ -90,12 +94,15 @@ func CompareUint(a, b uint64) int {
 	return 0
 }
 
+// SameEdges reports whether a and b contain equal edges in the same order.
 func SameEdges(a, b []edgelist.Edge) bool {
 	return slices.EqualFunc(a, b, func(x, y edgelist.Edge) bool {
 		return x.Peer == y.Peer && x.Time == y.Time && bytes.Equal(x.Props, y.Props)
 	})
 }
 
+// RandomMutation returns a mutation of one of the given edge types. Source IDs are in [1, 30] and
+// destination IDs are in [1, 12], so mutations often affect the same edge.
 func RandomMutation(rng *rand.Rand, types []graph.EdgeType) graph.Mutation {
 	mu := graph.Mutation{
 		Op: graph.Op(1 + rng.Intn(3)), Type: types[rng.Intn(len(types))],

@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 )
 
-// stepBackfill makes the next step of a shard's backfill, if it has one.
+// stepBackfill applies the next backfill step of m and reports whether there was one.
 func (s *testCluster) stepBackfill(m *state.Machine, commit bool, maxOwned, maxScanned int) bool {
 	s.t.Helper()
 	v, err := m.Views().Acquire()
@@ -31,14 +31,14 @@ func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Met
 	for user := uint64(1); user <= 30; user++ {
 		want := s.model.Received(user, sum)
 		if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: metric}); got != want {
-			s.t.Errorf("metric %d of user %d: %d, the sum is %d", metric, user, got, want)
+			s.t.Errorf("metric %d of user %d = %d, want %d", metric, user, got, want)
 		}
 	}
 }
 
-// A derived counter is declared while edges come and go, shards are split, deliveries
-// are delayed, repeated and out of order, steps are made twice and shards start again: it
-// comes to the sums of the model, and a check finds no fault at any place in between.
+// This test adds a derived counter during random writes, splits, restarts, delayed deliveries and
+// repeated backfill steps. The counter must converge to the model's value, and consistency checks
+// must pass while the backfill is in progress.
 func TestRandomBackfillsMatchModel(t *testing.T) {
 	seeds := int64(60)
 	if graphtest.RaceEnabled {
@@ -91,14 +91,14 @@ func runRandomBackfill(t *testing.T, seed int64) {
 		s.apply(s.machines[id], false, newSchemaCmd)
 	}
 	s.drain()
-	s.verify() // proves what is counted already
+	s.verify() // Verify the partial backfill.
 	for _, id := range s.ids() {
 		for s.stepBackfill(s.machines[id], rng.Intn(2) == 0, 2, 3) {
 			s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
 			graphtest.Commit(t, s.machines[id])
 		}
 		if b := s.machines[id].Applied().Backfills; len(b) > 0 {
-			t.Errorf("shard %d is not through: %+v", id, b)
+			t.Errorf("shard %d has unfinished backfills: %+v", id, b)
 		}
 	}
 	s.drain()
@@ -107,7 +107,7 @@ func runRandomBackfill(t *testing.T, seed int64) {
 	s.verifyDerivedCounters(2, 2)
 }
 
-// A step that comes a second time, or is of another place, does nothing.
+// A backfill step has no effect if it is repeated or does not start at the current cursor.
 func TestBackfillStepsAreIdempotent(t *testing.T) {
 	s := newTestCluster(t, 1)
 	for note := uint64(1); note <= 6; note++ {
@@ -122,7 +122,7 @@ func TestBackfillStepsAreIdempotent(t *testing.T) {
 	first, ok, err := v.NextBackfill(2, 100)
 	graphtest.Must(t, err)
 	if !ok {
-		t.Fatal("there is nothing to backfill")
+		t.Fatal("NextBackfill returned no step")
 	}
 	wrongCursor := first
 	wrongCursor.From[0]++
@@ -131,17 +131,17 @@ func TestBackfillStepsAreIdempotent(t *testing.T) {
 	}
 	ref := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}
 	if got := s.counterValue(ref); got != 2 {
-		t.Errorf("after a step of two notes, made three times, the counter is %d", got)
+		t.Errorf("counter after applying a two-note step three times = %d, want 2", got)
 	}
 	for s.stepBackfill(m, true, 2, 100) {
 	}
 	if got := s.counterValue(ref); got != 6 {
-		t.Errorf("%d at the end, want 6", got)
+		t.Errorf("counter after the backfill = %d, want 6", got)
 	}
 }
 
-// Behind the vertices of a slot lie free-form counters, whose keys may be shorter. Whoever walked
-// back from one to the vertices never came past it, and the shard stood still.
+// Free-form counter keys sort after the vertices of a slot and can be shorter than vertex keys. A
+// backfill must move past them. Seeking back to the vertices would make it loop forever.
 func TestBackfillSkipsNonVertexKeys(t *testing.T) {
 	s := newTestCluster(t, 1)
 	m := s.machines[0]
@@ -154,12 +154,12 @@ func TestBackfillSkipsNonVertexKeys(t *testing.T) {
 	for s.stepBackfill(m, true, 2, 100) {
 	}
 	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 6 {
-		t.Errorf("%d, want 6", got)
+		t.Errorf("counter = %d, want 6", got)
 	}
 }
 
-// A step sees what came after its view and before it in the log, cut or not, and in its
-// own entry.
+// A backfill step must count edges that were added after the step was planned. This includes edges
+// in the unwritten batch and edges earlier in the same log entry.
 func TestBackfillStepSeesUnwrittenChanges(t *testing.T) {
 	s := newTestCluster(t, 1)
 	add := func(et graph.EdgeType, src, note uint64) graph.Mutation {
@@ -178,21 +178,21 @@ func TestBackfillStepSeesUnwrittenChanges(t *testing.T) {
 	s.mutate(add(2, 5, 2), false)
 	s.apply(m, true, graphtest.MutateCommand(add(4, 1, 3), add(2, 5, 3), add(2, 6, 3)), all.Encode(), graphtest.MutateCommand(add(2, 7, 3)))
 	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 5 {
-		t.Errorf("%d, want 5", got)
+		t.Errorf("counter = %d, want 5", got)
 	}
 }
 
-// A derived counter over edge types of which a shard has none is counted at once.
+// A new derived counter needs no backfill if the shard has no edges of the summed type.
 func TestNoBackfillWithoutEdges(t *testing.T) {
 	s := newTestCluster(t, 1)
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: 7, Time: 1}, true)
 	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
 	if b := s.machines[0].Applied().Backfills; len(b) > 0 {
-		t.Errorf("%+v", b)
+		t.Errorf("backfills = %+v, want none", b)
 	}
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 3, Dst: 7, Time: 1}, true)
 	s.drain()
 	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 1 {
-		t.Errorf("%d, want 1", got)
+		t.Errorf("counter = %d, want 1", got)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 )
 
-// computeChecksum hashes what a machine says now.
+// computeChecksum returns the checksum of m's current view.
 func computeChecksum(t testing.TB, m *state.Machine) check.Checksum {
 	t.Helper()
 	v, err := m.Views().Acquire()
@@ -22,7 +22,6 @@ func computeChecksum(t testing.TB, m *state.Machine) check.Checksum {
 	return sum
 }
 
-// A digest changes with everything that is said, and with nothing else.
 func TestChecksumChangesWithContent(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
@@ -31,7 +30,7 @@ func TestChecksumChangesWithContent(t *testing.T) {
 		t.Helper()
 		sum := computeChecksum(t, m)
 		if old, ok := seen[sum.Hash]; ok {
-			t.Errorf("after %s the digest is the one after %s", what, old)
+			t.Errorf("checksum after %s equals the checksum after %s", what, old)
 		}
 		seen[sum.Hash] = what
 	}
@@ -40,22 +39,22 @@ func TestChecksumChangesWithContent(t *testing.T) {
 	}
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
-	expectNewChecksum("the schema")
+	expectNewChecksum("initialization")
 	graphtest.MustApply(t, m, 1, edge(graph.OpAdd, 5, nil))
-	expectNewChecksum("an edge")
+	expectNewChecksum("adding an edge")
 	graphtest.MustApply(t, m, 2, edge(graph.OpUpdate, 6, nil))
-	expectNewChecksum("another time")
+	expectNewChecksum("updating the time")
 	graphtest.MustApply(t, m, 3, edge(graph.OpUpdate, 6, props))
-	expectNewChecksum("properties")
+	expectNewChecksum("setting properties")
 	graphtest.MustApply(t, m, 4, edge(graph.OpDelete, 0, nil))
-	expectNewChecksum("a deletion")
+	expectNewChecksum("deleting the edge")
 	graphtest.MustApply(t, m, 5, (&codec.Increments{RequestID: "a", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}}).Encode())
-	expectNewChecksum("a counter and its request id")
+	expectNewChecksum("incrementing a counter")
 	graphtest.MustApply(t, m, 6, (&codec.Increments{RequestID: "b", Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 0}}}).Encode())
-	expectNewChecksum("another request id")
+	expectNewChecksum("recording another request ID")
 }
 
-// The pages of a list, and that it is a tree, are no content.
+// A list has the same checksum in packed form and in tree form.
 func TestChecksumIgnoresPageLayout(t *testing.T) {
 	packed, tree := graphtest.NewMachine(t, 0, 1), graphtest.NewMachine(t, 0, 1)
 	defer packed.Close()
@@ -74,9 +73,9 @@ func TestChecksumIgnoresPageLayout(t *testing.T) {
 	graphtest.Must(t, err)
 	defer v.Release()
 	if isTree, err := codec.HasTreeRow(v.Snapshot, v.Shard, in); err != nil || !isTree {
-		t.Fatalf("the list is no tree: %v", err)
+		t.Fatalf("list is not stored as a tree (error: %v)", err)
 	}
 	if checksums[0] != checksums[1] {
-		t.Errorf("digests %x of a list and %x of the same as a tree", checksums[0].Hash, checksums[1].Hash)
+		t.Errorf("checksums differ: packed %x, tree %x", checksums[0].Hash, checksums[1].Hash)
 	}
 }

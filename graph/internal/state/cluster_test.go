@@ -19,18 +19,18 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// testCluster are machines of one store with the deliveries between them in the hands of
-// the test.
+// testCluster is a set of state machines that share one store. The test controls all deliveries
+// between them.
 type testCluster struct {
 	t           *testing.T
 	store       kv.Store
 	machines    map[uint32]*state.Machine
-	acked       map[[2]uint32]uint64 // what a sender knows of its receiver
+	acked       map[[2]uint32]uint64 // acknowledged position by {sender, receiver}
 	index       uint64
 	model       graphtest.Model
-	smallPages  bool  // lists are trees from a few edges on
-	clockOffset int64 // of log time
-	// onApply, where set, hears of each entry.
+	smallPages  bool  // whether lists become trees after a few edges
+	clockOffset int64 // microseconds added to the log time
+	// onApply, if non-nil, is called after each entry is applied.
 	onApply func(id uint32, e statemachine.Entry, res []any)
 }
 
@@ -47,8 +47,8 @@ func newTestCluster(t *testing.T, numShards int) *testCluster {
 	return s
 }
 
-// apply applies an entry and cuts, as a shard does, where the machine wants it or cut
-// is set.
+// apply applies cmds as one entry. It writes the batch if commit is true or the machine requires
+// it. After a split, it opens the child shard.
 func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any {
 	s.t.Helper()
 	s.index++
@@ -77,15 +77,15 @@ func (s *testCluster) open(id uint32) {
 	s.configurePages(m)
 }
 
-// configurePages has a machine keep lists as trees from a few edges on, where all do.
+// configurePages lowers m's page size limits if smallPages is set.
 func (s *testCluster) configurePages(m *state.Machine) {
 	if s.smallPages {
 		m.Config().Lists.SplitEntries, m.Config().Lists.MaxChildren, m.Config().Lists.MaxDeltas = 6, 4, 3
 	}
 }
 
-// restart opens a machine as its last cut left it; a new leader knows of its receivers
-// what was trimmed.
+// restart commits and reopens a machine. Like a new leader, the machine then resends each stream
+// from its trimmed position.
 func (s *testCluster) restart(id uint32) {
 	s.t.Helper()
 	graphtest.Commit(s.t, s.machines[id])
@@ -98,7 +98,8 @@ func (s *testCluster) restart(id uint32) {
 	}
 }
 
-// mutate applies a mutation where its fact is, and compares with the model.
+// mutate applies a mutation to every shard. The owner of the forward edge must return the same
+// outcome as the model, and all other shards must reject it.
 func (s *testCluster) mutate(mu graph.Mutation, commit bool) {
 	s.t.Helper()
 	def, _ := graph.DefaultSchema().EdgeTypeByID(mu.Type)
@@ -115,18 +116,19 @@ func (s *testCluster) mutate(mu graph.Mutation, commit bool) {
 		case m.Owns(slot):
 			owners++
 			if got != want {
-				s.t.Fatalf("%+v: %v, want %v", mu, got, want)
+				s.t.Fatalf("%+v: outcome = %v, want %v", mu, got, want)
 			}
 		case got != graph.Failed:
 			s.t.Fatalf("shard %d applied a command for slot %d, which it does not own", id, slot)
 		}
 	}
 	if owners != 1 {
-		s.t.Fatalf("slot %d has %d owners", slot, owners)
+		s.t.Fatalf("slot %d has %d owners, want 1", slot, owners)
 	}
 }
 
-// nextDelivery is the delivery that a sender would send next, of at most n rows; nil: none.
+// nextDelivery returns the next delivery of a stream, with at most n rows. It returns nil if there
+// is nothing to send.
 func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 	s.t.Helper()
 	m := s.machines[from]
@@ -138,7 +140,7 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 	graphtest.Must(s.t, err)
 	defer v.Release()
 	acked := s.acked[[2]uint32{from, to}]
-	rows, last, err := v.OutboxRows(to, acked, st.Last, outbox.MaxDeliveryBytes)
+	rows, _, err := v.OutboxRows(to, acked, st.Last, outbox.MaxDeliveryBytes)
 	graphtest.Must(s.t, err)
 	d := &codec.Delivery{From: from, Epoch: m.Epoch(), After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows}
 	if len(rows) > n {
@@ -150,14 +152,14 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 		}
 		d.UpTo = st.Reach
 	}
-	_ = last
 	if acked < st.Predecessor.Base {
 		d.Predecessor = st.Predecessor
 	}
 	return d
 }
 
-// deliver hands a delivery over. The answer's owners come to the sender where heed is set.
+// deliver applies d to a shard and records the acknowledgment. If updateSender is true, the sender
+// adopts any slot owners in the response.
 func (s *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) codec.DeliverResult {
 	s.t.Helper()
 	cmd := d.Encode()
@@ -170,7 +172,7 @@ func (s *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) c
 	return res
 }
 
-// owners are the newest claims of all.
+// owners returns the newest shard descriptors that any machine knows.
 func (s *testCluster) owners() graph.Owners {
 	o := s.machines[0].Applied().Owners
 	for _, m := range s.machines {
@@ -181,8 +183,8 @@ func (s *testCluster) owners() graph.Owners {
 
 func (s *testCluster) ids() []uint32 { return slices.Sorted(maps.Keys(s.machines)) }
 
-// drain delivers until nothing is left, and tells everybody who owns what. Shards with an
-// older schema get the newest: they refuse what comes from the others.
+// drain propagates slot ownership and delivers all pending records. It first gives every shard the
+// newest schema, because a shard with an older schema rejects deliveries.
 func (s *testCluster) drain() {
 	s.t.Helper()
 	newest := s.machines[0].Applied().Schema
@@ -201,7 +203,7 @@ func (s *testCluster) drain() {
 	}
 	for round := 0; ; round++ {
 		moved := false
-		for _, id := range s.ids() { // as the map does in the end
+		for _, id := range s.ids() { // In production, the cluster map propagates ownership.
 			s.apply(s.machines[id], true, codec.EncodeSetOwners(s.owners()))
 		}
 		for _, from := range s.ids() {
@@ -217,19 +219,19 @@ func (s *testCluster) drain() {
 			break
 		}
 		if round > 1000 {
-			s.t.Fatal("deliveries do not end")
+			s.t.Fatal("streams did not drain in 1000 rounds")
 		}
 	}
 	for _, from := range s.ids() {
 		for _, to := range s.ids() {
 			if d := s.nextDelivery(from, to, 100); d != nil && from != to {
-				s.t.Fatalf("shard %d cannot deliver to %d: %+v: %+v", from, to, d, s.deliver(to, d, false))
+				s.t.Fatalf("stream from shard %d to %d is stuck: delivery %+v, result %+v", from, to, d, s.deliver(to, d, false))
 			}
 		}
 	}
 }
 
-// verify compares all edges with the model, and proves the store.
+// verify restarts all shards, runs the offline check and compares all edges with the model.
 func (s *testCluster) verify() {
 	s.t.Helper()
 	for _, id := range s.ids() {
@@ -238,7 +240,7 @@ func (s *testCluster) verify() {
 	r, err := check.Offline(context.Background(), s.store, nil)
 	graphtest.Must(s.t, err)
 	if r.Faults > 0 || r.Skipped > 0 {
-		s.t.Fatalf("check: %+v", r)
+		s.t.Fatalf("offline check = %+v, want no faults and nothing skipped", r)
 	}
 	for k, e := range s.model {
 		def, _ := graph.DefaultSchema().EdgeTypeByID(k.Type)
@@ -249,17 +251,17 @@ func (s *testCluster) verify() {
 			list, err := s.view(end.l).List(end.l)
 			graphtest.Must(s.t, err)
 			if got, ok, err := list.Get(end.peer); err != nil || !ok || got.Time != e.Time {
-				s.t.Errorf("edge %+v at %v: %+v, %v, %v", k, end.l, got, ok, err)
+				s.t.Errorf("edge %+v in list %v: Get = %+v, %v, %v; want the model's edge", k, end.l, got, ok, err)
 			}
 		}
 	}
 	edges := uint64(2 * len(s.model))
 	if r.Edges != edges {
-		s.t.Errorf("%d ends of edges, the model has %d", r.Edges, edges)
+		s.t.Errorf("got %d forward and inverse edges, want %d", r.Edges, edges)
 	}
 }
 
-// view is the view of the shard that owns a list. It is not released: the test is short.
+// view returns the current view of the shard that owns l. The caller must not release it.
 func (s *testCluster) view(l graph.ListKey) *view.View {
 	s.t.Helper()
 	for _, m := range s.machines {
@@ -267,6 +269,6 @@ func (s *testCluster) view(l graph.ListKey) *view.View {
 			return m.Views().Peek()
 		}
 	}
-	s.t.Fatalf("nobody owns %v", l)
+	s.t.Fatalf("no shard owns %v", l)
 	return nil
 }

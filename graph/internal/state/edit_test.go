@@ -16,28 +16,28 @@ func TestEditsRoundTrip(t *testing.T) {
 	cmd := codec.EncodeEdits(want, []int{2, 0, 1})
 	d := wire.Decoder{Rest: cmd[1:]}
 	if n := d.Count(); n != 3 {
-		t.Fatalf("%d edits", n)
+		t.Fatalf("got %d edits, want 3", n)
 	}
 	for _, i := range []int{2, 0, 1} {
 		if got := codec.DecodeEdit(&d); got != want[i] {
-			t.Errorf("edit %+v, want %+v", got, want[i])
+			t.Errorf("decoded edit = %+v, want %+v", got, want[i])
 		}
 	}
 	graphtest.Must(t, d.Finish())
 }
 
-// An edit that this program does not know must stop the shard: another replica would apply it.
+// An unknown edit must stop the shard, because a replica with a newer binary might apply it.
 func TestUnknownEditsAreCorruption(t *testing.T) {
 	good := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1}
 	for name, change := range map[string]func([]byte){
-		"kind": func(b []byte) { b[5] = byte(counter.Expire) + 1 }, "no kind": func(b []byte) { b[5] = 0 },
+		"kind": func(b []byte) { b[5] = byte(counter.Expire) + 1 }, "zero kind": func(b []byte) { b[5] = 0 },
 		"condition": func(b []byte) { b[6] = 0x80 }, "flag": func(b []byte) { b[7] = 2 },
 	} {
 		m := graphtest.NewMachine(t, 0, 1)
 		cmd := codec.EncodeEdits([]graph.CounterEdit{good}, []int{0})
 		change(cmd)
 		if _, err := graphtest.ApplyCommands(m, 5, cmd); err == nil {
-			t.Errorf("%s: applied", name)
+			t.Errorf("%s: invalid edit was applied, want an error", name)
 		}
 	}
 }
@@ -58,13 +58,13 @@ func FuzzEdits(f *testing.F) {
 		decoded.Count()
 		for i := range es {
 			if got := codec.DecodeEdit(&decoded); got != es[i] {
-				t.Fatalf("edit %+v, want %+v", got, es[i])
+				t.Fatalf("decoded edit = %+v, want %+v", got, es[i])
 			}
 		}
 	})
 }
 
-// What edits change is in the change log, once an entry and counter, with what it came to.
+// Each entry logs one change per modified counter. The change holds the counter's final value.
 func TestEditsAppearInChangeLog(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	before := m.Applied().Position
@@ -76,15 +76,15 @@ func TestEditsAppearInChangeLog(t *testing.T) {
 	}, []int{0, 1, 2, 3}))
 	items := res[0].(*codec.EditsResult).Items
 	if len(items) != 4 || items[1].Before.Value != 1 || items[1].Value != 2 || items[3].Changed {
-		t.Errorf("results %+v", items)
+		t.Errorf("results = %+v, want four, with a going from 1 to 2 and c unchanged", items)
 	}
 	if m.Applied().Position != before+1 {
-		t.Errorf("%d changes, want 1", m.Applied().Position-before)
+		t.Errorf("got %d changes, want 1", m.Applied().Position-before)
 	}
 	row, err := m.Config().Store.Get(nil, codec.ChangeKey(nil, 0, m.Applied().Position))
 	graphtest.Must(t, err)
 	r := codec.ReadRow(row)
 	if !r.Next() || r.Rec.Kind != codec.RecCounter || r.Rec.Key != "a" || r.Rec.Value != 2 || bytes.Contains(row, []byte("b")) {
-		t.Errorf("change %+v", r.Rec)
+		t.Errorf("change = %+v, want only counter a with value 2", r.Rec)
 	}
 }

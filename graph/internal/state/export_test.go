@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Most tests are in package state_test, because they verify the store with packages that import this
-// one. These accessors show them the applied state, including what has not been written yet.
+// Most tests are in package state_test, because they verify the store with packages that import
+// this one. These accessors expose the applied state to them, including unwritten changes.
 
 const (
 	MaxUnwrittenChanges = maxUnwrittenChanges

@@ -22,11 +22,11 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate the golden files")
 
-// TestFormatsMatchGolden compares everything that is stored or logged with golden
-// bytes. A difference means that existing data directories would be misread: do not
-// rewrite the file, give the format a new version.
+// TestFormatsMatchGolden compares the storage and log encodings with a golden file. A difference
+// means that existing data directories would be misread. Add a new format version instead of
+// regenerating the file.
 func TestFormatsMatchGolden(t *testing.T) {
 	var b strings.Builder
 	line := func(name string, v []byte) { fmt.Fprintf(&b, "%-28s %s\n", name, hex.EncodeToString(v)) }
@@ -209,37 +209,37 @@ func TestRowsAndCommandsRoundTrip(t *testing.T) {
 	mk, err := codec.DecodeMark(sampleMark().Encode())
 	graphtest.Must(t, err)
 	if mk != *sampleMark() {
-		t.Errorf("mark: %+v, want %+v", mk, *sampleMark())
+		t.Errorf("decoded mark = %+v, want %+v", mk, *sampleMark())
 	}
 	r := codec.ReadRow(w.Buf)
 	for i := range recs {
 		if !r.Next() {
-			t.Fatalf("record %d: %v", i, r.Err())
+			t.Fatalf("reading record %d: %v", i, r.Err())
 		}
 		if got, want := fmt.Sprintf("%+v", r.Rec), fmt.Sprintf("%+v", recs[i]); got != want {
-			t.Errorf("record %d: %s, want %s", i, got, want)
+			t.Errorf("record %d = %s, want %s", i, got, want)
 		}
 	}
 	if r.Next() || r.Err() != nil {
-		t.Errorf("after the last record: %v", r.Err())
+		t.Errorf("row does not end cleanly after the last record (error: %v)", r.Err())
 	}
 	inc := sampleIncrements()
 	decoded, err := codec.DecodeIncrements(inc.Encode()[1:])
 	graphtest.Must(t, err)
 	if got, want := fmt.Sprintf("%+v", *decoded), fmt.Sprintf("%+v", inc); got != want {
-		t.Errorf("increments: %s, want %s", got, want)
+		t.Errorf("decoded increments = %s, want %s", got, want)
 	}
 	tok := sampleToken()
 	tb, err := graph.ParseToken(tok.Encode())
 	graphtest.Must(t, err)
 	if fmt.Sprintf("%+v", *tb) != fmt.Sprintf("%+v", tok) {
-		t.Errorf("token: %+v, want %+v", *tb, tok)
+		t.Errorf("parsed token = %+v, want %+v", *tb, tok)
 	}
 	s := graph.DefaultSchema()
 	timeline, sb, shards, err := codec.DecodeInit(codec.EncodeInit(5, s, 3)[1:])
 	graphtest.Must(t, err)
 	if timeline != 5 || shards != 3 || !bytes.Equal(sb.Encode(), s.Encode()) {
-		t.Error("init differs")
+		t.Error("init command does not round-trip")
 	}
 }
 
@@ -250,20 +250,20 @@ func TestPropsRoundTripAndValidation(t *testing.T) {
 	decoded, err := graph.DecodeProps(b)
 	graphtest.Must(t, err)
 	if fmt.Sprint(decoded) != fmt.Sprint(m) {
-		t.Errorf("%v, want %v", decoded, m)
+		t.Errorf("DecodeProps = %v, want %v", decoded, m)
 	}
 	for _, bad := range []map[string]string{{"": "x"}, {"a": "\xff"}, {"a": strings.Repeat("x", graph.MaxProps)}} {
 		if _, err := graph.EncodeProps(bad); err == nil {
-			t.Errorf("%.20v was accepted", bad)
+			t.Errorf("EncodeProps(%.20v) succeeded, want an error", bad)
 		}
 	}
 	if _, err := graph.DecodeProps([]byte{1, 'b', 0, 1, 'a', 0}); err == nil {
-		t.Error("properties out of order were accepted")
+		t.Error("DecodeProps accepted unsorted keys")
 	}
 }
 
-// keySpaces: rows of different kinds never share a key, and a shard's data is
-// one span.
+// Rows of different kinds never share a key. All data keys are in one span that sorts before the
+// shard-local keys.
 func TestDataKeysAreDistinctAndWithinSlotSpan(t *testing.T) {
 	var keys [][]byte
 	for id := uint64(1); id < 200; id++ {
@@ -274,17 +274,17 @@ func TestDataKeysAreDistinctAndWithinSlotSpan(t *testing.T) {
 	slices.SortFunc(keys, bytes.Compare)
 	for i := 1; i < len(keys); i++ {
 		if bytes.Equal(keys[i-1], keys[i]) {
-			t.Fatalf("key %x twice", keys[i])
+			t.Fatalf("duplicate key %x", keys[i])
 		}
 	}
 	lower, upper := codec.SlotSpan(0, graph.NumSlots-1)
 	for _, k := range keys {
 		if bytes.Compare(k, lower) < 0 || bytes.Compare(k, upper) >= 0 {
-			t.Fatalf("key %x lies outside of all slots", k)
+			t.Fatalf("key %x is outside the span of all slots", k)
 		}
 	}
 	if bytes.Compare(codec.AppendLocalKey(nil, 0, 'a'), upper) < 0 {
-		t.Fatal("local rows lie among the data")
+		t.Fatal("shard-local keys overlap the data span")
 	}
 }
 
@@ -303,7 +303,7 @@ func FuzzDecoders(f *testing.F) {
 		r := codec.ReadRow(b)
 		for n := 0; r.Next(); n++ {
 			if n > len(b) {
-				t.Fatal("more records than bytes")
+				t.Fatal("decoded more records than the input has bytes")
 			}
 		}
 		mu := wire.Decoder{Rest: b}
@@ -312,13 +312,13 @@ func FuzzDecoders(f *testing.F) {
 		}
 		if v, err := codec.DecodeIncrements(b); err == nil {
 			if again, err := codec.DecodeIncrements(v.Encode()[1:]); err != nil || len(again.Items) != len(v.Items) {
-				t.Fatalf("increments do not come back: %v", err)
+				t.Fatalf("increments do not round-trip (error: %v)", err)
 			}
 		}
 		if v, err := codec.DecodeDelivery(b); err == nil {
 			cmd := v.Encode()
 			if again, err := codec.DecodeDelivery(cmd[1:]); err != nil || len(again.Rows) != len(v.Rows) || again.UpTo != v.UpTo {
-				t.Fatalf("delivery does not come back: %v", err)
+				t.Fatalf("delivery does not round-trip (error: %v)", err)
 			}
 		}
 		_, _ = codec.DecodeTrim(b)
@@ -338,7 +338,7 @@ func FuzzDecoders(f *testing.F) {
 		_, _ = codec.DecodeMeta(b)
 		if m, err := graph.DecodeProps(b); err == nil && len(b) <= graph.MaxProps {
 			if decoded, err := graph.EncodeProps(m); err == nil && len(decoded) > len(b) {
-				t.Fatal("properties grew")
+				t.Fatal("re-encoded properties are longer than the input")
 			}
 		}
 		_, _ = graph.ParseToken(string(b))
@@ -356,16 +356,16 @@ func FuzzSchema(f *testing.F) {
 		}
 		again, err := graph.ParseSchema([]byte(s.YAML()))
 		if err != nil || !bytes.Equal(again.Encode(), s.Encode()) {
-			t.Fatalf("a schema does not come back from its YAML: %v", err)
+			t.Fatalf("schema does not round-trip through YAML (error: %v)", err)
 		}
 		if err := s.Extends(s); err != nil {
-			t.Fatalf("a schema does not extend itself: %v", err)
+			t.Fatalf("schema is not compatible with itself: %v", err)
 		}
 	})
 }
 
-// A command that no version of this program wrote stops the shard with an error
-// marked as corruption, never with a panic.
+// FuzzApply checks that no command causes a panic, and that the batch can be written after any
+// command that is accepted.
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
 	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {

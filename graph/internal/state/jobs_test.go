@@ -17,12 +17,12 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 )
 
-// jobCluster are shards whose vertices are deleted, hidden and restored.
+// jobCluster extends testCluster with a model of the jobs that delete, hide and restore vertices.
 type jobCluster struct {
 	*testCluster
-	states map[graph.Vertex]graph.VertexState // what was asked for last
-	// uncertain are edges of which the model does not say whether they are there: they were
-	// added to or from a vertex while it was being deleted.
+	states map[graph.Vertex]graph.VertexState // last known state of each vertex
+	// uncertain holds edges that changed while an endpoint was being deleted. The model cannot
+	// predict whether they exist.
 	uncertain map[graphtest.EdgeKey]bool
 	delivered []sentDelivery
 }
@@ -35,12 +35,12 @@ func newJobCluster(t *testing.T, numShards int) *jobCluster {
 	return s
 }
 
-// expectedList returns what the list l of a model should be.
+// expectedList returns the edges that list l should contain, given the visible edges.
 func (s *jobCluster) expectedList(visible graphtest.Model, l graph.ListKey) []edgelist.Edge {
 	if l.Type != graphtest.FriendType {
 		return visible.List(l)
 	}
-	both := graphtest.Model{} // an edge of friends is in the OUT lists of both
+	both := graphtest.Model{} // A symmetric edge is in the outgoing lists of both endpoints.
 	for k, e := range visible {
 		if k.Type == graphtest.FriendType {
 			both[k] = e
@@ -57,11 +57,11 @@ func (s *jobCluster) owner(v graph.Vertex) *state.Machine {
 			return m
 		}
 	}
-	s.t.Fatalf("nobody owns %v", v)
+	s.t.Fatalf("no shard owns %v", v)
 	return nil
 }
 
-// markVertex marks a vertex.
+// markVertex starts a job on v and updates the model if the shard accepts it.
 func (s *jobCluster) markVertex(op graph.VertexOp, v graph.Vertex, commit bool) codec.MarkResult {
 	s.t.Helper()
 	res := s.apply(s.owner(v), commit, codec.MarkCommand{Op: op, Vertex: v}.Encode())[0].(codec.MarkResult)
@@ -78,7 +78,7 @@ func (s *jobCluster) markVertex(op graph.VertexOp, v graph.Vertex, commit bool) 
 	return res
 }
 
-// mutateEdge applies a mutation, and has the model follow what the shard answers.
+// mutateEdge applies a mutation, checks its outcome and updates the model.
 func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 	s.t.Helper()
 	def, _ := graphtest.WithFriends().EdgeTypeByID(mu.Type)
@@ -92,7 +92,7 @@ func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 	switch {
 	case got == graph.RejectedDeleting || got == graph.RejectedHidden:
 		if mu.Op != graph.OpAdd || !marked {
-			s.t.Fatalf("%+v is refused, %v and %v", mu, s.states[src], s.states[dst])
+			s.t.Fatalf("%+v was rejected unexpectedly (source %v, destination %v)", mu, s.states[src], s.states[dst])
 		}
 		return got
 	case uncertain:
@@ -102,17 +102,18 @@ func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 		return got
 	case mu.Op == graph.OpUpdate && got == graph.Missing && exists:
 		if hidden, err := m.IsHidden(def, mu.Src, mu.Dst); !hidden || err != nil {
-			s.t.Fatalf("%+v: there is no such edge, %v", mu, err)
+			s.t.Fatalf("%+v: edge is reported missing but is not hidden (error: %v)", mu, err)
 		}
 		return got
 	}
 	if want := s.model.Apply(mu); got != want {
-		s.t.Fatalf("%+v (there: %v; source %v, destination %v): %v, want %v", mu, exists, s.states[src], s.states[dst], got, want)
+		s.t.Fatalf("%+v (exists %v, source %v, destination %v): outcome = %v, want %v", mu, exists, s.states[src], s.states[dst], got, want)
 	}
 	return got
 }
 
-// step makes a step of a job of a machine, or tries to end it.
+// stepJob advances the nth job of m by one step. If the job has finished its scan, stepJob tries to
+// end it.
 func (s *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool) {
 	s.t.Helper()
 	v, err := m.Views().Acquire()
@@ -143,8 +144,8 @@ func (s *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool)
 	}
 }
 
-// isCaughtUp reports whether a machine has applied all that others have for a vertex of it, and
-// knows of all splits.
+// isCaughtUp reports whether m knows of all splits and has applied all records that other shards
+// have queued for v.
 func (s *jobCluster) isCaughtUp(m *state.Machine, v graph.Vertex) bool {
 	for id, other := range s.machines {
 		if id == m.Config().ID {
@@ -158,7 +159,7 @@ func (s *jobCluster) isCaughtUp(m *state.Machine, v graph.Vertex) bool {
 	return true
 }
 
-// finishJobs has all jobs end.
+// finishJobs runs all jobs to completion.
 func (s *jobCluster) finishJobs() {
 	s.t.Helper()
 	for round := 0; ; round++ {
@@ -175,13 +176,13 @@ func (s *jobCluster) finishJobs() {
 			break
 		}
 		if round > 500 {
-			s.t.Fatalf("%d jobs do not end", remaining)
+			s.t.Fatalf("%d jobs did not finish", remaining)
 		}
 	}
 	s.drain()
 }
 
-// visibleEdges are the edges of the model that are to be seen.
+// visibleEdges returns the model's edges that have no hidden endpoint.
 func (s *jobCluster) visibleEdges() graphtest.Model {
 	out := graphtest.Model{}
 	for k, e := range s.model {
@@ -193,11 +194,11 @@ func (s *jobCluster) visibleEdges() graphtest.Model {
 	return out
 }
 
-// finishAndVerify compares all lists and derived counters with the model, after all jobs have ended.
+// finishAndVerify finishes all jobs and compares all lists and derived counters with the model.
 func (s *jobCluster) finishAndVerify() {
 	s.t.Helper()
 	s.finishJobs()
-	for k := range s.uncertain { // the shards know
+	for k := range s.uncertain { // Copy the actual state of these edges into the model.
 		def, _ := graphtest.WithFriends().EdgeTypeByID(k.Type)
 		l := def.ForwardList(k.Src)
 		delete(s.model, k)
@@ -219,7 +220,7 @@ func (s *jobCluster) finishAndVerify() {
 	r, err := check.Offline(context.Background(), s.store, nil)
 	graphtest.Must(s.t, err)
 	if r.Faults > 0 || r.Skipped > 0 || r.Edges != 2*uint64(len(s.model)) {
-		s.t.Fatalf("check: %+v, the model has %d edges", r, len(s.model))
+		s.t.Fatalf("offline check = %+v, want a clean report with %d edges in each direction", r, len(s.model))
 	}
 	visible := s.visibleEdges()
 	for _, et := range []graph.EdgeType{1, 2, 3, 4, graphtest.FriendType} {
@@ -233,22 +234,21 @@ func (s *jobCluster) finishAndVerify() {
 					got = append(got, it.Edge())
 				}
 				if want := s.expectedList(visible, l); !graphtest.SameEdges(got, want) {
-					s.t.Errorf("list %v: %+v, want %+v", l, got, want)
+					s.t.Errorf("list %v = %+v, want %+v", l, got, want)
 				}
 			}
 		}
 	}
 	for user := uint64(1); user <= 30; user++ {
 		if got, want := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), visible.Received(user, 1); got != want {
-			s.t.Errorf("likes_received of user %d: %d, the sum is %d", user, got, want)
+			s.t.Errorf("likes_received of user %d = %d, want %d", user, got, want)
 		}
 	}
 }
 
-// Vertices are deleted, hidden and restored at random, over and over, while edges come and
-// go, shards are split and start again, and deliveries are delayed, repeated and out of
-// order between streams. In the end each edge is to be seen where neither end is hidden,
-// as it was, at both ends, and sums are right.
+// This test deletes, hides and restores random vertices during writes, splits and restarts.
+// Deliveries are delayed, duplicated and reordered across streams. At the end, every edge without a
+// hidden endpoint must be intact in both of its lists, and derived counters must match the model.
 func TestRandomJobsMatchModel(t *testing.T) {
 	seeds := int64(150)
 	if graphtest.RaceEnabled {
@@ -275,7 +275,7 @@ func runRandomJobs(t *testing.T, seed int64) {
 	s.finishAndVerify()
 }
 
-// sentDelivery is a delivery that may come again.
+// sentDelivery records a delivery so that a test can send it again.
 type sentDelivery struct {
 	to uint32
 	d  *codec.Delivery
@@ -286,7 +286,7 @@ func (s *jobCluster) randomMachine(rng *rand.Rand) *state.Machine {
 	return s.machines[ids[rng.Intn(len(ids))]]
 }
 
-// randomStep does something at random.
+// randomStep performs one random action, such as a write, delivery, job step, restart or split.
 func (s *jobCluster) randomStep(rng *rand.Rand) {
 	switch n := rng.Intn(24); {
 	case n < 9:
@@ -332,7 +332,6 @@ func (s *jobCluster) randomStep(rng *rand.Rand) {
 	}
 }
 
-// countEdges is the length of a list.
 func (s *testCluster) countEdges(l graph.ListKey) uint64 {
 	s.t.Helper()
 	list, err := s.view(l).List(l)
@@ -340,7 +339,8 @@ func (s *testCluster) countEdges(l graph.ListKey) uint64 {
 	return list.Count()
 }
 
-// finishScan has the one job of a machine pass all lists.
+// finishScan advances the first job of a shard until it has scanned all lists. It does not end the
+// job.
 func (s *jobCluster) finishScan(id uint32) {
 	s.t.Helper()
 	m := s.machines[id]
@@ -354,11 +354,11 @@ func (s *jobCluster) finishScan(id uint32) {
 		}
 		s.stepJob(m, 0, 5, true)
 	}
-	s.t.Fatal("a job does not end")
+	s.t.Fatal("job did not finish its scan in 100 steps")
 }
 
-// RULES 28, C1: an edge comes when its destination is marked and all its lists were
-// passed. It is undone at both ends.
+// An inverse edge arrives after the job that deletes its destination has scanned all lists. Both
+// the forward edge and the inverse edge must still be removed.
 func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
@@ -369,28 +369,28 @@ func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 	s.finishScan(1)
 	add := s.like(graph.OpAdd, x, n)
 	if got := s.mutateEdge(add, true); got != graph.Changed {
-		t.Fatalf("the shard of the source answers %v", got)
+		t.Fatalf("outcome at the source shard = %v, want Changed", got)
 	}
 	s.drainStream(0, 1)
 	if l := (graph.ListKey{Vertex: note, Type: add.Type, Dir: graph.In}); s.countEdges(l) == 0 {
-		t.Error("the inverse was dropped: its delete would find nothing")
+		t.Error("inverse edge was dropped, want it kept until its delete record arrives")
 	}
 	s.finishJobs()
 	if s.states[note] != graph.VertexActive || len(outboxRowsTo(s.machines[0], t, 1)) > 0 {
-		t.Errorf("the job has not ended: %v", s.states[note])
+		t.Errorf("job did not finish cleanly: vertex state is %v", s.states[note])
 	}
 	if s.countEdges(graph.ListKey{Vertex: note, Type: add.Type, Dir: graph.In}) != 0 || s.countEdges(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: x}, Type: add.Type, Dir: graph.Out}) != 0 {
-		t.Error("the edge is there")
+		t.Error("edge still exists after its destination was deleted")
 	}
-	s.mutateEdge(add, true) // a fresh vertex
+	s.mutateEdge(add, true) // The vertex ID can be reused after the deletion.
 	s.drain()
 	if s.countEdges(graph.ListKey{Vertex: note, Type: add.Type, Dir: graph.In}) != 1 {
-		t.Error("the note cannot be liked again")
+		t.Error("like of the recreated note is missing")
 	}
 	s.finishAndVerify()
 }
 
-// outboxRowsTo are the rows past what the receiver has.
+// outboxRowsTo returns m's outbox rows for a shard that come after the stream's last position.
 func outboxRowsTo(m *state.Machine, t *testing.T, to uint32) [][]byte {
 	t.Helper()
 	v, err := m.Views().Acquire()
@@ -401,8 +401,8 @@ func outboxRowsTo(m *state.Machine, t *testing.T, to uint32) [][]byte {
 	return rows
 }
 
-// RULES 29, C1: while a note is deleted, its edges are deleted and added again by their
-// source. Each record of the stream finds the inverse as it expects it.
+// The source deletes and re-adds an edge while its destination is being deleted. Every delivered
+// record must still match the inverse list.
 func TestSourceChangesEdgeDuringDeletion(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
@@ -418,13 +418,15 @@ func TestSourceChangesEdgeDuringDeletion(t *testing.T) {
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.finishJobs()
 	if s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}) != 0 || s.countEdges(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: x}, Type: 1, Dir: graph.Out}) != 0 {
-		t.Error("the edge is there")
+		t.Error("edge still exists after its destination was deleted")
 	}
 	s.finishAndVerify()
 }
 
-// RULES 30, C2: what is removed while it is hidden stays removed; an edge of two hidden
-// ends is hidden until both are restored; one that comes behind the job is hidden.
+// This test covers three rules for hidden edges:
+//   - An edge that is deleted while hidden stays deleted.
+//   - An edge with two hidden endpoints stays hidden until both are restored.
+//   - An edge that arrives after the hide job has finished is also hidden.
 func TestHideAndRestoreEdges(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
@@ -433,45 +435,45 @@ func TestHideAndRestoreEdges(t *testing.T) {
 		t.Helper()
 		s.finishJobs()
 		if out, in := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}), s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}); out != want || in != want {
-			t.Errorf("%s: %d edges at the source, %d at the note, want %d", when, out, in, want)
+			t.Errorf("%s: got %d forward and %d inverse edges, want %d of each", when, out, in, want)
 		}
 	}
 	add := s.like(graph.OpAdd, x, n)
 	s.mutateEdge(add, true)
 	s.markVertex(graph.VertexHide, note, true)
-	expectEdges(0, "the note is hidden")
+	expectEdges(0, "note hidden")
 	if got := s.mutateEdge(add, true); got != graph.Unchanged {
-		t.Errorf("adding a hidden edge: %v", got)
+		t.Errorf("adding a hidden edge: got %v, want Unchanged", got)
 	}
 	if got := s.mutateEdge(s.like(graph.OpDelete, x, n), true); got != graph.Changed {
-		t.Errorf("deleting a hidden edge: %v", got)
+		t.Errorf("deleting a hidden edge: got %v, want Changed", got)
 	}
 	s.markVertex(graph.VertexRestore, note, true)
-	expectEdges(0, "it was removed while it was hidden")
+	expectEdges(0, "edge deleted while hidden")
 
 	s.mutateEdge(add, true)
 	s.markVertex(graph.VertexHide, user, true)
 	s.markVertex(graph.VertexHide, note, true)
-	expectEdges(0, "both are hidden")
+	expectEdges(0, "both endpoints hidden")
 	s.markVertex(graph.VertexRestore, user, true)
-	expectEdges(0, "the note is hidden still")
+	expectEdges(0, "only the user restored")
 	s.markVertex(graph.VertexRestore, note, true)
-	expectEdges(1, "both are restored")
+	expectEdges(1, "both endpoints restored")
 
 	s.mutateEdge(s.like(graph.OpDelete, x, n), true)
 	s.markVertex(graph.VertexHide, note, true)
-	expectEdges(0, "nothing is there")
+	expectEdges(0, "edge deleted and note hidden")
 	if got := s.mutateEdge(add, true); got != graph.Changed {
-		t.Errorf("adding behind the job, at another shard: %v", got)
+		t.Errorf("adding an edge to a hidden note on another shard: got %v, want Changed", got)
 	}
-	expectEdges(0, "it came behind the job")
+	expectEdges(0, "edge added after the hide job")
 	s.markVertex(graph.VertexRestore, note, true)
-	expectEdges(1, "it comes back")
+	expectEdges(1, "note restored after the late add")
 	s.finishAndVerify()
 }
 
-// RULES 31, C3: an ask that was sent for the vertex as it was comes late. The job does not
-// end before it has come, so it cannot delete an edge of the vertex made anew.
+// A deletion job must not end until its delete requests have been delivered. Otherwise, a delayed
+// request could delete an edge of a recreated vertex with the same ID.
 func TestJobWaitsForDelayedDeleteRequest(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
@@ -482,28 +484,28 @@ func TestJobWaitsForDelayedDeleteRequest(t *testing.T) {
 	s.finishScan(1)
 	late := s.nextDelivery(1, 0, 100)
 	if late == nil {
-		t.Fatal("nothing is asked")
+		t.Fatal("job sent no delete request")
 	}
 	s.mutateEdge(s.like(graph.OpDelete, x, n), true)
 	s.drainStream(0, 1)
 	if got := s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}); got != 0 {
-		t.Fatalf("%d edges", got)
+		t.Fatalf("got %d inverse edges, want 0", got)
 	}
 	s.stepJob(s.machines[1], 0, 1, true)
 	if s.machines[1].VertexState(note) != graph.VertexDeleting {
-		t.Fatal("the job has ended while an ask is on its way")
+		t.Fatal("job ended while a delete request was in flight")
 	}
 	s.finishJobs()
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.deliver(0, late, false)
 	s.finishAndVerify()
 	if got := s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}); got != 1 {
-		t.Errorf("%d edges of the note made anew, want 1", got)
+		t.Errorf("recreated note has %d edges, want 1", got)
 	}
 }
 
-// RULES 27, C4: the author of a note with 100 likes is deleted. Its derived counter follows
-// the facts to 0, and is neither wiped nor negative.
+// Deleting an author brings the derived counter to 0 by removing the author's edges. The job must
+// not also reset the counter, which would make it negative.
 func TestDerivedCounterOfDeletedAuthor(t *testing.T) {
 	s := newJobCluster(t, 2)
 	u, n := graphtest.DistantPair()
@@ -514,26 +516,26 @@ func TestDerivedCounterOfDeletedAuthor(t *testing.T) {
 	}
 	s.drain()
 	if got := s.counterValue(ref); got != 100 {
-		t.Fatalf("%d likes", got)
+		t.Fatalf("likes_received = %d, want 100", got)
 	}
 	s.markVertex(graph.VertexDelete, author, true)
 	if got := s.counterValue(ref); got != 100 {
-		t.Errorf("%d likes once the author is marked: the job has changed the counter itself", got)
+		t.Errorf("likes_received at the start of the deletion = %d, want 100", got)
 	}
 	s.finishJobs()
 	if got := s.counterValue(ref); got != 0 {
-		t.Errorf("%d likes of a deleted author", got)
+		t.Errorf("likes_received after the deletion = %d, want 0", got)
 	}
 	s.mutateEdge(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: u, Dst: n, Time: 1}, true)
 	s.drain()
 	if got := s.counterValue(ref); got != 100 {
-		t.Errorf("%d likes of an author made anew", got)
+		t.Errorf("likes_received of the recreated author = %d, want 100", got)
 	}
 	s.finishAndVerify()
 }
 
-// A deletion removes the counters that can be written. A vertex is refused other
-// operations, and edges of its own, while it is being deleted.
+// Deleting a vertex removes its writable counters. During the deletion, the shard rejects new edges
+// of the vertex and requests to hide or restore it.
 func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 	s := newJobCluster(t, 1)
 	note := graph.Vertex{Type: 2, ID: 7}
@@ -544,30 +546,30 @@ func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 	s.apply(m, true, inc.Encode())
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexRestore} {
 		if res := s.markVertex(op, note, true); res.Rejected == nil {
-			t.Errorf("operation %d is not refused", op)
+			t.Errorf("vertex operation %d was accepted during a deletion", op)
 		}
 	}
 	if got := s.mutateEdge(s.like(graph.OpAdd, 1, 7), true); got != graph.RejectedDeleting {
-		t.Errorf("an edge to it: %v", got)
+		t.Errorf("adding an incoming edge: got %v, want RejectedDeleting", got)
 	}
 	s.markVertex(graph.VertexDelete, graph.Vertex{Type: 1, ID: 3}, true)
 	if got := s.mutateEdge(s.like(graph.OpAdd, 3, 9), true); got != graph.RejectedDeleting {
-		t.Errorf("an edge from it: %v", got)
+		t.Errorf("adding an outgoing edge: got %v, want RejectedDeleting", got)
 	}
 	s.finishJobs()
 	if got := s.counterValue(graph.CounterRef{Vertex: note, Metric: 1}); got != 0 {
-		t.Errorf("the counter is %d", got)
+		t.Errorf("counter after the deletion = %d, want 0", got)
 	}
 	s.finishAndVerify()
 }
 
-// RULES 30, C2: an edge is hidden for its destination while the job of its source, which
-// has passed the hidden ones already, has not come to it. It stays hidden for the source.
+// The destination hides an edge after the source's hide job has scanned the hidden list, but before
+// that job reaches the edge. The edge must stay hidden until the source is also restored.
 func TestEdgeHiddenByBothEndpointsConcurrently(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
 	first := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
-	for i := 2; n <= first; i++ { // behind it in the list
+	for i := 2; n <= first; i++ { // Pick a note that sorts after first.
 		n = graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, i)
 	}
 	user, note := graph.Vertex{Type: 1, ID: x}, graph.Vertex{Type: 2, ID: n}
@@ -580,22 +582,22 @@ func TestEdgeHiddenByBothEndpointsConcurrently(t *testing.T) {
 	s.finishScan(1)
 	s.drainStream(1, 0)
 	if got := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.HiddenOut}); got != 2 {
-		t.Fatalf("%d hidden edges: not the schedule that is meant", got)
+		t.Fatalf("test setup: got %d hidden edges, want 2", got)
 	}
 	s.finishJobs()
 	s.markVertex(graph.VertexRestore, note, true)
 	s.finishJobs()
 	if got := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}); got != 0 {
-		t.Errorf("%d edges of a hidden user are to be seen", got)
+		t.Errorf("hidden user has %d visible edges, want 0", got)
 	}
 	s.markVertex(graph.VertexRestore, user, true)
 	s.finishAndVerify()
 	if got := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}); got != 2 {
-		t.Errorf("%d edges came back, want 2", got)
+		t.Errorf("restored user has %d edges, want 2", got)
 	}
 }
 
-// C3: a step does nothing at another place than its own, nor for another job.
+// A job step has no effect unless both its job ID and its cursor match the running job.
 func TestJobStepsAreIdempotent(t *testing.T) {
 	s := newJobCluster(t, 1)
 	for u := uint64(1); u <= 9; u++ {
@@ -611,7 +613,7 @@ func TestJobStepsAreIdempotent(t *testing.T) {
 		s.apply(m, true, step.Encode(), other.Encode())
 	}
 	if got := m.Marks()[note]; got.Done != 2 || got.Cursor.Peer != 2 {
-		t.Errorf("after a step of two edges, made three times: %+v", got)
+		t.Errorf("mark after applying a two-edge step three times = %+v, want two edges done", got)
 	}
 	isolated := graph.Vertex{Type: 2, ID: 8}
 	s.markVertex(graph.VertexHide, isolated, true)
@@ -622,13 +624,13 @@ func TestJobStepsAreIdempotent(t *testing.T) {
 	}
 	s.apply(m, true, end.Encode())
 	if got := m.VertexState(isolated); got != graph.VertexHidden {
-		t.Errorf("after its job was ended twice, a hidden vertex without edges is %v", got)
+		t.Errorf("vertex state after ending the hide job twice = %v, want hidden", got)
 	}
 	s.finishAndVerify()
 }
 
-// An edge is hidden for its destination while the job that deletes its source, which has
-// passed the hidden ones already, has not come to it.
+// The destination hides an edge after the source's deletion job has scanned the hidden list, but
+// before that job reaches the edge. The edge must still be deleted.
 func TestEdgeHiddenDuringSourceDeletion(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
@@ -648,7 +650,8 @@ func TestEdgeHiddenDuringSourceDeletion(t *testing.T) {
 	s.finishAndVerify()
 }
 
-// Both ends are hidden at once, and the destination is restored before it hears of the first.
+// Both endpoints are hidden concurrently. The destination is restored before its shard learns that
+// the source has hidden the edge. Restoring the source must make the edge visible again.
 func TestEdgeHiddenByBothEndpointsIsRestored(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()

@@ -92,7 +92,7 @@ func (r *reopenTest) replay(id uint32, e statemachine.Entry, want []any) {
 	}
 	s.machines[id].Close()
 	s.open(id)
-	// Repair commands at random make inverse records that do not match their lists.
+	// Random repair commands cause inverse list mismatches, so ignore them.
 	running.Config().OnMismatch, s.machines[id].Config().OnMismatch = nil, nil
 	if running.AfterEntry().Write || running.Applied().Restoring {
 		return // The running machine completes a split or a restore when it writes its batch.
@@ -104,7 +104,7 @@ func (r *reopenTest) replay(id uint32, e statemachine.Entry, want []any) {
 func replicatedState(m *state.Machine) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %d\n", m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor, m.Recoveries())
-	fmt.Fprintf(&b, "totals %x\nfamily %v\nbirth %v\nretained %v\nowners %v\n", m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
+	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n", m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
 	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n", m.Applied().Backfills, m.Marks(), m.Applied().Jobs, m.RestoreRow())
 	for _, s := range m.Streams() {
 		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {

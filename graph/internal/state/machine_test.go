@@ -21,8 +21,9 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// dumpState are the rows of a store that say what the state is: lists of the machine's own slots
-// as their edges, all but lists as bytes. The form of a list, and which lists are trees, is left out.
+// dumpState formats the logical content of m's store for comparison. It prints the lists that m
+// owns as edges, and non-list rows as bytes. It omits page layout, which may differ between
+// replicas.
 func dumpState(t testing.TB, m *state.Machine) string {
 	t.Helper()
 	v, err := m.Views().Acquire()
@@ -57,8 +58,8 @@ func dumpState(t testing.TB, m *state.Machine) string {
 	return b.String()
 }
 
-// A shard that went down between the entry that opened its first term and its init
-// command comes up empty, and takes the init command then.
+// A shard can stop after the first entry of its first term but before its init command. It must
+// reopen empty and then accept the init command.
 func TestRestartBeforeInit(t *testing.T) {
 	store := kv.NewMem(graph.Merger())
 	cfg := state.Config{Store: store, Lists: edgelist.DefaultOptions()}
@@ -72,7 +73,7 @@ func TestRestartBeforeInit(t *testing.T) {
 	defer m.Close()
 	graphtest.MustApply(t, m, 10, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	if m.Applied().Schema == nil || m.Applied().Timeline != 77 {
-		t.Errorf("schema %v, timeline %d", m.Applied().Schema, m.Applied().Timeline)
+		t.Errorf("got schema %v and timeline %d, want a schema and timeline 77", m.Applied().Schema, m.Applied().Timeline)
 	}
 }
 
@@ -82,11 +83,11 @@ func TestInvalidCommandsStopShard(t *testing.T) {
 	for _, cmd := range [][]byte{{}, {200}, {codec.CmdMutate}, {codec.CmdMutate, 1, 9}, {codec.CmdDeliver, 1}, {codec.CmdInit, 1}} {
 		_, err := graphtest.ApplyCommands(m, 1, cmd)
 		if !errors.Is(err, kv.ErrCorruption) {
-			t.Errorf("command %x: %v, want corruption", cmd, err)
+			t.Errorf("command %x: error = %v, want ErrCorruption", cmd, err)
 		}
 	}
 	if m.Views().Fault() == nil {
-		t.Error("the fault is not remembered")
+		t.Error("Fault() = nil after an invalid command")
 	}
 }
 
@@ -109,7 +110,8 @@ func deliveryEnd(cmd []byte) (last uint64) {
 	return last
 }
 
-// What one log entry makes for another shard can be larger than the largest command. It is sent in parts.
+// The outbox row of one log entry can exceed the maximum command size, so it must be split across
+// deliveries.
 func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	a, b := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 1, 2)
 	defer a.Close()
@@ -134,27 +136,28 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 		cmd := <-commands
 		last := deliveryEnd(cmd)
 		if len(cmd) > 2*outbox.MaxQueueBytes || last <= sent {
-			t.Fatalf("a delivery of %d bytes, from %d to %d", len(cmd), sent, last)
+			t.Fatalf("delivery is too large or makes no progress: %d bytes, positions %d to %d", len(cmd), sent, last)
 		}
-		for range 2 { // an answer is lost, and it is sent again
+		for range 2 { // Send it twice, as if the first response were lost.
 			if res := graphtest.MustApply(t, b, int64(parts), cmd)[0].(codec.DeliverResult); res.Cursor != last || res.Rejected != "" {
-				t.Fatalf("%+v, want %d", res, last)
+				t.Fatalf("delivery result = %+v, want cursor %d", res, last)
 			}
 		}
 		sent, size = last, size+len(cmd)
 	}
 	if size < shard.MaxCommandBytes || sent != st.Last {
-		t.Errorf("%d bytes in %d parts, up to %d of %d", size, parts, sent, st.Last)
+		t.Errorf("sent %d bytes in %d parts up to position %d, want at least MaxCommandBytes up to %d", size, parts, sent, st.Last)
 	}
 	v, err := b.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
 	if got, err := v.Counts(graph.Vertex{Type: 2, ID: dst}); err != nil || got[0].List.Type != 1 || got[0].Count != 1 {
-		t.Errorf("%+v arrived, %v", got, err)
+		t.Errorf("Counts = %+v, %v; want one like", got, err)
 	}
 }
 
-// RULES 23 and B1: deliveries that overlap, repeat or leave a gap.
+// The receiver skips records that it has already applied. It rejects a delivery that leaves a gap
+// or belongs to another epoch.
 func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	a, b := graphtest.NewMachine(t, 0, 2), graphtest.NewMachine(t, 1, 2)
 	defer a.Close()
@@ -169,7 +172,7 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	}
 	rows := graphtest.OutboxTo(t, a, 1)
 	if len(rows) != 6 {
-		t.Fatalf("%d rows in the outbox, want 6", len(rows))
+		t.Fatalf("got %d outbox rows, want 6", len(rows))
 	}
 	last := func(row []byte) uint64 {
 		r := codec.ReadRow(row)
@@ -183,24 +186,24 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 		return graphtest.MustApply(t, b, 10, d.Encode())[0].(codec.DeliverResult)
 	}
 	if r := send(1, 3, last(rows[0])); r.Rejected == "" || r.Cursor != 0 {
-		t.Errorf("a delivery with a gap before it: %+v", r)
+		t.Errorf("delivery after a gap: got %+v, want a rejection with cursor 0", r)
 	}
 	if r := send(0, 3, 0); r.Rejected != "" || r.Cursor != last(rows[2]) {
-		t.Errorf("the first delivery: %+v", r)
+		t.Errorf("first delivery: got %+v, want success up to the third row", r)
 	}
 	before := dumpState(t, b)
 	if r := send(0, 2, 0); r.Rejected != "" || r.Cursor != last(rows[2]) {
-		t.Errorf("a repeated delivery: %+v", r)
+		t.Errorf("duplicate delivery: got %+v, want success with an unchanged cursor", r)
 	}
 	if got := dumpState(t, b); got != before {
-		t.Error("a repeated delivery changed something")
+		t.Error("duplicate delivery changed the state")
 	}
 	if r := send(1, 6, last(rows[0])); r.Rejected != "" || r.Cursor != last(rows[5]) {
-		t.Errorf("an overlapping delivery: %+v", r)
+		t.Errorf("overlapping delivery: got %+v, want success up to the last row", r)
 	}
 	d := codec.Delivery{From: 0, Epoch: 9, SchemaVersion: 1, Rows: rows}
 	if r := graphtest.MustApply(t, b, 11, d.Encode())[0].(codec.DeliverResult); r.Rejected == "" {
-		t.Error("a delivery of another epoch was taken")
+		t.Error("delivery from another epoch was accepted")
 	}
 	v, err := b.Views().Acquire()
 	graphtest.Must(t, err)
@@ -208,12 +211,11 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	list, err := v.List(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In})
 	graphtest.Must(t, err)
 	if list.Count() != 0 {
-		t.Errorf("%d inverse edges after add, delete, …, delete", list.Count())
+		t.Errorf("got %d inverse edges after the final delete, want 0", list.Count())
 	}
 }
 
-// RULES B7: a delivery that needs a newer schema than the shard has is refused,
-// and taken once the schema is there.
+// A shard rejects a delivery that needs a newer schema, and accepts it after applying that schema.
 func TestDeliveryWaitsForSchema(t *testing.T) {
 	m := graphtest.NewMachine(t, 1, 2)
 	defer m.Close()
@@ -222,30 +224,31 @@ func TestDeliveryWaitsForSchema(t *testing.T) {
 	w.Add(&codec.Record{Pos: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Peer: 1, Time: 1})
 	d := codec.Delivery{From: 0, SchemaVersion: 2, Rows: [][]byte{w.Buf}}
 	if r := graphtest.MustApply(t, m, 1, d.Encode())[0].(codec.DeliverResult); r.Rejected == "" || r.Cursor != 0 {
-		t.Fatalf("%+v, want a refusal", r)
+		t.Fatalf("delivery result = %+v, want a rejection", r)
 	}
 	s := *graph.DefaultSchema()
 	s.Version = 2
 	graphtest.MustApply(t, m, 2, codec.EncodeInit(77, &s, 1))
 	if r := graphtest.MustApply(t, m, 3, d.Encode())[0].(codec.DeliverResult); r.Rejected != "" || r.Cursor != 5 {
-		t.Fatalf("%+v, want cursor 5", r)
+		t.Fatalf("delivery result = %+v, want cursor 5", r)
 	}
 }
 
-// RULES F1: ownership is checked where a command is applied.
+// Slot ownership is checked when a command is applied, because it can change after the command is
+// proposed.
 func TestApplyRejectsUnownedSlots(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 2)
 	defer m.Close()
 	src, dst := graphtest.CrossShardPair()
 	res := graphtest.MustApply(t, m, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: userInSecondShard(), Dst: dst, Time: 1}))
 	if out := res[0].(*codec.MutateResult).Outcomes[0]; out != graph.Failed {
-		t.Errorf("a mutation of a foreign vertex: outcome %d", out)
+		t.Errorf("mutation in another shard's slot: outcome = %d, want Failed", out)
 	}
 	w := codec.RowWriter{}
 	w.Add(&codec.Record{Pos: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Peer: src, Time: 1})
 	d := codec.Delivery{From: 1, SchemaVersion: 1, Rows: [][]byte{w.Buf}}
 	if r := graphtest.MustApply(t, m, 2, d.Encode())[0].(codec.DeliverResult); r.Rejected == "" || r.Cursor != 0 {
-		t.Errorf("a delivery to a foreign vertex: %+v", r)
+		t.Errorf("delivery for another shard's slot: got %+v, want a rejection", r)
 	}
 }
 
@@ -257,8 +260,7 @@ func userInSecondShard() uint64 {
 	return id
 }
 
-// RULES 26a and 26b, C4: operations of one entry act in order on derived
-// counters, however they are gathered.
+// Operations update derived counters in order, regardless of how they are grouped into entries.
 func TestDerivedCountersSeeEarlierOperationsInEntry(t *testing.T) {
 	like, publish := graph.EdgeType(1), graph.EdgeType(4)
 	note := uint64(7)
@@ -289,15 +291,15 @@ func TestDerivedCountersSeeEarlierOperationsInEntry(t *testing.T) {
 			graphtest.MustApply(t, m, 1, graphtest.MutateCommand(chunk...))
 			done += len(chunk)
 			if got := value(m); got != want[done-1] {
-				t.Errorf("entries of %d: after %d operations likes_received is %d, want %d", size, done, got, want[done-1])
+				t.Errorf("entry size %d: likes_received after %d operations = %d, want %d", size, done, got, want[done-1])
 			}
 		}
 		m.Close()
 	}
 }
 
-// The change log keeps at least Retain changes, in order, each with a number of
-// its own (CACHE V1), and trims the rest, where the shard has no bounds of its own.
+// Changes have consecutive positions. The log keeps at least Retention.Entries of them and trims
+// older ones.
 func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
@@ -323,13 +325,13 @@ func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 		graphtest.Must(t, err)
 		for r := codec.ReadRow(value); r.Next(); {
 			if last != 0 && r.Rec.Pos != last+1 {
-				t.Fatalf("change %d follows %d", r.Rec.Pos, last)
+				t.Fatalf("change %d follows change %d, want consecutive positions", r.Rec.Pos, last)
 			}
 			last = r.Rec.Pos
 			count++
 		}
 	}
 	if last != v.Position || count < 100 || count > 100+4000 {
-		t.Errorf("%d changes up to %d, position %d", count, last, v.Position)
+		t.Errorf("got %d changes ending at %d, want 100 to 4100 ending at %d", count, last, v.Position)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// A view shows counters as they were when it was taken, whether they were cut since, before, or
-// not at all.
+// A view returns the counter values from the time when it was acquired, regardless of whether or
+// when they are written to the store.
 func TestCountersInViewAreImmutable(t *testing.T) {
 	seed := rand.Int63()
 	t.Logf("seed %d", seed)
@@ -43,7 +43,7 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 		if rng.Intn(20) == 0 {
 			graphtest.Commit(t, m)
 		} else if !m.PublishUnwritten(uint64(step)) {
-			t.Fatalf("step %d: a change of a counter alone is not shown", step)
+			t.Fatalf("step %d: PublishUnwritten = false after a counter-only change, want true", step)
 		} else {
 			published++
 		}
@@ -59,7 +59,7 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 				got, err := h.Counter(&refs[i])
 				graphtest.Must(t, err)
 				if want := h.values[refs[i]]; got.Value != want || got.Exists != (want != 0) {
-					t.Fatalf("step %d: %+v in the view of position %d, want %d", step, got, h.Position, want)
+					t.Fatalf("step %d: counter = %+v in the view at position %d, want %d", step, got, h.Position, want)
 				}
 			}
 		}
@@ -68,17 +68,17 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 		h.Release()
 	}
 	if published == 0 {
-		t.Error("nothing was shown")
+		t.Error("test setup: no unwritten change was published")
 	}
 	_, err := graphtest.ApplyCommands(m, 3000, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
 	graphtest.Must(t, err)
 	if m.PublishUnwritten(3000) {
-		t.Error("an edge is shown without a cut")
+		t.Error("PublishUnwritten = true after an edge change, want false")
 	}
 }
 
-// Increments of one counter share its changes, and each leaves its answer to be written: these
-// count too.
+// Increments of one counter share a change record, but each stores a result for its request ID.
+// These results must count toward the limit on unwritten changes.
 func TestHotCounterBoundsUnwrittenChanges(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
@@ -93,7 +93,7 @@ func TestHotCounterBoundsUnwrittenChanges(t *testing.T) {
 		_, err := graphtest.ApplyCommands(m, int64(entry), cmds...)
 		graphtest.Must(t, err)
 		if unwritten > 2*state.MaxUnwrittenChanges {
-			t.Fatalf("%d increments wait to be cut", unwritten)
+			t.Fatalf("%d increments are unwritten, want at most twice MaxUnwrittenChanges", unwritten)
 		}
 	}
 }

@@ -18,7 +18,8 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// laggingShard is a shard whose state has lost its last entries, which its log has.
+// laggingShard simulates a shard whose last entries are in its Raft log but not in its stored
+// state.
 type laggingShard struct {
 	id       uint32
 	snapshot *kv.Mem
@@ -40,7 +41,7 @@ func (l *laggingShard) ForEachUnapplied(id uint32, fn func([]byte) error) (err e
 // TruncateApplied implements StoppedLogs.
 func (*laggingShard) TruncateApplied(uint32) error { return nil }
 
-// startLagging has a shard lose what it is given from now on.
+// startLagging takes a snapshot of the store and records the entries that m applies from now on.
 func (s *testCluster) startLagging(m *state.Machine) *laggingShard {
 	s.t.Helper()
 	graphtest.Commit(s.t, m)
@@ -53,7 +54,7 @@ func (s *testCluster) startLagging(m *state.Machine) *laggingShard {
 	return l
 }
 
-// stopAndRollBack closes all machines, and takes from the laggard what it loses.
+// stopAndRollBack closes all machines and resets the lagging shard's rows to its snapshot.
 func (s *testCluster) stopAndRollBack(l *laggingShard) {
 	s.t.Helper()
 	s.onApply = nil
@@ -78,7 +79,7 @@ func (s *testCluster) stopAndRollBack(l *laggingShard) {
 	graphtest.Must(s.t, errors.Join(b.Commit(kv.NoSync), b.Close()))
 }
 
-// startAndReplay opens the machines again, and the laggard applies its log.
+// startAndReplay reopens all machines and replays the recorded entries on the lagging shard.
 func (s *testCluster) startAndReplay(l *laggingShard) {
 	s.t.Helper()
 	for _, id := range s.ids() {
@@ -95,8 +96,9 @@ func (s *testCluster) startAndReplay(l *laggingShard) {
 	}
 }
 
-// Lists of facts are lost at random moments, beside records that are in an outbox or in a log
-// alone. What other lists and these tell is what was lost, and the shards go on from there.
+// This test corrupts random forward lists while some records exist only in an outbox or a Raft log.
+// Recovery must rebuild the lists from those records and the inverse edges, and the shards must
+// keep working afterward.
 func TestLostListsAreRebuiltFromInverseEdges(t *testing.T) {
 	seeds := int64(50)
 	if graphtest.RaceEnabled {
@@ -123,7 +125,7 @@ func runRandomListLoss(t *testing.T, seed int64) {
 	lagging := s.startLagging(s.randomMachine(rng))
 	for n := len(s.machines); rng.Intn(40) > 0 && n == len(s.machines); {
 		s.randomStep(rng)
-		if n < len(s.machines) { // a split is cut at once
+		if n < len(s.machines) { // A split is written immediately and cannot be rolled back.
 			lagging = s.startLagging(s.machines[lagging.id])
 		}
 	}
@@ -149,11 +151,11 @@ func runRandomListLoss(t *testing.T, seed int64) {
 	lost, _, err := check.FindLostLists(t.Context(), s.store, lagging)
 	graphtest.Must(t, err)
 	if len(lost) != len(corrupted) {
-		t.Fatalf("%d lists are told of %d", len(lost), len(corrupted))
+		t.Fatalf("FindLostLists returned %d lists, want %d", len(lost), len(corrupted))
 	}
 	for i := range lost {
 		l, got := lost[i].Key, lost[i].Edges
-		if l.Dir == graph.HiddenOut { // what the other end does not have is lost
+		if l.Dir == graph.HiddenOut { // Hidden inverse edges have no properties to recover.
 			got = graphtest.Bare(got)
 			for _, e := range original[l] {
 				if k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer}); s.model[k].Time == e.Time {
@@ -163,7 +165,7 @@ func runRandomListLoss(t *testing.T, seed int64) {
 			original[l] = graphtest.Bare(original[l])
 		}
 		if !graphtest.SameEdges(got, original[l]) {
-			t.Errorf("list %v: %+v, had %+v", l, got, original[l])
+			t.Errorf("rebuilt list %v = %+v, want %+v", l, got, original[l])
 		}
 	}
 	graphtest.Must(t, check.RecoverLists(s.store, lagging, lost))

@@ -13,7 +13,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Nobody skips anything in a shard that lost nothing.
+// A skip command takes effect only in a recovered shard. It must start at the current cursor and
+// move it forward.
 func TestSkipRequiresRecovery(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 2)
 	defer m.Close()
@@ -21,28 +22,28 @@ func TestSkipRequiresRecovery(t *testing.T) {
 	res, err := graphtest.ApplyCommands(m, 1, k.Encode())
 	graphtest.Must(t, err)
 	if got := res[0].(codec.DeliverResult).Cursor; got != 0 {
-		t.Errorf("cursor %d", got)
+		t.Errorf("cursor before recovery = %d, want 0", got)
 	}
 	res, err = graphtest.ApplyCommands(m, 2, store.RecoverCommand(), k.Encode(), k.Encode())
 	graphtest.Must(t, err)
 	if got := res[2].(codec.DeliverResult).Cursor; got != 9 {
-		t.Errorf("cursor %d after a recovery", got)
+		t.Errorf("cursor after recovery = %d, want 9", got)
 	}
 	res, err = graphtest.ApplyCommands(m, 3, codec.Skip{From: 1, Cursor: 0, To: 20}.Encode(), codec.Skip{From: 1, Cursor: 9, To: 4}.Encode())
 	graphtest.Must(t, err)
 	if got := res[1].(codec.DeliverResult).Cursor; got != 9 {
-		t.Errorf("cursor %d after skips that were overtaken", got)
+		t.Errorf("cursor after stale skips = %d, want 9", got)
 	}
 }
 
-// A recovered shard has forgotten records that its receiver has.
+// Jobs must finish even if a recovered shard has lost records that a receiver has already applied.
 func TestJobsFinishAfterRecovery(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.drain()
 	in := s.machines[1].Stream(0)
-	s.machines[1].SetCursor(0, in.Cursor+5) // of records that are lost
+	s.machines[1].SetCursor(0, in.Cursor+5) // Simulate five records that the sender has lost.
 	s.acked[[2]uint32{0, 1}] = in.Cursor
 	s.apply(s.machines[0], true, store.RecoverCommand())
 	localNote := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
@@ -51,7 +52,7 @@ func TestJobsFinishAfterRecovery(t *testing.T) {
 	s.finishJobs()
 }
 
-// The log of what is left may end before the shard had anything.
+// The log of the surviving replica may end before the init command.
 func TestRecoverUninitializedShard(t *testing.T) {
 	m, err := state.Open(state.Config{Store: kv.NewMem(graph.Merger()), Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 	graphtest.Must(t, err)
@@ -61,6 +62,6 @@ func TestRecoverUninitializedShard(t *testing.T) {
 	_, err = graphtest.ApplyCommands(m, 2, codec.EncodeInit(77, graph.DefaultSchema(), 1))
 	graphtest.Must(t, err)
 	if !m.Owns(0) {
-		t.Error("it has no slots")
+		t.Error("shard does not own slot 0 after recovery and init")
 	}
 }

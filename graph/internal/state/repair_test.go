@@ -18,24 +18,25 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A mirror that is not as its fact is made to fit by whatever comes next for it; the shard
-// goes on.
+// If an inverse edge disagrees with its forward edge, the next record for that edge repairs it. The
+// shard reports the mismatch and keeps running.
 func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
 	add, del := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5}, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: src, Dst: dst}
-	update := graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: src, Dst: dst, Time: 9, Props: props} // with properties none is added unread
+	// An edge with properties is never added blindly, so the mismatch is detected.
+	update := graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: src, Dst: dst, Time: 9, Props: props}
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
 	for name, c := range map[string]struct {
-		before      []graph.Mutation // as both ends have it
-		loseInverse bool             // then the inverse is lost, else the fact
+		before      []graph.Mutation // applied to both shards first
+		loseInverse bool             // whether the inverse or the forward list is then lost
 		next        graph.Mutation
 		want        string
 	}{
-		"an update of a lost inverse":  {[]graph.Mutation{add}, true, update, "[9]"},
-		"a delete of a lost inverse":   {[]graph.Mutation{add}, true, del, "[]"},
-		"an add whose inverse is left": {[]graph.Mutation{add}, false, withOp(update, graph.OpAdd), "[9]"},
+		"update with missing inverse": {[]graph.Mutation{add}, true, update, "[9]"},
+		"delete with missing inverse": {[]graph.Mutation{add}, true, del, "[]"},
+		"add with orphaned inverse":   {[]graph.Mutation{add}, false, withOp(update, graph.OpAdd), "[9]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newTestCluster(t, 2)
@@ -66,10 +67,10 @@ func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 			times := []int64{}
 			graphtest.Must(t, view.ForEachEdge(context.Background(), list, func(e *edgelist.Edge) error { times = append(times, e.Time); return nil }))
 			if got := fmt.Sprint(times); got != c.want {
-				t.Errorf("the inverse list has %s, want %s", got, c.want)
+				t.Errorf("edge times in the inverse list = %s, want %s", got, c.want)
 			}
-			if len(mismatches) != 1 || !strings.Contains(mismatches[0], "did not match") {
-				t.Errorf("told: %q", mismatches)
+			if len(mismatches) != 1 || !strings.Contains(mismatches[0], "did not match the inverse list") {
+				t.Errorf("reported errors = %q, want one inverse list mismatch", mismatches)
 			}
 		})
 	}
@@ -80,28 +81,29 @@ func withOp(mu graph.Mutation, op graph.Op) graph.Mutation {
 	return mu
 }
 
-// An amendment counts once under its name, however often it comes.
+// Adjustments are deduplicated by ID.
 func TestAdjustmentsAreIdempotent(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
 	author := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 9}, Metric: 1}
-	a := codec.Adjustment{ID: "mend:1", Counter: author, Delta: 3}
-	other := codec.Adjustment{ID: "mend:2", Counter: author, Delta: -1}
+	a := codec.Adjustment{ID: "repair:1", Counter: author, Delta: 3}
+	other := codec.Adjustment{ID: "repair:2", Counter: author, Delta: -1}
 	graphtest.MustApply(t, m, 1, a.Encode(), a.Encode(), other.Encode())
 	graphtest.MustApply(t, m, 2, a.Encode())
 	got, err := m.Counters().Get(codec.CounterRowRef(&author), 2)
 	graphtest.Must(t, err)
 	if got.Value != 2 {
-		t.Errorf("the counter is %d, want 2", got.Value)
+		t.Errorf("counter = %d, want 2", got.Value)
 	}
-	totals := codec.Adjustment{ID: "mend:1", Type: 1, TotalDeltas: [4]int64{5, 0, 1, 0}}
+	totals := codec.Adjustment{ID: "repair:1", Type: 1, TotalDeltas: [4]int64{5, 0, 1, 0}}
 	graphtest.MustApply(t, m, 3, totals.Encode(), totals.Encode())
 	if got := m.Applied().Totals.Of(1).Edges; got != [4]uint64{5, 0, 1, 0} {
-		t.Errorf("totals are %v", got)
+		t.Errorf("totals = %v, want [5 0 1 0]", got)
 	}
 }
 
-// duplicateAddDeliveries are deliveries of an edge that the facts' shard has forgotten between them.
+// duplicateAddDeliveries returns two deliveries that add the same edge, as if the source shard had
+// lost the edge between them.
 func duplicateAddDeliveries(l graph.ListKey, src uint64) (ds []codec.Delivery) {
 	for i, rec := range []codec.Record{{Pos: 5, Time: 7}, {Pos: 6, Time: 9}} {
 		rec.Kind, rec.List, rec.Peer = codec.RecAdd, l, src
@@ -112,7 +114,7 @@ func duplicateAddDeliveries(l graph.ListKey, src uint64) (ds []codec.Delivery) {
 	return ds
 }
 
-// Both reach the mirror within one cut.
+// Two adds of the same inverse edge in one batch must not make the write fail.
 func TestDuplicateAddInOneBatch(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	m := graphtest.NewMachine(t, 1, 2)
@@ -124,8 +126,8 @@ func TestDuplicateAddInOneBatch(t *testing.T) {
 	graphtest.Commit(t, m)
 }
 
-// Two replicas end in the same state though only one of them has a list in its cache, and so
-// sees that an add does not fit.
+// Only a replica that has the list cached detects a duplicate add. It must still reach the same
+// state as a replica that adds the edge blindly.
 func TestReplicasAgreeAfterMismatch(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
@@ -145,23 +147,23 @@ func TestReplicasAgreeAfterMismatch(t *testing.T) {
 			}
 		}
 		if got := m.Views().Mismatches.Load() > 0; got != warm {
-			t.Errorf("warm %v: a misfit was met: %v", warm, got)
+			t.Errorf("warm cache = %v, mismatch detected = %v; want them to be equal", warm, got)
 		}
 		checksums = append(checksums, computeChecksum(t, m))
 	}
 	if checksums[0].Hash != checksums[1].Hash {
-		t.Error("the replicas differ")
+		t.Error("replica checksums differ")
 	}
 }
 
-// A damaged list of hidden mirrors does not stop the only replica either.
+// A corrupt hidden inverse list must not stop a shard that has only one replica.
 func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 	_, dst := graphtest.CrossShardPair()
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
 	m := graphtest.NewMachine(t, 1, 2)
 	m.Close()
 	cfg := *m.Config()
-	cfg.OnCorrupt = func(error) bool { return false } // no other replica
+	cfg.OnCorrupt = func(error) bool { return false } // There is no other replica.
 	m, err := state.Open(cfg, pagecache.New(1<<20))
 	graphtest.Must(t, err)
 	defer m.Close()
@@ -176,7 +178,7 @@ func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 		graphtest.MustApply(t, m, int64(after+2), d.Encode())
 	}
 	var recs []codec.Record
-	for i := range uint64(600) { // enough for a tree
+	for i := range uint64(600) { // These are enough edges to make the list a tree.
 		r := codec.Record{Kind: codec.RecAdd, List: in, Peer: i + 1, Time: int64(i + 1), Pos: 2*i + 1}
 		h := r
 		h.Kind, h.Pos, h.Bits = codec.RecHide, r.Pos+1, codec.HiddenBySource

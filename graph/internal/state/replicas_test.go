@@ -18,8 +18,8 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// appliedEntry is an entry of the log of a shard, what it answered, and the counters behind it; nil:
-// nobody looked.
+// appliedEntry records a log entry, its results and the counter values after it. The counters field
+// is nil if the test did not read them.
 type appliedEntry struct {
 	shard    uint32
 	entry    statemachine.Entry
@@ -27,9 +27,9 @@ type appliedEntry struct {
 	counters []graph.CounterValue
 }
 
-// The same logs give the same answers, and the same state, however entries are grouped into cuts
-// or shown without one, whatever thresholds and caches there are, and where a replica is killed
-// (P11).
+// Replicas that apply the same log must return the same results and reach the same state. Batch
+// boundaries, publication of unwritten changes, page sizes, cache sizes and crashes must not
+// matter.
 func TestReplicasAgree(t *testing.T) {
 	seeds := int64(30)
 	if graphtest.RaceEnabled {
@@ -57,7 +57,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 		case n < 11:
 			s.randomStep(rng)
 		case n == 11:
-			s.clockOffset += int64(rng.Intn(200e6)) // minutes, so that requests are forgotten
+			s.clockOffset += int64(rng.Intn(200e6)) // Advance up to 200 seconds so that request IDs expire.
 		case n == 12 && rng.Intn(4) == 0:
 			s.apply(m, false, codec.EncodeSetRetention(graph.Retention{Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18))}))
 		default:
@@ -76,29 +76,29 @@ func runRandomReplicas(t *testing.T, seed int64) {
 			r.applyAndMaybeCrash(&log[i])
 		}
 		if got := r.dumpAll(); got != want {
-			t.Fatalf("the state differs:\n%s\nwant\n%s", got, want)
+			t.Fatalf("replica state:\n%s\nwant:\n%s", got, want)
 		}
 	}
 }
 
-// dumpAll are those of all machines, cut.
+// dumpAll commits all machines and returns their checksums and state dumps.
 func (s *testCluster) dumpAll() (out string) {
 	s.t.Helper()
-	for _, id := range slices.Repeat(s.ids(), 2) { // the first is to show what the last has cut, too
+	for _, id := range slices.Repeat(s.ids(), 2) { // The second pass gives every view the rows of all shards.
 		graphtest.Commit(s.t, s.machines[id])
 	}
 	for _, id := range s.ids() {
-		out += fmt.Sprintf("shard %d: digest %x\n%s", id, computeChecksum(s.t, s.machines[id]).Hash, dumpState(s.t, s.machines[id]))
+		out += fmt.Sprintf("shard %d: checksum %x\n%s", id, computeChecksum(s.t, s.machines[id]).Hash, dumpState(s.t, s.machines[id]))
 	}
 	return out
 }
 
-// replica applies logs in its own way.
+// replica replays recorded logs with random batch boundaries and crashes.
 type replica struct {
 	*jobCluster
 	rng         *rand.Rand
-	counterRows int                        // of counters that are kept decoded
-	unwritten   map[uint32][]*appliedEntry // by shard, what is not cut
+	counterRows int                        // capacity of the counter row cache
+	unwritten   map[uint32][]*appliedEntry // entries since the last commit, by shard
 }
 
 func (r *replica) restart(id uint32) {
@@ -120,20 +120,21 @@ func (r *replica) applyAndMaybeCrash(a *appliedEntry) {
 	}
 	replay := r.unwritten[a.shard]
 	r.unwritten[a.shard] = nil
-	r.restart(a.shard) // killed
+	r.restart(a.shard) // Simulate a crash, which loses the unwritten entries.
 	for _, a := range replay {
 		r.apply(a)
 	}
 }
 
-// apply applies an entry, and has readers see it now or later.
+// apply applies an entry and checks its results. It then randomly commits the entry, publishes it
+// without writing, or leaves it pending.
 func (r *replica) apply(a *appliedEntry) {
 	r.t.Helper()
 	m := r.machines[a.shard]
 	got, err := m.Apply(a.entry)
 	graphtest.Must(r.t, err)
 	if !reflect.DeepEqual(got, a.results) {
-		r.t.Fatalf("shard %d, entry %d: %+v, want %+v", a.shard, a.entry.Index, got, a.results)
+		r.t.Fatalf("shard %d, entry %d: results = %+v, want %+v", a.shard, a.entry.Index, got, a.results)
 	}
 	r.unwritten[a.shard] = append(r.unwritten[a.shard], a)
 	effects, published := m.AfterEntry(), false
@@ -148,13 +149,13 @@ func (r *replica) apply(a *appliedEntry) {
 	}
 	if published && a.counters != nil {
 		if got := readCounters(r.t, m); !reflect.DeepEqual(got, a.counters) {
-			r.t.Fatalf("shard %d, entry %d: counters %+v, want %+v", a.shard, a.entry.Index, got, a.counters)
+			r.t.Fatalf("shard %d, entry %d: counters = %+v, want %+v", a.shard, a.entry.Index, got, a.counters)
 		}
 	}
 }
 
-// readCounters are the counters that randomCounterCommand may change, and derived ones, as readers of a
-// shard see them.
+// readCounters reads the derived counters and the counters that randomCounterCommand can change
+// from m's current view.
 func readCounters(t *testing.T, m *state.Machine) []graph.CounterValue {
 	t.Helper()
 	v, err := m.Views().Acquire()
@@ -173,7 +174,8 @@ func readCounters(t *testing.T, m *state.Machine) []graph.CounterValue {
 	return out
 }
 
-// randomCounterCommand is a command on some of few counters, at a log time.
+// randomCounterCommand returns a random command on a small set of counters. Expiry times are chosen
+// around the log time now.
 func randomCounterCommand(rng *rand.Rand, now int64) []byte {
 	randomRef := func() graph.CounterRef {
 		if rng.Intn(2) == 0 {

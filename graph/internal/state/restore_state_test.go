@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
-// The commands and the row of restores are frozen: logs and states hold them.
+// Restore commands and the restore row are persisted, so their encodings must not change.
 func TestRestoreFormatsMatchGolden(t *testing.T) {
 	state := restoreState{phase: graph.RestoreSwitching, id: 1, lastDone: 2, epoch: 3, parts: 4, position: 500, schema: []byte("s"), cursor: []byte("p")}
 	waiting := restoreState{phase: graph.RestoreStaged, id: 1, lastActive: 300}
@@ -22,11 +22,11 @@ func TestRestoreFormatsMatchGolden(t *testing.T) {
 		{fmt.Sprintf("%x", state.encode()), "0204" + "0000000000000001" + "0000000000000002" + "03" + "04" + "f403" + "0173" + "0170" + "00"},
 	} {
 		if c.got != c.want {
-			t.Errorf("written as %s, was %s", c.got, c.want)
+			t.Errorf("encoding = %s, want %s", c.got, c.want)
 		}
 	}
 	if decoded, err := decodeRestore(state.encode()); err != nil || fmt.Sprint(decoded) != fmt.Sprint(state) {
-		t.Errorf("read as %+v, %v", decoded, err)
+		t.Errorf("decodeRestore = %+v, %v; want the original state", decoded, err)
 	}
 }
 
@@ -39,7 +39,7 @@ func FuzzRestore(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := codec.DecodeRestoreCommand(b); err == nil {
 			if again, err := codec.DecodeRestoreCommand(c.Encode()[1:]); err != nil || fmt.Sprint(again) != fmt.Sprint(c) {
-				t.Fatalf("%+v comes back as %+v, %v", c, again, err)
+				t.Fatalf("round trip of %+v = %+v, %v", c, again, err)
 			}
 		}
 		if r, err := decodeRestore(b); err == nil {

@@ -14,19 +14,19 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
-// step makes a step of a restore in a shard, and returns why it was refused.
+// applyRestore applies a restore command to a shard. It returns the reason if the shard rejects it.
 func (s *testCluster) applyRestore(id uint32, c codec.RestoreCommand) (rejected string) {
 	s.t.Helper()
 	return s.apply(s.machines[id], true, c.Encode())[0].(codec.DeliverResult).Rejected
 }
 
-// A shard that has not heard of the backup's schema yet would count derived counters anew on
-// top of restored ones, once it does.
+// A shard must have the backup's schema before a restore starts. If the schema arrived later,
+// derived counters would be backfilled on top of their restored values.
 func TestRestoreWaitsForBackupSchema(t *testing.T) {
 	s := newTestCluster(t, 1)
 	begin := codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: graphtest.WithFavorites(t).Encode()}
 	if reason := s.applyRestore(0, begin); !strings.Contains(reason, "does not have the backup's schema yet") {
-		t.Fatalf("refused: %q", reason)
+		t.Fatalf("rejection = %q, want one about the missing schema", reason)
 	}
 	s.apply(s.machines[0], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
 	if reason := s.applyRestore(0, begin); reason != "" {
@@ -34,15 +34,15 @@ func TestRestoreWaitsForBackupSchema(t *testing.T) {
 	}
 }
 
-// What comes late for a stream of before, while the rows move, does not keep the new one from
-// flowing.
+// A late command for an old stream can arrive while a restore is moving rows into place. It must
+// not block the stream of the new epoch.
 func TestRestoreResetsStreams(t *testing.T) {
 	s := newTestCluster(t, 2)
 	m := s.machines[0]
 	s.apply(m, true, store.RecoverCommand())
 	var b backup.Builder
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out}
-	for page := range uint32(2) { // more than one step moves
+	for page := range uint32(2) { // Stage more data than one switch step can move.
 		b.Add(codec.AppendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, state.MaxSwitchBytes))
 	}
 	for _, c := range []codec.RestoreCommand{
@@ -54,7 +54,7 @@ func TestRestoreResetsStreams(t *testing.T) {
 		}
 	}
 	if m.RestorePhase() != graph.RestoreSwitching {
-		t.Fatalf("%v: the test is wrong", m.RestorePhase())
+		t.Fatalf("test setup: restore phase = %v, want RestoreSwitching", m.RestorePhase())
 	}
 	s.apply(m, true, codec.Skip{From: 1, To: 9}.Encode())
 	for m.RestorePhase() == graph.RestoreSwitching {
@@ -63,11 +63,12 @@ func TestRestoreResetsStreams(t *testing.T) {
 	s.applyRestore(0, codec.RestoreCommand{Op: codec.RestoreOpOpen, ID: 5})
 	d := codec.Delivery{From: 1, Epoch: m.Epoch(), UpTo: 3}
 	if res := s.apply(m, true, d.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
-		t.Errorf("a delivery is refused: %s", res.Rejected)
+		t.Errorf("delivery after the restore was rejected: %s", res.Rejected)
 	}
 }
 
-// Who brought the rows of a restore may have been killed: some time later a split ends it.
+// A client may die during a restore. After the idle timeout, a split is allowed and aborts the
+// restore.
 func TestAbandonedRestoreDoesNotBlockSplits(t *testing.T) {
 	s := newTestCluster(t, 1)
 	m := s.machines[0]
@@ -82,15 +83,15 @@ func TestAbandonedRestoreDoesNotBlockSplits(t *testing.T) {
 	do(0, (&codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: 5, Schema: graph.DefaultSchema().Encode()}).Encode())
 	do(9*time.Minute, (&codec.RestoreCommand{Op: codec.RestoreOpStatus, ID: 5}).Encode())
 	if decoded, err := state.RestoreLastActive(m.RestoreRow()); err != nil || decoded != start.Add(9*time.Minute).UnixMicro() {
-		t.Fatalf("stored: %+v, %v", decoded, err)
+		t.Fatalf("RestoreLastActive = %+v, %v; want the time of the status command", decoded, err)
 	}
 	if res := do(18*time.Minute, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected == "" {
-		t.Fatal("split while somebody works at a restore")
+		t.Fatal("split was accepted during an active restore")
 	}
 	if res := do(20*time.Minute, codec.Split{Child: 1, At: graphtest.HalfSlot}.Encode()).(codec.SplitResult); res.Rejected != "" {
 		t.Fatal(res.Rejected)
 	}
 	if res := do(20*time.Minute, (&codec.RestoreCommand{Op: codec.RestoreOpStage, ID: 5, Last: true}).Encode()).(codec.DeliverResult); res.Rejected == "" {
-		t.Error("the restore goes on in a part of the shard")
+		t.Error("stage command was accepted after the split, want the restore aborted")
 	}
 }

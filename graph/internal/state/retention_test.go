@@ -12,14 +12,14 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// loggedEntry is a row of the change log, as a test remembers it.
+// loggedEntry records the position, size and time of a change log row.
 type loggedEntry struct {
 	pos, bytes uint64
 	at         int64
 }
 
-// A change log has what lies within all of its bounds, and of the rest no more than lies
-// between two marks, over restarts and changes of the bounds.
+// The change log must keep every change that is within all retention limits. It may exceed a limit
+// only by the distance between two log marks. This holds across restarts and changes of the limits.
 func TestChangeLogRespectsRetention(t *testing.T) {
 	const steps = 150
 	for name, bounds := range map[string][]graph.Retention{
@@ -34,7 +34,7 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 			defer func() { m.Close() }()
 			now, n := int64(1e9), uint64(0)
 			var history []loggedEntry
-			prevFloor := uint64(0) // by earlier bounds
+			prevFloor := uint64(0) // position up to which earlier limits trimmed the log
 			for i := range steps {
 				if i%(steps/len(bounds)) == 0 {
 					prevFloor = m.Applied().ChangeFloor
@@ -58,17 +58,18 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 				}
 			}
 			if m.Applied().ChangeFloor == 0 || len(m.Applied().Retention.Encode()) > 4<<10 {
-				t.Errorf("the log begins at %d, its marks take %d bytes", m.Applied().ChangeFloor, len(m.Applied().Retention.Encode()))
+				t.Errorf("change floor = %d, retention row = %d bytes; want a nonzero floor and at most 4 KiB", m.Applied().ChangeFloor, len(m.Applied().Retention.Encode()))
 			}
 		})
 	}
 }
 
-// verifyRetention compares what a log has with all that was ever in it.
+// verifyRetention checks which entries of history the change log has trimmed, and that the log
+// tracks its size correctly.
 func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prevFloor uint64, now int64) {
 	t.Helper()
 	b := m.Applied().Retention.Bounds
-	var bytes uint64 // behind an entry
+	var bytes uint64 // total size of the entries newer than e
 	for i := len(history) - 1; i >= 0; i-- {
 		e := history[i]
 		exceedsLimits := func(slack uint64) bool {
@@ -78,9 +79,9 @@ func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prev
 		}
 		switch trimmed := e.pos <= m.Applied().ChangeFloor; {
 		case trimmed && e.pos > prevFloor && !exceedsLimits(0):
-			t.Fatalf("a change is gone that is within %+v: %d changes, %d bytes, %d µs behind it", b, m.Applied().Position-e.pos, bytes, now-e.at)
+			t.Fatalf("change within limits %+v was trimmed: it is %d changes, %d bytes and %d µs old", b, m.Applied().Position-e.pos, bytes, now-e.at)
 		case !trimmed && exceedsLimits(1):
-			t.Fatalf("a change is there that is beyond %+v: %d changes, %d bytes, %d µs behind it", b, m.Applied().Position-e.pos, bytes, now-e.at)
+			t.Fatalf("change outside limits %+v was kept: it is %d changes, %d bytes and %d µs old", b, m.Applied().Position-e.pos, bytes, now-e.at)
 		}
 		bytes += e.bytes
 	}
@@ -95,11 +96,11 @@ func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prev
 	}
 	graphtest.Must(t, it.Error())
 	if tracked := m.Applied().Retention.Written - m.Applied().Retention.Marks[0].Written; tracked != stored {
-		t.Fatalf("the log has %d bytes, and says %d", stored, tracked)
+		t.Fatalf("change log stores %d bytes, but its tracked size is %d", stored, tracked)
 	}
 }
 
-// A child keeps its parent's bounds, and begins an own log.
+// A child shard inherits its parent's retention limits and starts with an empty change log.
 func TestChildInheritsRetention(t *testing.T) {
 	s := newTestCluster(t, 1)
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 5000, Age: time.Hour}))
@@ -109,11 +110,11 @@ func TestChildInheritsRetention(t *testing.T) {
 	s.split(0, 1, graphtest.HalfSlot)
 	for id, m := range s.machines {
 		if m.Applied().Retention.Bounds != (graph.Retention{Entries: 5000, Age: time.Hour}) || m.Applied().Retention.Marks[0].Pos != m.Applied().ChangeFloor {
-			t.Errorf("shard %d: %+v, the log begins at %d", id, m.Applied().Retention, m.Applied().ChangeFloor)
+			t.Errorf("shard %d: retention = %+v, want the parent's limits and a first mark at %d", id, m.Applied().Retention, m.Applied().ChangeFloor)
 		}
 	}
 	if c := s.machines[1]; c.Applied().ChangeFloor != c.Applied().Position || c.Applied().Retention.Written != 0 {
-		t.Errorf("the child's log begins at %d with %d bytes, its position is %d", c.Applied().ChangeFloor, c.Applied().Retention.Written, c.Applied().Position)
+		t.Errorf("child's log starts at %d with %d bytes, want an empty log at %d", c.Applied().ChangeFloor, c.Applied().Retention.Written, c.Applied().Position)
 	}
 	s.restart(1)
 	s.drain()

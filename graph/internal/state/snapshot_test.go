@@ -16,8 +16,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A replica that is sent the state of another goes on with its jobs: marks, places and
-// backfills are as they are there, and what it had before is gone.
+// A replica that installs a snapshot discards its own jobs and resumes the jobs and backfills in
+// the snapshot.
 func TestSnapshotTransfersJobs(t *testing.T) {
 	s := newJobCluster(t, 1)
 	m := s.machines[0]
@@ -45,7 +45,7 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 	graphtest.Must(t, to.Restore())
 	graphtest.Must(t, to.RenewView())
 	if !maps.Equal(to.Marks(), m.Marks()) || len(to.Applied().Jobs) != 2 || !slices.Equal(to.Applied().Backfills, m.Applied().Backfills) || len(to.Applied().Backfills) != 1 {
-		t.Fatalf("marks %+v, backfills %+v; want %+v, %+v", to.Marks(), to.Applied().Backfills, m.Marks(), m.Applied().Backfills)
+		t.Fatalf("got marks %+v and backfills %+v, want %+v and %+v", to.Marks(), to.Applied().Backfills, m.Marks(), m.Applied().Backfills)
 	}
 	s.machines[0] = to
 	m.Close()
@@ -60,15 +60,15 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 		{graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 2}, Type: 2, Dir: graph.Out}, 0}, {graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 2}, Type: 2, Dir: graph.HiddenOut}, 8}, {graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 4, Dir: graph.Out}, 8}, {graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 5}, Type: 4, Dir: graph.In}, 0},
 	} {
 		if got := s.countEdges(c.l); got != c.want {
-			t.Errorf("list %v: %d edges, want %d", c.l, got, c.want)
+			t.Errorf("list %v has %d edges, want %d", c.l, got, c.want)
 		}
 	}
 	if got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 2}); got != 0 {
-		t.Errorf("%d favourites of notes whose only fan is hidden", got)
+		t.Errorf("favorites_received = %d, want 0 because all favorites are from a hidden user", got)
 	}
 }
 
-// replaceStore makes a store hold what another does.
+// replaceStore replaces all rows of one store with the rows of another.
 func replaceStore(t *testing.T, to, from kv.Store) {
 	t.Helper()
 	b := to.NewBatch()
@@ -86,8 +86,8 @@ func replaceStore(t *testing.T, to, from kv.Store) {
 	graphtest.Must(t, b.Commit(kv.NoSync))
 }
 
-// A replica that joins knows nothing yet, and takes the rows of its shard when it is sent
-// the state: those of its vertices too.
+// A new replica does not know its slots yet. It must accept all spans of an incoming snapshot,
+// including the vertex data.
 func TestNewReplicaAcceptsWholeSnapshot(t *testing.T) {
 	full := graphtest.NewMachine(t, 1, 2)
 	defer full.Close()
@@ -95,13 +95,13 @@ func TestNewReplicaAcceptsWholeSnapshot(t *testing.T) {
 	graphtest.Must(t, err)
 	defer fresh.Close()
 	if got, err := fresh.PartsToReplace(full.Parts()); err != nil || !reflect.DeepEqual(got, full.Parts()) {
-		t.Errorf("a new replica has room for %x, %v, its shard is %x", got, err, full.Parts())
+		t.Errorf("PartsToReplace = %x, %v; want %x", got, err, full.Parts())
 	}
 }
 
-// RULES 40, F2: replica 3 of the parent has not applied the split when the child's state
-// comes, or its own of before the split when the child is there. Neither takes rows of
-// the other, and what goes away is what is left of the old span.
+// A snapshot must not overwrite the rows of another replica on the same node. This could happen if
+// the child's snapshot arrives before the local parent has applied the split, or if a pre-split
+// snapshot of the parent arrives when the child already exists.
 func TestSnapshotOverlappingAnotherReplicaIsRejected(t *testing.T) {
 	s := newTestCluster(t, 1)
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)), true)
@@ -114,17 +114,17 @@ func TestSnapshotOverlappingAnotherReplicaIsRejected(t *testing.T) {
 		return m
 	}
 	if got, err := withReplicas(child, whole).PartsToReplace(child.Parts()); err == nil {
-		t.Errorf("the child's state replaces %v, which the parent has not given away", got)
+		t.Errorf("child's snapshot replaces %v, want an error because the local parent has not split", got)
 	}
 	if got, err := withReplicas(parent, *child.Applied().Descriptor).PartsToReplace(old); err == nil {
-		t.Errorf("the parent's state of before the split replaces %v, which are the child's", got)
+		t.Errorf("pre-split snapshot replaces %v, want an error because it overlaps the child", got)
 	}
 	got, err := withReplicas(parent, *child.Applied().Descriptor).PartsToReplace(parent.Parts())
 	graphtest.Must(t, err)
 	if first, end, _ := slotsOf(got.Data); first != 0 || end != int(graphtest.HalfSlot) {
-		t.Errorf("the parent's state replaces slots %d to %d", first, end)
+		t.Errorf("parent's snapshot replaces slots [%d, %d), want the lower half", first, end)
 	}
-	// A parent that is behind gives way with all it had, but for what the child has here.
+	// A snapshot replaces all old slots of a lagging parent, except those that a local child owns.
 	lagging := graphtest.OpenInitialized(t, newTestCluster(t, 1).store, 0, 1)
 	defer lagging.Close()
 	for _, tc := range []struct {
@@ -134,7 +134,7 @@ func TestSnapshotOverlappingAnotherReplicaIsRejected(t *testing.T) {
 		got, err = withReplicas(lagging, tc.others...).PartsToReplace(parent.Parts())
 		graphtest.Must(t, err)
 		if first, end, _ := slotsOf(got.Data); first != 0 || end != tc.end {
-			t.Errorf("beside %v a replica that is behind gives way in slots %d to %d, want %d", tc.others, first, end-1, tc.end-1)
+			t.Errorf("with other replicas %v: snapshot replaces slots %d to %d, want 0 to %d", tc.others, first, end-1, tc.end-1)
 		}
 	}
 }

@@ -21,26 +21,26 @@ func (s *testCluster) edgeType(name string) graph.EdgeType {
 	s.t.Helper()
 	def, ok := graph.DefaultSchema().EdgeType(name)
 	if !ok {
-		s.t.Fatalf("no edge type %q", name)
+		s.t.Fatalf("unknown edge type %q", name)
 	}
 	return def.ID
 }
 
-// like makes a mutation of an edge from a user to a note.
+// like returns a mutation of the like edge from user src to note dst.
 func (s *testCluster) like(op graph.Op, src, dst uint64) graph.Mutation {
 	return graph.Mutation{Op: op, Type: s.edgeType("like"), Src: src, Dst: dst, Time: 1000}
 }
 
-// split splits a shard.
+// split moves the slots from at upward to a new child shard. It fails the test on rejection.
 func (s *testCluster) split(id, child uint32, at graph.Slot) {
 	s.t.Helper()
 	res := s.apply(s.machines[id], false, codec.Split{Child: child, At: at}.Encode())
 	if reason := res[0].(codec.SplitResult).Rejected; reason != "" {
-		s.t.Fatalf("shard %d is not split: %s", id, reason)
+		s.t.Fatalf("split of shard %d was rejected: %s", id, reason)
 	}
 }
 
-// updateOwners tells shards the newest owners.
+// updateOwners applies the newest slot ownership to the given shards.
 func (s *testCluster) updateOwners(ids ...uint32) {
 	s.t.Helper()
 	for _, id := range ids {
@@ -48,18 +48,17 @@ func (s *testCluster) updateOwners(ids ...uint32) {
 	}
 }
 
-// drainStream delivers what a shard owes another, until nothing is left, and fails where the
-// other refuses it.
+// drainStream delivers all pending records of one stream. It fails the test on rejection.
 func (s *testCluster) drainStream(from, to uint32) {
 	s.t.Helper()
 	for d := s.nextDelivery(from, to, 100); d != nil; d = s.nextDelivery(from, to, 100) {
 		if res := s.deliver(to, d, false); res.Rejected != "" {
-			s.t.Fatalf("shard %d refuses what shard %d sends: %s", to, from, res.Rejected)
+			s.t.Fatalf("shard %d rejected a delivery from shard %d: %s", to, from, res.Rejected)
 		}
 	}
 }
 
-// hasInverse reports whether the inverse of an edge is there, at whoever owns it.
+// hasInverse reports whether the inverse of m's edge exists.
 func (s *testCluster) hasInverse(m graph.Mutation) bool {
 	s.t.Helper()
 	def, _ := graph.DefaultSchema().EdgeTypeByID(m.Type)
@@ -71,12 +70,12 @@ func (s *testCluster) hasInverse(m graph.Mutation) bool {
 	return ok
 }
 
-// RULES 34: a split comes when thousands of operations were applied and none was cut. The
-// child begins with all of them: lists small and large, counters, answers to request ids.
+// A shard splits with thousands of operations applied but not yet written. The child must receive
+// all of them, including small lists, large lists and counters.
 func TestSplitIncludesUnwrittenChanges(t *testing.T) {
 	s := newTestCluster(t, 1)
 	hot := graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
-	for i := range 3000 { // far into the form of a tree
+	for i := range 3000 { // These are enough edges to make the list a tree.
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), hot), false)
 	}
 	for i := range 200 {
@@ -88,17 +87,17 @@ func TestSplitIncludesUnwrittenChanges(t *testing.T) {
 	s.apply(s.machines[0], false, once.Encode())
 	s.split(0, 1, graphtest.HalfSlot)
 	if !s.machines[1].Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: hot})) {
-		t.Fatal("the child does not have the slot")
+		t.Fatal("child does not own the slot of the note")
 	}
 	if got := s.counterValue(inc.Counter); got != 7 {
-		t.Errorf("the counter is %d at the child, 7 were added", got)
+		t.Errorf("counter in the child = %d, want 7", got)
 	}
 	s.drain()
 	s.verify()
 }
 
-// CASES 46: a state of a newer program may hold rows of a kind that this one does not
-// know, and then it is not taken. All that this program writes it knows.
+// A snapshot from a newer binary may contain unknown kinds of rows. ValidateKey must reject those
+// and accept every kind that this binary writes.
 func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s := newTestCluster(t, 2)
 	hot := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
@@ -114,7 +113,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
 	s.drainStream(0, 1)
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 2), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
-	for _, kind := range []graph.EdgeType{2, 4} { // for a backfill
+	for _, kind := range []graph.EdgeType{2, 4} { // These edges make the new schema start a backfill.
 		s.apply(s.machines[1], true, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: kind, Src: graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), Dst: hot, Time: 1}))
 	}
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2), codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
@@ -142,7 +141,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	graphtest.Must(t, it.Error())
 	for _, f := range codec.LocalFamilies {
 		if !families[f] {
-			t.Errorf("no row of family %c: the test is wrong", f)
+			t.Errorf("test setup: no row of family %c was written", f)
 		}
 	}
 	for _, key := range [][]byte{
@@ -151,14 +150,14 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 		{0x10, 0, 0, 1, 9}, {0, 1, 0xff, 0xfc, 9}, {0, 1, 0xff, 0xfd, 9}, {0xff, 0xf1, 0, 0, 0, 0, 'm'},
 	} {
 		if err := m.ValidateKey(key); !errors.Is(err, kv.ErrCorruption) {
-			t.Errorf("key %x: %v", key, err)
+			t.Errorf("ValidateKey(%x) = %v, want ErrCorruption", key, err)
 		}
 	}
 }
 
-const viewsMetric graph.Metric = 1 // of notes
+const viewsMetric graph.Metric = 1 // the "views" counter of a note
 
-// counterValue reads a counter at whoever owns it.
+// counterValue reads a vertex counter from the shard that owns it.
 func (s *testCluster) counterValue(c graph.CounterRef) int64 {
 	s.t.Helper()
 	v, err := s.view(graph.ListKey{Vertex: c.Vertex}).Counter(&c)
@@ -166,8 +165,8 @@ func (s *testCluster) counterValue(c graph.CounterRef) int64 {
 	return v.Value
 }
 
-// RULES 37: a request is applied, its answer lost, the shard split, and the retry goes to
-// the child: it is answered as the first time, and not counted again.
+// A client retries an increment after a split. Both the parent and the child must return the
+// original result without applying the increment again.
 func TestRetryAfterSplitIsDeduplicated(t *testing.T) {
 	s := newTestCluster(t, 1)
 	stays, moves := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
@@ -187,16 +186,16 @@ func TestRetryAfterSplitIsDeduplicated(t *testing.T) {
 	for id, r := range requests {
 		again := s.apply(s.machines[uint32(id)], true, r.cmd)[0].(*codec.IncrementResult).Items[0]
 		if !again.Repeated || again.Value != r.first.Value {
-			t.Errorf("shard %d answers the retry with %+v, the first was %+v", id, again, r.first)
+			t.Errorf("shard %d: retry result = %+v, want a repeat of %+v", id, again, r.first)
 		}
 		if got := s.counterValue(r.ref); got != 5 {
-			t.Errorf("shard %d counts %d, want 5", id, got)
+			t.Errorf("shard %d: counter = %d, want 5", id, got)
 		}
 	}
 }
 
-// What answers such a retry is the table that lies under the child's slots, and nothing
-// else: without its rows, the test above would see the request counted twice.
+// The child detects retries only through the request IDs stored under its slots. If those rows are
+// deleted, it applies the retry a second time.
 func TestChildDeduplicatesFromStoredRequestIDs(t *testing.T) {
 	s := newTestCluster(t, 1)
 	note := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
@@ -210,19 +209,19 @@ func TestChildDeduplicatesFromStoredRequestIDs(t *testing.T) {
 	graphtest.Must(t, b.DeleteRange(kv.PrefixSpan(prefix)))
 	graphtest.Must(t, b.Commit(kv.Sync))
 	s.machines[1].Close()
-	s.open(1) // over what is left
+	s.open(1) // Reopen without the request IDs.
 	if again := s.apply(s.machines[1], true, cmd)[0].(*codec.IncrementResult).Items[0]; again.Repeated {
-		t.Errorf("answered from elsewhere: %+v", again)
+		t.Errorf("retry was deduplicated without a stored request ID: %+v", again)
 	}
 	if got := s.counterValue(ref); got != 10 {
-		t.Errorf("the child counts %d, want 10", got)
+		t.Errorf("counter in the child = %d, want 10", got)
 	}
 }
 
-// RULES 16, B3: one receiver is dead while sender and receiver are split. It holds up its
-// own records and nobody else's; those of a child wait for their predecessors at it only.
+// A sender and a receiver both split, and the receiver gets no deliveries. Records for the
+// receiver's child must still flow. They wait only for earlier records to that same child.
 func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
-	s := newTestCluster(t, 2) // 0: to half, 1: from half; 1 is going to be dead
+	s := newTestCluster(t, 2) // Shard 1 is the unreachable receiver.
 	src := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1)
 	moved := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1)
 	unreachableDst, childDst := graphtest.IDInSlots(2, graphtest.HalfSlot, graphtest.Upper-1, 1), graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
@@ -233,72 +232,72 @@ func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
 	s.split(1, 2, graphtest.Upper)
 	s.updateOwners(0)
 	s.split(0, 3, graphtest.QuarterSlot)
-	s.mutate(s.like(graph.OpDelete, moved, childDst), true) // by shard 3 now
+	s.mutate(s.like(graph.OpDelete, moved, childDst), true) // Shard 3 now owns the source.
 	s.mutate(s.like(graph.OpDelete, moved, unreachableDst), true)
 	s.updateOwners(3)
-	// Nothing is delivered to 1. The heir gets what it is owed, in order.
+	// Shard 1 receives nothing. Its child, shard 2, must receive its records in order.
 	d := s.nextDelivery(3, 2, 100)
 	if d == nil {
-		t.Fatal("shard 3 owes shard 2 nothing")
+		t.Fatal("shard 3 has no records for shard 2")
 	}
 	if res := s.deliver(2, d, false); res.Rejected == "" {
-		t.Error("shard 2 takes what shard 3 sends before what shard 0 owes it")
+		t.Error("shard 2 accepted records from shard 3 before the earlier records from shard 0")
 	}
 	s.drainStream(0, 2)
 	if !s.hasInverse(s.like(graph.OpAdd, src, childDst)) || !s.hasInverse(s.like(graph.OpAdd, moved, childDst)) {
-		t.Error("the heir lacks what shard 0 owed it")
+		t.Error("shard 2 is missing inverse edges from shard 0")
 	}
 	s.drainStream(3, 2)
 	if s.hasInverse(s.like(graph.OpAdd, moved, childDst)) {
-		t.Error("the heir has an edge that was deleted")
+		t.Error("shard 2 still has the inverse of a deleted edge")
 	}
 	if s.hasInverse(s.like(graph.OpAdd, src, unreachableDst)) {
-		t.Error("the dead receiver has been sent something: the test is wrong")
+		t.Error("test setup: the unreachable shard received a record")
 	}
-	s.drain() // it is back
+	s.drain() // Shard 1 is reachable again.
 	s.verify()
 }
 
-// RULES 16: the sender is split while its receiver lacks records, and then the receiver
-// is: what the sender's child hands on to the receiver's child still waits for the records
-// of its predecessor. An ADD that its DELETE overtook would stay for ever.
+// The sender splits with undelivered records, and then the receiver splits. Records between the two
+// children must wait for the earlier records from the original sender. If a delete overtook its
+// add, the inverse edge would remain forever.
 func TestRecordsStayOrderedWhenSenderAndReceiverSplit(t *testing.T) {
 	s := newTestCluster(t, 2)
 	x, n := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
 	edge := s.like(graph.OpAdd, x, n)
-	s.mutate(edge, true)                 // shard 0 owes shard 1 the ADD
-	s.split(0, 2, graphtest.QuarterSlot) // x goes to shard 2
+	s.mutate(edge, true)                 // Shard 0 queues the add for shard 1.
+	s.split(0, 2, graphtest.QuarterSlot) // The user moves to shard 2.
 	del := edge
 	del.Op = graph.OpDelete
-	s.mutate(del, true)            // shard 2 owes shard 1 the DELETE
-	s.split(1, 3, graphtest.Upper) // n goes to shard 3
-	s.updateOwners(0, 2)           // both hand on what they owe
+	s.mutate(del, true)            // Shard 2 queues the delete for shard 1.
+	s.split(1, 3, graphtest.Upper) // The note moves to shard 3.
+	s.updateOwners(0, 2)           // Both senders reroute their records to shard 3.
 	for _, restart := range []bool{false, true} {
 		if restart {
-			s.restart(2) // the predecessor is part of the state
+			s.restart(2) // The ordering dependency must survive a restart.
 		}
 		d := s.nextDelivery(2, 3, 100)
 		if d == nil {
-			t.Fatal("shard 2 owes shard 3 nothing")
+			t.Fatal("shard 2 has no records for shard 3")
 		}
 		if res := s.deliver(3, d, false); res.Rejected == "" {
-			t.Fatal("the DELETE is applied before the ADD")
+			t.Fatal("delete was accepted before the add")
 		}
 	}
 	s.drainStream(0, 3)
 	if !s.hasInverse(edge) {
-		t.Error("the ADD is not applied")
+		t.Error("inverse edge is missing after the add was delivered")
 	}
 	s.drainStream(2, 3)
 	if s.hasInverse(edge) {
-		t.Error("the DELETE is not applied")
+		t.Error("inverse edge still exists after the delete was delivered")
 	}
 	s.drain()
 	s.verify()
 }
 
-// A shard that has lost its majority, and with it the end of its log, may have been split there. The
-// child lives on, and the parent's edges to its vertices have to reach it.
+// A shard that loses its quorum can lose the end of its log, including a split. The child still
+// exists, so the recovered parent must give up the child's slots and deliver inverse edges to it.
 func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 	s := newTestCluster(t, 2)
 	src, dst := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1), graphtest.IDInSlots(2, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1)
@@ -315,41 +314,41 @@ func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 	}
 	parent := s.machines[0]
 	if !parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) {
-		t.Fatal("the parent knows of the split")
+		t.Fatal("test setup: the parent did not lose the split")
 	}
 	s.apply(parent, false, store.RecoverCommand(), store.RecoverOwners(owners))
 	if parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) || !parent.WasSplit() {
-		t.Fatal("the parent takes the child's slots for its own")
+		t.Fatal("recovered parent did not learn of the split")
 	}
 	for n := 2; n < 10; n++ {
 		m := s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, n), dst)
 		s.mutate(m, true)
 		s.drainStream(0, 2)
 		if !s.hasInverse(m) {
-			t.Fatalf("edge %d has not come to the child", n)
+			t.Fatalf("inverse of edge %d is missing from the child", n)
 		}
 	}
 	r := s.runOfflineCheck()
 	if uint64(len(r.Repairs.Totals)) != r.Faults {
-		t.Errorf("more is wrong than totals: %q", r.Findings)
+		t.Errorf("findings = %q, want only incorrect totals", r.Findings)
 	}
 	edgeType := r.Repairs.Totals[0].Type
-	for _, f := range r.Repairs.Totals { // of before the split
-		a := codec.Adjustment{ID: "mend", Type: f.Type, TotalDeltas: f.Deltas}
+	for _, f := range r.Repairs.Totals { // The parent still has its totals from before the split.
+		a := codec.Adjustment{ID: "repair", Type: f.Type, TotalDeltas: f.Deltas}
 		s.apply(s.machines[f.Shard], false, a.Encode())
 	}
 	s.split(0, 3, graphtest.QuarterSlot/2)
 	if r = s.runOfflineCheck(); r.Faults > 0 {
-		t.Errorf("after another split: %q", r.Findings)
+		t.Errorf("findings after another split = %q, want none", r.Findings)
 	}
 	wrong := codec.Adjustment{ID: "wrong", Type: edgeType, TotalDeltas: [4]int64{1}}
 	s.apply(s.machines[3], false, wrong.Encode())
 	if r = s.runOfflineCheck(); r.Faults != 1 {
-		t.Errorf("a wrong total of the new family: %q", r.Findings)
+		t.Errorf("findings after corrupting a total in the new child = %q, want one", r.Findings)
 	}
 }
 
-// runOfflineCheck starts all shards anew and checks them.
+// runOfflineCheck drains all streams, restarts all shards and returns the offline check's report.
 func (s *testCluster) runOfflineCheck() check.Report {
 	s.drain()
 	for _, id := range s.ids() {
@@ -360,16 +359,16 @@ func (s *testCluster) runOfflineCheck() check.Report {
 	return r
 }
 
-// backupRowsWithMark is a row of a state that is to be restored.
+// backupRowsWithMark returns backup data with one row, which marks the given user as hidden.
 func backupRowsWithMark(vertex uint64) []byte {
 	b, m := backup.Builder{}, codec.Mark{State: graph.VertexHidden}
 	b.Add(codec.MarkKey(nil, graph.Vertex{Type: 1, ID: vertex}), m.Encode())
 	return b.Content
 }
 
-// Shards are split at random moments, with deliveries delayed, repeated and out of order
-// between streams, claims that arrive late or never, trims and restarts: at the end both
-// ends of all edges agree, and totals and derived counters are right.
+// This test splits shards at random during writes, outbox trims and restarts. Deliveries are
+// delayed, duplicated and reordered across streams, and ownership updates are delayed or lost. At
+// the end, forward edges, inverse edges, totals and derived counters must be consistent.
 func TestRandomSplitsMatchModel(t *testing.T) {
 	seeds := int64(50)
 	if os.Getenv("LIANA_LONG") != "" {
@@ -383,11 +382,7 @@ func TestRandomSplitsMatchModel(t *testing.T) {
 func runRandomSplits(t *testing.T, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	s := newTestCluster(t, 1+rng.Intn(3))
-	type sent struct {
-		to uint32
-		d  *codec.Delivery
-	}
-	var delivered []sent
+	var delivered []sentDelivery
 	pick := func() uint32 { ids := s.ids(); return ids[rng.Intn(len(ids))] }
 	next := uint32(len(s.machines))
 	types := []graph.EdgeType{1, 2, 3, 4}
@@ -399,7 +394,7 @@ func runRandomSplits(t *testing.T, seed int64) {
 			from, to := pick(), pick()
 			if d := s.nextDelivery(from, to, 1+rng.Intn(3)); d != nil && from != to {
 				s.deliver(to, d, rng.Intn(2) == 0)
-				delivered = append(delivered, sent{to, d})
+				delivered = append(delivered, sentDelivery{to, d})
 			}
 		case n == 14 && len(delivered) > 0:
 			o := delivered[rng.Intn(len(delivered))]
@@ -417,7 +412,7 @@ func runRandomSplits(t *testing.T, seed int64) {
 				continue
 			}
 			at := m.Applied().Descriptor.First + 1 + graph.Slot(rng.Intn(int(m.Applied().Descriptor.Last-m.Applied().Descriptor.First)))
-			if rng.Intn(2) == 0 { // near a vertex that is used
+			if rng.Intn(2) == 0 { // Split at the slot of a vertex that the test uses.
 				at = max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: 1, ID: uint64(1 + rng.Intn(30))})))
 			}
 			s.apply(m, false, codec.Split{Child: next, At: at}.Encode())
