@@ -60,10 +60,10 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4, Rows: [][]byte{{1, 2}}}
 	line("cmd deliver after split", d.Encode())
-	line("cmd claims", codec.EncodeSetOwners(graph.InitialOwners(2)))
+	line("cmd set owners", codec.EncodeSetOwners(graph.InitialOwners(2)))
 	line("cmd split", codec.Split{Child: 5, At: 700}.Encode())
 	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
-	line("family", f.Encode())
+	line("lineage", f.Encode())
 	line("stream out", (&codec.Stream{Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}).EncodeOutgoing())
 	line("cmd trim", codec.Trim{To: 1, Epoch: 2, Pos: 3}.Encode())
 	inc := sampleIncrements()
@@ -77,7 +77,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
 	line("cmd step", codec.JobStep{Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Peer: 1 << 40}, Edges: 128}.Encode())
 	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
-	line("cmd given", codec.EncodeStreamEnd(4095))
+	line("cmd stream end", codec.EncodeStreamEnd(4095))
 	line("key mark", codec.MarkKey(nil, note))
 	line("mark", sampleMark().Encode())
 	w := codec.RowWriter{}
@@ -93,14 +93,14 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("retained", log.Encode())
 	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
-	line("cmd tell", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
-	line("cmd amend", sampleAdjustment().Encode())
-	line("cmd seal", codec.EncodeCheckpoint(300))
+	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
+	line("cmd adjust", sampleAdjustment().Encode())
+	line("cmd checkpoint", codec.EncodeCheckpoint(300))
 	w = codec.RowWriter{}
 	for _, r := range repairRecords() {
 		w.Add(&r)
 	}
-	line("row of mends", w.Buf)
+	line("row of repairs", w.Buf)
 	tok := sampleToken()
 	line("token", []byte(tok.Encode()))
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, Window: graph.AllTime()}
@@ -138,7 +138,7 @@ func sampleRecords() []codec.Record {
 }
 
 func sampleAdjustment() *codec.Adjustment {
-	return &codec.Adjustment{ID: "mend:1", Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 42}, Metric: 2}, Delta: -3, Type: 1, TotalDeltas: [4]int64{1, -1, 0, 2}}
+	return &codec.Adjustment{ID: "test:1", Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 42}, Metric: 2}, Delta: -3, Type: 1, TotalDeltas: [4]int64{1, -1, 0, 2}}
 }
 
 func repairRecords() []codec.Record {
