@@ -15,7 +15,8 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -285,8 +286,8 @@ func (f *fakeBackend) Timeline() uint64 { return 7 }
 
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 
-func (f *fakeBackend) Status() []store.ShardStatus {
-	return []store.ShardStatus{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "injected\ngoroutine 7 [running]: /srv/secret.go"}}
+func (f *fakeBackend) Status() []replica.Status {
+	return []replica.Status{{ID: 1, LastSlot: 2047, Leader: true, Applied: 7, Log: graph.ChangeLogSize{Since: time.Unix(1, 0)}}, {ID: 2, FirstSlot: 2048, LastSlot: 4095, Fault: "injected\ngoroutine 7 [running]: /srv/secret.go"}}
 }
 
 func (f *fakeBackend) ReplicaHealth() []graph.ReplicaHealth {
@@ -318,17 +319,17 @@ type fakeExporter struct {
 	*fakeBackend
 }
 
-func (f fakeExporter) Export(_ context.Context, q store.ExportQuery, visit func(store.ExportPage, float64) error) error {
+func (f fakeExporter) Export(_ context.Context, q snapshot.ExportQuery, visit func(snapshot.ExportPage, float64) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := store.ExportPage{Done: true}
+	out := snapshot.ExportPage{Done: true}
 	if q.Counters {
 		out.Counters = slices.Collect(maps.Values(f.counters))
 		return visit(out, 1)
 	}
 	for k, m := range f.edges {
 		if q.Edges == 0 || q.Edges == k.t {
-			out.Edges = append(out.Edges, store.ExportedEdge{Type: k.t, Src: k.src, Dst: k.dst, Time: m.Time, Props: m.Props})
+			out.Edges = append(out.Edges, snapshot.ExportedEdge{Type: k.t, Src: k.src, Dst: k.dst, Time: m.Time, Props: m.Props})
 		}
 	}
 	return visit(out, 1)

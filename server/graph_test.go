@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
@@ -38,7 +39,7 @@ func openGraph(t *testing.T) routedStore {
 		_ = state.Close()
 	})
 	replicas := func(uint32) []string { return nil }
-	return routedStore{router.New(router.Config{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g, store.NewChecker(g)}}
+	return routedStore{router.New(router.Config{Local: g, Self: node.ID(), Replicas: replicas}), localStore{g, g.Meta(), g.Replicas, g.Checker}}
 }
 
 // routedStore has the methods of a router, and those of its store that the router lacks.
@@ -50,6 +51,8 @@ type routedStore struct {
 // localStore embeds the store one level deeper, so that the router's methods take precedence.
 type localStore struct {
 	*store.Store
+	*graph.Metadata
+	*replica.Set
 	*check.Checker
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -34,7 +34,7 @@ func (e emitter) send(kind prometheus.ValueType, name, help string, v float64, l
 	e.ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, names, nil), kind, v, values...)
 }
 
-func (e emitter) shard(st store.ShardStatus) {
+func (e emitter) shard(st replica.Status) {
 	id := strconv.FormatUint(uint64(st.ID), 10)
 	e.gauge("liana_shard_leader", "1 if this node leads the shard.", boolToFloat(st.Leader), "shard", id)
 	e.gauge("liana_shard_failed", "1 if the replica on this node has failed.", boolToFloat(st.Fault != ""), "shard", id)

@@ -97,7 +97,7 @@ func newFaultFixture(t *testing.T) *faultFixture {
 	build := func(variant int64, props string) *storetest.Node {
 		node := storetest.NewNode(t, true, func(c *store.Config) { c.Lists = small })
 		like := node.EdgeType("like")
-		f.like, _ = node.Store.Schema().EdgeTypeByID(like)
+		f.like, _ = node.Store.Meta().Schema().EdgeTypeByID(like)
 		f.follow = node.EdgeType("follow")
 		for i := uint64(1); i <= popularLikes; i++ {
 			node.Add(like, i, 1, int64(i))
@@ -178,7 +178,7 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 			expectFinding(t, "offline", r, want)
 
 			f.node.Open()
-			r, err = store.NewChecker(f.node.Store).Check(context.Background(), nil)
+			r, err = f.node.Store.Checker.Check(context.Background(), nil)
 			graphtest.Must(t, err)
 			expectFinding(t, "online", r, want)
 		})
@@ -213,7 +213,7 @@ func TestCheckReportsCorruptListOnce(t *testing.T) {
 func TestCheckCountsAllMismatches(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	like := node.EdgeType("like")
-	def, _ := node.Store.Schema().EdgeTypeByID(like)
+	def, _ := node.Store.Meta().Schema().EdgeTypeByID(like)
 	const notes = check.SuspectBatchSize + 100
 	var batch []graph.Mutation
 	for i := uint64(1); i <= notes; i++ {
@@ -258,7 +258,7 @@ func TestCheckDuringWrites(t *testing.T) {
 		})
 	}
 	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); {
-		r, err := store.NewChecker(node.Store).Check(context.Background(), nil)
+		r, err := node.Store.Checker.Check(context.Background(), nil)
 		graphtest.Must(t, err)
 		if r.Faults > 0 {
 			t.Errorf("got %d faults during concurrent writes: %q", r.Faults, r.Findings)

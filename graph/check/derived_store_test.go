@@ -21,8 +21,8 @@ import (
 func nonzeroBuckets(t *testing.T, s *store.Store, seed uint64) []uint64 {
 	t.Helper()
 	sums := make([]uint64, check.NumBuckets)
-	for id := range s.Owners() {
-		part, err := store.NewChecker(s).SumDerived(context.Background(), uint32(id), seed)
+	for id := range s.Meta().Owners() {
+		part, err := s.Checker.SumDerived(context.Background(), uint32(id), seed)
 		graphtest.Must(t, err)
 		for i := range sums {
 			sums[i] += part[i]
@@ -55,8 +55,8 @@ func TestDerivedBucketsRevealWrongCounter(t *testing.T) {
 }
 
 func newComparison(s *store.Store) *check.Comparison {
-	c := &check.Comparison{Source: store.NewChecker(s), ShardOf: s.ShardOf, Schema: s.Schema(), Seed: 7, Report: &check.Report{}}
-	for id := range s.Owners() {
+	c := &check.Comparison{Source: s.Checker, ShardOf: s.Meta().ShardOf, Schema: s.Meta().Schema(), Seed: 7, Report: &check.Report{}}
+	for id := range s.Meta().Owners() {
 		c.Shards = append(c.Shards, uint32(id))
 	}
 	return c

@@ -23,7 +23,7 @@ func TestShardRestartsAfterListRecovery(t *testing.T) {
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	n := storetest.NewNode(t, true, func(c *store.Config) { c.Lists, c.Schema = small, graphtest.WithFriends() })
-	like, _ := n.Store.Schema().EdgeType("like")
+	like, _ := n.Store.Meta().Schema().EdgeType("like")
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
 	const user, hiddenNote = 50, 7
@@ -54,7 +54,9 @@ func TestShardRestartsAfterListRecovery(t *testing.T) {
 	}
 	n.Close()
 	if err := n.TryOpen(); err == nil {
-		storetest.Eventually(t, "the shard stops again", func() bool { return n.Store.Fault(n.Store.ShardOf(graph.SlotOf(friends.Vertex))) != nil })
+		storetest.Eventually(t, "the shard stops again", func() bool {
+			return n.Store.Replicas.Fault(n.Store.Meta().ShardOf(graph.SlotOf(friends.Vertex))) != nil
+		})
 		n.Close()
 	}
 	recoverAndCompare(t, n, original, lists)

@@ -25,12 +25,12 @@ func repairAll(t *testing.T, s *store.Store) (done int) {
 	ctx := context.Background()
 	for range 6 {
 		waitForDeliveries(t, s)
-		r, err := store.NewChecker(s).Check(ctx, nil)
+		r, err := s.Checker.Check(ctx, nil)
 		graphtest.Must(t, err)
 		if r.Faults == 0 {
 			return done
 		}
-		n, err := store.NewChecker(s).Repair(ctx, &r)
+		n, err := s.Checker.Repair(ctx, &r)
 		graphtest.Must(t, err)
 		if n == 0 && r.Skipped == 0 {
 			t.Fatalf("no repair was applied for %q", r.Findings)
@@ -38,7 +38,7 @@ func repairAll(t *testing.T, s *store.Store) (done int) {
 		done += n
 	}
 	waitForDeliveries(t, s)
-	r, err := store.NewChecker(s).Check(ctx, nil)
+	r, err := s.Checker.Check(ctx, nil)
 	graphtest.Must(t, err)
 	t.Fatalf("faults remain after all repair passes: %q", r.Findings)
 	return done
@@ -99,7 +99,7 @@ func TestRepairDuringWrites(t *testing.T) {
 			if done == 0 {
 				t.Error("got no repairs, want at least one")
 			}
-			r, err := store.NewChecker(f.node.Store).Check(context.Background(), nil)
+			r, err := f.node.Store.Checker.Check(context.Background(), nil)
 			graphtest.Must(t, err)
 			if r.Faults > 0 {
 				t.Errorf("faults remain after the repair: %q", r.Findings)
@@ -123,7 +123,7 @@ func TestVertexJobRequiresRepairOfCorruptList(t *testing.T) {
 	})
 	f.node.Open()
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexDelete} {
-		if _, err := f.node.Store.VertexJob(ctx, op, note); err == nil || !strings.Contains(err.Error(), "liana check --repair comes first") {
+		if _, err := f.node.Store.VertexJob(ctx, op, note); err == nil || !strings.Contains(err.Error(), "liana check --repair first") {
 			t.Errorf("operation %d: got %v, want an error that suggests a repair", op, err)
 		}
 	}
@@ -192,23 +192,23 @@ func TestChecksumUsesCheckpoint(t *testing.T) {
 	node.Add(like, 1, 1, 1)
 	ctx := t.Context()
 	before := currentChecksum(t, node.Store)
-	graphtest.Must(t, store.NewChecker(node.Store).Checkpoint(ctx, 0, 5))
+	graphtest.Must(t, node.Store.Checker.Checkpoint(ctx, 0, 5))
 	node.Add(like, 2, 1, 1)
-	sum, err := store.NewChecker(node.Store).Checksum(ctx, 0, 5)
+	sum, err := node.Store.Checker.Checksum(ctx, 0, 5)
 	graphtest.Must(t, err)
 	if sum.Hash != before.Hash {
 		t.Error("the checksum includes a write made after the checkpoint")
 	}
 	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
-	if _, err := store.NewChecker(node.Store).Checksum(shortCtx, 0, 6); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := node.Store.Checker.Checksum(shortCtx, 0, 6); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("unknown checkpoint: got %v, want DeadlineExceeded", err)
 	}
-	graphtest.Must(t, store.NewChecker(node.Store).Checkpoint(ctx, 0, 7)) // Close must release an unread checkpoint.
+	graphtest.Must(t, node.Store.Checker.Checkpoint(ctx, 0, 7)) // Close must release an unread checkpoint.
 }
 
 func currentChecksum(t *testing.T, s *store.Store) check.Checksum {
-	c := store.NewChecker(s)
+	c := s.Checker
 	graphtest.Must(t, c.Checkpoint(t.Context(), 0, 1))
 	sum, err := c.Checksum(t.Context(), 0, 1)
 	graphtest.Must(t, err)

@@ -33,8 +33,8 @@ func BenchmarkFriendsWhoLiked(b *testing.B) {
 		put(graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 42, Dst: friend, Time: int64(i + 1)})
 	}
 	w.Mutate(ms...)
-	user, _ := w.Store.Schema().VertexType("user")
-	note, _ := w.Store.Schema().VertexType("note")
+	user, _ := w.Store.Meta().Schema().VertexType("user")
+	note, _ := w.Store.Meta().Schema().VertexType("note")
 	q := query.SetQuery{
 		Op: query.Intersect, PageSize: 100,
 		A: query.SetSide{List: graph.ListKey{Vertex: graph.Vertex{Type: user, ID: 42}, Type: follow, Dir: graph.Out}, Window: graph.AllTime()}, B: query.SetSide{List: graph.ListKey{Vertex: graph.Vertex{Type: note, ID: 7}, Type: like, Dir: graph.In}, Window: graph.AllTime()},

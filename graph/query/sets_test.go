@@ -171,7 +171,7 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 	}
 	// A token of another query, or of a listing, is none of this one.
 	q := query.SetQuery{Op: query.Intersect, A: a, B: a}
-	key := g.Nodes[0].Store.PageKey()
+	key := g.Nodes[0].Store.Meta().PageKey()
 	token := query.SetCursor{ID: 7}.Encode(key, &q)
 	q.PageToken = token
 	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err != nil {

@@ -31,7 +31,7 @@ func modelList(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph
 // modelTraverse is a traversal of the model: depths of what is reached, and how many lists a
 // step's limit cut.
 func modelTraverse(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[graph.Vertex]int, truncated int) {
-	s := g.Nodes[0].Store.Schema()
+	s := g.Nodes[0].Store.Meta().Schema()
 	depths = map[graph.Vertex]int{q.Start: 0}
 	at := []graph.Vertex{q.Start}
 	for d := 1; d <= q.Depth; d++ {
@@ -162,7 +162,7 @@ func (r *countingLister) ReadLists(ctx context.Context, ro graph.ReadOptions, re
 func TestHopOverShortListsTakesOneRound(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	follow, like := w.EdgeType("follow"), w.EdgeType("like")
-	user, _ := w.Store.Schema().VertexType("user")
+	user, _ := w.Store.Meta().Schema().VertexType("user")
 	const friends = 600
 	for _, c := range []struct {
 		start   uint64
@@ -181,7 +181,7 @@ func TestHopOverShortListsTakesOneRound(t *testing.T) {
 		lister := &countingLister{Lister: w.Store}
 		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}}}
 		reached := 0
-		end, err := query.Traverse(context.Background(), w.Store.Metadata, lister, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
+		end, err := query.Traverse(context.Background(), w.Store.Meta(), lister, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
 		graphtest.Must(t, err)
 		if reached != friends+c.likes || len(end.Truncations) > 0 || end.Edges != friends*(1+c.likes) {
 			t.Errorf("%d likes each: %d reached by %d edges, %+v", c.likes, reached, end.Edges, end.Truncations)
@@ -219,7 +219,7 @@ func TestInvalidTraversalsAreRejected(t *testing.T) {
 func TestTraverseReportsTruncatedLongList(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	follow := w.EdgeType("follow")
-	user, _ := w.Store.Schema().VertexType("user")
+	user, _ := w.Store.Meta().Schema().VertexType("user")
 	for i, n := range []int{1001, 5000} {
 		hub := uint64(100_000 * (i + 1))
 		var ms []graph.Mutation
@@ -251,7 +251,7 @@ func TestTraverseReportsTruncatedLongList(t *testing.T) {
 func TestTraversalIsBounded(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	follow := w.EdgeType("follow")
-	user, _ := w.Store.Schema().VertexType("user")
+	user, _ := w.Store.Meta().Schema().VertexType("user")
 	var ms []graph.Mutation
 	edge := func(a, b uint64) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: a, Dst: b, Time: int64(len(ms) + 1)})

@@ -141,7 +141,7 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 		calls.Store(0)
 		some := ins
 		for n == 1 && len(some) > 1 {
-			if some = some[1:]; pair.Nodes[0].Store.ShardOf(some[0].Counter.Slot())%2 == 1 {
+			if some = some[1:]; pair.Nodes[0].Store.Meta().ShardOf(some[0].Counter.Slot())%2 == 1 {
 				some = some[:1]
 			}
 		}

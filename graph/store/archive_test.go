@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"bytes"
@@ -17,6 +17,9 @@ import (
 	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/snapshot"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 )
@@ -29,60 +32,60 @@ type savedShard struct {
 
 // pinSnapshots takes a backup snapshot of every shard behind a write barrier. It retries until
 // validate accepts the snapshots.
-func (w *world) pinSnapshots(name uint64, validate func(map[uint32]Frozen) error) (states map[uint32]Frozen) {
-	w.t.Helper()
+func pinSnapshots(w *storetest.Node, name uint64, validate func(map[uint32]snapshot.Info) error) (states map[uint32]snapshot.Info) {
+	w.T.Helper()
 	ctx := context.Background()
 	for try := 0; ; try++ {
-		states = map[uint32]Frozen{}
+		states = map[uint32]snapshot.Info{}
 		began := time.Now()
-		graphtest.Must(w.t, w.g.PauseWrites(ctx, name, maxRest))
-		for _, c := range w.g.Owners() {
-			f, err := w.g.PinSnapshot(ctx, FrozenName{name, c.Shard})
-			graphtest.Must(w.t, err)
+		graphtest.Must(w.T, w.Store.Snapshots.PauseWrites(ctx, name, replica.MaxPause))
+		for _, c := range w.Store.Meta().Owners() {
+			f, err := w.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard})
+			graphtest.Must(w.T, err)
 			states[c.Shard] = f
 		}
-		expired := time.Since(began) >= maxRest
-		graphtest.Must(w.t, w.g.PauseWrites(ctx, name, 0))
+		expired := time.Since(began) >= replica.MaxPause
+		graphtest.Must(w.T, w.Store.Snapshots.PauseWrites(ctx, name, 0))
 		err := validate(states)
 		if err == nil && !expired {
 			return states
 		}
 		if try == 20 {
-			w.t.Fatal(err, expired)
+			w.T.Fatal(err, expired)
 		}
 	}
 }
 
-// export takes a backup snapshot and exports all of it.
-func (w *world) export(name uint64, q ExportQuery) (all ExportPage) {
-	w.t.Helper()
+// exportAll takes a backup snapshot and exports all of it.
+func exportAll(w *storetest.Node, name uint64, q snapshot.ExportQuery) (all snapshot.ExportPage) {
+	w.T.Helper()
 	ctx := context.Background()
 	// Shards may disagree about slot ownership right after a split, which does not affect an
 	// export.
-	w.pinSnapshots(name, func(map[uint32]Frozen) error { return nil })
-	for _, c := range w.g.Owners() {
-		for part := (ExportPage{}); !part.Done; {
+	pinSnapshots(w, name, func(map[uint32]snapshot.Info) error { return nil })
+	for _, c := range w.Store.Meta().Owners() {
+		for part := (snapshot.ExportPage{}); !part.Done; {
 			var err error
-			part, err = w.g.ReadExport(ctx, FrozenName{name, c.Shard}, q, part.Next)
-			graphtest.Must(w.t, err)
+			part, err = w.Store.Snapshots.ReadExport(ctx, snapshot.ID{Backup: name, Shard: c.Shard}, q, part.Next)
+			graphtest.Must(w.T, err)
 			all.Edges, all.Counters = append(all.Edges, part.Edges...), append(all.Counters, part.Counters...)
 		}
 	}
-	graphtest.Must(w.t, w.g.KeepSnapshots(ctx, name, false))
+	graphtest.Must(w.T, w.Store.Snapshots.KeepSnapshots(ctx, name, false))
 	return all
 }
 
-// save takes a backup of all shards.
-func (w *world) save(name uint64) []savedShard {
-	w.t.Helper()
+// takeBackup takes a backup of all shards.
+func takeBackup(w *storetest.Node, name uint64) []savedShard {
+	w.T.Helper()
 	ctx := context.Background()
-	states := w.pinSnapshots(name, CheckCut)
+	states := pinSnapshots(w, name, snapshot.CheckCut)
 	var out []savedShard
-	for _, c := range w.g.Owners() {
+	for _, c := range w.Store.Meta().Owners() {
 		s := savedShard{Shard: archive.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
-			b, err := w.g.ReadSnapshot(ctx, FrozenName{name, c.Shard}, after, backup.Digest{})
-			graphtest.Must(w.t, err)
+			b, err := w.Store.Snapshots.ReadSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard}, after, backup.Digest{})
+			graphtest.Must(w.T, err)
 			if b.Rows == 0 {
 				break
 			}
@@ -90,7 +93,7 @@ func (w *world) save(name uint64) []savedShard {
 		}
 		out = append(out, s)
 	}
-	graphtest.Must(w.t, w.g.KeepSnapshots(ctx, name, false))
+	graphtest.Must(w.T, w.Store.Snapshots.KeepSnapshots(ctx, name, false))
 	return out
 }
 
@@ -167,8 +170,8 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 	if os.Getenv("LIANA_LONG") != "" {
 		rounds = 100
 	}
-	w := newWorld(t, true, nil)
-	like, published := w.edgeType("like"), w.edgeType("published")
+	w := storetest.NewNode(t, true, nil)
+	like, published := w.EdgeType("like"), w.EdgeType("published")
 	var acked [4]atomic.Uint64
 	stop := make(chan struct{})
 	var load sync.WaitGroup
@@ -191,7 +194,7 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 					{Op: graph.OpDelete, Type: published, Src: 1 + r.Uint64()%9, Dst: 1 + r.Uint64()%50},
 				}
 				pause.RLock()
-				_, _, err := w.g.Mutate(context.Background(), ms, graph.Wait(r.Intn(2)))
+				_, _, err := w.Store.Mutate(context.Background(), ms, graph.Wait(r.Intn(2)))
 				pause.RUnlock()
 				if err != nil {
 					t.Errorf("writing: %v", err)
@@ -207,7 +210,7 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 		for i := range acked {
 			before[i] = acked[i].Load()
 		}
-		saved := w.save(name)
+		saved := takeBackup(w, name)
 		func() {
 			pause.Lock()
 			defer pause.Unlock()
@@ -227,24 +230,24 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 }
 
 func TestBackupMatchesIdleStore(t *testing.T) {
-	w := newWorld(t, false, nil)
-	like, follow := w.edgeType("like"), w.edgeType("follow")
+	w := storetest.NewNode(t, false, nil)
+	like, follow := w.EdgeType("like"), w.EdgeType("follow")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 3000; n++ { // one list becomes a tree
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: n, Dst: 7, Time: int64(n)}, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1 + n%50, Dst: n, Time: 5})
 	}
 	ms[1].Props = mustProps(t)
-	w.mutate(ms...)
-	_, _, err := w.g.IncrBy(context.Background(), []graph.Increment{
+	w.Mutate(ms...)
+	_, _, err := incrBy(context.Background(), w, []graph.Increment{
 		{Counter: graph.CounterRef{Key: "a key"}, Delta: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
 	}, "a request")
 	graphtest.Must(t, err)
-	a := verifiedArchive(t, w.save(1))
-	if got, want := dumpContent(t, a.store), dumpContent(t, w.state); got != want {
+	a := verifiedArchive(t, takeBackup(w, 1))
+	if got, want := dumpContent(t, a.store), dumpContent(t, w.State); got != want {
 		t.Fatalf("backup content:\n%.2000s\nwant:\n%.2000s", got, want)
 	}
-	if _, err := w.g.ReadSnapshot(context.Background(), FrozenName{1, 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
+	if _, err := w.Store.Snapshots.ReadSnapshot(context.Background(), snapshot.ID{Backup: 1, Shard: 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
 		t.Fatalf("read of a released snapshot: got %v, want ErrSnapshotExpired", err)
 	}
 }

@@ -1,10 +1,9 @@
-package store
+package store_test
 
 import (
 	"bufio"
 	"math/rand"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +11,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 // A stream of likes with authors assigned: every author's likes received are recomputed
@@ -27,14 +28,7 @@ func authorOf(note uint64) uint64 { return 1<<40 + graph.Mix64(note)%authors }
 // user::item::rating::unix seconds; nil where it cannot be found. It is not part of the
 // repository.
 func ratings(t *testing.T) (likes []graph.Mutation) {
-	for _, path := range []string{
-		os.Getenv("LIANA_RATINGS"),
-		filepath.Join("..", "..", "shared", "data", "movietweetings-100k", "ratings.dat"),
-	} {
-		f, err := os.Open(path)
-		if path == "" || err != nil {
-			continue
-		}
+	if f, err := os.Open(os.Getenv("LIANA_RATINGS")); err == nil {
 		defer f.Close()
 		for lines := bufio.NewScanner(f); lines.Scan(); {
 			fields := strings.Split(lines.Text(), "::")
@@ -122,11 +116,11 @@ func (p *published) received(hidden map[uint64]bool) map[uint64]int64 {
 }
 
 func givesAuthorsTheirLikes(t *testing.T, likes []graph.Mutation) {
-	w := newWorld(t, true, func(c *Config) { c.JobEdgesPerSecond = 1 << 20 })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.JobEdgesPerSecond = 1 << 20 })
 	all := &published{map[uint64]map[uint64]bool{}, map[uint64]map[uint64]bool{}}
 	put := func(ms []graph.Mutation) {
 		for batch := range slices.Chunk(ms, 5000) {
-			w.mutate(batch...)
+			w.Mutate(batch...)
 			for _, mu := range batch {
 				all.apply(mu)
 			}
@@ -155,10 +149,10 @@ func givesAuthorsTheirLikes(t *testing.T, likes []graph.Mutation) {
 	put(likes[len(likes)/2:])
 	compare := func(hidden map[uint64]bool, when string) {
 		t.Helper()
-		settleAll(t, w)
+		waitForDeliveries(t, w)
 		want := all.received(hidden)
 		for author := uint64(1 << 40); author < 1<<40+authors; author++ {
-			if got := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: author}, Metric: 1}); got != want[author] {
+			if got := w.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: author}, Metric: 1}); got != want[author] {
 				t.Fatalf("%s: author %d has received %d likes, want %d", when, author, got, want[author])
 			}
 		}
@@ -182,8 +176,8 @@ func givesAuthorsTheirLikes(t *testing.T, likes []graph.Mutation) {
 	hidden := map[uint64]bool{}
 	var ends []func()
 	remove := func(op graph.VertexOp, v graph.Vertex, end graph.VertexState) {
-		w.change(op, v)
-		ends = append(ends, func() { w.become(t, v, end) })
+		startJob(w, op, v)
+		ends = append(ends, func() { waitForVertexState(t, w, v, end) })
 	}
 	touched := map[graph.Vertex]bool{} // each vertex meets one operation
 	once := func(v graph.Vertex) bool {
@@ -224,5 +218,5 @@ func givesAuthorsTheirLikes(t *testing.T, likes []graph.Mutation) {
 		end()
 	}
 	compare(nil, "after all are restored")
-	w.check()
+	w.Check()
 }

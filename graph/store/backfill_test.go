@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -6,28 +6,29 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 // The counter is declared on a store that is written to, is stopped in the middle, and
 // goes on by itself.
 func TestBackfillGoesOnUnderWritesAndAfterARestart(t *testing.T) {
-	w := newWorld(t, true, nil)
+	w := storetest.NewNode(t, true, nil)
 	const notes = 3000
 	ms := make([]graph.Mutation, 0, 2*notes)
 	for n := uint64(1); n <= notes; n++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1 + n%50, Dst: n, Time: 1},
 			graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1 + n%7, Dst: n, Time: 1})
 	}
-	w.mutate(ms...)
+	w.Mutate(ms...)
 	all := graphtest.Model{}
 	for _, mu := range ms {
 		all.Apply(mu)
 	}
-	w.g.ObserveSchema(graphtest.WithFavorites(t))
+	w.Store.Meta().ObserveSchema(graphtest.WithFavorites(t))
 	ctx, stop := context.WithCancel(context.Background())
 	var writer sync.WaitGroup
 	var written atomic.Int64
@@ -39,35 +40,34 @@ func TestBackfillGoesOnUnderWritesAndAfterARestart(t *testing.T) {
 				batch[i] = graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{2, 4}[rng.Intn(2)], Src: 1 + uint64(rng.Intn(50)), Dst: 1 + uint64(rng.Intn(notes)), Time: 2}
 				all.Apply(batch[i])
 			}
-			w.mutate(batch...)
+			w.Mutate(batch...)
 			written.Add(1)
 		}
 	})
-	waitFor(t, "the first steps", func() bool { return under(w.g) < 1 && written.Load() > 5 })
+	storetest.Eventually(t, "the first steps", func() bool { return under(w.Store) < 1 && written.Load() > 5 })
 	stop()
 	writer.Wait()
-	w.cfg.Schema = nil
-	w.reopen()
-	waitFor(t, "the end of the backfill", func() bool { return w.g.Schema().Version == 2 && under(w.g) == 0 })
-	settleAll(t, w)
+	w.Reopen()
+	storetest.Eventually(t, "the end of the backfill", func() bool { return w.Store.Meta().Schema().Version == 2 && under(w.Store) == 0 })
+	waitForDeliveries(t, w)
 	for user := uint64(1); user <= 50; user++ {
-		if got, want := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 2}), all.Received(user, 2); got != want {
+		if got, want := w.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 2}), all.Received(user, 2); got != want {
 			t.Errorf("favorites_received of user %d: %d, want %d", user, got, want)
 		}
 	}
-	w.check()
+	w.Check()
 }
 
 // under is the share of the slots, of the shards of a graph, that is not counted yet.
-func under(g *Store) (left float64) {
-	st := g.Status()
+func under(g *store.Store) (left float64) {
+	st := g.Replicas.Status()
 	for _, s := range st {
 		for _, b := range s.Backfills {
 			left += (1 - b.Done) / float64(len(st))
 		}
 	}
-	for _, mb := range g.replicas() {
-		if v, err := mb.views.Acquire(); err == nil {
+	for _, rep := range g.Replicas.All() {
+		if v, err := rep.Views.Acquire(); err == nil {
 			if v.Schema.Version < 2 {
 				left++
 			}
@@ -75,13 +75,4 @@ func under(g *Store) (left float64) {
 		}
 	}
 	return left
-}
-
-func waitFor(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(60 * time.Second); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s did not come", what)
-		}
-	}
 }

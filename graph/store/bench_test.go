@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 // BenchmarkMutate measures durable adds, both directions, in process: callers
@@ -16,8 +18,8 @@ import (
 func BenchmarkMutate(b *testing.B) {
 	for _, c := range []struct{ callers, batch int }{{64, 1}, {8, 1000}} {
 		b.Run(fmt.Sprintf("callers=%d/batch=%d", c.callers, c.batch), func(b *testing.B) {
-			w := newWorld(b, false, func(c *Config) {})
-			like := w.edgeType("like")
+			w := storetest.NewNode(b, false, func(c *store.Config) {})
+			like := w.EdgeType("like")
 			var next atomic.Int64
 			b.ResetTimer()
 			var wg sync.WaitGroup
@@ -30,7 +32,7 @@ func BenchmarkMutate(b *testing.B) {
 						for j := range ms {
 							ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: graph.Mix64(uint64(rng.Intn(1_000_000)))>>2 | 1, Dst: graph.Mix64(zipf.Uint64())>>2 | 1}
 						}
-						res, _, err := w.g.Mutate(context.Background(), ms, graph.WaitBoth)
+						res, _, err := w.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 						if err != nil || res[0].Err != nil {
 							b.Error(err, res[0].Err)
 							return

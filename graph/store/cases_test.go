@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -15,6 +15,9 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/snapshot"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -27,8 +30,8 @@ func TestCase1SameEdgesFromManyClients(t *testing.T) {
 	if long() {
 		clients, pairs = 64, 16384
 	}
-	w := newWorld(t, false, nil)
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, false, nil)
+	like := w.EdgeType("like")
 	var created, there atomic.Int64
 	var wg sync.WaitGroup
 	for c := range clients {
@@ -41,7 +44,7 @@ func TestCase1SameEdgesFromManyClients(t *testing.T) {
 					ms[i] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(1 + p%128), Dst: uint64(1 + p/128)}
 				}
 				order = order[n:]
-				res, _, err := w.g.Mutate(context.Background(), ms, graph.WaitBoth)
+				res, _, err := w.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 				if err != nil {
 					t.Error(err)
 					return
@@ -63,15 +66,15 @@ func TestCase1SameEdgesFromManyClients(t *testing.T) {
 	if created.Load() != int64(pairs) || there.Load() != int64(pairs*(clients-1)) {
 		t.Errorf("%d created, %d already there; want %d and %d", created.Load(), there.Load(), pairs, pairs*(clients-1))
 	}
-	if r := w.check(); r.Edges != uint64(2*pairs) {
+	if r := w.Check(); r.Edges != uint64(2*pairs) {
 		t.Errorf("%d edges in all lists, want %d", r.Edges, 2*pairs)
 	}
 }
 
 // Case 2: the same edge several times in one batch.
 func TestCase2OneBatchActsInOrder(t *testing.T) {
-	w := newWorld(t, true, nil)
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, true, nil)
+	like := w.EdgeType("like")
 	ops := map[string][]graph.Op{
 		"add, delete, add":    {graph.OpAdd, graph.OpDelete, graph.OpAdd},
 		"delete, add, delete": {graph.OpDelete, graph.OpAdd, graph.OpDelete},
@@ -87,30 +90,30 @@ func TestCase2OneBatchActsInOrder(t *testing.T) {
 				ms = append(ms, graph.Mutation{Op: op, Type: like, Src: src, Dst: dst})
 				want = op == graph.OpAdd
 			}
-			w.mutate(ms...)
+			w.Mutate(ms...)
 			n := uint64(0)
 			if want {
 				n = 1
 			}
 			in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: like, Dir: graph.In}
-			if w.has(like, src, dst) != want || w.count(in, graph.AllTime()) != n || uint64(len(w.list(graph.ListQuery{List: in, Window: graph.AllTime()}))) != n {
+			if w.Has(like, src, dst) != want || w.Count(in, graph.AllTime()) != n || uint64(len(w.List(graph.ListQuery{List: in, Window: graph.AllTime()}))) != n {
 				t.Errorf("%s: the two sides do not agree on %v", name, want)
 			}
 		}
 	}
-	w.check()
+	w.Check()
 }
 
 // Cases 4 and 6: double clicks, alternation, self-likes, deletes that come twice.
 func TestCase4And6DoubleClicks(t *testing.T) {
-	w := newWorld(t, true, nil)
-	like, follow := w.edgeType("like"), w.edgeType("follow")
+	w := storetest.NewNode(t, true, nil)
+	like, follow := w.EdgeType("like"), w.EdgeType("follow")
 	parallel := func(n int, m func(i int) graph.Mutation) (changed int64) {
 		var c atomic.Int64
 		var wg sync.WaitGroup
 		for i := range n {
 			wg.Go(func() {
-				res, _, err := w.g.Mutate(context.Background(), []graph.Mutation{m(i)}, graph.WaitBoth)
+				res, _, err := w.Store.Mutate(context.Background(), []graph.Mutation{m(i)}, graph.WaitBoth)
 				if err != nil || res[0].Err != nil {
 					t.Error(err, res)
 				} else if res[0].Changed {
@@ -124,11 +127,11 @@ func TestCase4And6DoubleClicks(t *testing.T) {
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}, Type: like, Dir: graph.In}
 	add := func(int) graph.Mutation { return graph.Mutation{Op: graph.OpAdd, Type: like, Src: 5, Dst: 9} }
 	del := func(int) graph.Mutation { return graph.Mutation{Op: graph.OpDelete, Type: like, Src: 5, Dst: 9} }
-	if n := parallel(50, add); n != 1 || w.count(in, graph.AllTime()) != 1 {
-		t.Errorf("50 adds at once: %d changed, count %d", n, w.count(in, graph.AllTime()))
+	if n := parallel(50, add); n != 1 || w.Count(in, graph.AllTime()) != 1 {
+		t.Errorf("50 adds at once: %d changed, count %d", n, w.Count(in, graph.AllTime()))
 	}
-	if n := parallel(100, del); n != 1 || w.count(in, graph.AllTime()) != 0 {
-		t.Errorf("100 deletes at once: %d changed, count %d", n, w.count(in, graph.AllTime()))
+	if n := parallel(100, del); n != 1 || w.Count(in, graph.AllTime()) != 0 {
+		t.Errorf("100 deletes at once: %d changed, count %d", n, w.Count(in, graph.AllTime()))
 	}
 	parallel(200, func(i int) graph.Mutation {
 		if i%2 == 0 {
@@ -136,21 +139,21 @@ func TestCase4And6DoubleClicks(t *testing.T) {
 		}
 		return del(i)
 	})
-	n := w.count(in, graph.AllTime())
-	if n > 1 || w.has(like, 5, 9) != (n == 1) {
-		t.Errorf("after alternation: count %d, has %v", n, w.has(like, 5, 9))
+	n := w.Count(in, graph.AllTime())
+	if n > 1 || w.Has(like, 5, 9) != (n == 1) {
+		t.Errorf("after alternation: count %d, has %v", n, w.Has(like, 5, 9))
 	}
-	w.add(follow, 7, 7, 1)
+	w.Add(follow, 7, 7, 1)
 	out := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 7}, Type: follow}
 	back := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 7}, Type: follow, Dir: graph.In}
-	if w.count(out, graph.AllTime()) != 1 || w.count(back, graph.AllTime()) != 1 {
+	if w.Count(out, graph.AllTime()) != 1 || w.Count(back, graph.AllTime()) != 1 {
 		t.Error("a self-edge counts once in each direction")
 	}
-	w.delete(follow, 7, 7)
-	if w.count(out, graph.AllTime()) != 0 || w.count(back, graph.AllTime()) != 0 {
+	w.Delete(follow, 7, 7)
+	if w.Count(out, graph.AllTime()) != 0 || w.Count(back, graph.AllTime()) != 0 {
 		t.Error("a self-edge is gone from both directions")
 	}
-	w.check()
+	w.Check()
 }
 
 // Cases 10 and 12: pages through ties, at page borders, and times a microsecond apart.
@@ -159,24 +162,24 @@ func TestCase10And12PagesThroughTies(t *testing.T) {
 	if long() {
 		n = 10_000
 	}
-	w := newWorld(t, true, nil)
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, true, nil)
+	like := w.EdgeType("like")
 	load := func(src uint64, n int, time func(i int) int64) {
 		for from := 0; from < n; from += 500 {
 			var ms []graph.Mutation
 			for i := from; i < min(n, from+500); i++ {
 				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: src, Dst: uint64(n - i), Time: time(i)})
 			}
-			w.mutate(ms...)
+			w.Mutate(ms...)
 		}
 	}
 	load(1, n, func(int) int64 { return 1000 })
 	load(2, n, func(i int) int64 { return 1_700_000_000_000_000 + int64(i) })
 	for src := uint64(1); src <= 2; src++ {
 		q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: like}, PageSize: 7, Window: graph.AllTime()}
-		newest := w.list(q)
+		newest := w.List(q)
 		q.Order = graph.OldestFirst
-		oldest := w.list(q)
+		oldest := w.List(q)
 		if len(newest) != n || len(oldest) != n {
 			t.Fatalf("%d and %d edges, want %d", len(newest), len(oldest), n)
 		}
@@ -196,7 +199,7 @@ func TestCase10And12PagesThroughTies(t *testing.T) {
 		}
 		calls, q := 0, graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: like}, PageSize: 7, Window: graph.AllTime()}
 		for got := 0; ; calls++ {
-			p, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
+			p, err := w.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 			graphtest.Must(t, err)
 			got += len(p.Edges)
 			if q.PageToken = p.Next; p.Next == "" {
@@ -214,14 +217,14 @@ func TestCase10And12PagesThroughTies(t *testing.T) {
 
 // Case 11: page sizes and page tokens that were never given out.
 func TestCase11BadPagesAreRefused(t *testing.T) {
-	w := newWorld(t, true, nil)
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, true, nil)
+	like := w.EdgeType("like")
 	for i := range 20 {
-		w.add(like, 1, uint64(i+1), int64(i+1))
-		w.add(like, 2, uint64(i+1), int64(i+1))
+		w.Add(like, 1, uint64(i+1), int64(i+1))
+		w.Add(like, 2, uint64(i+1), int64(i+1))
 	}
 	q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, PageSize: 3, Window: graph.AllTime()}
-	page, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
+	page, err := w.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 	graphtest.Must(t, err)
 	flipped := []byte(page.Next)
 	flipped[len(flipped)/2] ^= 1
@@ -253,7 +256,7 @@ func TestCase11BadPagesAreRefused(t *testing.T) {
 	for name, change := range bad {
 		query := q
 		change(&query)
-		_, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, query)
+		_, err := w.Store.ListEdges(context.Background(), graph.ReadOptions{}, query)
 		var inv *graph.InvalidError
 		if !errors.As(err, &inv) || inv.Field == "" {
 			t.Errorf("%s: %v, want an InvalidError", name, err)
@@ -261,10 +264,10 @@ func TestCase11BadPagesAreRefused(t *testing.T) {
 	}
 	// A valid token after the list has shrunk to nothing is an empty last page.
 	for i := range 20 {
-		w.delete(like, 1, uint64(i+1))
+		w.Delete(like, 1, uint64(i+1))
 	}
 	q.PageToken = page.Next
-	page, err = w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
+	page, err = w.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 	if err != nil || len(page.Edges) != 0 || page.Next != "" {
 		t.Errorf("after the list has shrunk: %+v, %v", page, err)
 	}
@@ -274,17 +277,17 @@ func TestCase11BadPagesAreRefused(t *testing.T) {
 func TestListingIsStableWhileTheListChanges(t *testing.T) {
 	opt := edgelist.DefaultOptions()
 	opt.SplitEntries, opt.MaxChildren = 8, 5
-	w := newWorld(t, true, func(c *Config) { c.Lists = opt })
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Lists = opt })
+	like := w.EdgeType("like")
 	rng := rand.New(rand.NewSource(1))
 	for i := uint64(1); i <= 200; i++ {
-		w.add(like, 1, i*2, int64(rng.Intn(20)+1))
+		w.Add(like, 1, i*2, int64(rng.Intn(20)+1))
 	}
 	for _, order := range []graph.Order{graph.NewestFirst, graph.OldestFirst, graph.IDAscending, graph.IDDescending} {
 		seen := map[uint64]int{}
 		q := graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: order, PageSize: 7, Window: graph.AllTime()}
 		for {
-			p, err := w.g.ListEdges(context.Background(), graph.ReadOptions{}, q)
+			p, err := w.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 			graphtest.Must(t, err)
 			for _, e := range p.Edges {
 				seen[e.Peer]++
@@ -297,7 +300,7 @@ func TestListingIsStableWhileTheListChanges(t *testing.T) {
 				id := uint64(rng.Intn(200))*2 + 1
 				ms = append(ms, graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: like, Src: 1, Dst: id, Time: int64(rng.Intn(20) + 1)})
 			}
-			w.mutate(ms...)
+			w.Mutate(ms...)
 		}
 		for i := uint64(1); i <= 200; i++ {
 			if seen[i*2] != 1 {
@@ -310,8 +313,8 @@ func TestListingIsStableWhileTheListChanges(t *testing.T) {
 // Case 40, and the bad input of writes: refused with field and limit, nothing changed.
 func TestCase40BadMutationsAreRefused(t *testing.T) {
 	now := time.UnixMicro(1_800_000_000_000_000)
-	w := newWorld(t, true, func(c *Config) { c.Now = func() time.Time { return now } })
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Now = func() time.Time { return now } })
+	like := w.EdgeType("like")
 	good := graph.Mutation{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2}
 	bad := map[string]struct {
 		field  string
@@ -332,25 +335,25 @@ func TestCase40BadMutationsAreRefused(t *testing.T) {
 	for name, c := range bad {
 		m := good
 		c.change(&m)
-		_, _, err := w.g.Mutate(context.Background(), []graph.Mutation{good, m}, graph.WaitBoth)
+		_, _, err := w.Store.Mutate(context.Background(), []graph.Mutation{good, m}, graph.WaitBoth)
 		var inv *graph.InvalidError
 		if !errors.As(err, &inv) || inv.Field != "mutations[1]."+c.field || inv.Limit == "" {
 			t.Errorf("%s: %v, want an InvalidError of mutations[1].%s", name, err, c.field)
 		}
 	}
 	for _, n := range []int{0, graph.MaxBatch + 1} {
-		if _, _, err := w.g.Mutate(context.Background(), make([]graph.Mutation, n), graph.WaitBoth); err == nil {
+		if _, _, err := w.Store.Mutate(context.Background(), make([]graph.Mutation, n), graph.WaitBoth); err == nil {
 			t.Errorf("a batch of %d was taken", n)
 		}
 	}
-	if w.has(like, 1, 2) {
+	if w.Has(like, 1, 2) {
 		t.Error("a refused batch changed something")
 	}
 	ok := good
 	ok.Time = now.Add(4 * time.Minute).UnixMicro()
-	w.mutate(ok)
-	w.add(like, 1, 3, 0)
-	if e := w.list(graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Window: graph.AllTime()}); len(e) != 2 || e[1].Time < now.UnixMicro() || e[1].Time > now.UnixMicro()+100 {
+	w.Mutate(ok)
+	w.Add(like, 1, 3, 0)
+	if e := w.List(graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Window: graph.AllTime()}); len(e) != 2 || e[1].Time < now.UnixMicro() || e[1].Time > now.UnixMicro()+100 {
 		t.Errorf("times: %+v", e)
 	}
 }
@@ -358,14 +361,14 @@ func TestCase40BadMutationsAreRefused(t *testing.T) {
 // Edges without a time keep their order of arrival, also within one microsecond.
 func TestEdgesWithoutTimeKeepTheirOrder(t *testing.T) {
 	now := time.UnixMicro(1_800_000_000_000_000)
-	w := newWorld(t, true, func(c *Config) { c.Now = func() time.Time { return now } })
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Now = func() time.Time { return now } })
+	like := w.EdgeType("like")
 	var ms []graph.Mutation
 	for i := range 50 {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 1, Dst: uint64(1000 - i)})
 	}
-	w.mutate(ms...)
-	for i, e := range w.list(graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: graph.OldestFirst, Window: graph.AllTime()}) {
+	w.Mutate(ms...)
+	for i, e := range w.List(graph.ListQuery{List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}, Order: graph.OldestFirst, Window: graph.AllTime()}) {
 		if e.Peer != uint64(1000-i) {
 			t.Fatalf("place %d has edge %d", i, e.Peer)
 		}
@@ -378,44 +381,44 @@ vertices: [{name: user, id: 1}]
 edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 `))
 	graphtest.Must(t, err)
-	w := newWorld(t, true, func(c *Config) { c.Schema = s })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Schema = s })
 	friend := graph.EdgeType(1)
 	for i := uint64(2); i < 20; i++ {
-		if !w.add(friend, i, 1, int64(i)) || w.add(friend, 1, i, 99) {
+		if !w.Add(friend, i, 1, int64(i)) || w.Add(friend, 1, i, 99) {
 			t.Fatal("the edge and its mirror are one")
 		}
-		if !w.has(friend, 1, i) || !w.has(friend, i, 1) {
+		if !w.Has(friend, 1, i) || !w.Has(friend, i, 1) {
 			t.Fatal("seen from both ends")
 		}
 		for _, d := range []graph.Direction{graph.Out, graph.In} {
-			if n := w.count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: i}, Type: friend, Dir: d}, graph.AllTime()); n != 1 {
+			if n := w.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: i}, Type: friend, Dir: d}, graph.AllTime()); n != 1 {
 				t.Fatalf("count %d at %d, %v", n, i, d)
 			}
 		}
-		e, _, err := w.g.GetEdge(context.Background(), graph.ReadOptions{}, friend, i, 1)
+		e, _, err := w.Store.GetEdge(context.Background(), graph.ReadOptions{}, friend, i, 1)
 		if err != nil || e.Peer != 1 || e.Time != int64(i) {
 			t.Fatalf("get: %+v, %v", e, err)
 		}
 	}
-	if n := w.count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: friend}, graph.AllTime()); n != 18 {
+	if n := w.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: friend}, graph.AllTime()); n != 18 {
 		t.Fatalf("18 friends, count %d", n)
 	}
-	if !w.delete(friend, 3, 1) || w.has(friend, 1, 3) {
+	if !w.Delete(friend, 3, 1) || w.Has(friend, 1, 3) {
 		t.Fatal("deleted from the other end")
 	}
-	if _, _, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: friend, Src: 5, Dst: 5}}, graph.WaitBoth); err == nil {
+	if _, _, err := w.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: friend, Src: 5, Dst: 5}}, graph.WaitBoth); err == nil {
 		t.Fatal("a symmetric self-edge was taken")
 	}
-	if exported := len(w.export(1, ExportQuery{}).Edges); exported != 17 {
+	if exported := len(exportAll(w, 1, snapshot.ExportQuery{}).Edges); exported != 17 {
 		t.Fatalf("%d edges exported, want 17", exported)
 	}
-	w.check()
+	w.Check()
 }
 
 // Cases 7 and 18: callers give up at any time; whatever took effect, both sides agree.
 func TestCase7CancelledWritesLeaveBothSidesAlike(t *testing.T) {
-	w := newWorld(t, false, nil)
-	like := w.edgeType("like")
+	w := storetest.NewNode(t, false, nil)
+	like := w.EdgeType("like")
 	n := 300
 	if long() {
 		n = 10_000
@@ -428,7 +431,7 @@ func TestCase7CancelledWritesLeaveBothSidesAlike(t *testing.T) {
 			for i := range n / 8 {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Duration(rng.Intn(4000))*time.Microsecond)
 				m := graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(c*1000 + i + 1), Dst: uint64(rng.Intn(20) + 1)}
-				res, _, err := w.g.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
+				res, _, err := w.Store.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
 				cancel()
 				switch {
 				case err != nil:
@@ -443,26 +446,26 @@ func TestCase7CancelledWritesLeaveBothSidesAlike(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	settleAll(t, w)
+	waitForDeliveries(t, w)
 	acked.Range(func(src, dst any) bool {
-		if !w.has(like, src.(uint64), dst.(uint64)) {
+		if !w.Has(like, src.(uint64), dst.(uint64)) {
 			t.Errorf("acknowledged edge %v -> %v is not there", src, dst)
 		}
 		return true
 	})
-	w.check()
+	w.Check()
 }
 
 // Case 9: overflow is refused with the value unchanged, and amounts are exact.
 func TestCase9CounterOverflow(t *testing.T) {
-	w := newWorld(t, true, nil)
+	w := storetest.NewNode(t, true, nil)
 	ctx := context.Background()
 	views := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}
 	free := graph.CounterRef{Key: "any key {x}\x00\xff"}
 	for _, c := range []graph.CounterRef{views, free} {
 		incr := func(delta int64) graph.IncrResult {
 			t.Helper()
-			res, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: c, Delta: delta}}, "")
+			res, _, err := incrBy(ctx, w, []graph.Increment{{Counter: c, Delta: delta}}, "")
 			graphtest.Must(t, err)
 			return res[0]
 		}
@@ -475,20 +478,20 @@ func TestCase9CounterOverflow(t *testing.T) {
 		if r := incr(100); !errors.Is(r.Err, graph.ErrOverflow) || r.Changed {
 			t.Errorf("past the top: %+v", r)
 		}
-		if v := w.counter(c); v != 9_223_372_036_854_775_800 {
+		if v := w.Counter(c); v != 9_223_372_036_854_775_800 {
 			t.Errorf("value %d after a refused increment", v)
 		}
-		_, err := w.g.SetCounter(ctx, c, math.MinInt64, 0)
+		_, err := w.Store.SetCounter(ctx, c, math.MinInt64, 0)
 		graphtest.Must(t, err)
 		if r := incr(-1); !errors.Is(r.Err, graph.ErrOverflow) {
 			t.Errorf("past the bottom: %+v", r)
 		}
-		if v := w.counter(c); v != math.MinInt64 {
+		if v := w.Counter(c); v != math.MinInt64 {
 			t.Errorf("value %d", v)
 		}
 	}
-	w.reopen()
-	if v := w.counter(free); v != math.MinInt64 {
+	w.Reopen()
+	if v := w.Counter(free); v != math.MinInt64 {
 		t.Errorf("value %d after a restart", v)
 	}
 }
@@ -498,17 +501,17 @@ func TestDailyLikeLimit(t *testing.T) {
 	var passed atomic.Int64 // of the day, on all clocks
 	begun := time.Now()
 	now := func() time.Time { return begun.Add(time.Duration(passed.Load())) }
-	w := &world{
-		t: t, dir: t.TempDir(), mem: true, cfg: Config{Timeline: 77, PageKey: graphtest.PageKey, Now: now},
-		clock: func() (time.Time, time.Duration) { return now(), time.Duration(passed.Load()) },
+	w := &storetest.Node{
+		T: t, Dir: t.TempDir(), InMemory: true, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey, Now: now},
+		Clock: func() (time.Time, time.Duration) { return now(), time.Duration(passed.Load()) },
 	}
-	w.open()
-	defer w.close()
+	w.Open()
+	defer w.Close()
 	ctx := context.Background()
 	c := graph.CounterRef{Key: "likes today of user 42"}
 	end := begun.Add(24 * time.Hour).UnixMicro()
 	for i := range 8 {
-		res, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: c, Delta: 1, Max: 5, HasMax: true, ExpireAt: end}}, "")
+		res, _, err := incrBy(ctx, w, []graph.Increment{{Counter: c, Delta: 1, Max: 5, HasMax: true, ExpireAt: end}}, "")
 		graphtest.Must(t, err)
 		want := min(int64(i+1), 5)
 		if res[0].Value != want || res[0].Changed != (i < 5) {
@@ -516,7 +519,7 @@ func TestDailyLikeLimit(t *testing.T) {
 		}
 	}
 	passed.Store(int64(24*time.Hour + time.Second))
-	got, _, err := w.g.GetCounters(ctx, graph.ReadOptions{}, []graph.CounterRef{c})
+	got, _, err := w.Store.GetCounters(ctx, graph.ReadOptions{}, []graph.CounterRef{c})
 	graphtest.Must(t, err)
 	if got[0].Value != 0 || got[0].Exists {
 		t.Errorf("after the day: %+v", got[0])
@@ -524,28 +527,28 @@ func TestDailyLikeLimit(t *testing.T) {
 }
 
 func TestRequestIDsApplyOnce(t *testing.T) {
-	w := newWorld(t, false, nil)
+	w := storetest.NewNode(t, false, nil)
 	ctx := context.Background()
 	ins := []graph.Increment{
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 5},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 8}, Metric: 1}, Delta: 6},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 5},
 	}
-	first, _, err := w.g.IncrBy(ctx, ins, "req-1")
+	first, _, err := incrBy(ctx, w, ins, "req-1")
 	graphtest.Must(t, err)
 	for i := range 3 {
-		again, _, err := w.g.IncrBy(ctx, ins, "req-1")
+		again, _, err := incrBy(ctx, w, ins, "req-1")
 		graphtest.Must(t, err)
 		if fmt.Sprint(again) != fmt.Sprint(first) {
 			t.Errorf("retry %d: %v, want %v", i, again, first)
 		}
-		w.reopen()
+		w.Reopen()
 	}
-	if v := w.counter(ins[0].Counter); v != 10 {
+	if v := w.Counter(ins[0].Counter); v != 10 {
 		t.Errorf("value %d, want 10", v)
 	}
 	ins[0].Delta = 99
-	other, _, err := w.g.IncrBy(ctx, ins[:1], "req-1")
+	other, _, err := incrBy(ctx, w, ins[:1], "req-1")
 	graphtest.Must(t, err)
 	if !errors.Is(other[0].Err, graph.ErrRequestIDReused) {
 		t.Errorf("other arguments: %+v", other[0])
@@ -556,36 +559,36 @@ func TestRequestIDsApplyOnce(t *testing.T) {
 // has passed: the counter is there still, and so is the answer.
 func TestARequestIsKnownPastItsExpiry(t *testing.T) {
 	var ahead atomic.Int64
-	w := newWorld(t, true, func(c *Config) { c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	ctx, c, soon := context.Background(), graph.CounterRef{Key: "k"}, time.Now().Add(time.Hour).UnixMicro()
-	_, err := w.g.SetCounter(ctx, c, 10, 2*soon)
+	_, err := w.Store.SetCounter(ctx, c, 10, 2*soon)
 	graphtest.Must(t, err)
 	ins := []graph.Increment{{Counter: c, Delta: 1, ExpireAt: soon}}
 	for range 2 {
-		got, _, err := w.router().IncrBy(ctx, ins, "once")
+		got, _, err := w.Router().IncrBy(ctx, ins, "once")
 		graphtest.Must(t, err)
 		if got[0] != (graph.IncrResult{Value: 11, Changed: true}) {
 			t.Errorf("%+v", got[0])
 		}
 		ahead.Store(int64(2 * time.Hour))
 	}
-	if _, _, err := w.g.IncrBy(ctx, ins, ""); !errors.As(err, new(*graph.InvalidError)) {
+	if _, _, err := incrBy(ctx, w, ins, ""); !errors.As(err, new(*graph.InvalidError)) {
 		t.Errorf("without an id: %v", err)
 	}
 }
 
 func TestDerivedMetricsCannotBeWritten(t *testing.T) {
-	w := newWorld(t, true, nil)
+	w := storetest.NewNode(t, true, nil)
 	ctx := context.Background()
 	c := graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 7}, Metric: 1}
-	_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: c, Delta: 1}}, "")
+	_, _, err := incrBy(ctx, w, []graph.Increment{{Counter: c, Delta: 1}}, "")
 	if !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("incr: %v", err)
 	}
-	if _, err := w.g.SetCounter(ctx, c, 1, 0); !errors.Is(err, graph.ErrDerived) {
+	if _, err := w.Store.SetCounter(ctx, c, 1, 0); !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("set: %v", err)
 	}
-	if _, _, err := w.g.DeleteCounter(ctx, c); !errors.Is(err, graph.ErrDerived) {
+	if _, _, err := w.Store.DeleteCounter(ctx, c); !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("delete: %v", err)
 	}
 }
@@ -593,12 +596,12 @@ func TestDerivedMetricsCannotBeWritten(t *testing.T) {
 // An export is of one moment: of writes that followed each other, on any shards, it has the
 // first ones and none behind a gap.
 func TestExportIsOfOneMoment(t *testing.T) {
-	w := newWorld(t, true, nil)
+	w := storetest.NewNode(t, true, nil)
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {
 		for i := uint64(1); ctx.Err() == nil; i++ {
-			if _, _, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: i, Dst: 1, Time: 1}}, graph.WaitForward); err != nil {
+			if _, _, err := w.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: i, Dst: 1, Time: 1}}, graph.WaitForward); err != nil {
 				done <- err
 				return
 			}
@@ -607,7 +610,7 @@ func TestExportIsOfOneMoment(t *testing.T) {
 	}()
 	for name := range uint64(100) {
 		var n, last uint64
-		for _, e := range w.export(name, ExportQuery{Edges: 1}).Edges {
+		for _, e := range exportAll(w, name, snapshot.ExportQuery{Edges: 1}).Edges {
 			n, last = n+1, max(last, e.Src)
 		}
 		if n != last {

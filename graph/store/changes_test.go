@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -11,6 +11,9 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -22,18 +25,18 @@ type logReader struct {
 }
 
 // follow reads all shards to their ends, in steps of random size.
-func (f *logReader) follow(t *testing.T, w *world, rng *rand.Rand) {
+func (f *logReader) follow(t *testing.T, w *storetest.Node, rng *rand.Rand) {
 	t.Helper()
-	for id := range uint32(w.g.cfg.Shards) {
+	for id := range uint32(len(w.Store.Replicas.All())) {
 		for {
-			bounds, err := w.g.ChangeBounds(id)
+			bounds, err := w.Store.ChangeBounds(id)
 			graphtest.Must(t, err)
 			last := f.through[id]
-			f.through[id], err = w.g.ReadChanges(context.Background(), id, f.through[id], 1+rng.Intn(50), func(c *graph.Change) {
+			f.through[id], err = w.Store.ReadChanges(context.Background(), id, f.through[id], 1+rng.Intn(50), func(c *graph.Change) {
 				if c.Position <= last || c.Position > bounds.Last {
 					t.Fatalf("shard %d: change %d after %d, the log ends at %d", id, c.Position, last, bounds.Last)
 				}
-				if got := w.g.ShardOf(c.Slot()); got != id {
+				if got := w.Store.Meta().ShardOf(c.Slot()); got != id {
 					t.Fatalf("shard %d tells of a slot of shard %d", id, got)
 				}
 				last = c.Position
@@ -77,11 +80,11 @@ func (f *logReader) take(t *testing.T, c *graph.Change) {
 }
 
 // compare looks whether the logReader knows what the graph has.
-func (f *logReader) compare(t *testing.T, w *world) {
+func (f *logReader) compare(t *testing.T, w *storetest.Node) {
 	t.Helper()
 	ends := uint64(0)
 	for l, list := range f.lists {
-		want := w.list(graph.ListQuery{List: l, Order: graph.IDAscending, Window: graph.AllTime(), PageSize: graph.MaxPageSize})
+		want := w.List(graph.ListQuery{List: l, Order: graph.IDAscending, Window: graph.AllTime(), PageSize: graph.MaxPageSize})
 		got := make([]edgelist.Edge, 0, len(list))
 		for _, e := range list {
 			got = append(got, e)
@@ -92,11 +95,11 @@ func (f *logReader) compare(t *testing.T, w *world) {
 		}
 		ends += uint64(len(got))
 	}
-	if there := w.check().Edges; ends != there {
+	if there := w.Check().Edges; ends != there {
 		t.Errorf("%d ends of edges followed, there are %d", ends, there)
 	}
 	for c, v := range f.counters {
-		values, _, err := w.g.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
+		values, _, err := w.Store.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
 		graphtest.Must(t, err)
 		if !values[0].Exists || values[0].Value != v {
 			t.Errorf("counter %+v: followed %d, is %+v", c, v, values[0])
@@ -111,8 +114,8 @@ func TestTheChangeLogTellsTheState(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewSource(seed))
-			w := newWorld(t, true, func(c *Config) { c.Shards = 1 + 2*int(seed) })
-			types := []graph.EdgeType{w.edgeType("like"), w.edgeType("published")}
+			w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 + 2*int(seed) })
+			types := []graph.EdgeType{w.EdgeType("like"), w.EdgeType("published")}
 			f := &logReader{map[graph.ListKey]map[uint64]edgelist.Edge{}, map[graph.CounterRef]int64{}, map[uint32]uint64{}}
 			ctx := context.Background()
 			for step := range 60 {
@@ -120,27 +123,27 @@ func TestTheChangeLogTellsTheState(t *testing.T) {
 				for i := range batch {
 					batch[i] = graphtest.RandomMutation(rng, types)
 				}
-				w.mutate(batch...)
+				w.Mutate(batch...)
 				key := graph.CounterRef{Key: fmt.Sprintf("k%d", rng.Intn(5))}
 				switch rng.Intn(3) {
 				case 0:
-					_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: key, Delta: 3}, {Counter: key, Delta: -1}}, "")
+					_, _, err := incrBy(ctx, w, []graph.Increment{{Counter: key, Delta: 3}, {Counter: key, Delta: -1}}, "")
 					graphtest.Must(t, err)
 				case 1:
-					_, err := w.g.SetCounter(ctx, key, int64(step), 0)
+					_, err := w.Store.SetCounter(ctx, key, int64(step), 0)
 					graphtest.Must(t, err)
 				default:
-					_, _, err := w.g.DeleteCounter(ctx, key)
+					_, _, err := w.Store.DeleteCounter(ctx, key)
 					graphtest.Must(t, err)
 				}
 				if step%20 == 19 {
-					w.check()
-					eventually(t, "derived counters have come", func() bool {
-						return !slices.ContainsFunc(w.g.Status(), func(s ShardStatus) bool { return s.OutboxPending > 0 })
+					w.Check()
+					storetest.Eventually(t, "derived counters have come", func() bool {
+						return !slices.ContainsFunc(w.Store.Replicas.Status(), func(s replica.Status) bool { return s.OutboxPending > 0 })
 					})
 					f.follow(t, w, rng)
 					f.compare(t, w)
-					w.reopen()
+					w.Reopen()
 				}
 			}
 		})
@@ -149,20 +152,20 @@ func TestTheChangeLogTellsTheState(t *testing.T) {
 
 // A reader may go on within a log entry: who was told of a part of it is not told again.
 func TestTheChangeLogIsReadFromAnywhere(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
-	_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: graph.CounterRef{Key: "a"}, Delta: 1}, {Counter: graph.CounterRef{Key: "b"}, Delta: 1}, {Counter: graph.CounterRef{Key: "c"}, Delta: 1}}, "")
+	_, _, err := incrBy(ctx, w, []graph.Increment{{Counter: graph.CounterRef{Key: "a"}, Delta: 1}, {Counter: graph.CounterRef{Key: "b"}, Delta: 1}, {Counter: graph.CounterRef{Key: "c"}, Delta: 1}}, "")
 	graphtest.Must(t, err)
-	w.add(w.edgeType("like"), 1, 2, 3)
+	w.Add(w.EdgeType("like"), 1, 2, 3)
 	var all []uint64
-	end, err := w.g.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) { all = append(all, c.Position) })
+	end, err := w.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) { all = append(all, c.Position) })
 	graphtest.Must(t, err)
 	if len(all) != 5 {
 		t.Fatalf("changes at %d, want 5", all)
 	}
 	for past := uint64(0); past <= end; past++ {
 		var got []uint64
-		_, err := w.g.ReadChanges(ctx, 0, past, 100, func(c *graph.Change) { got = append(got, c.Position) })
+		_, err := w.Store.ReadChanges(ctx, 0, past, 100, func(c *graph.Change) { got = append(got, c.Position) })
 		graphtest.Must(t, err)
 		want := slices.DeleteFunc(slices.Clone(all), func(p uint64) bool { return p <= past })
 		if !slices.Equal(got, want) {
@@ -173,20 +176,20 @@ func TestTheChangeLogIsReadFromAnywhere(t *testing.T) {
 
 // A counter that expires is told as such: no change tells that its time has come.
 func TestTheChangeLogTellsOfExpiries(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
 	a, b := graph.CounterRef{Key: "a"}, graph.CounterRef{Key: "b"}
-	far := w.g.NowMicros() + 3_600_000_000
-	_, _, err := w.g.IncrBy(ctx, []graph.Increment{{Counter: a, Delta: 1, ExpireAt: far}, {Counter: b, Delta: 1}}, "")
+	far := w.Store.Meta().NowMicros() + 3_600_000_000
+	_, _, err := incrBy(ctx, w, []graph.Increment{{Counter: a, Delta: 1, ExpireAt: far}, {Counter: b, Delta: 1}}, "")
 	graphtest.Must(t, err)
-	_, _, err = w.g.IncrBy(ctx, []graph.Increment{{Counter: a, Delta: 1}}, "") // keeps its expiry
+	_, _, err = incrBy(ctx, w, []graph.Increment{{Counter: a, Delta: 1}}, "") // keeps its expiry
 	graphtest.Must(t, err)
-	_, err = w.g.SetCounter(ctx, a, 9, 0) // has none any more
+	_, err = w.Store.SetCounter(ctx, a, 9, 0) // has none any more
 	graphtest.Must(t, err)
-	_, _, err = w.g.DeleteCounter(ctx, b)
+	_, _, err = w.Store.DeleteCounter(ctx, b)
 	graphtest.Must(t, err)
 	var got []string
-	_, err = w.g.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
+	_, err = w.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
 		got = append(got, fmt.Sprintf("%s=%d expires:%v gone:%v", c.Counter.Key, c.Value, c.Expires, c.Deleted))
 	})
 	graphtest.Must(t, err)
@@ -197,9 +200,9 @@ func TestTheChangeLogTellsOfExpiries(t *testing.T) {
 }
 
 func TestATrimmedChangeLogSaysSo(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 10} })
-	eventually(t, "the shard has its bounds", func() bool {
-		v, err := w.g.viewOf(0)
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 10} })
+	storetest.Eventually(t, "the shard has its bounds", func() bool {
+		v, err := w.Store.Replicas.View(0)
 		graphtest.Must(t, err)
 		defer v.Release()
 		return v.Retention.Marks != nil
@@ -209,19 +212,19 @@ func TestATrimmedChangeLogSaysSo(t *testing.T) {
 		for j := range 1000 {
 			batch = append(batch, graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint(j)}, Delta: 1})
 		}
-		_, _, err := w.g.IncrBy(context.Background(), batch, "")
+		_, _, err := incrBy(context.Background(), w, batch, "")
 		graphtest.Must(t, err)
 	}
-	bounds, err := w.g.ChangeBounds(0)
+	bounds, err := w.Store.ChangeBounds(0)
 	graphtest.Must(t, err)
 	if bounds.Floor == 0 || bounds.Last < bounds.Floor+10 {
 		t.Fatalf("bounds %+v", bounds)
 	}
-	if _, err := w.g.ReadChanges(context.Background(), 0, bounds.Floor-1, 10, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
+	if _, err := w.Store.ReadChanges(context.Background(), 0, bounds.Floor-1, 10, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
 		t.Errorf("changes before the floor: %v", err)
 	}
 	n := 0
-	through, err := w.g.ReadChanges(context.Background(), 0, bounds.Floor, 1<<30, func(c *graph.Change) {
+	through, err := w.Store.ReadChanges(context.Background(), 0, bounds.Floor, 1<<30, func(c *graph.Change) {
 		n++
 		if c.Position <= bounds.Floor {
 			t.Errorf("change %d lies below the floor", c.Position)
@@ -231,7 +234,7 @@ func TestATrimmedChangeLogSaysSo(t *testing.T) {
 	if through != bounds.Last || n == 0 {
 		t.Errorf("%d changes, through %d, want %d", n, through, bounds.Last)
 	}
-	if again, err := w.g.ReadChanges(context.Background(), 0, through, 10, func(*graph.Change) { t.Error("told") }); err != nil || again != through {
+	if again, err := w.Store.ReadChanges(context.Background(), 0, through, 10, func(*graph.Change) { t.Error("told") }); err != nil || again != through {
 		t.Errorf("at the end: %d, %v", again, err)
 	}
 }
@@ -239,15 +242,15 @@ func TestATrimmedChangeLogSaysSo(t *testing.T) {
 // The number of a shard comes from another node, or from a caller: no number is too large
 // to be answered.
 func TestAShardOfAnyNumberIsRefused(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards = 1 })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := t.Context()
 	for _, id := range []uint32{1, graph.MaxShards - 1, graph.MaxShards, 1<<32 - 1} {
-		_, changes := w.g.ReadChanges(ctx, id, 0, 1, func(*graph.Change) {})
-		_, bounds := w.g.ChangeBounds(id)
-		_, digest := NewChecker(w.g).Checksum(ctx, id, 1)
-		_, sums := NewChecker(w.g).SumEdges(ctx, id, 1)
-		_, ends := NewChecker(w.g).ObserveEdges(ctx, id, 1, nil)
-		_, point := w.g.SplitPoint(id)
+		_, changes := w.Store.ReadChanges(ctx, id, 0, 1, func(*graph.Change) {})
+		_, bounds := w.Store.ChangeBounds(id)
+		_, digest := w.Store.Checker.Checksum(ctx, id, 1)
+		_, sums := w.Store.Checker.SumEdges(ctx, id, 1)
+		_, ends := w.Store.Checker.ObserveEdges(ctx, id, 1, nil)
+		_, point := w.Store.Replicas.SplitPoint(id)
 		for call, err := range map[string]error{"changes": changes, "bounds": bounds, "digest": digest, "sums": sums, "ends": ends, "split point": point} {
 			if !errors.Is(err, kv.ErrNotLeader) {
 				t.Errorf("%s of shard %d: %v", call, id, err)

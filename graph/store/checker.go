@@ -4,37 +4,35 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/replica"
 )
 
-// NewChecker returns a checker for the replicas of s.
-func NewChecker(s *Store) *check.Checker { return check.New(checkHost{s}, s.Meta()) }
+// checkHost implements check.Host, so that package check does not depend on Raft.
+type checkHost struct {
+	replicas  *replica.Set
+	transport *replica.Transport
+}
 
-// checkHost adapts a Store to check.Host.
-type checkHost struct{ store *Store }
-
-func (h checkHost) adapt(mb *member) *check.Replica {
-	return &check.Replica{
-		Views: mb.views, Outbox: mb.outbox, Acquire: mb.serving,
-		Fail: func(err error) bool { return h.store.damaged(mb, err) },
-	}
+func toCheckReplica(r *replica.Replica) *check.Replica {
+	return &check.Replica{Views: r.Views, Outbox: r.Outbox, Acquire: r.AcquireForScan, Fail: r.StopIfCorrupt}
 }
 
 func (h checkHost) Replicas() (all []*check.Replica) {
-	for _, mb := range h.store.replicas() {
-		all = append(all, h.adapt(mb))
+	for _, r := range h.replicas.All() {
+		all = append(all, toCheckReplica(r))
 	}
 	return all
 }
 
 func (h checkHost) Replica(id uint32) (*check.Replica, error) {
-	mb, err := h.store.memberAt(id)
+	r, err := h.replicas.Lookup(id)
 	if err != nil {
 		return nil, err
 	}
-	return h.adapt(mb), nil
+	return toCheckReplica(r), nil
 }
 
 func (h checkHost) Execute(ctx context.Context, id uint32, cmd []byte) error {
-	_, err := h.store.askShard(ctx, id, cmd)
+	_, err := h.transport.Execute(ctx, id, cmd)
 	return err
 }

@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
@@ -48,7 +50,7 @@ func (j *journal) copy() *journal {
 }
 
 // write runs adds, deletes and increments of its own pairs until ctx ends.
-func (j *journal) write(ctx context.Context, w *world, writer uint64, rng *rand.Rand) {
+func (j *journal) write(ctx context.Context, w *storetest.Node, writer uint64, rng *rand.Rand) {
 	for ctx.Err() == nil {
 		k := [2]uint64{writer*100 + uint64(rng.Intn(40)) + 1, uint64(rng.Intn(30)) + 1}
 		add := rng.Intn(3) > 0
@@ -61,8 +63,8 @@ func (j *journal) write(ctx context.Context, w *world, writer uint64, rng *rand.
 		j.begun[k]++
 		j.tried++
 		j.mu.Unlock()
-		res, _, err := w.g.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: k[0], Dst: k[1]}}, graph.WaitBoth)
-		inc, _, err2 := w.g.IncrBy(context.Background(), []graph.Increment{{Counter: graph.CounterRef{Key: "n"}, Delta: 1}}, "")
+		res, _, err := w.Store.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: k[0], Dst: k[1]}}, graph.WaitBoth)
+		inc, _, err2 := incrBy(context.Background(), w, []graph.Increment{{Counter: graph.CounterRef{Key: "n"}, Delta: 1}}, "")
 		j.mu.Lock()
 		if err == nil && res[0].Err == nil {
 			j.acked[k] = add
@@ -76,7 +78,7 @@ func (j *journal) write(ctx context.Context, w *world, writer uint64, rng *rand.
 }
 
 // start lets writers run until stop is called.
-func (j *journal) start(w *world, seed int64) (stop func()) {
+func (j *journal) start(w *storetest.Node, seed int64) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	for i := range uint64(6) {
@@ -90,21 +92,21 @@ func (j *journal) start(w *world, seed int64) (stop func()) {
 
 // verify compares a graph that came up after a crash with what was
 // acknowledged before it (P2).
-func (j *journal) verify(t *testing.T, w *world) {
+func (j *journal) verify(t *testing.T, w *storetest.Node) {
 	t.Helper()
 	for k, want := range j.acked {
 		if j.flying[k] {
 			continue // an operation was under way: either state is right
 		}
-		if got := w.has(1, k[0], k[1]); got != want {
+		if got := w.Has(1, k[0], k[1]); got != want {
 			t.Fatalf("edge %v: %v, acknowledged was %v", k, got, want)
 		}
 	}
-	if n := w.counter(graph.CounterRef{Key: "n"}); n < j.counted || n > j.tried {
+	if n := w.Counter(graph.CounterRef{Key: "n"}); n < j.counted || n > j.tried {
 		t.Fatalf("counter %d, acknowledged %d, tried %d", n, j.counted, j.tried)
 	}
-	settleAll(t, w)
-	w.check()
+	waitForDeliveries(t, w)
+	w.Check()
 }
 
 // TestCrashesLoseNothingAcknowledged takes images of the disk under load, as loss of
@@ -116,8 +118,8 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 		images = 200
 	}
 	fs := pebblekv.NewCrashFS()
-	w := &world{t: t, dir: t.TempDir(), fs: fs, cfg: Config{Timeline: 77, PageKey: graphtest.PageKey}}
-	w.open()
+	w := &storetest.Node{T: t, Dir: t.TempDir(), FS: fs, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey}}
+	w.Open()
 	j := newJournal()
 	rng := rand.New(rand.NewSource(9))
 	for i := range images {
@@ -136,14 +138,14 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 		before.tried = after.tried
 		stop()
 		t.Run(fmt.Sprintf("image=%d/keep=%d%%", i, keep), func(t *testing.T) {
-			c := &world{t: t, dir: t.TempDir(), storeDir: w.dir, fs: image, cfg: w.cfg}
-			copyFile(t, filepath.Join(w.dir, "raft.db"), filepath.Join(c.dir, "raft.db"))
-			c.open()
-			defer c.close()
+			c := &storetest.Node{T: t, Dir: t.TempDir(), StoreDir: w.Dir, FS: image, Config: w.Config}
+			copyFile(t, filepath.Join(w.Dir, "raft.db"), filepath.Join(c.Dir, "raft.db"))
+			c.Open()
+			defer c.Close()
 			before.verify(t, c)
 		})
 	}
-	w.close()
+	w.Close()
 }
 
 func copyFile(t *testing.T, from, to string) {

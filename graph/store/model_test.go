@@ -1,32 +1,31 @@
-package store
+package store_test
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"math/rand"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
 // variants are configurations under which the same operations must give the same
 // answers.
-func variants() map[string]func(*Config) {
+func variants() map[string]func(*store.Config) {
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
-	return map[string]func(*Config){
+	return map[string]func(*store.Config){
 		"default":          nil,
-		"one shard":        func(c *Config) { c.Shards = 1 },
-		"seven shards":     func(c *Config) { c.Shards = 7; c.Lists = small },
-		"small pages":      func(c *Config) { c.Lists = small },
-		"cache of nothing": func(c *Config) { c.CacheBytes = 1; c.Lists = small },
-		"short change log": func(c *Config) { c.Retention = graph.Retention{Entries: 10} },
+		"one shard":        func(c *store.Config) { c.Shards = 1 },
+		"seven shards":     func(c *store.Config) { c.Shards = 7; c.Lists = small },
+		"small pages":      func(c *store.Config) { c.Lists = small },
+		"cache of nothing": func(c *store.Config) { c.CacheBytes = 1; c.Lists = small },
+		"short change log": func(c *store.Config) { c.Retention = graph.Retention{Entries: 10} },
 	}
 }
 
@@ -39,19 +38,19 @@ func TestGraphAnswersLikeTheModel(t *testing.T) {
 		for _, mem := range engines {
 			t.Run(fmt.Sprintf("%s/mem=%v", name, mem), func(t *testing.T) {
 				t.Parallel()
-				runModel(t, newWorld(t, mem, change), 1)
+				runModel(t, storetest.NewNode(t, mem, change), 1)
 			})
 		}
 	}
 }
 
-func runModel(t *testing.T, w *world, seed int64) {
+func runModel(t *testing.T, w *storetest.Node, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	t.Logf("seed %d", seed)
 	m := graphtest.Model{}
-	types := []graph.EdgeType{w.edgeType("like"), w.edgeType("follow"), w.edgeType("published")}
+	types := []graph.EdgeType{w.EdgeType("like"), w.EdgeType("follow"), w.EdgeType("published")}
 	steps := 120
-	if graphtest.RaceEnabled && !w.mem {
+	if graphtest.RaceEnabled && !w.InMemory {
 		steps = 40
 	}
 	for step := range steps {
@@ -63,7 +62,7 @@ func runModel(t *testing.T, w *world, seed int64) {
 		for i, mu := range batch {
 			want[i] = m.Apply(mu)
 		}
-		got := w.mutate(slices.Clone(batch)...)
+		got := w.Mutate(slices.Clone(batch)...)
 		for i := range batch {
 			if got[i].Outcome != want[i] {
 				t.Fatalf("step %d, mutation %d %+v: %v, want %v", step, i, batch[i], got[i].Outcome, want[i])
@@ -71,25 +70,25 @@ func runModel(t *testing.T, w *world, seed int64) {
 		}
 		compareReads(t, w, m, rng, types)
 		if step%40 == 39 {
-			w.check()
-			w.reopen()
+			w.Check()
+			w.Reopen()
 		}
 	}
 	compareDerived(t, w, m)
-	w.check()
+	w.Check()
 }
 
-func compareReads(t *testing.T, w *world, m graphtest.Model, rng *rand.Rand, types []graph.EdgeType) {
+func compareReads(t *testing.T, w *storetest.Node, m graphtest.Model, rng *rand.Rand, types []graph.EdgeType) {
 	t.Helper()
 	for range 6 {
 		l := graph.ListKey{Type: types[rng.Intn(len(types))], Dir: graph.Direction(rng.Intn(2))}
-		def, _ := w.g.Schema().EdgeTypeByID(l.Type)
+		def, _ := w.Store.Meta().Schema().EdgeTypeByID(l.Type)
 		l.Vertex = graph.Vertex{Type: def.From, ID: uint64(1 + rng.Intn(30))}
 		if l.Dir == graph.In {
 			l.Vertex.Type = def.To
 		}
 		want := m.List(l)
-		if got := w.count(l, graph.AllTime()); got != uint64(len(want)) {
+		if got := w.Count(l, graph.AllTime()); got != uint64(len(want)) {
 			t.Fatalf("count %v: %d, want %d", l, got, len(want))
 		}
 		win := graph.Window{Since: int64(rng.Intn(50)), Until: int64(rng.Intn(60))}
@@ -97,18 +96,18 @@ func compareReads(t *testing.T, w *world, m graphtest.Model, rng *rand.Rand, typ
 			win.Since, win.Until = win.Until, win.Since
 		}
 		inside := slices.DeleteFunc(slices.Clone(want), func(e edgelist.Edge) bool { return e.Time < win.Since || e.Time >= win.Until })
-		if got := w.count(l, win); got != uint64(len(inside)) {
+		if got := w.Count(l, win); got != uint64(len(inside)) {
 			t.Fatalf("count %v in %v: %d, want %d", l, win, got, len(inside))
 		}
 		compareListings(t, w, l, want, inside, win, rng)
 		src, dst := uint64(1+rng.Intn(30)), uint64(1+rng.Intn(12))
-		if _, ok := m[graphtest.EdgeKey{Type: l.Type, Src: src, Dst: dst}]; ok != w.has(l.Type, src, dst) {
+		if _, ok := m[graphtest.EdgeKey{Type: l.Type, Src: src, Dst: dst}]; ok != w.Has(l.Type, src, dst) {
 			t.Fatalf("has %d %d %d: want %v", l.Type, src, dst, ok)
 		}
 	}
 }
 
-func compareListings(t *testing.T, w *world, l graph.ListKey, want, inside []edgelist.Edge, win graph.Window, rng *rand.Rand) {
+func compareListings(t *testing.T, w *storetest.Node, l graph.ListKey, want, inside []edgelist.Edge, win graph.Window, rng *rand.Rand) {
 	t.Helper()
 	size := 1 + rng.Intn(9)
 	same := func(what string, got, want []edgelist.Edge) {
@@ -118,61 +117,47 @@ func compareListings(t *testing.T, w *world, l graph.ListKey, want, inside []edg
 		}
 	}
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: size, Window: graph.AllTime()}
-	same("oldest first", w.list(q), want)
+	same("oldest first", w.List(q), want)
 	newest := slices.Clone(want)
 	slices.Reverse(newest)
 	q.Order = graph.NewestFirst
-	same("newest first", w.list(q), newest)
+	same("newest first", w.List(q), newest)
 	skip := rng.Intn(len(want) + 2)
 	q.Skip = uint64(skip)
-	same("newest first with skip", w.list(q), newest[min(skip, len(newest)):])
+	same("newest first with skip", w.List(q), newest[min(skip, len(newest)):])
 	q = graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: size, Window: win}
-	same("window", w.list(q), inside)
+	same("window", w.List(q), inside)
 	byID := slices.Clone(want)
 	slices.SortFunc(byID, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
-	same("by id", w.list(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
+	same("by id", w.List(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
 	slices.Reverse(byID)
-	same("by id, descending", w.list(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)
+	same("by id, descending", w.List(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)
 }
 
 // compareDerived recomputes likes_received of every user.
-func compareDerived(t *testing.T, w *world, m graphtest.Model) {
+func compareDerived(t *testing.T, w *storetest.Node, m graphtest.Model) {
 	t.Helper()
-	settleAll(t, w)
-	user, _ := w.g.Schema().VertexType("user")
-	metric, _ := w.g.Schema().Metric(user, "likes_received")
+	waitForDeliveries(t, w)
+	user, _ := w.Store.Meta().Schema().VertexType("user")
+	metric, _ := w.Store.Meta().Schema().Metric(user, "likes_received")
 	for id := uint64(1); id <= 30; id++ {
 		var want int64
 		for k := range m {
-			if k.Type != w.edgeType("published") || k.Src != id {
+			if k.Type != w.EdgeType("published") || k.Src != id {
 				continue
 			}
-			want += int64(len(m.List(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: k.Dst}, Type: w.edgeType("like"), Dir: graph.In})))
+			want += int64(len(m.List(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: k.Dst}, Type: w.EdgeType("like"), Dir: graph.In})))
 		}
-		if got := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: user, ID: id}, Metric: metric.ID}); got != want {
+		if got := w.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: user, ID: id}, Metric: metric.ID}); got != want {
 			t.Fatalf("likes_received of user %d: %d, want %d", id, got, want)
 		}
 	}
 }
 
-// settleAll waits until no outbox holds anything.
-func settleAll(t *testing.T, w *world) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	for range 2 { // deliveries give rise to others once
-		for from := range w.g.cfg.Shards {
-			for to := range w.g.cfg.Shards {
-				graphtest.Must(t, w.g.settle(ctx, uint32(from), uint32(to)))
-			}
-		}
-	}
-}
-
 func TestWindowsAtTheEdgesOfTime(t *testing.T) {
-	w := newWorld(t, true, nil)
-	like := w.edgeType("like")
-	w.add(like, 1, 2, 5)
+	w := storetest.NewNode(t, true, nil)
+	like := w.EdgeType("like")
+	w.Add(like, 1, 2, 5)
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}
 	for _, c := range []struct {
 		win  graph.Window
@@ -181,28 +166,12 @@ func TestWindowsAtTheEdgesOfTime(t *testing.T) {
 		{graph.Window{Since: 0, Until: 0}, 0}, {graph.Window{Since: 5, Until: 5}, 0}, {graph.Window{Since: 5, Until: 6}, 1}, {graph.Window{Since: 0, Until: 5}, 0},
 		{graph.Window{Since: math.MinInt64, Until: 6}, 1}, {graph.Window{Since: 5, Until: math.MaxInt64}, 1}, {graph.AllTime(), 1},
 	} {
-		if got := w.count(l, c.win); got != c.want {
+		if got := w.Count(l, c.win); got != c.want {
 			t.Errorf("count in %v: %d, want %d", c.win, got, c.want)
 		}
-		got := w.list(graph.ListQuery{List: l, Window: c.win})
+		got := w.List(graph.ListQuery{List: l, Window: c.win})
 		if uint64(len(got)) != c.want {
 			t.Errorf("list in %v: %d edges, want %d", c.win, len(got), c.want)
 		}
 	}
-}
-
-// settle waits until everything that shard from has sent to shard to is applied.
-func (g *Store) settle(ctx context.Context, from, to uint32) error {
-	if from == to {
-		return nil
-	}
-	snd := g.sender(from, to)
-	if snd == nil {
-		return nil
-	}
-	streams, err := codec.ReadStreams(g.cfg.Store, from)
-	if err != nil {
-		return err
-	}
-	return snd.WaitAcked(ctx, streams[to].Last, math.MaxUint64)
 }

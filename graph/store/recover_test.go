@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -10,6 +10,9 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -26,38 +29,38 @@ func inShard(t graph.VertexType, shard uint32, n int) uint64 {
 
 // losing is a graph of two shards where shard 0 has sent records to shard 1, acknowledged
 // and trimmed; then the stores are changed as if a shard had lost the end of its log.
-func losing(t *testing.T, change func(w *world, cursor uint64) (key, row []byte)) *world {
-	w := newWorld(t, true, func(c *Config) { c.Shards = 2 })
-	like := w.edgeType("like")
+func losing(t *testing.T, change func(w *storetest.Node, cursor uint64) (key, row []byte)) *storetest.Node {
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
+	like := w.EdgeType("like")
 	for i := range 20 {
-		w.add(like, inShard(1, 0, i+1), inShard(2, 1, 1), int64(i+1))
+		w.Add(like, inShard(1, 0, i+1), inShard(2, 1, 1), int64(i+1))
 	}
 	var cursor uint64
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		cursor = w.streamRow(1, codec.LocalStreamIn, 0)
-		if trimmed := w.streamRow(0, codec.LocalStreamOut, 1); trimmed == cursor {
+		cursor = streamPosition(w, 1, codec.LocalStreamIn, 0)
+		if trimmed := streamPosition(w, 0, codec.LocalStreamOut, 1); trimmed == cursor {
 			break
 		}
 		if time.Now().After(end) {
 			t.Fatal("the stream is not trimmed")
 		}
 	}
-	w.close()
+	w.Close()
 	key, row := change(w, cursor)
-	b := w.state.NewBatch()
+	b := w.State.NewBatch()
 	defer b.Close()
 	graphtest.Must(t, errors.Join(b.Set(key, row), b.Commit(kv.Sync)))
-	w.open()
+	w.Open()
 	return w
 }
 
-func (w *world) streamRow(shard uint32, family byte, peer uint32) (pos uint64) {
-	w.t.Helper()
-	row, err := w.state.Get(nil, codec.StreamKey(nil, shard, family, peer))
+func streamPosition(w *storetest.Node, shard uint32, family byte, peer uint32) (pos uint64) {
+	w.T.Helper()
+	row, err := w.State.Get(nil, codec.StreamKey(nil, shard, family, peer))
 	if errors.Is(err, kv.ErrNotFound) {
 		return 1<<64 - 1
 	}
-	graphtest.Must(w.t, err)
+	graphtest.Must(w.T, err)
 	var s codec.Stream
 	if family == codec.LocalStreamIn {
 		err = s.DecodeIncoming(row)
@@ -65,16 +68,16 @@ func (w *world) streamRow(shard uint32, family byte, peer uint32) (pos uint64) {
 		err = s.DecodeOutgoing(row)
 	}
 	pos = max(s.Cursor, s.Trimmed)
-	graphtest.Must(w.t, err)
+	graphtest.Must(w.T, err)
 	return pos
 }
 
-func (w *world) recover(shard uint32) {
-	w.t.Helper()
-	g, err := w.g.Group(shard)
-	graphtest.Must(w.t, err)
-	_, err = g.Propose(context.Background(), RecoverCommand())
-	graphtest.Must(w.t, err)
+func recoverShard(w *storetest.Node, shard uint32) {
+	w.T.Helper()
+	g, err := w.Store.Replicas.Group(shard)
+	graphtest.Must(w.T, err)
+	_, err = g.Propose(context.Background(), replica.RecoverCommand())
+	graphtest.Must(w.T, err)
 }
 
 // standstill is how long an edge is waited for that must not come.
@@ -82,44 +85,44 @@ const standstill = 3 * time.Second
 
 // tryAdd adds an edge from shard 0 to shard 1, and reports whether both ends have it in
 // time.
-func (w *world) tryAdd(n int, within time.Duration) bool {
-	w.t.Helper()
+func tryAdd(w *storetest.Node, n int, within time.Duration) bool {
+	w.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	m := graph.Mutation{Op: graph.OpAdd, Type: w.edgeType("like"), Src: inShard(1, 0, n), Dst: inShard(2, 1, 2), Time: int64(n)}
-	res, _, err := w.g.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
+	m := graph.Mutation{Op: graph.OpAdd, Type: w.EdgeType("like"), Src: inShard(1, 0, n), Dst: inShard(2, 1, 2), Time: int64(n)}
+	res, _, err := w.Store.Mutate(ctx, []graph.Mutation{m}, graph.WaitBoth)
 	if err != nil || res[0].Err != nil {
-		w.t.Logf("edge %d: %v %+v", n, err, res)
+		w.T.Logf("edge %d: %v %+v", n, err, res)
 		return false
 	}
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: m.Dst}, Type: m.Type, Dir: graph.In}
-	for _, e := range w.list(graph.ListQuery{List: l, PageSize: 100, Window: graph.AllTime()}) {
+	for _, e := range w.List(graph.ListQuery{List: l, PageSize: 100, Window: graph.AllTime()}) {
 		if e.Peer == m.Src {
 			return true
 		}
 	}
-	w.t.Logf("edge %d: acknowledged, and not there", n)
+	w.T.Logf("edge %d: acknowledged, and not there", n)
 	return false
 }
 
 // RULES 17, B3: a receiver that was recovered lacks what its sender has trimmed. The
 // stream goes on behind the gap; before it, nothing comes through.
 func TestRule17_ARecoveredReceiverIsSentWhatComesNext(t *testing.T) {
-	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
+	w := losing(t, func(w *storetest.Node, cursor uint64) (key, row []byte) {
 
 		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor - 5}).EncodeIncoming()
 	})
-	if w.tryAdd(30, standstill) {
+	if tryAdd(w, 30, standstill) {
 		t.Fatal("a gap in a stream was passed over without a recovery")
 	}
-	w.recover(1)
+	recoverShard(w, 1)
 	for n := range 5 {
-		if !w.tryAdd(31+n, time.Minute) {
+		if !tryAdd(w, 31+n, time.Minute) {
 			t.Fatal("the stream stands still")
 		}
 	}
-	w.reopen()
-	if !w.tryAdd(40, time.Minute) {
+	w.Reopen()
+	if !tryAdd(w, 40, time.Minute) {
 		t.Error("after a restart")
 	}
 }
@@ -127,18 +130,18 @@ func TestRule17_ARecoveredReceiverIsSentWhatComesNext(t *testing.T) {
 // RULES 17: a sender that was recovered has forgotten records that its receiver has
 // applied. New ones do not get their numbers, or they would be dropped silently.
 func TestRule17_ARecoveredSenderGivesNoNumberTwice(t *testing.T) {
-	forgotten := func(w *world, cursor uint64) (key, row []byte) {
+	forgotten := func(w *storetest.Node, cursor uint64) (key, row []byte) {
 
 		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor + 500}).EncodeIncoming()
 	}
 	w := losing(t, forgotten)
-	if w.tryAdd(30, standstill) {
+	if tryAdd(w, 30, standstill) {
 		t.Fatal("the schedule does not happen: what was given a number twice arrived")
 	}
 	w = losing(t, forgotten)
-	w.recover(0)
+	recoverShard(w, 0)
 	for n := range 5 {
-		if !w.tryAdd(31+n, time.Minute) {
+		if !tryAdd(w, 31+n, time.Minute) {
 			t.Fatal("a new record was dropped")
 		}
 	}
@@ -147,27 +150,27 @@ func TestRule17_ARecoveredSenderGivesNoNumberTwice(t *testing.T) {
 // RULES 24, B7: a delivery that needs a newer schema than its receiver has is refused
 // before it comes into the log, and comes through once the receiver has it.
 func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards = 2 })
-	w.add(w.edgeType("like"), inShard(1, 0, 1), inShard(2, 1, 1), 1)
-	g, err := w.g.Group(1)
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
+	w.Add(w.EdgeType("like"), inShard(1, 0, 1), inShard(2, 1, 1), 1)
+	g, err := w.Store.Replicas.Group(1)
 	graphtest.Must(t, err)
 	before := g.Status().Applied
-	d := codec.Delivery{From: 0, After: 1 << 30, SchemaVersion: w.g.Schema().Version + 1}
-	if _, err := w.g.Deliver(context.Background(), 1, d.Encode()); err == nil || !strings.Contains(err.Error(), "of the schema yet") {
+	d := codec.Delivery{From: 0, After: 1 << 30, SchemaVersion: w.Store.Meta().Schema().Version + 1}
+	if _, err := w.Store.Transport.Deliver(context.Background(), 1, d.Encode()); err == nil || !strings.Contains(err.Error(), "of the schema yet") {
 		t.Errorf("%v", err)
 	}
-	if _, _, err := w.g.Send(context.Background(), 1, d.Encode()); err == nil {
+	if _, _, err := w.Store.Transport.Send(context.Background(), 1, d.Encode()); err == nil {
 		t.Error("it was proposed on the same node")
 	}
 	if now := g.Status().Applied; now != before {
 		t.Errorf("%d entries came into the log", now-before)
 	}
 	d.SchemaVersion--
-	if _, err := w.g.Deliver(context.Background(), 1, d.Encode()); err != nil {
+	if _, err := w.Store.Transport.Deliver(context.Background(), 1, d.Encode()); err != nil {
 		t.Errorf("the schema is there: %v", err)
 	}
 	var moved *graph.MovedError
-	if _, err := w.g.Deliver(context.Background(), 9, d.Encode()); !errors.As(err, &moved) { // that says who leads
+	if _, err := w.Store.Transport.Deliver(context.Background(), 9, d.Encode()); !errors.As(err, &moved) { // that says who leads
 		t.Errorf("to a shard that is not led here: %v", err)
 	}
 }
@@ -175,14 +178,14 @@ func TestRule24_ADeliveryWaitsForTheSchemaOfItsReceiver(t *testing.T) {
 // Repairs wait until every stream has arrived, so an idle stream must catch up as well.
 func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 	var want uint64
-	w := losing(t, func(w *world, cursor uint64) (key, row []byte) {
+	w := losing(t, func(w *storetest.Node, cursor uint64) (key, row []byte) {
 		want = cursor
 
 		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor - 5}).EncodeIncoming()
 	})
-	w.recover(1)
+	recoverShard(w, 1)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		got := w.streamRow(1, codec.LocalStreamIn, 0)
+		got := streamPosition(w, 1, codec.LocalStreamIn, 0)
 		if got == want {
 			return
 		}

@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -8,7 +8,11 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/snapshot"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/graph/watch"
 )
 
@@ -16,28 +20,26 @@ import (
 // no state to go back to.
 func TestACutIsOfOneSchemaAndTimeline(t *testing.T) {
 	all := []graph.ShardDescriptor{{Last: graphtest.HalfSlot - 1}, {First: graphtest.HalfSlot, Last: graph.NumSlots - 1, Shard: 1}}
-	cut := func(other Frozen) error {
+	cut := func(other snapshot.Info) error {
 		other.Owners = all
-		return CheckCut(map[uint32]Frozen{0: {Owners: all, Schema: 2, Timeline: 7}, 1: other})
+		return snapshot.CheckCut(map[uint32]snapshot.Info{0: {Owners: all, Schema: 2, Timeline: 7}, 1: other})
 	}
-	graphtest.Must(t, cut(Frozen{Schema: 2, Timeline: 7}))
-	if cut(Frozen{Schema: 3, Timeline: 7}) == nil || cut(Frozen{Schema: 2, Timeline: 8}) == nil {
+	graphtest.Must(t, cut(snapshot.Info{Schema: 2, Timeline: 7}))
+	if cut(snapshot.Info{Schema: 3, Timeline: 7}) == nil || cut(snapshot.Info{Schema: 2, Timeline: 8}) == nil {
 		t.Error("they are taken to fit together")
 	}
 }
 
 // Reading a backup may be broken off at any time, also while much is delivered.
 func TestSettlingIsBrokenOff(t *testing.T) {
-	w := newWorld(t, true, nil)
+	w := storetest.NewNode(t, true, nil)
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 2000; n++ {
-		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: w.edgeType("like"), Src: n, Dst: 3 * n, Time: 5})
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: w.EdgeType("like"), Src: n, Dst: 3 * n, Time: 5})
 	}
-	graphtest.Must(t, w.g.PauseWrites(context.Background(), 1, maxRest))
-	late := newWrite(w.g, w.g.Schema(), ms, graph.WaitForward) // past the admission, which rests, too
-	late.propose(t.Context())
-	late.collect(context.Background())
-	saved := w.save(1)
+	graphtest.Must(t, w.Store.Snapshots.PauseWrites(context.Background(), 1, replica.MaxPause))
+	w.Store.MutateWithoutAdmission(t.Context(), ms) // The barrier keeps the inverse edges in the outboxes.
+	saved := takeBackup(w, 1)
 	for try := range 20 {
 		a := loadArchive(t, saved)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(try)*time.Millisecond/2)
@@ -51,23 +53,23 @@ func TestSettlingIsBrokenOff(t *testing.T) {
 // A gateway that was started anew knows the timeline that the cluster was founded with, and is
 // given a token from behind a restore.
 func TestAWatchGoesOnAtAGatewayThatDoesNotKnowOfARestore(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.MaxStaleness = 10 * time.Millisecond })
-	founding := w.g.Timeline()
-	w.stage(5, verifiedArchive(t, w.save(1)), 1<<20)
-	graphtest.Must(t, w.g.CommitRestore(context.Background(), 5))
-	w.restored(5)
-	r := router.New(router.Config{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
+	founding := w.Store.Meta().Timeline()
+	stageRestore(w, 5, verifiedArchive(t, takeBackup(w, 1)), 1<<20)
+	graphtest.Must(t, w.Store.Restorer.CommitRestore(context.Background(), 5))
+	waitForRestore(w, 5)
+	r := router.New(router.Config{Local: w.Store, Self: w.Raft.ID(), Replicas: func(uint32) []string { return []string{w.Raft.ID()} }})
 	enough := errors.New("enough")
 	token := ""
 	first := func(x watch.Batch) error { token = x.Token; return enough }
 	if err := r.Watch(context.Background(), watch.Query{}, first); !errors.Is(err, enough) {
 		t.Fatal(err)
 	}
-	gateway := newWorld(t, true, func(c *Config) { c.Timeline, c.Replicas = founding, []uint32{} })
+	gateway := storetest.NewNode(t, true, func(c *store.Config) { c.Timeline, c.Replicas = founding, []uint32{} })
 	r = router.New(router.Config{
-		Local: gateway.g, Self: gateway.node.ID(),
-		Replicas: func(uint32) []string { return []string{w.node.ID()} },
-		Service:  func(string) (router.Service, error) { return w.g, nil },
+		Local: gateway.Store, Self: gateway.Raft.ID(),
+		Replicas: func(uint32) []string { return []string{w.Raft.ID()} },
+		Service:  func(string) (router.Service, error) { return w.Store, nil },
 	})
 	if err := r.Watch(context.Background(), watch.Query{Token: token}, first); !errors.Is(err, enough) {
 		t.Error(err)

@@ -1,18 +1,19 @@
-package store
+package store_test
 
 import (
 	"crypto/rand"
 	"testing"
 
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 )
 
 func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
-	w := newWorld(t, false, nil)
-	store := w.g.cfg.Store
+	w := storetest.NewNode(t, false, nil)
+	db := w.State
 	commit := func(write func(kv.Batch) error) {
-		b := store.NewBatch()
+		b := db.NewBatch()
 		defer b.Close()
 		graphtest.Must(t, write(b))
 		graphtest.Must(t, b.Commit(kv.NoSync))
@@ -21,25 +22,25 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 	key, value := []byte("\xf0other"), make([]byte, 1<<20)
 	rand.Read(value)
 	commit(func(b kv.Batch) error { return b.Set(key, value) })
-	like := w.edgeType("like")
-	w.add(like, 1, 2, 1)
+	like := w.EdgeType("like")
+	w.Add(like, 1, 2, 1)
 	commit(func(b kv.Batch) error { return b.Delete(key) })
 
-	w.g.Space().RenewSnapshots()
-	graphtest.Must(t, store.Compact(kv.Span{}))
-	size, err := store.EstimateDiskUsage(kv.Span{})
+	w.Store.Replicas.Space().RenewSnapshots()
+	graphtest.Must(t, db.Compact(kv.Span{}))
+	size, err := db.EstimateDiskUsage(kv.Span{})
 	graphtest.Must(t, err)
 	if size >= uint64(len(value)) {
 		t.Errorf("the tables take %d bytes", size)
 	}
-	if !w.has(like, 1, 2) {
+	if !w.Has(like, 1, 2) {
 		t.Error("the edge is missing from the new view")
 	}
-	if n := w.g.Space().DeletedBytes(); n != 0 {
+	if n := w.Store.Replicas.Space().DeletedBytes(); n != 0 {
 		t.Errorf("%d bytes count as deleted after an insert", n)
 	}
-	w.delete(like, 1, 2)
-	if n := w.g.Space().DeletedBytes(); n != 2*16 {
+	w.Delete(like, 1, 2)
+	if n := w.Store.Replicas.Space().DeletedBytes(); n != 2*16 {
 		t.Errorf("%d bytes count as deleted, want 16 for each end of the edge", n)
 	}
 }

@@ -1,11 +1,10 @@
-package store
+package store_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"math/rand"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -13,64 +12,17 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
-	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/graph/snapshot"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
-// routerOf is the router of a world alone.
-func (w *world) router() *router.Router {
-	self := w.node.ID()
-	return router.New(router.Config{
-		Local: w.g, Self: self, Timeout: time.Minute,
-		Replicas: func(uint32) []string { return []string{self} },
-		Service: func(node string) (router.Service, error) {
-			return nil, fmt.Errorf("node %s: %w", node, graph.ErrUnreachable)
-		},
-	})
-}
-
 func TestNoShardIsSplitPastTheLastSlot(t *testing.T) {
-	w := newWorld(t, true, nil)
-	if err := w.g.Split(t.Context(), 0, 9, graph.NumSlots); !errors.Is(err, graph.ErrSplitRejected) {
+	w := storetest.NewNode(t, true, nil)
+	if err := w.Store.Replicas.Split(t.Context(), 0, 9, graph.NumSlots); !errors.Is(err, graph.ErrSplitRejected) {
 		t.Error(err)
 	}
-	graphtest.Must(t, w.g.Ready())
-}
-
-// halve splits a random shard of those that this node leads.
-func (w *world) halve(rng *rand.Rand, child uint32) {
-	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	for {
-		o := w.g.Owners()
-		c := o[rng.Intn(len(o))]
-		if c.First == c.Last {
-			continue
-		}
-		at := c.First + 1 + graph.Slot(rng.Intn(int(c.Last-c.First)))
-		err := w.g.Split(ctx, c.Shard, child, at)
-		if errors.Is(err, kv.ErrNotLeader) { // a child that has no leader yet
-			time.Sleep(2 * time.Millisecond)
-			continue
-		}
-		graphtest.Must(w.t, err)
-		return
-	}
-}
-
-// settled waits until nothing is on its way between the shards.
-func (w *world) settled() {
-	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	w.ready()
-	for range 2 { // deliveries give rise to others once
-		for _, a := range w.g.replicas() {
-			for _, b := range w.g.replicas() {
-				graphtest.Must(w.t, w.g.settle(ctx, a.id, b.id))
-			}
-		}
-	}
+	graphtest.Must(t, w.Store.Ready())
 }
 
 // Shards are split while writers add, change and delete edges of their own vertices:
@@ -83,9 +35,9 @@ func TestSplitsUnderLoadAnswerLikeTheModel(t *testing.T) {
 }
 
 func splitUnderLoad(t *testing.T, seed int64) {
-	w := newWorld(t, seed%2 == 0, func(c *Config) { c.Shards = 1 + int(seed) })
-	r := w.router()
-	types := []graph.EdgeType{w.edgeType("like"), w.edgeType("published"), w.edgeType("follow")}
+	w := storetest.NewNode(t, seed%2 == 0, func(c *store.Config) { c.Shards = 1 + int(seed) })
+	r := w.Router()
+	types := []graph.EdgeType{w.EdgeType("like"), w.EdgeType("published"), w.EdgeType("follow")}
 	const writers, splits = 4, 10
 	models := make([]graphtest.Model, writers)
 	var wg sync.WaitGroup
@@ -108,27 +60,27 @@ func splitUnderLoad(t *testing.T, seed int64) {
 		})
 	}
 	rng := rand.New(rand.NewSource(seed))
-	for child := uint32(w.cfg.Shards); child < uint32(w.cfg.Shards+splits); child++ {
-		w.halve(rng, child)
+	for child := uint32(w.Config.Shards); child < uint32(w.Config.Shards+splits); child++ {
+		w.SplitRandomShard(rng, child)
 		time.Sleep(time.Duration(rng.Intn(40)) * time.Millisecond)
 	}
 	time.Sleep(50 * time.Millisecond)
 	close(stop)
 	wg.Wait()
 	for range 2 {
-		w.settled()
-		w.check()
+		w.WaitReady()
+		waitForDeliveries(t, w)
+		w.Check()
 		compareSplit(t, w, models)
-		if n := len(w.g.replicas()); n != w.cfg.Shards+splits {
+		if n := len(w.Store.Replicas.All()); n != w.Config.Shards+splits {
 			t.Errorf("%d shards", n)
 		}
 		ids := []uint32{}
-		for _, mb := range w.g.replicas() {
-			ids = append(ids, mb.id)
+		for _, rep := range w.Store.Replicas.All() {
+			ids = append(ids, rep.ID)
 		}
-		slices.Sort(ids)
-		w.cfg.Replicas = ids
-		w.reopen()
+		w.Config.Replicas = ids
+		w.Reopen()
 	}
 }
 
@@ -177,7 +129,7 @@ func splitStep(r *router.Router, rng *rand.Rand, m graphtest.Model, writer int, 
 }
 
 // compareSplit compares the edges of all writers with what is stored.
-func compareSplit(t *testing.T, w *world, models []graphtest.Model) {
+func compareSplit(t *testing.T, w *storetest.Node, models []graphtest.Model) {
 	t.Helper()
 	want := graphtest.Model{}
 	for _, m := range models {
@@ -185,7 +137,7 @@ func compareSplit(t *testing.T, w *world, models []graphtest.Model) {
 			want[k] = e
 		}
 	}
-	edges := w.export(1, ExportQuery{}).Edges
+	edges := exportAll(w, 1, snapshot.ExportQuery{}).Edges
 	for _, e := range edges {
 		if got, ok := want[graphtest.EdgeKey{Type: e.Type, Src: e.Src, Dst: e.Dst}]; !ok || got.Time != e.Time {
 			t.Errorf("edge %+v, the model has %+v, %v", e, got, ok)

@@ -7,151 +7,151 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob asks for an operation on a vertex, and tells its state then. The operation
-// goes on by itself when this returns. Asked for again it changes nothing. ErrDeleting: the
-// vertex is being deleted, and cannot be hidden or restored.
-func (g *Store) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
-	if err := graph.ValidateVertexOp(g.Schema(), op, v); err != nil {
+// VertexJob starts a background operation on a vertex and returns the vertex's state. VertexGet only
+// reads the state. The call is idempotent. Hiding or restoring a vertex that is being deleted fails
+// with graph.ErrDeleting.
+func (s *Store) VertexJob(ctx context.Context, op graph.VertexOp, vertex graph.Vertex) (graph.VertexJob, error) {
+	if err := graph.ValidateVertexOp(s.meta.Schema(), op, vertex); err != nil {
 		return graph.VertexJob{}, err
 	}
 	if op == graph.VertexGet {
-		return g.vertexState(ctx, v)
+		return s.Reader.getVertexJob(ctx, vertex)
 	}
-	if err := g.admitted(ctx, op == graph.VertexDelete); err != nil {
-		return graph.VertexJob{}, err
-	}
-	id := g.ShardOf(graph.SlotOf(v))
-	s, err := g.running(id)
-	if err != nil {
-		return graph.VertexJob{}, g.moved(id, err)
-	}
-	if err := g.legible(id, v); err != nil {
-		return graph.VertexJob{}, err
-	}
-	res, err := s.Propose(ctx, codec.MarkCommand{Op: op, Vertex: v}.Encode())
-	if err != nil {
-		return graph.VertexJob{}, g.moved(id, err)
-	}
-	r := res.(codec.MarkResult)
-	if r.NotOwned {
-		return graph.VertexJob{}, g.disowned(id, graph.SlotOf(v))
-	}
-	return r.Job, r.Rejected
+	return s.Writer.startVertexJob(ctx, op, vertex)
 }
 
-// legible returns why a list of a vertex cannot be read here. A job that meets it would stop the shard, where
-// there is no other replica at each start again: the list is repaired first.
-func (g *Store) legible(id uint32, v graph.Vertex) error {
-	mb := g.members[id].Load()
-	if mb == nil {
-		return nil
+func (w *Writer) startVertexJob(ctx context.Context, op graph.VertexOp, vertex graph.Vertex) (graph.VertexJob, error) {
+	if err := w.checkListsReadable(vertex); err != nil {
+		return graph.VertexJob{}, err
 	}
-	w, err := mb.views.Acquire()
+	slot := graph.SlotOf(vertex)
+	id, res, err := w.execute(ctx, slot, op == graph.VertexDelete, codec.MarkCommand{Op: op, Vertex: vertex}.Encode())
 	if err != nil {
-		return g.moved(id, err)
+		return graph.VertexJob{}, err
 	}
-	defer w.Release()
-	if _, err := w.Counts(v); err != nil {
-		return fmt.Errorf("shard %d: vertex %v: liana check --repair comes first: %w", id, v, err)
+	result := res.(codec.MarkResult)
+	if result.NotOwned {
+		return graph.VertexJob{}, w.errNotOwned(id, slot)
+	}
+	return result.Job, result.Rejected
+}
+
+// checkListsReadable returns an error if a list of the vertex is corrupt. A job would stop the
+// replica when it reached that list, and would do so again after every restart.
+func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
+	r, err := w.replicas.Lookup(w.meta.ShardOf(graph.SlotOf(vertex)))
+	if err != nil {
+		return err
+	}
+	v, err := r.Views.Acquire()
+	if err != nil {
+		return w.replicas.WithLeaderHint(r.ID, err)
+	}
+	defer v.Release()
+	if _, err := v.Counts(vertex); err != nil {
+		return fmt.Errorf("shard %d: vertex %v has an unreadable list; run liana check --repair first: %w", r.ID, vertex, err)
 	}
 	return nil
 }
 
-// vertexState tells the state of a vertex, as a linearizable read finds it.
-func (g *Store) vertexState(ctx context.Context, v graph.Vertex) (graph.VertexJob, error) {
-	r, err := g.newReading(graph.ReadOptions{Level: graph.Linearizable}, "")
+func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.VertexJob, error) {
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, "")
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
-	defer r.close()
-	w, err := r.at(ctx, graph.SlotOf(v))
+	defer tx.close()
+	v, err := tx.slotView(ctx, graph.SlotOf(vertex))
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
-	mk, err := w.Mark(v)
-	return mk.Describe(v), err
+	mark, err := v.Mark(vertex)
+	return mark.Describe(vertex), err
 }
 
-// VertexStates puts the states of vertices, of shards that this node leads, into states. plain are the
-// shards among theirs in which no vertex is hidden or being deleted.
-func (g *Store) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (plain []uint32, err error) {
-	r, err := g.newReading(graph.ReadOptions{Level: graph.Linearizable}, "")
+// VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does not
+// lead its shard. It returns those of the shards in which no vertex is hidden or has a running job.
+func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error) {
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, "")
 	if err != nil {
 		return nil, err
 	}
-	defer r.close()
-	for i, v := range vs {
-		id := g.ShardOf(graph.SlotOf(v))
-		mb := g.members[id].Load()
-		if mb == nil || !g.IsLeader(id) {
+	defer tx.close()
+	for i, vertex := range vertices {
+		rep := r.replicas.Get(r.meta.ShardOf(graph.SlotOf(vertex)))
+		if rep == nil || !rep.Views.IsLeader() {
 			states[i] = graph.VertexNotLocal
 			continue
 		}
-		if shown := mb.views.Peek(); shown != nil && shown.MarkCount == 0 {
-			if !slices.Contains(plain, id) {
-				plain = append(plain, id)
+		if latest := rep.Views.Peek(); latest != nil && latest.MarkCount == 0 {
+			if !slices.Contains(unmarked, rep.ID) {
+				unmarked = append(unmarked, rep.ID)
 			}
 			continue
 		}
-		if g.LocalVertexState(v) == graph.VertexActive {
+		if r.LocalVertexState(vertex) == graph.VertexActive {
 			continue
 		}
-		w, err := r.at(ctx, graph.SlotOf(v)) // none is refused once its job has ended
+		// Confirm the mark with a linearizable read, so that no write is rejected after the job ends.
+		v, err := tx.slotView(ctx, graph.SlotOf(vertex))
 		if err != nil {
 			return nil, err
 		}
-		mk, err := w.Mark(v)
+		mark, err := v.Mark(vertex)
 		if err != nil {
 			return nil, err
 		}
-		states[i] = mk.State
+		states[i] = mark.State
 	}
-	return plain, nil
+	return unmarked, nil
 }
 
-// ShardJobs returns the jobs of a shard that this node leads.
-func (g *Store) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error) {
+// ShardJobs returns the vertex jobs and backfills of a shard that this node leads.
+func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error) {
 	out := graph.ShardJobs{Shard: id}
-	v, err := g.viewOf(id)
+	v, err := r.replicas.View(id)
 	if err != nil {
 		return out, err
 	}
 	defer v.Release()
-	if !g.IsLeader(id) {
-		return out, g.moved(id, fmt.Errorf("shard %d: its jobs: %w", id, kv.ErrNotLeader))
+	if !r.replicas.IsLeader(id) {
+		return out, r.replicas.WithLeaderHint(id, fmt.Errorf("shard %d: list jobs: %w", id, kv.ErrNotLeader))
 	}
-	for _, j := range v.Jobs {
-		out.Vertices = append(out.Vertices, j.Describe(j.Vertex))
+	for _, job := range v.Jobs {
+		out.Vertices = append(out.Vertices, job.Describe(job.Vertex))
 	}
 	out.Backfills = v.BackfillProgress()
 	return out, nil
 }
 
-// LocalVertexState is the state of a vertex as this node's replica shows it, if it has one.
-func (g *Store) LocalVertexState(v graph.Vertex) graph.VertexState {
-	mb := g.members[g.ShardOf(graph.SlotOf(v))].Load()
-	if mb == nil {
-		return graph.VertexActive
+// localView acquires a possibly stale view of the vertex's shard. It returns nil if there is none.
+func (r *Reader) localView(vertex graph.Vertex) *view.View {
+	if rep := r.replicas.Get(r.meta.ShardOf(graph.SlotOf(vertex))); rep != nil {
+		if v, err := rep.Views.Acquire(); err == nil {
+			return v
+		}
 	}
-	w, err := mb.views.Acquire()
-	if err != nil {
-		return graph.VertexActive
-	}
-	defer w.Release()
-	mk, err := w.Mark(v)
-	if err != nil {
-		return graph.VertexActive
-	}
-	return mk.State
+	return nil
 }
 
-// HasVertexMarks reports whether this node's replicas show any vertex that is not plain.
-func (g *Store) HasVertexMarks() bool {
-	for _, mb := range g.replicas() {
-		if v := mb.views.Peek(); v != nil && v.MarkCount > 0 {
+// LocalVertexState returns the state of a vertex in the local replica, or VertexActive if it is unknown.
+func (r *Reader) LocalVertexState(vertex graph.Vertex) graph.VertexState {
+	if v := r.localView(vertex); v != nil {
+		defer v.Release()
+		if mark, err := v.Mark(vertex); err == nil {
+			return mark.State
+		}
+	}
+	return graph.VertexActive
+}
+
+// HasVertexMarks reports whether a local replica has a vertex that is hidden or has a running job.
+func (r *Reader) HasVertexMarks() bool {
+	for _, rep := range r.replicas.All() {
+		if v := rep.Views.Peek(); v != nil && v.MarkCount > 0 {
 			return true
 		}
 	}

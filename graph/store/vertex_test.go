@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"context"
@@ -16,32 +16,34 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
 )
 
-// change begins an operation on a vertex.
-func (w *world) change(op graph.VertexOp, v graph.Vertex) {
-	w.t.Helper()
-	if _, err := w.g.VertexJob(context.Background(), op, v); err != nil {
-		w.t.Fatalf("operation %d on %v: %v", op, v, err)
+// startJob begins an operation on a vertex.
+func startJob(w *storetest.Node, op graph.VertexOp, v graph.Vertex) {
+	w.T.Helper()
+	if _, err := w.Store.VertexJob(context.Background(), op, v); err != nil {
+		w.T.Fatalf("operation %d on %v: %v", op, v, err)
 	}
 }
 
-// become waits until a vertex is in a state.
-func (w *world) become(t *testing.T, v graph.Vertex, want graph.VertexState) {
+// waitForVertexState waits until a vertex is in a state.
+func waitForVertexState(t *testing.T, w *storetest.Node, v graph.Vertex, want graph.VertexState) {
 	t.Helper()
-	waitFor(t, fmt.Sprintf("vertex %v to be %v", v, want), func() bool {
-		job, err := w.g.VertexJob(context.Background(), graph.VertexGet, v)
+	storetest.Eventually(t, fmt.Sprintf("vertex %v to be %v", v, want), func() bool {
+		job, err := w.Store.VertexJob(context.Background(), graph.VertexGet, v)
 		return err == nil && job.State == want
 	})
 }
 
 // CASES 3: a node with 3,000 OUT and 2,000 IN edges of three types is deleted whole. No
 // list mentions it, each neighbour's count fell by exactly its edges with it, and the
-// change log tells each removal once.
+// startJob log tells each removal once.
 func TestCase3_AWholeVertexIsDeleted(t *testing.T) {
-	w := newWorld(t, true, nil)
+	w := storetest.NewNode(t, true, nil)
 	a := graph.Vertex{Type: 1, ID: 77}
-	like, follow, published := w.edgeType("like"), w.edgeType("follow"), w.edgeType("published")
+	like, follow, published := w.EdgeType("like"), w.EdgeType("follow"), w.EdgeType("published")
 	var ms []graph.Mutation
 	for i := uint64(1); i <= 1500; i++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: a.ID, Dst: i, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 9000 + i%7, Dst: i, Time: 1})
@@ -56,37 +58,37 @@ func TestCase3_AWholeVertexIsDeleted(t *testing.T) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 10_000 + i, Dst: a.ID, Time: 1})
 	}
 	ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: a.ID, Dst: a.ID, Time: 1})
-	w.mutate(ms...)
-	settleAll(t, w)
-	if got := w.counter(graph.CounterRef{Vertex: a, Metric: 1}); got != 1000 {
+	w.Mutate(ms...)
+	waitForDeliveries(t, w)
+	if got := w.Counter(graph.CounterRef{Vertex: a, Metric: 1}); got != 1000 {
 		t.Fatalf("%d likes received", got)
 	}
-	w.change(graph.VertexDelete, a)
-	w.become(t, a, graph.VertexActive)
-	settleAll(t, w)
+	startJob(w, graph.VertexDelete, a)
+	waitForVertexState(t, w, a, graph.VertexActive)
+	waitForDeliveries(t, w)
 	for _, l := range []graph.ListKey{{a, like, graph.Out}, {a, published, graph.Out}, {a, follow, graph.Out}, {a, follow, graph.In}} {
-		if n := w.count(l, graph.AllTime()); n != 0 {
+		if n := w.Count(l, graph.AllTime()); n != 0 {
 			t.Errorf("%d edges in %v", n, l)
 		}
 	}
 	for i := uint64(1); i <= 2000; i++ {
 		if i <= 1500 {
-			if n := w.count(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: i}, Type: like, Dir: graph.In}, graph.AllTime()); n != 1 {
+			if n := w.Count(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: i}, Type: like, Dir: graph.In}, graph.AllTime()); n != 1 {
 				t.Fatalf("note %d has %d likes, want 1", i, n)
 			}
 		}
 		for _, dir := range []graph.Direction{graph.In, graph.Out} {
-			if n := w.count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 10_000 + i}, Type: follow, Dir: dir}, graph.AllTime()); n != 0 {
+			if n := w.Count(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 10_000 + i}, Type: follow, Dir: dir}, graph.AllTime()); n != 0 {
 				t.Fatalf("user %d: %d edges", 10_000+i, n)
 			}
 		}
 	}
-	if got := w.counter(graph.CounterRef{Vertex: a, Metric: 1}); got != 0 {
+	if got := w.Counter(graph.CounterRef{Vertex: a, Metric: 1}); got != 0 {
 		t.Errorf("%d likes received by nobody", got)
 	}
 	removed := map[graphtest.EdgeKey]int{}
-	for id := range w.g.cfg.Shards {
-		_, err := w.g.ReadChanges(context.Background(), uint32(id), 0, 1<<30, func(c *graph.Change) {
+	for id := range len(w.Store.Replicas.All()) {
+		_, err := w.Store.ReadChanges(context.Background(), uint32(id), 0, 1<<30, func(c *graph.Change) {
 			if c.Kind == graph.EdgeDeleted && c.List.Dir == graph.Out {
 				removed[graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}]++
 			}
@@ -101,7 +103,7 @@ func TestCase3_AWholeVertexIsDeleted(t *testing.T) {
 			t.Errorf("the removal of %+v is told %d times", k, n)
 		}
 	}
-	w.check()
+	w.Check()
 }
 
 // The same answers whatever the pages, shards and caches: a graph is written to while
@@ -110,12 +112,12 @@ func TestJobsRunUnderWrites(t *testing.T) {
 	for name, change := range variants() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			jobsUnderWrites(t, newWorld(t, true, change))
+			jobsUnderWrites(t, storetest.NewNode(t, true, change))
 		})
 	}
 }
 
-func jobsUnderWrites(t *testing.T, w *world) {
+func jobsUnderWrites(t *testing.T, w *storetest.Node) {
 	all := graphtest.Model{}
 	var ms []graph.Mutation
 	rng := rand.New(rand.NewSource(4))
@@ -125,12 +127,12 @@ func jobsUnderWrites(t *testing.T, w *world) {
 		all.Apply(mu)
 		ms = append(ms, mu)
 	}
-	w.mutate(ms...)
+	w.Mutate(ms...)
 	gone, away, back := graph.Vertex{Type: 1, ID: 3}, graph.Vertex{Type: 2, ID: 5}, graph.Vertex{Type: 1, ID: 9}
 	for _, v := range []graph.Vertex{away, back} {
-		w.change(graph.VertexHide, v)
+		startJob(w, graph.VertexHide, v)
 	}
-	w.change(graph.VertexDelete, gone)
+	startJob(w, graph.VertexDelete, gone)
 	var writers sync.WaitGroup
 	var mu sync.Mutex
 	for n := range 3 {
@@ -139,20 +141,20 @@ func jobsUnderWrites(t *testing.T, w *world) {
 			for range 60 {
 				m := graph.Mutation{Op: graph.Op(1 + rng.Intn(2)), Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: 20 + uint64(rng.Intn(40)), Dst: 20 + uint64(rng.Intn(40)), Time: 3}
 				mu.Lock() // the model takes them in the order of the store
-				w.mutate(m)
+				w.Mutate(m)
 				all.Apply(m)
 				mu.Unlock()
 			}
 		})
 	}
 	writers.Wait()
-	w.become(t, back, graph.VertexHidden)
-	w.change(graph.VertexRestore, back)
-	w.reopen()
-	w.become(t, gone, graph.VertexActive)
-	w.become(t, away, graph.VertexHidden)
-	w.become(t, back, graph.VertexActive)
-	settleAll(t, w)
+	waitForVertexState(t, w, back, graph.VertexHidden)
+	startJob(w, graph.VertexRestore, back)
+	w.Reopen()
+	waitForVertexState(t, w, gone, graph.VertexActive)
+	waitForVertexState(t, w, away, graph.VertexHidden)
+	waitForVertexState(t, w, back, graph.VertexActive)
+	waitForDeliveries(t, w)
 	for k := range all {
 		if k.Touches(gone) || k.Touches(away) {
 			delete(all, k)
@@ -163,25 +165,25 @@ func jobsUnderWrites(t *testing.T, w *world) {
 			{graph.Vertex{Type: 1, ID: id}, 1, graph.Out}, {graph.Vertex{Type: 1, ID: id}, 3, graph.Out}, {graph.Vertex{Type: 1, ID: id}, 4, graph.Out},
 			{graph.Vertex{Type: 2, ID: id}, 1, graph.In}, {graph.Vertex{Type: 1, ID: id}, 3, graph.In}, {graph.Vertex{Type: 2, ID: id}, 4, graph.In},
 		} {
-			got := w.list(graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 100, Window: graph.AllTime()})
+			got := w.List(graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 100, Window: graph.AllTime()})
 			if want := all.List(l); !graphtest.SameEdges(got, want) {
 				t.Fatalf("list %v: %v, want %v", l, got, want)
 			}
 		}
 	}
 	for user := uint64(1); user <= 60; user++ {
-		if got, want := w.counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), all.Received(user, 1); got != want {
+		if got, want := w.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: 1}), all.Received(user, 1); got != want {
 			t.Errorf("likes_received of user %d: %d, want %d", user, got, want)
 		}
 	}
-	w.check()
+	w.Check()
 }
 
 // An edge to a vertex in another shard that is being deleted, or is hidden, is refused
 // before it is proposed; afterwards the vertex is a fresh one.
 func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
-	w := newWorld(t, true, func(c *Config) { c.Shards = 2; c.JobEdgesPerSecond = 40 })
-	r := router.New(router.Config{Local: w.g, Self: w.node.ID(), Replicas: func(uint32) []string { return []string{w.node.ID()} }})
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2; c.JobEdgesPerSecond = 40 })
+	r := router.New(router.Config{Local: w.Store, Self: w.Raft.ID(), Replicas: func(uint32) []string { return []string{w.Raft.ID()} }})
 	x, n := graphtest.DistantPair()
 	note := graph.Vertex{Type: 2, ID: n}
 	add := func(src uint64) error {
@@ -195,24 +197,24 @@ func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
 		return res[0].Err
 	}
 	graphtest.Must(t, add(x))
-	w.change(graph.VertexHide, note)
-	w.become(t, note, graph.VertexHidden)
+	startJob(w, graph.VertexHide, note)
+	waitForVertexState(t, w, note, graph.VertexHidden)
 	if err := add(x + 1000); !errors.Is(err, graph.ErrHidden) {
 		t.Errorf("an edge to a hidden note: %v", err)
 	}
 	if err := add(x); err != nil && !errors.Is(err, graph.ErrHidden) {
 		t.Errorf("an edge that is hidden: %v", err)
 	}
-	w.change(graph.VertexRestore, note)
-	w.become(t, note, graph.VertexActive)
+	startJob(w, graph.VertexRestore, note)
+	waitForVertexState(t, w, note, graph.VertexActive)
 	graphtest.Must(t, add(x+1))
-	w.change(graph.VertexDelete, note)
+	startJob(w, graph.VertexDelete, note)
 	if err := add(x + 2); err != nil && !errors.Is(err, graph.ErrDeleting) {
 		t.Errorf("an edge to a note that is being deleted: %v", err)
 	}
-	w.become(t, note, graph.VertexActive)
+	waitForVertexState(t, w, note, graph.VertexActive)
 	graphtest.Must(t, add(x+3))
-	if n := w.count(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, graph.AllTime()); n != 1 {
+	if n := w.Count(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, graph.AllTime()); n != 1 {
 		t.Errorf("%d edges, want that of the note made anew", n)
 	}
 	for _, bad := range []struct {
@@ -224,19 +226,21 @@ func TestEdgesOfMarkedVerticesAreRefused(t *testing.T) {
 			t.Errorf("operation %d on %v: %v", bad.op, bad.v, err)
 		}
 	}
-	w.check()
+	w.Check()
 }
 
 // The same where the destination's shard has no replica on the node that is asked.
 func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
-	tn := newTown(t)
-	ctx, like := context.Background(), tn.nodes[0].edgeType("like")
-	elsewhere := func(id uint64) bool { return tn.nodes[0].g.ShardOf(graph.SlotOf(graph.Vertex{Type: 2, ID: id}))%2 == 1 }
+	pair := storetest.NewPair(t)
+	ctx, like := context.Background(), pair.Nodes[0].EdgeType("like")
+	elsewhere := func(id uint64) bool {
+		return pair.Nodes[0].Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 2, ID: id}))%2 == 1
+	}
 	n := uint64(1)
 	for !elsewhere(n) {
 		n++
 	}
-	r, note := tn.routers[0], graph.Vertex{Type: 2, ID: n}
+	r, note := pair.Routers[0], graph.Vertex{Type: 2, ID: n}
 	add := func(users ...uint64) (out []error) {
 		var ms []graph.Mutation
 		for _, u := range users {
@@ -253,7 +257,7 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 		t.Helper()
 		_, err := r.VertexJob(ctx, op, note)
 		graphtest.Must(t, err)
-		eventually(t, "the note to be "+to.String(), func() bool {
+		storetest.Eventually(t, "the note to be "+to.String(), func() bool {
 			job, err := r.VertexJob(ctx, graph.VertexGet, note)
 			graphtest.Must(t, err)
 			return job.State == to
@@ -261,7 +265,7 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 	}
 	graphtest.Must(t, add(1)[0])
 	change(graph.VertexHide, graph.VertexHidden)
-	eventually(t, "the other node's answer that nothing is hidden to grow old", func() bool { return errors.Is(add(2)[0], graph.ErrHidden) })
+	storetest.Eventually(t, "the other node's answer that nothing is hidden to grow old", func() bool { return errors.Is(add(2)[0], graph.ErrHidden) })
 	for i, err := range add(1, 3, 4) {
 		if !errors.Is(err, graph.ErrHidden) {
 			t.Errorf("add %d to a hidden note elsewhere: %v", i, err)
@@ -278,20 +282,20 @@ func TestEdgesOfMarkedVerticesElsewhereAreRefused(t *testing.T) {
 // written to. Each liker's count falls by one.
 func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 	const likers = 20_000
-	w := newWorld(t, true, func(c *Config) { c.JobEdgesPerSecond = 1 << 20 })
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.JobEdgesPerSecond = 1 << 20 })
 	note := graph.Vertex{Type: 2, ID: 5}
 	for from := uint64(1); from <= likers; from += 1000 {
 		var ms []graph.Mutation
 		for u := from; u < from+1000; u++ {
 			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: note.ID, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: u, Dst: 100 + u%10, Time: 1})
 		}
-		w.mutate(ms...)
+		w.Mutate(ms...)
 	}
-	w.change(graph.VertexDelete, note)
+	startJob(w, graph.VertexDelete, note)
 	seen := []uint64{}
 	for n := uint64(1); ; n++ {
-		w.add(2, n%500+1, n, 1)
-		job, err := w.g.VertexJob(context.Background(), graph.VertexGet, note)
+		w.Add(2, n%500+1, n, 1)
+		job, err := w.Store.VertexJob(context.Background(), graph.VertexGet, note)
 		graphtest.Must(t, err)
 		if job.State == graph.VertexActive {
 			break
@@ -301,14 +305,14 @@ func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 		}
 		seen = append(seen, job.Done)
 		if n == 100 {
-			w.reopen()
+			w.Reopen()
 		}
 	}
 	if !slices.IsSorted(seen) || len(seen) == 0 {
 		t.Errorf("progress: %d", seen)
 	}
-	settleAll(t, w)
-	if n := w.count(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, graph.AllTime()); n != 0 {
+	waitForDeliveries(t, w)
+	if n := w.Count(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}, graph.AllTime()); n != 0 {
 		t.Errorf("%d likes", n)
 	}
 	lists := make([]graph.ListKey, likers)
@@ -317,7 +321,7 @@ func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 	}
 	counts := make([]uint64, likers)
 	for part := range slices.Chunk(lists, 10_000) {
-		_, err := w.g.CountEdges(context.Background(), graph.ReadOptions{}, part, graph.AllTime(), counts[:len(part)])
+		_, err := w.Store.CountEdges(context.Background(), graph.ReadOptions{}, part, graph.AllTime(), counts[:len(part)])
 		graphtest.Must(t, err)
 		for i, n := range counts[:len(part)] {
 			if n != 1 {
@@ -325,7 +329,7 @@ func TestCase14_AFamousVertexIsDeleted(t *testing.T) {
 			}
 		}
 	}
-	w.check()
+	w.Check()
 }
 
 // silence is a node that answers nobody. Of calls with the context of a test it tells how many
@@ -346,27 +350,27 @@ func (s *silence) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, erro
 // Deletions wait for a shard that does not answer. Other jobs do not wait for them.
 func TestJobsDoNotWaitForASilentShard(t *testing.T) {
 	other, start := &silence{}, time.Now()
-	w := newWorld(t, true, func(c *Config) {
+	w := storetest.NewNode(t, true, func(c *store.Config) {
 		c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other
 		c.Now = func() time.Time { return start.Add(time.Duration(other.clock.Load())) }
 	})
 	for n := range 3 {
-		_, err := w.g.VertexJob(t.Context(), graph.VertexDelete, graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, n+1)})
+		_, err := w.Store.VertexJob(t.Context(), graph.VertexDelete, graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, n+1)})
 		graphtest.Must(t, err)
 	}
-	mb := w.g.members[0].Load()
+	rep := w.Store.Replicas.Get(0)
 	var jobs []codec.RunningJob
-	waitFor(t, "the end of all lists", func() bool {
-		v, err := mb.views.Acquire()
+	storetest.Eventually(t, "the end of all lists", func() bool {
+		v, err := rep.Views.Acquire()
 		graphtest.Must(t, err)
 		defer v.Release()
 		jobs = v.Jobs
 		return len(jobs) == 3 && jobs[0].Scanned && jobs[1].Scanned && jobs[2].Scanned
 	})
-	work := worker{Store: w.g, arrivals: map[jobName]arrivals{}}
+	work := w.Store.NewJobWorker(w.Config)
 	look := func(want int64) {
 		t.Helper()
-		work.endJobs(context.WithValue(t.Context(), inTest{}, true), mb, mb.group.Load(), jobs)
+		store.EndJobs(work, context.WithValue(t.Context(), inTest{}, true), rep, jobs)
 		if got := other.asked.Load(); got != want {
 			t.Errorf("the shard was asked %d times, want %d", got, want)
 		}
@@ -400,27 +404,27 @@ func TestRule31_ADeletionAsksAgainAfterASplit(t *testing.T) {
 	other := &neighbour{}
 	before := graph.InitialOwners(2)
 	other.owners.Store(&before)
-	w := newWorld(t, true, func(c *Config) { c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other })
-	mb := w.g.members[0].Load()
+	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other })
+	rep := w.Store.Replicas.Get(0)
 	j := codec.RunningJob{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Mark: codec.Mark{State: graph.VertexDeleting, Job: 1, Scanned: true}}
-	work := worker{Store: w.g, arrivals: map[jobName]arrivals{}}
+	work := w.Store.NewJobWorker(w.Config)
 	ctx := context.WithValue(t.Context(), inTest{}, true)
 	look := func(when string, want bool, asked int64) {
 		t.Helper()
-		if got := work.arrived(ctx, mb, &j); got != want || other.asked.Load() != asked {
+		if got := store.CanEndJob(work, ctx, rep, &j); got != want || other.asked.Load() != asked {
 			t.Errorf("%s: %v after %d questions, want %v after %d", when, got, other.asked.Load(), want, asked)
 		}
 	}
 	look("nothing was asked for", true, 1)
 	after := before.Merge([]graph.ShardDescriptor{{First: graphtest.HalfSlot, Last: graphtest.HalfSlot, Shard: 1, Gen: 1}, {First: graphtest.HalfSlot + 1, Last: graph.NumSlots - 1, Shard: 2, Gen: 1}})
 	other.owners.Store(&after)
-	w.g.ObserveOwners(after)
-	waitFor(t, "the shard to hear of the split", func() bool { return !mb.views.Routes().OlderThan(after) })
+	w.Store.Meta().ObserveOwners(after)
+	storetest.Eventually(t, "the shard to hear of the split", func() bool { return !rep.Views.Routes().OlderThan(after) })
 	look("shard 1 was split", true, 3)
 
-	_, _, err := w.g.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), Dst: graphtest.IDInSlots(2, graphtest.HalfSlot+1, graph.NumSlots-1, 1)}}, graph.WaitForward)
+	_, _, err := w.Store.Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), Dst: graphtest.IDInSlots(2, graphtest.HalfSlot+1, graph.NumSlots-1, 1)}}, graph.WaitForward)
 	graphtest.Must(t, err)
-	waitFor(t, "a record on its way", func() bool { return !mb.outbox.AckedUpTo(math.MaxUint64) })
+	storetest.Eventually(t, "a record on its way", func() bool { return !rep.Outbox.AckedUpTo(math.MaxUint64) })
 	j.Job, j.LastRequest = 2, math.MaxUint64
 	look("an ask is on its way", false, 3)
 }

@@ -185,9 +185,9 @@ func (n *Node) Router() *router.Router {
 // Check runs a consistency check and fails the test if it finds a problem.
 func (n *Node) Check() check.Report {
 	n.T.Helper()
-	r, err := store.NewChecker(n.Store).Check(context.Background(), nil)
+	r, err := n.Store.Checker.Check(context.Background(), nil)
 	graphtest.Must(n.T, err)
-	for _, s := range n.Store.Status() {
+	for _, s := range n.Store.Replicas.Status() {
 		if s.InverseMismatches > 0 {
 			n.T.Fatalf("shard %d: %d delivered records did not match their inverse lists", s.ID, s.InverseMismatches)
 		}
@@ -204,13 +204,13 @@ func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for {
-		o := n.Store.Owners()
+		o := n.Store.Meta().Owners()
 		c := o[rng.Intn(len(o))]
 		if c.First == c.Last {
 			continue
 		}
 		at := c.First + 1 + graph.Slot(rng.Intn(int(c.Last-c.First)))
-		err := n.Store.Split(ctx, c.Shard, child, at)
+		err := n.Store.Replicas.Split(ctx, c.Shard, child, at)
 		if errors.Is(err, kv.ErrNotLeader) { // A new child shard has no leader yet.
 			time.Sleep(2 * time.Millisecond)
 			continue
@@ -222,7 +222,7 @@ func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
 
 // EdgeType returns the ID of the named edge type.
 func (n *Node) EdgeType(name string) graph.EdgeType {
-	def, ok := n.Store.Schema().EdgeType(name)
+	def, ok := n.Store.Meta().Schema().EdgeType(name)
 	if !ok {
 		n.T.Fatalf("no edge type %s", name)
 	}

@@ -58,7 +58,7 @@ func NewPair(t testing.TB, configure ...func(node int, c *store.Config)) *Pair {
 // UserOn returns the ID of a user whose edges are stored on the given node.
 func (pair *Pair) UserOn(node int) uint64 {
 	for id := uint64(1); ; id++ {
-		if int(pair.Nodes[0].Store.ShardOf(graph.SlotOf(graph.Vertex{Type: 1, ID: id})))%2 == node {
+		if int(pair.Nodes[0].Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 1, ID: id})))%2 == node {
 			return id
 		}
 	}
@@ -114,5 +114,5 @@ func (l link) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, 
 	if g == nil {
 		return nil, fmt.Errorf("node is not open yet: %w", graph.ErrUnreachable)
 	}
-	return g.Deliver(ctx, to, delivery)
+	return g.Transport.Deliver(ctx, to, delivery)
 }

@@ -60,7 +60,7 @@ func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 
 // Vertex returns a vertex of the named type.
 func (g *RandomGraph) Vertex(name string, id uint64) graph.Vertex {
-	t, _ := g.Nodes[0].Store.Schema().VertexType(name)
+	t, _ := g.Nodes[0].Store.Meta().Schema().VertexType(name)
 	return graph.Vertex{Type: t, ID: id}
 }
 

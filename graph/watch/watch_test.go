@@ -134,7 +134,7 @@ func TestReplayedWatchMatchesModel(t *testing.T) {
 	wg.Go(func() {
 		f.follow(ctx, rand.New(rand.NewSource(1)), watch.Query{Start: watch.StartOldest}, g.Routers[0], g.Routers[1])
 	})
-	views, _ := g.Nodes[0].Store.Schema().Metric(g.Vertex("note", 1).Type, "views")
+	views, _ := g.Nodes[0].Store.Meta().Schema().Metric(g.Vertex("note", 1).Type, "views")
 	want := map[graph.CounterRef]int64{}
 	for step := range 60 {
 		ms := make([]graph.Mutation, 1+g.Rand.Intn(40))
@@ -272,7 +272,7 @@ func TestWatchUsesCurrentSchema(t *testing.T) {
 		}
 	})
 	storetest.Eventually(t, "the watch begins", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 0 })
-	w.Store.ObserveSchema(graphtest.WithFriends())
+	w.Store.Meta().ObserveSchema(graphtest.WithFriends())
 	add := []graph.Mutation{{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: 2, Time: 1}}
 	storetest.Eventually(t, "the shards have the schema", func() bool {
 		res, _, err := w.Store.Mutate(ctx, add, graph.WaitForward)
@@ -321,7 +321,7 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 		t.Error(err)
 	}
 	var invalid *graph.InvalidError
-	slots := watch.ResumeToken{Timeline: w.Store.Timeline()}
+	slots := watch.ResumeToken{Timeline: w.Store.Meta().Timeline()}
 	for s := range graph.Slot(graph.NumSlots) {
 		slots.Ranges = append(slots.Ranges, watch.RangePosition{First: s, Last: s, Pos: 1 << 40})
 	}
@@ -384,9 +384,9 @@ func TestSplitDuringCatchUp(t *testing.T) {
 		w.Mutate(ms...)
 	}
 	var once sync.Once
-	h := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+	h := watch.NewHub(t.Context(), w.Store.Meta(), func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 		if want.After != graph.ChangesNow {
-			once.Do(func() { graphtest.Must(t, w.Store.Split(ctx, 0, 1, graphtest.HalfSlot)) })
+			once.Do(func() { graphtest.Must(t, w.Store.Replicas.Split(ctx, 0, 1, graphtest.HalfSlot)) })
 		}
 		return r.ChangeRows(ctx, want)
 	})
@@ -410,7 +410,7 @@ func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	w.Add(w.EdgeType("like"), 1, 2, 3)
 	var late sync.Once
-	h := watch.NewHub(t.Context(), w.Store.Metadata, func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
+	h := watch.NewHub(t.Context(), w.Store.Meta(), func(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 		rows, err := w.Store.ChangeRows(ctx, want)
 		if want.After == 0 {
 			late.Do(func() { rows.Rows, rows.Through = nil, 0 })

@@ -184,7 +184,7 @@ func (n *Node) closeComponents() error {
 	if n.graph != nil {
 		// Transfer leaderships before the peer port stops. It rejects new requests while it drains,
 		// so the shards that this node still led would be unavailable.
-		n.graph.TransferLeaderships()
+		n.graph.Replicas.TransferLeaderships()
 	}
 	if n.peerPort != nil {
 		n.peerPort.Stop()

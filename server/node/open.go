@@ -10,7 +10,9 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
@@ -48,11 +50,11 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	if err := errors.Join(n.openCache(), n.openSink()); err != nil {
 		return err
 	}
-	n.member.Attach(n.local())
+	n.member.Attach(n.clusterShards())
 	attachment := n.attachment()
 	n.servePeers(attachment)
 	n.reclaimer = reclaim.Start(reclaim.Config{
-		State: n.stores.State, RaftLog: n.stores.Log, Replicas: n.graph.Space(),
+		State: n.stores.State, RaftLog: n.stores.Log, Replicas: n.graph.Replicas.Space(),
 		TruncateRaftLogs: n.stores.Shards.ShrinkLogs, Shortfall: n.disk.Shortfall, Logger: n.log,
 	})
 	n.server.Attach(attachment)
@@ -134,7 +136,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		}
 	}
 	n.graph, err = store.Open(store.Config{
-		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Begin: initialSchema,
+		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Schema: initialSchema,
 		Timeline: id.Timeline, PageKey: id.TokenKey,
 		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member.NewDeliverer(),
 		CacheBytes: cfg.PageCacheBytes, Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
@@ -153,7 +155,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	}
 	// Fail now if the catalog would reject the schema. An older version of the current schema is
 	// harmless: the cluster's schema was extended after the file was written.
-	current := n.graph.Schema()
+	current := n.graph.Meta().Schema()
 	if _, err := current.Successor(schema); err != nil && current.Extends(schema) != nil {
 		return err
 	}
@@ -173,13 +175,36 @@ func (n *Node) admitWrite(deleting bool) error {
 	return n.disk.Admit(deleting)
 }
 
-// localReplicas serves the requests that address the replicas on this node.
-type localReplicas struct {
-	*store.Store
-	*check.Checker
+// clusterShards returns the store components that the cluster member uses.
+func (n *Node) clusterShards() cluster.Shards {
+	return struct {
+		*graph.Metadata
+		*replica.Set
+		*snapshot.Manager
+		*store.Restorer
+		*check.Checker
+	}{n.graph.Meta(), n.graph.Replicas, n.graph.Snapshots, n.graph.Restorer, n.graph.Checker}
 }
 
-func (n *Node) local() localReplicas { return localReplicas{n.graph, store.NewChecker(n.graph)} }
+// peerBackend returns the store components that serve requests from other nodes.
+func (n *Node) peerBackend() peer.Local {
+	return struct {
+		router.Service
+		*replica.Transport
+		*snapshot.Manager
+		*check.Checker
+	}{n.graph, n.graph.Transport, n.graph.Snapshots, n.graph.Checker}
+}
+
+// localBackend returns the store components that serve admin requests about this node.
+func (n *Node) localBackend() server.LocalBackend {
+	return struct {
+		*store.Store
+		*graph.Metadata
+		*replica.Set
+		*check.Checker
+	}{n.graph, n.graph.Meta(), n.graph.Replicas, n.graph.Checker}
+}
 
 // nodeBackend sends data requests to the router or the cache, and admin requests to the local store.
 type nodeBackend struct {
@@ -191,7 +216,7 @@ type nodeBackend struct {
 func (n *Node) attachment() server.Attachment {
 	id := n.dir.Identity()
 	a := server.Attachment{
-		Backend:       nodeBackend{n.router, n.local()},
+		Backend:       nodeBackend{n.router, n.localBackend()},
 		Node:          server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
 		Stores:        []server.Store{{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats}},
 		Disk:          n.disk,
@@ -203,7 +228,7 @@ func (n *Node) attachment() server.Attachment {
 	if n.cache != nil {
 		a.Cache = &n.cache.admin
 		if n.cache.reader != nil {
-			a.Backend = nodeBackend{n.cache.reader, n.local()}
+			a.Backend = nodeBackend{n.cache.reader, n.localBackend()}
 		}
 	}
 	if n.sink != nil {
@@ -217,7 +242,7 @@ func (n *Node) attachment() server.Attachment {
 func (n *Node) servePeers(a server.Attachment) {
 	n.member.Start(cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
-		n.graph.ReportCorruption(table.Span, table)
+		n.graph.Replicas.ReportCorruption(table.Span, table)
 		n.member.ReportCorruption(table.Span, table)
 	})
 	if n.peerPort == nil {
@@ -225,7 +250,7 @@ func (n *Node) servePeers(a server.Attachment) {
 	}
 	n.background.Go(func() { n.discovery.probeSeeds(n.lifetime) })
 	n.peerPort.Serve(peer.Services{
-		NodeID: n.dir.Identity().NodeID, Local: n.local(), MaxReads: n.cfg.Limits.MaxCalls,
+		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), MaxReads: n.cfg.Limits.MaxCalls,
 		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
 		Activity: n.server.Activity(), Tracer: n.server.Tracer(),
 	})

@@ -6,6 +6,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/server/sink"
 )
 
@@ -29,7 +32,8 @@ func (n *Node) openSink() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &changeSink{client: redis.NewUniversalClient(&opts), cancel: cancel}
 	s.writer = sink.New(sink.Config{
-		Source: n.graph, Client: s.client, Stream: cfg.Stream, MaxLen: cfg.MaxLen,
+		Source: storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas},
+		Client: s.client, Stream: cfg.Stream, MaxLen: cfg.MaxLen,
 		OnError: warnFunc(n.log, "cannot write changes to Redis streams; they are kept until the change log is trimmed"),
 	})
 	s.worker.Go(func() { s.writer.Run(ctx) })
@@ -41,4 +45,11 @@ func (s *changeSink) close() error {
 	s.cancel()
 	s.worker.Wait()
 	return s.client.Close()
+}
+
+// storeSource implements sink.Source.
+type storeSource struct {
+	*store.Reader
+	*graph.Metadata
+	*replica.Set
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv/backup"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -14,10 +14,10 @@ import (
 // BackupSource pins and reads backup snapshots on one node.
 type BackupSource interface {
 	PauseWrites(ctx context.Context, backup uint64, d time.Duration) error
-	PinSnapshot(ctx context.Context, name store.FrozenName) (store.Frozen, error)
+	PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.Info, error)
 	KeepSnapshots(ctx context.Context, backup uint64, keep bool) error
-	ReadSnapshot(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error)
-	ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportCursor) (store.ExportPage, error)
+	ReadSnapshot(ctx context.Context, name snapshot.ID, after []byte, known backup.Digest) (snapshot.Block, error)
+	ReadExport(ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor) (snapshot.ExportPage, error)
 }
 
 var _ BackupSource = (*Client)(nil)
@@ -34,7 +34,7 @@ func (k *backupServer) Rest(ctx context.Context, req *peerv1.RestRequest) (*peer
 }
 
 func (k *backupServer) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv1.FreezeResponse, error) {
-	f, err := k.local.PinSnapshot(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()})
+	f, err := k.local.PinSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -51,7 +51,7 @@ func (k *backupServer) KeepFrozen(ctx context.Context, req *peerv1.KeepFrozenReq
 func (k *backupServer) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest) (*peerv1.ReadFrozenResponse, error) {
 	var known backup.Digest
 	copy(known[:], req.GetHas())
-	b, err := k.local.ReadSnapshot(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
+	b, err := k.local.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
 	if err != nil {
 		return nil, ToStatus(err)
 	}
@@ -59,14 +59,14 @@ func (k *backupServer) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenReq
 }
 
 func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
-	x, err := k.local.ReadExport(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()},
-		store.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
-		store.ExportCursor{Row: req.GetRow(), Peer: req.GetPeer()})
+	x, err := k.local.ReadExport(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
+		snapshot.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
+		snapshot.ExportCursor{Row: req.GetRow(), Peer: req.GetPeer()})
 	if err != nil {
 		return nil, ToStatus(err)
 	}
 	return &peerv1.ReadExportResponse{
-		Edges: mapSlice(x.Edges, func(e store.ExportedEdge) *peerv1.ExportedEdge {
+		Edges: mapSlice(x.Edges, func(e snapshot.ExportedEdge) *peerv1.ExportedEdge {
 			return &peerv1.ExportedEdge{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Time: e.Time, Properties: e.Props}
 		}),
 		Counters: mapSlice(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
@@ -83,9 +83,9 @@ func (c *Client) PauseWrites(ctx context.Context, backup uint64, d time.Duration
 }
 
 // PinSnapshot implements BackupSource.
-func (c *Client) PinSnapshot(ctx context.Context, name store.FrozenName) (store.Frozen, error) {
+func (c *Client) PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.Info, error) {
 	r, err := callUnary(ctx, c, false, c.backup.Freeze, &peerv1.FreezeRequest{Backup: name.Backup, Shard: name.Shard})
-	return store.Frozen{
+	return snapshot.Info{
 		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: r.GetPosition(), Time: r.GetTime(),
 		Queued: maps.Clone(r.GetGiven()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
 		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Backfilling: r.GetCounting(),
@@ -99,26 +99,26 @@ func (c *Client) KeepSnapshots(ctx context.Context, backup uint64, keep bool) er
 }
 
 // ReadSnapshot implements BackupSource.
-func (c *Client) ReadSnapshot(ctx context.Context, name store.FrozenName, after []byte, known backup.Digest) (store.FrozenBlock, error) {
+func (c *Client) ReadSnapshot(ctx context.Context, name snapshot.ID, after []byte, known backup.Digest) (snapshot.Block, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadFrozen, &peerv1.ReadFrozenRequest{Backup: name.Backup, Shard: name.Shard, After: after, Has: known[:]})
-	b := store.FrozenBlock{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
+	b := snapshot.Block{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
 	copy(b.Digest[:], r.GetDigest())
 	return b, err
 }
 
 // ReadExport implements BackupSource.
-func (c *Client) ReadExport(ctx context.Context, name store.FrozenName, q store.ExportQuery, from store.ExportCursor) (store.ExportPage, error) {
+func (c *Client) ReadExport(ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor) (snapshot.ExportPage, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
 		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row, Peer: from.Peer,
 	})
-	return store.ExportPage{
-		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) store.ExportedEdge {
-			return store.ExportedEdge{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(), Props: e.GetProperties()}
+	return snapshot.ExportPage{
+		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) snapshot.ExportedEdge {
+			return snapshot.ExportedEdge{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(), Props: e.GetProperties()}
 		}),
 		Counters: mapSlice(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
 			v := e.GetValue()
 			return graph.CounterValue{Counter: counterRefFromProto(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
 		}),
-		Next: store.ExportCursor{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
+		Next: snapshot.ExportCursor{Row: r.GetRow(), Peer: r.GetPeer()}, Done: r.GetDone(),
 	}, err
 }

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
@@ -114,7 +115,7 @@ func write(t *testing.T, g *store.Store, rng *rand.Rand, calls int) {
 		for range 1 + rng.Intn(5) {
 			ins = append(ins, graph.Increment{Counter: graph.CounterRef{Key: "\xff\x00k" + strconv.Itoa(rng.Intn(50))}, Delta: 1})
 		}
-		if _, _, err := g.IncrBy(t.Context(), ins, ""); err != nil {
+		if _, _, err := g.IncrPart(t.Context(), ins, make([]uint32, len(ins)), ""); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -135,7 +136,7 @@ func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 		if rows.Through <= after {
 			return out
 		}
-		changes, err := watch.ForwardChanges(&rows, g.Schema(), after)
+		changes, err := watch.ForwardChanges(&rows, g.Meta().Schema(), after)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -247,7 +248,7 @@ func TestExactlyOnceDelivery(t *testing.T) {
 		t.Cleanup(func() { _ = client.Close() })
 		hooks = append(hooks, &lossyHook{rng: rand.New(rand.NewSource(i))})
 		client.AddHook(hooks[i])
-		run(t, Config{Source: g, Client: client})
+		run(t, Config{Source: sourceOf(g), Client: client})
 	}
 	write(t, g, rng, 150)
 	for _, h := range hooks {
@@ -262,7 +263,7 @@ func TestExactlyOnceDelivery(t *testing.T) {
 func TestLostEntriesAreRewritten(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	rng := rand.New(rand.NewSource(2))
-	run(t, Config{Source: g, Client: c})
+	run(t, Config{Source: sourceOf(g), Client: c})
 	write(t, g, rng, 20)
 	waitForStreams(t, g, c)
 	old := map[string]string{}
@@ -288,7 +289,7 @@ func TestLostEntriesAreRewritten(t *testing.T) {
 // Consumers may delete entries, including the last one.
 func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	_, stop := run(t, Config{Source: g, Client: c})
+	_, stop := run(t, Config{Source: sourceOf(g), Client: c})
 	rng := rand.New(rand.NewSource(3))
 	write(t, g, rng, 10)
 	waitForStreams(t, g, c)
@@ -297,7 +298,7 @@ func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	if err := c.XTrimMaxLen(t.Context(), "s:0", 0).Err(); err != nil {
 		t.Fatal(err)
 	}
-	run(t, Config{Source: g, Client: c})
+	run(t, Config{Source: sourceOf(g), Client: c})
 	write(t, g, rng, 10)
 	want := expectedEntries(t, g, 0)[before:]
 	eventually(t, "the stream holds only the new entries", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
@@ -306,7 +307,7 @@ func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 // The sink writes a GAP entry if the log was trimmed past the end of the stream.
 func TestGapIsReported(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{Entries: 10}), startRedis(t)
-	_, stop := run(t, Config{Source: g, Client: c})
+	_, stop := run(t, Config{Source: sourceOf(g), Client: c})
 	rng := rand.New(rand.NewSource(4))
 	write(t, g, rng, 2)
 	waitForStreams(t, g, c)
@@ -317,7 +318,7 @@ func TestGapIsReported(t *testing.T) {
 		b, err := g.ChangeBounds(0)
 		return err == nil && b.Floor > 1000
 	})
-	run(t, Config{Source: g, Client: c})
+	run(t, Config{Source: sourceOf(g), Client: c})
 	b, err := g.ChangeBounds(0)
 	if err != nil {
 		t.Fatal(err)
@@ -329,7 +330,7 @@ func TestGapIsReported(t *testing.T) {
 
 func TestMaxLenTrimsStream(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	run(t, Config{Source: g, Client: c, MaxLen: 50})
+	run(t, Config{Source: sourceOf(g), Client: c, MaxLen: 50})
 	write(t, g, rand.New(rand.NewSource(5)), 100)
 	want := expectedEntries(t, g, 0)
 	var got []string
@@ -367,7 +368,7 @@ func TestMetrics(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	client := redis.NewClient(&redis.Options{Addr: c.Options().Addr, MaxRetries: -1})
 	t.Cleanup(func() { _ = client.Close() })
-	s, _ := run(t, Config{Source: g, Client: client})
+	s, _ := run(t, Config{Source: sourceOf(g), Client: client})
 	write(t, g, rand.New(rand.NewSource(6)), 10)
 	waitForStreams(t, g, c)
 	want := float64(len(expectedEntries(t, g, 0)) + len(expectedEntries(t, g, 1)))
@@ -391,7 +392,7 @@ func TestMetrics(t *testing.T) {
 
 // outdatedSource simulates a node that has not received the latest schema.
 type outdatedSource struct {
-	*store.Store
+	Source
 	known atomic.Pointer[graph.Schema]
 }
 
@@ -405,7 +406,7 @@ func TestWaitsForSchema(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	source := &outdatedSource{Store: g}
+	source := &outdatedSource{Source: sourceOf(g)}
 	source.known.Store(old)
 	errs := make(chan error, 1)
 	write(t, g, rand.New(rand.NewSource(1)), 5)
@@ -423,7 +424,7 @@ func TestWaitsForSchema(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("sink reported no error for an unknown edge type")
 	}
-	source.known.Store(g.Schema())
+	source.known.Store(g.Meta().Schema())
 	waitForStreams(t, g, c)
 }
 
@@ -436,7 +437,7 @@ func TestEmptyStreamFromOtherClusterIsRejected(t *testing.T) {
 		c.XTrimMaxLen(t.Context(), key, 0)
 	}
 	errs := make(chan error, 1)
-	run(t, Config{Source: g, Client: c, OnError: func(err error) {
+	run(t, Config{Source: sourceOf(g), Client: c, OnError: func(err error) {
 		select {
 		case errs <- err:
 		default:
@@ -452,3 +453,12 @@ func TestEmptyStreamFromOtherClusterIsRejected(t *testing.T) {
 		t.Fatal("sink reported no error for another cluster's stream")
 	}
 }
+
+// storeSource implements Source.
+type storeSource struct {
+	*store.Reader
+	*graph.Metadata
+	*replica.Set
+}
+
+func sourceOf(s *store.Store) Source { return storeSource{s.Reader, s.Meta(), s.Replicas} }

@@ -125,7 +125,7 @@ func (a *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unreach
 func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
 	top, unreachable := a.hottest(ctx, n)
 	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
-	s := a.Graph.Schema()
+	s := a.Graph.Meta().Schema()
 	for _, h := range top {
 		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: h.Key.Vertex.ID}, Reads: h.Count}
 		if h.Key.Kind == cache.KindRow {

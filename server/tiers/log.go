@@ -29,7 +29,7 @@ func NewLog(g *store.Store) *Log {
 
 // LeaderShards implements cache.Log.
 func (l *Log) LeaderShards() []cache.Shard {
-	descriptors := l.graph.LeaderShards()
+	descriptors := l.graph.Replicas.LeaderShards()
 	leading := make(map[uint32]graph.ShardDescriptor, len(descriptors))
 	var out []cache.Shard
 	for _, c := range descriptors {

@@ -81,7 +81,7 @@ func (r *Reader) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 
 // buildHasEdgeQueries fills qs. It returns false if the edge type or an ID is invalid.
 func (r *Reader) buildHasEdgeQueries(t graph.EdgeType, srcs, dsts []uint64, qs []cache.Query) bool {
-	s := r.graph.Schema()
+	s := r.graph.Meta().Schema()
 	def, ok := s.EdgeTypeByID(t)
 	if !ok {
 		return false
@@ -107,7 +107,7 @@ func (r *Reader) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 	if !ok || len(lists) == 0 || len(lists) > graph.MaxBatch || w.Since > w.Until {
 		return r.Router.CountEdges(ctx, ro, lists, w, counts)
 	}
-	s := r.graph.Schema()
+	s := r.graph.Meta().Schema()
 	buf := r.getBuffer(len(lists))
 	defer r.putBuffer(buf)
 	for i, l := range lists {
@@ -130,7 +130,7 @@ func (r *Reader) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 // ListEdges is the cached version of the router's ListEdges. Only newest-first order is cached.
 func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	original := q
-	from, err := r.graph.PageStart(&q)
+	from, err := r.graph.Meta().PageStart(&q)
 	if err != nil || q.Order != graph.NewestFirst || q.Window.Since == q.Window.Until {
 		return r.Router.ListEdges(ctx, ro, original)
 	}
@@ -171,7 +171,7 @@ func (r *Reader) buildPage(q *graph.ListQuery, a *cache.Result, token, first str
 			first = token
 		}
 		last := page.Edges[len(page.Edges)-1]
-		page.Next = r.graph.PageToken(q, graph.PageCursor{Time: last.Time, ID: last.Peer, Token: first})
+		page.Next = r.graph.Meta().PageToken(q, graph.PageCursor{Time: last.Time, ID: last.Peer, Token: first})
 	}
 	return page
 }
@@ -198,7 +198,7 @@ func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 
 // buildMetricQueries returns a query per ref, or nil unless all refs are valid vertex metrics.
 func (r *Reader) buildMetricQueries(refs []graph.CounterRef) []cache.Query {
-	s := r.graph.Schema()
+	s := r.graph.Meta().Schema()
 	if len(refs) == 0 || len(refs) > graph.MaxBatch {
 		return nil
 	}

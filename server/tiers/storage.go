@@ -231,7 +231,7 @@ func (r *storageRead) readMetrics(ctx context.Context, indexes []int) (string, e
 func (r *storageRead) listEdges(ctx context.Context, q *cache.Query, a *cache.Result) (string, error) {
 	req := graph.ListQuery{List: q.List, PageSize: q.Page.Limit, Skip: q.Page.Skip, Window: timeRange(&q.Page)}
 	if from := q.Page.From; from != nil {
-		req.PageToken = r.s.graph.PageToken(&req, graph.PageCursor{Time: from.Time, ID: from.Peer})
+		req.PageToken = r.s.graph.Meta().PageToken(&req, graph.PageCursor{Time: from.Time, ID: from.Peer})
 	}
 	page, err := r.s.router.ListEdges(ctx, r.ro, req)
 	if err != nil {

@@ -58,7 +58,7 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 func TestLogConvertsChanges(t *testing.T) {
 	g, _ := open(t)
 	ctx := context.Background()
-	like, _ := g.Schema().EdgeType("like")
+	like, _ := g.Meta().Schema().EdgeType("like")
 	edge := graph.Mutation{Op: graph.OpAdd, Type: like.ID, Src: 1, Dst: 2, Time: 10}
 	updated := edge
 	updated.Op, updated.Time, updated.Props = graph.OpUpdate, 20, []byte("p")
@@ -131,7 +131,7 @@ func TestLogFailsAfterSplitUntilRefreshed(t *testing.T) {
 	ctx := context.Background()
 	l := NewLog(g)
 	l.LeaderShards()
-	must(t, g.Split(ctx, 0, 1, 2048))
+	must(t, g.Replicas.Split(ctx, 0, 1, 2048))
 	if b, err := l.Bounds(0); err == nil {
 		t.Errorf("Bounds() = %+v after a split, want an error", b)
 	}

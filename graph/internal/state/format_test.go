@@ -16,7 +16,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/wire"
@@ -87,7 +86,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("row of hidden edges", w.Buf)
 	line("totals hidden", codec.Totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
-	line("cmd recover", store.RecoverCommand())
+	line("cmd recover", []byte{codec.CmdRecover})
 	line("cmd retain", codec.EncodeSetRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
 	log := codec.LogRetention{Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70, Marks: []codec.LogMark{{Pos: 3, Time: 1000, Written: 7}, {Pos: 300, Time: 1001, Written: 60}}}
 	line("retained", log.Encode())

@@ -13,7 +13,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
@@ -219,7 +218,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 		return codec.EncodeSetRetention(graph.Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
 	case 20:
 		if rng.Intn(4) == 0 {
-			return store.RecoverCommand()
+			return []byte{codec.CmdRecover}
 		}
 	case 21:
 		if peer != m.Config().ID {

@@ -10,7 +10,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv/backup"
 )
 
@@ -39,7 +38,7 @@ func TestRestoreWaitsForBackupSchema(t *testing.T) {
 func TestRestoreResetsStreams(t *testing.T) {
 	s := newTestCluster(t, 2)
 	m := s.machines[0]
-	s.apply(m, true, store.RecoverCommand())
+	s.apply(m, true, []byte{codec.CmdRecover})
 	var b backup.Builder
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out}
 	for page := range uint32(2) { // Stage more data than one switch step can move.

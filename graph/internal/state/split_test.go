@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
-	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
@@ -118,7 +117,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	}
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2), codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))
-	s.apply(s.machines[0], true, store.RecoverCommand())
+	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
 	s.split(1, 2, graphtest.Upper)
 	s.updateOwners(0)
 	for _, c := range []codec.RestoreCommand{{Op: codec.RestoreOpBegin, ID: 1, Schema: graph.DefaultSchema().Encode()}, {Op: codec.RestoreOpStage, ID: 1, Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}} {
@@ -316,7 +315,7 @@ func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 	if !parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) {
 		t.Fatal("test setup: the parent did not lose the split")
 	}
-	s.apply(parent, false, store.RecoverCommand(), store.RecoverOwners(owners))
+	s.apply(parent, false, []byte{codec.CmdRecover}, codec.EncodeSetOwners(owners))
 	if parent.Owns(graph.SlotOf(graph.Vertex{Type: 2, ID: dst})) || !parent.WasSplit() {
 		t.Fatal("recovered parent did not learn of the split")
 	}

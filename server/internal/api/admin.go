@@ -10,7 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/replica"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/backend"
@@ -18,7 +18,7 @@ import (
 )
 
 type replicaInspector interface {
-	Status() []store.ShardStatus
+	Status() []replica.Status
 	// Check verifies the data on this node. It calls progress from one goroutine.
 	Check(ctx context.Context, progress func(check.Progress)) (check.Report, error)
 }

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -16,7 +16,7 @@ import (
 const exportMessageRows = 1000
 
 func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {
-	var q store.ExportQuery
+	var q snapshot.ExportQuery
 	if req.GetType() != "" {
 		def, err := s.schema.codec().decodeEdgeType("type", req.GetType())
 		if err != nil {
@@ -24,7 +24,7 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 		}
 		q.Edges = def.ID
 	}
-	return s.export(stream, q, func(sc schemaCodec, part store.ExportPage, done float64) error {
+	return s.export(stream, q, func(sc schemaCodec, part snapshot.ExportPage, done float64) error {
 		return sendInChunks(part.Edges, sc.encodeExportedEdge, func(edges []*pb.Edge) error {
 			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
 		})
@@ -34,7 +34,7 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 func (s *adminService) ExportCounters(
 	_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse],
 ) error {
-	return s.export(stream, store.ExportQuery{Counters: true}, func(sc schemaCodec, part store.ExportPage, done float64) error {
+	return s.export(stream, snapshot.ExportQuery{Counters: true}, func(sc schemaCodec, part snapshot.ExportPage, done float64) error {
 		return sendInChunks(part.Counters, sc.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 		})
@@ -44,14 +44,14 @@ func (s *adminService) ExportCounters(
 // export calls visit with each part. It reads the schema again for each part, because the snapshot
 // may contain types that were added after the call started.
 func (s *adminService) export(
-	stream grpc.ServerStream, q store.ExportQuery, visit func(schemaCodec, store.ExportPage, float64) error,
+	stream grpc.ServerStream, q snapshot.ExportQuery, visit func(schemaCodec, snapshot.ExportPage, float64) error,
 ) error {
 	end, err := s.startScan()
 	if err != nil {
 		return err
 	}
 	defer end()
-	return s.backup.Export(stream.Context(), q, func(part store.ExportPage, done float64) error {
+	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
 		return visit(s.schema.codec(), part, done)
 	})
 }
@@ -75,7 +75,7 @@ func sendInChunks[Row, Wire any](rows []Row, encode func(Row) (Wire, error), sen
 	return nil
 }
 
-func (sc schemaCodec) encodeExportedEdge(e store.ExportedEdge) (*pb.Edge, error) {
+func (sc schemaCodec) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error) {
 	def, ok := sc.EdgeTypeByID(e.Type)
 	if !ok {
 		return nil, kv.Corruptionf("edge type %d is not in the schema", e.Type)

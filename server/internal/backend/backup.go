@@ -3,7 +3,7 @@ package backend
 import (
 	"context"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/snapshot"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -12,7 +12,7 @@ import (
 type Backup interface {
 	// Export reads edges or counters from a snapshot of all shards taken after the call starts. It
 	// calls visit with each part and the progress from 0 to 1.
-	Export(ctx context.Context, q store.ExportQuery, visit func(part store.ExportPage, done float64) error) error
+	Export(ctx context.Context, q snapshot.ExportQuery, visit func(part snapshot.ExportPage, done float64) error) error
 	BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error)
 	KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) error

@@ -6,7 +6,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
@@ -101,12 +101,12 @@ func (d *Dir) recoverReplicaLogs() error {
 		return err
 	}
 	for _, id := range stored {
-		commands := [][]byte{store.RecoverCommand()}
+		commands := [][]byte{replica.RecoverCommand()}
 		switch {
 		case id == catalog.CatalogShard:
 			commands = [][]byte{fastForward}
 		case d.lastMap.Version > 0:
-			commands = append(commands, store.RecoverOwners(cluster.ShardDescriptors(d.lastMap)))
+			commands = append(commands, replica.RecoverOwners(cluster.ShardDescriptors(d.lastMap)))
 		}
 		if err := d.stores.Shards.RecoverLog(id, commands); err != nil {
 			return err

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/localpath"
 	"github.com/lianadb/liana/kv/shard"
@@ -149,7 +149,7 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 	slices.SortStableFunc(plan.Shards, func(a, b cluster.RecoveredShard) int { return cmp.Compare(a.ID, b.ID) })
 	catalogRecovered := false
 	for _, s := range plan.Shards {
-		commands := [][]byte{store.RecoverCommand(), store.RecoverOwners(plan.Owners)}
+		commands := [][]byte{replica.RecoverCommand(), replica.RecoverOwners(plan.Owners)}
 		if s.ID == catalog.CatalogShard {
 			commands, catalogRecovered = catalogCommands, true
 		}
@@ -189,7 +189,7 @@ func (d *Dir) deleteReplica(id uint32) error {
 		}
 		return d.stores.Shards.DestroyReplica(id, m.Parts(), true)
 	}
-	parts, err := store.ReplicaParts(d.stores.State, id, d.dir.Identity().Shards)
+	parts, err := replica.StoredSpans(d.stores.State, id)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/catalog"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -66,7 +66,7 @@ var errNoLeader = errors.New("no leader")
 
 // BeginBackup takes a consistent snapshot of all shards.
 func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error) {
-	return c.snapshot(ctx, func(id uint32, f store.Frozen) error {
+	return c.snapshot(ctx, func(id uint32, f snapshot.Info) error {
 		if f.Backfilling {
 			return fmt.Errorf("%w: shard %d is backfilling a new derived counter (see liana status for progress)", graph.ErrSnapshotUnavailable, id)
 		}
@@ -76,7 +76,7 @@ func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse,
 
 // snapshot pins a view of every shard while writes and deliveries are paused on all leaders, so
 // that the views form a consistent cut. It retries transient failures. validate can reject a shard.
-func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
+func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f snapshot.Info) error) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {
 		// Each attempt has its own ID, so a delayed request cannot replace a newer snapshot.
@@ -110,7 +110,7 @@ func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f s
 	}
 }
 
-func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f store.Frozen) error) (*pb.BeginBackupResponse, error) {
+func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate func(id uint32, f snapshot.Info) error) (*pb.BeginBackupResponse, error) {
 	mp := c.cluster.Map()
 	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
 	leaders := map[string]bool{}
@@ -131,14 +131,14 @@ func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate
 	}
 	pausedCtx, cancel := context.WithTimeout(ctx, maxWritePause)
 	defer cancel()
-	states := make([]store.Frozen, len(res.Shards))
+	states := make([]snapshot.Info, len(res.Shards))
 	errs := make([]error, len(res.Shards))
 	var wg sync.WaitGroup
 	for i, s := range res.Shards {
 		wg.Go(func() {
 			source, err := c.cluster.BackupSource(s.Node)
 			if err == nil {
-				states[i], err = source.PinSnapshot(pausedCtx, store.FrozenName{Backup: backupID, Shard: s.Id})
+				states[i], err = source.PinSnapshot(pausedCtx, snapshot.ID{Backup: backupID, Shard: s.Id})
 			}
 			if err == nil {
 				err = validate(s.Id, states[i])
@@ -153,11 +153,11 @@ func (c *Coordinator) trySnapshot(ctx context.Context, backupID uint64, validate
 	if elapsed := time.Since(start); elapsed > maxWritePause {
 		return nil, fmt.Errorf("snapshotting all shards took %v, but writes can be paused for only %v", elapsed, maxWritePause)
 	}
-	cut := map[uint32]store.Frozen{}
+	cut := map[uint32]snapshot.Info{}
 	for i, s := range res.Shards {
 		cut[s.Id] = states[i]
 	}
-	return res, store.CheckCut(cut)
+	return res, snapshot.CheckCut(cut)
 }
 
 // forEachNode calls fn for all nodes concurrently and joins the errors.
@@ -213,7 +213,7 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 	}
 	var known backup.Digest
 	copy(known[:], req.GetKnownChecksum())
-	b, err := source.ReadSnapshot(ctx, store.FrozenName{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
+	b, err := source.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
 	if err != nil {
 		return nil, err
 	}

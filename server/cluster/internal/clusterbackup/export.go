@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/snapshot"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -19,8 +19,8 @@ const (
 
 // Export reads edges or counters from a consistent snapshot of all shards. It passes each page to
 // emit along with the progress, from 0 to 1.
-func (c *Coordinator) Export(ctx context.Context, q store.ExportQuery, emit func(part store.ExportPage, done float64) error) error {
-	state, err := c.snapshot(ctx, func(uint32, store.Frozen) error { return nil })
+func (c *Coordinator) Export(ctx context.Context, q snapshot.ExportQuery, emit func(part snapshot.ExportPage, done float64) error) error {
+	state, err := c.snapshot(ctx, func(uint32, snapshot.Info) error { return nil })
 	if err != nil {
 		return err
 	}
@@ -46,15 +46,15 @@ func (c *Coordinator) Export(ctx context.Context, q store.ExportQuery, emit func
 	return nil
 }
 
-func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q store.ExportQuery, emit func(store.ExportPage, float64) error) error {
+func (c *Coordinator) exportShard(ctx context.Context, backupID uint64, s *pb.BackupShard, q snapshot.ExportQuery, emit func(snapshot.ExportPage, float64) error) error {
 	source, err := c.cluster.BackupSource(s.GetNode())
 	if err != nil {
 		return err
 	}
-	for part := (store.ExportPage{}); !part.Done; {
+	for part := (snapshot.ExportPage{}); !part.Done; {
 		from := part.Next
 		for attempt := 1; ; attempt++ {
-			part, err = source.ReadExport(ctx, store.FrozenName{Backup: backupID, Shard: s.GetId()}, q, from)
+			part, err = source.ReadExport(ctx, snapshot.ID{Backup: backupID, Shard: s.GetId()}, q, from)
 			if err == nil || attempt == maxExportAttempts || ctx.Err() != nil || errors.Is(err, graph.ErrSnapshotExpired) {
 				break
 			}

@@ -6,7 +6,7 @@ import "testing"
 // clock that was an hour ahead for a moment does not hold their times there for an hour.
 func TestStampsFollowTheClock(t *testing.T) {
 	const now, hour = int64(1_700_000_000_000_000), int64(3_600_000_000)
-	g := &Store{}
+	var clock edgeClock
 	for _, c := range []struct{ now, want int64 }{
 		{now, now},
 		{now, now + 1},           // in the same microsecond
@@ -17,9 +17,9 @@ func TestStampsFollowTheClock(t *testing.T) {
 		{now + 20, now + 21},     // in order as before
 		{now - hour, now - hour}, // wrong the other way
 		{now + 30, now + 30},     // right again
-		{now + 30 - stampAhead, now + 30 - stampAhead},
+		{now + 30 - maxClockLeadMicros, now + 30 - maxClockLeadMicros},
 	} {
-		if got := g.stamp(c.now); got != c.want {
+		if got := clock.next(c.now); got != c.want {
 			t.Errorf("at %d: %d, want %d", c.now-now, got-now, c.want-now)
 		}
 	}

@@ -1,4 +1,4 @@
-package store
+package replica
 
 import (
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -6,32 +6,32 @@ import (
 )
 
 // Space has the operations that a node needs to reclaim the disk space of its replicas.
-type Space struct{ g *Store }
+type Space struct{ replicas *Set }
 
-// Space returns the graph's disk space operations.
-func (g *Store) Space() Space { return Space{g} }
+// Space returns the disk space operations of the set.
+func (s *Set) Space() Space { return Space{s} }
 
 // DeletedBytes estimates the uncompressed size of the data that the node's replicas have deleted
 // since the process started. The storage engine cannot estimate this, because the deletion of an
 // edge is usually a merge operand and not a tombstone.
-func (s Space) DeletedBytes() uint64 { return s.g.activity.DeletedBytes() }
+func (s Space) DeletedBytes() uint64 { return s.replicas.activity.DeletedBytes() }
 
 // RenewSnapshots moves the view of every running replica to a new snapshot of the store. All
 // replicas share the store, so the snapshot of one idle replica would otherwise keep everything
 // that the others delete.
 func (s Space) RenewSnapshots() {
-	for _, mb := range s.g.replicas() {
-		if group := mb.group.Load(); group != nil {
+	for _, r := range s.replicas.All() {
+		if group := r.Group(); group != nil {
 			// After an error the replica keeps its view, which is still correct.
-			_ = group.Flush(func() { _ = mb.machine.RenewView() })
+			_ = group.Flush(func() { _ = r.Machine.RenewView() })
 		}
 	}
 }
 
 // ChangeLogBytes returns the uncompressed size of the change logs of the node's replicas.
 func (s Space) ChangeLogBytes() (bytes uint64) {
-	for _, mb := range s.g.replicas() {
-		if v := mb.views.Peek(); v != nil {
+	for _, r := range s.replicas.All() {
+		if v := r.Views.Peek(); v != nil {
 			bytes += v.ChangeLogSize().Bytes
 		}
 	}
@@ -41,12 +41,12 @@ func (s Space) ChangeLogBytes() (bytes uint64) {
 // TrimChangeLogs proposes to drop the oldest fraction (0 to 1) of the change log of every shard
 // that this node leads. It returns the number of proposals and does not wait for them.
 func (s Space) TrimChangeLogs(fraction float64) (shards int) {
-	for _, mb := range s.g.replicas() {
-		group, v := mb.group.Load(), mb.views.Peek()
-		if group == nil || v == nil || !mb.views.IsLeader() {
+	for _, r := range s.replicas.All() {
+		group, v := r.Group(), r.Views.Peek()
+		if group == nil || v == nil || !r.Views.IsLeader() {
 			continue
 		}
-		// The lower limit applies once: putRetention restores the configured one.
+		// The lower limit applies once, because the store then restores the configured one.
 		bounds, ok := v.Retention.Reduced(fraction)
 		if !ok {
 			continue

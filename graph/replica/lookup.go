@@ -1,0 +1,134 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// All returns the replicas ordered by shard. The caller must not modify the slice.
+func (s *Set) All() []*Replica { return *s.all.Load() }
+
+// Get returns the replica of a shard, or nil if this node has none.
+func (s *Set) Get(id uint32) *Replica {
+	if id >= graph.MaxShards {
+		return nil
+	}
+	return s.byShard[id].Load()
+}
+
+// Lookup returns the replica of a shard. The error wraps kv.ErrReplicaFailed if the replica cannot
+// run, and kv.ErrNotLeader if this node has none.
+func (s *Set) Lookup(id uint32) (*Replica, error) {
+	if r := s.Get(id); r != nil {
+		return r, nil
+	}
+	if err := validateID(id); err != nil {
+		return nil, fmt.Errorf("%w: %w", err, kv.ErrNotLeader)
+	}
+	if cause := s.failed[id].Load(); cause != nil {
+		return nil, fmt.Errorf("shard %d: %w: %w", id, kv.ErrReplicaFailed, *cause)
+	}
+	return nil, s.WithLeaderHint(id, fmt.Errorf("shard %d has no replica on this node: %w", id, kv.ErrNotLeader))
+}
+
+// Group returns the running Raft group of a shard. It fails like Lookup.
+func (s *Set) Group(id uint32) (*shard.Shard, error) {
+	r, err := s.Lookup(id)
+	if err != nil {
+		return nil, err
+	}
+	group, err := r.runningGroup()
+	return group, s.WithLeaderHint(id, err)
+}
+
+// View returns a view for scanning a shard. The caller must release it.
+func (s *Set) View(id uint32) (*view.View, error) {
+	r, err := s.Lookup(id)
+	if err != nil {
+		return nil, err
+	}
+	v, err := r.AcquireForScan()
+	if err != nil {
+		return nil, fmt.Errorf("shard %d: %w", id, err)
+	}
+	return v, nil
+}
+
+// Activity returns the access statistics that the replicas share.
+func (s *Set) Activity() *view.Activity { return &s.activity }
+
+// LastChange returns the position of the last change to a slot in the local replica of a shard, or
+// 0 if there is no replica.
+func (s *Set) LastChange(id uint32, slot graph.Slot) uint64 {
+	if r := s.Get(id); r != nil {
+		return r.Views.LastChange(slot)
+	}
+	return 0
+}
+
+// IsLeader reports whether this node leads a shard and has applied all acknowledged writes.
+func (s *Set) IsLeader(id uint32) bool {
+	r := s.Get(id)
+	return r != nil && r.Views.IsLeader()
+}
+
+// CanServeStale reports whether a local replica is fresh enough for MinimizeLatency reads.
+func (s *Set) CanServeStale(id uint32) bool {
+	r := s.Get(id)
+	if r == nil || r.Group() == nil || r.Group().Fault() != nil {
+		return false
+	}
+	leader, age := r.Group().Leader()
+	v := r.Views.Peek()
+	return leader != "" && age <= s.cfg.MaxStaleness && v != nil && v.Schema != nil
+}
+
+// LeaderOf returns the ID of the node that leads a shard, or "" if it is unknown.
+func (s *Set) LeaderOf(id uint32) (node string) {
+	if r := s.Get(id); r != nil && r.Group() != nil {
+		node, _ = r.Group().Leader()
+	}
+	return node
+}
+
+// WithLeaderHint adds a *graph.MovedError that names the shard's leader to kv.ErrNotLeader. It
+// returns other errors, and nil, unchanged.
+func (s *Set) WithLeaderHint(id uint32, err error) error {
+	if err == nil || !errors.Is(err, kv.ErrNotLeader) || errors.As(err, new(*graph.MovedError)) {
+		return err
+	}
+	leader := s.LeaderOf(id)
+	if leader != "" && leader == s.cfg.Node.ID() {
+		leader = "" // This node was elected, but has not applied the first entry of its term.
+	}
+	return fmt.Errorf("%w: %w", &graph.MovedError{Shard: id, Leader: leader}, err)
+}
+
+// LeaderShards returns the descriptors of the initialized shards that this node leads.
+func (s *Set) LeaderShards() []graph.ShardDescriptor {
+	return s.descriptors(func(r *Replica) bool { return r.Views.IsLeader() })
+}
+
+func (s *Set) descriptorsExcept(id uint32) []graph.ShardDescriptor {
+	return s.descriptors(func(r *Replica) bool { return r.ID != id })
+}
+
+func (s *Set) descriptors(include func(*Replica) bool) (out []graph.ShardDescriptor) {
+	for _, r := range s.All() {
+		if !include(r) {
+			continue
+		}
+		if v, err := r.Views.Acquire(); err == nil {
+			if v.Descriptor != nil {
+				out = append(out, *v.Descriptor)
+			}
+			v.Release()
+		}
+	}
+	return out
+}

@@ -1,0 +1,117 @@
+// Package replica runs the shard replicas of one node.
+//
+// A [Replica] connects a Raft group, a state machine and an outbox. The [Set] starts, finds, splits
+// and destroys replicas. The [Transport] carries commands to the leader of any shard, and the
+// [Barrier] pauses it while a backup snapshot is taken.
+//
+// A corrupt replica does not affect the others. If it cannot be opened, the Set records it as failed
+// and continues. If the corruption is found later, the replica stops so that the cluster can rebuild
+// it, unless the shard would lose its quorum. In that case it keeps serving the intact data.
+package replica
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// A Replica is this node's copy of one shard.
+type Replica struct {
+	ID      uint32
+	Machine *state.Machine
+	Views   *view.Publisher
+	Outbox  *outbox.Outbox
+
+	group  atomic.Pointer[shard.Shard]
+	joined bool // created in this process, either empty or by a split
+}
+
+// Group returns the Raft group, or nil if it has not started yet.
+func (r *Replica) Group() *shard.Shard { return r.group.Load() }
+
+func (r *Replica) runningGroup() (*shard.Shard, error) {
+	if group := r.Group(); group != nil {
+		return group, nil
+	}
+	return nil, fmt.Errorf("shard %d is starting: %w", r.ID, kv.ErrNotLeader)
+}
+
+func (r *Replica) closeGroup() error {
+	if group := r.Group(); group != nil {
+		return group.Close()
+	}
+	return nil
+}
+
+// ReadIndex confirms leadership with a quorum and waits until all acknowledged writes are visible.
+func (r *Replica) ReadIndex(ctx context.Context) error {
+	group, err := r.runningGroup()
+	if err != nil {
+		return err
+	}
+	return group.ReadIndex(ctx)
+}
+
+// Propose submits a system command without waiting for its result.
+func (r *Replica) Propose(cmd []byte) (*shard.Proposal, error) {
+	group, err := r.runningGroup()
+	if err != nil {
+		return nil, err
+	}
+	return group.ProposeAsync(cmd, shard.System)
+}
+
+// AcquireFlushed writes buffered counter updates to the store and returns a view. Use it to read
+// counters or the change log directly from the view's snapshot.
+func (r *Replica) AcquireFlushed() (v *view.View, err error) {
+	if v, err = r.Views.Acquire(); err != nil || v.Overlay == nil {
+		return v, err
+	}
+	v.Release()
+	group, err := r.runningGroup()
+	if err != nil {
+		return nil, err
+	}
+	if flushErr := group.Flush(func() { v, err = r.Views.Acquire() }); flushErr != nil {
+		return nil, flushErr
+	}
+	return v, err
+}
+
+// AcquireForScan is like AcquireFlushed, but fails during a restore, when the data is incomplete.
+func (r *Replica) AcquireForScan() (*view.View, error) {
+	v, err := r.AcquireFlushed()
+	if err == nil && v.Restoring {
+		v.Release()
+		return nil, fmt.Errorf("shard %d is being restored: %w", r.ID, kv.ErrNotLeader)
+	}
+	return v, err
+}
+
+// StopIfCorrupt stops the replica if err indicates corruption and the other voters form a quorum.
+func (r *Replica) StopIfCorrupt(err error) (stopped bool) {
+	group := r.Group()
+	if group == nil || !shard.IsCorrupt(err) {
+		return false
+	}
+	voters, others, self := 0, 0, group.Status().Replica
+	for _, m := range group.Members() {
+		if m.Voter {
+			voters++
+			if m.Replica != self {
+				others++
+			}
+		}
+	}
+	if 2*others <= voters {
+		return false
+	}
+	group.Fail(err)
+	return true
+}

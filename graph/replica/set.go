@@ -1,0 +1,271 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// Config configures a Set.
+type Config struct {
+	Node       *shard.Node
+	Store      kv.Store
+	Meta       *graph.Metadata
+	Lists      edgelist.Options
+	CacheBytes int // size of the page cache that the replicas share
+	// MaxStaleness limits the time since a follower last heard from its leader. See CanServeStale.
+	MaxStaleness time.Duration
+	Logger       *slog.Logger
+}
+
+// The replicas of a node share a budget of decoded counter rows, which take about 150 bytes each.
+const (
+	nodeCounterRows       = 1 << 18
+	minReplicaCounterRows = 1 << 13
+	maxReplicaCounterRows = 1 << 17
+)
+
+// A Set holds the replicas of a node. After Start returns, it is safe for concurrent use.
+type Set struct {
+	cfg         Config
+	cache       *pagecache.Cache
+	activity    view.Activity
+	transport   outbox.Transport
+	counterRows int
+
+	// mu serializes changes to the following fields. Lookups do not lock.
+	mu      sync.Mutex
+	byShard [graph.MaxShards]atomic.Pointer[Replica]
+	all     atomic.Pointer[[]*Replica]             // copy-on-write list of the entries in byShard
+	failed  [graph.MaxShards]atomic.Pointer[error] // why a stored replica cannot run
+
+	children childQueue
+	wg       sync.WaitGroup
+}
+
+// NewSet returns an empty set.
+func NewSet(cfg Config) *Set {
+	s := &Set{cfg: cfg, cache: pagecache.New(cfg.CacheBytes), children: childQueue{added: make(chan struct{}, 1)}}
+	s.all.Store(new([]*Replica))
+	return s
+}
+
+// Load opens the state machines of the given shards. All outboxes will send through transport.
+func (s *Set) Load(ids []uint32, transport outbox.Transport) error {
+	s.transport = transport
+	s.counterRows = min(max(nodeCounterRows/max(len(ids), 1), minReplicaCounterRows), maxReplicaCounterRows)
+	for _, id := range ids {
+		if err := validateID(id); err != nil {
+			return err
+		}
+		if err := s.openMachine(id, false); err != nil && !s.abandon(id, err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Start starts the Raft groups of the loaded replicas.
+func (s *Set) Start() error {
+	for _, r := range s.All() {
+		if err := s.startGroup(r); err != nil && !s.abandon(r.ID, err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Stop stops all Raft groups. Requests in progress fail, but views remain readable until Close.
+func (s *Set) Stop() {
+	for _, r := range s.All() {
+		_ = r.closeGroup() // Pending proposals have already failed with an unknown outcome.
+	}
+}
+
+// Close closes the state machines. If Start was called, Stop must be called first.
+func (s *Set) Close() {
+	s.wg.Wait()
+	for _, r := range s.All() {
+		r.Machine.Close()
+	}
+}
+
+func validateID(id uint32) error {
+	if id >= graph.MaxShards {
+		return fmt.Errorf("shard ID %d must be less than %d", id, graph.MaxShards)
+	}
+	return nil
+}
+
+// put adds the replica of a shard, or removes it if r is nil.
+func (s *Set) put(id uint32, r *Replica) {
+	all := slices.DeleteFunc(slices.Clone(s.All()), func(old *Replica) bool { return old.ID == id })
+	if r != nil {
+		all = append(all, r)
+		slices.SortFunc(all, func(a, b *Replica) int { return cmp.Compare(a.ID, b.ID) })
+	}
+	s.all.Store(&all)
+	s.byShard[id].Store(r)
+}
+
+func (s *Set) openMachine(id uint32, join bool) (err error) {
+	r := &Replica{ID: id, joined: join}
+	r.Machine, err = state.Open(state.Config{
+		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, Activity: &s.activity,
+		OnOwnersChanged: s.cfg.Meta.ObserveOwners,
+		OnTimeline:      s.cfg.Meta.ObserveTimeline,
+		OnSplit:         func(id uint32) { s.children.add(childShard{id: id, campaign: r.Views.IsLeader()}) },
+		OnCorrupt:       r.StopIfCorrupt,
+		OnMismatch:      func(err error) { s.cfg.Logger.Warn("inverse edge did not match its forward edge", "error", err) },
+		OtherReplicas:   s.descriptorsExcept,
+	}, s.cache)
+	if err != nil {
+		return err
+	}
+	r.Views = r.Machine.Views()
+	r.Outbox = outbox.New(r.Views, s.transport)
+	r.Machine.SetOutboxListener(r.Outbox)
+	s.put(id, r)
+	return nil
+}
+
+func (s *Set) startGroup(r *Replica) error {
+	group, err := s.cfg.Node.StartShard(shard.Config{ID: r.ID, Machine: r.Machine, Join: r.joined})
+	if err == nil {
+		r.group.Store(group)
+	}
+	return err
+}
+
+// abandon removes a replica that failed to start with err. A corrupt one is recorded as failed.
+func (s *Set) abandon(id uint32, err error) (corrupt bool) {
+	if r := s.Get(id); r != nil {
+		s.put(id, nil)
+		r.Machine.Close()
+	}
+	if !shard.IsCorrupt(err) {
+		return false
+	}
+	s.failed[id].Store(&err)
+	s.cfg.Logger.Error("replica is corrupt and cannot start", "shard", id, "error", err)
+	return true
+}
+
+// StartReplica starts the replica of a shard unless it is running. If join is true, a new replica
+// stays empty until the leader adds it. Otherwise a new replica bootstraps the shard.
+func (s *Set) StartReplica(id uint32, join bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := validateID(id); err != nil || s.Get(id) != nil {
+		return err
+	}
+	err := s.openMachine(id, join)
+	if err == nil {
+		err = s.startGroup(s.Get(id))
+	}
+	if err != nil {
+		s.abandon(id, err)
+		return err
+	}
+	s.failed[id].Store(nil)
+	return nil
+}
+
+// DestroyReplica stops the replica of a shard and deletes its data. It does nothing if the stored
+// replica has a different replica ID. The caller should retry after an error.
+func (s *Set) DestroyReplica(id uint32, replicaID string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if id >= graph.MaxShards {
+		return nil
+	}
+	if stored, err := s.cfg.Node.ReplicaOf(id); err != nil || stored != replicaID {
+		return err
+	}
+	fault := s.Fault(id)
+	if r := s.Get(id); r != nil {
+		err := r.closeGroup()
+		if err != nil { // The group is blocked in a call to the storage engine.
+			failure := errors.Join(err, fault)
+			s.failed[id].Store(&failure)
+		}
+		s.put(id, nil)
+		r.Machine.Close()
+		if err != nil {
+			return fmt.Errorf("shard %d: stop replica %s: %w", id, replicaID, err)
+		}
+	}
+	if err := s.cfg.Node.DestroyReplica(id, s.spansToDelete(id), shard.IsCorrupt(fault)); err != nil {
+		return err
+	}
+	s.failed[id].Store(nil)
+	return nil
+}
+
+// spansToDelete returns the key spans of a stopped replica. Its descriptor may be unreadable or
+// predate a split, so the slots of the other local replicas are always excluded.
+func (s *Set) spansToDelete(id uint32) kv.SpanSet {
+	owners, err := codec.ReadOwners(s.cfg.Store, id)
+	if err != nil {
+		owners = s.cfg.Meta.Owners()
+	}
+	own := owners.OfShard(id)
+	if own == nil {
+		return codec.ShardParts(id, nil)
+	}
+	desc := *own
+	for _, other := range s.descriptorsExcept(id) {
+		switch {
+		case other.First > desc.Last || other.Last < desc.First:
+		case other.First > desc.First: // other is a child shard.
+			desc.Last = other.First - 1
+		default:
+			desc.First = other.Last + 1
+		}
+	}
+	if desc.First > desc.Last {
+		return codec.ShardParts(id, nil)
+	}
+	return codec.ShardParts(id, &desc)
+}
+
+// ReportCorruption reports err as a fault to every replica that has data in span.
+func (s *Set) ReportCorruption(span kv.Span, err error) {
+	for _, r := range s.All() {
+		if slices.ContainsFunc(r.Machine.Parts().Spans(), span.Overlaps) {
+			_ = r.Views.Fail(fmt.Errorf("shard %d: %w", r.ID, err))
+		}
+	}
+}
+
+const leadershipTransferTimeout = 3 * time.Second
+
+// TransferLeaderships tries to move the leadership of all shards to other nodes. Call it before
+// shutdown, while those nodes can still reach this one.
+func (s *Set) TransferLeaderships() {
+	ctx, cancel := context.WithTimeout(context.Background(), leadershipTransferTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, r := range s.All() {
+		if group := r.Group(); group != nil && r.Views.IsLeader() {
+			wg.Go(func() { _ = group.TransferLeadership(ctx, "") }) // Closing the group tries again.
+		}
+	}
+	wg.Wait()
+}

@@ -1,0 +1,139 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+const (
+	stateFailed     = "failed"
+	stateStarting   = "starting"
+	stateJoining    = "joining"
+	stateCatchingUp = "catching up"
+	stateNoLeader   = "no leader"
+	stateServing    = "serving"
+)
+
+// Status describes one replica.
+type Status struct {
+	ID                  uint32
+	FirstSlot, LastSlot uint16
+	// State is "serving", "catching up" (after a restart), "joining" (new and still being copied),
+	// "no leader", "starting" or "failed".
+	State             string
+	Leader            bool
+	Applied, Position uint64
+	Reads             uint64 // reads served since the replica was opened
+	OutboxPending     uint64 // unacknowledged outbox rows
+	InverseMismatches uint64 // delivered records that did not match their inverse list
+	Fault             string // empty unless the replica has failed
+	Backfills         []graph.Backfill
+	Log               graph.ChangeLogSize
+	Raft              shard.Status
+}
+
+// state returns the replica's state, and an error if that state makes the node not ready.
+func (r *Replica) state() (string, error) {
+	if err := r.Views.Fault(); err != nil {
+		return stateFailed, err
+	}
+	group := r.Group()
+	if group == nil {
+		return stateStarting, errors.New(stateStarting)
+	}
+	if err := group.Fault(); err != nil {
+		return stateFailed, err
+	}
+	switch caughtUp := group.CaughtUp(); {
+	case !caughtUp && r.joined:
+		// Draining a node adds replicas to all other nodes, which must stay ready. Requests go to
+		// the replicas that have the data.
+		return stateJoining, nil
+	case !group.HasLeader():
+		return stateNoLeader, errors.New(stateNoLeader)
+	case !caughtUp:
+		return stateCatchingUp, errors.New(stateCatchingUp)
+	}
+	return stateServing, nil
+}
+
+func (r *Replica) status() Status {
+	st := Status{ID: r.ID, Reads: r.Views.Reads.Load()}
+	var err error
+	if st.State, err = r.state(); st.State == stateFailed {
+		st.Fault = err.Error()
+	}
+	if group := r.Group(); group != nil {
+		st.Raft = group.Status()
+		st.Leader, st.Applied = st.Raft.IsLeader, st.Raft.Applied
+	}
+	if v, err := r.Views.Acquire(); err == nil {
+		st.Position, st.Log, st.Backfills = v.Position, v.ChangeLogSize(), v.BackfillProgress()
+		if v.Descriptor != nil {
+			st.FirstSlot, st.LastSlot = uint16(v.Descriptor.First), uint16(v.Descriptor.Last)
+		}
+		v.Release()
+	}
+	st.OutboxPending, st.InverseMismatches = r.Outbox.Pending(), r.Views.Mismatches.Load()
+	return st
+}
+
+// Status returns the status of all replicas, including failed ones, ordered by shard.
+func (s *Set) Status() (out []Status) {
+	for id := range uint32(graph.MaxShards) {
+		if r := s.Get(id); r != nil {
+			out = append(out, r.status())
+		} else if err := s.failed[id].Load(); err != nil {
+			out = append(out, Status{ID: id, State: stateFailed, Fault: (*err).Error()})
+		}
+	}
+	return out
+}
+
+// ReplicaHealth returns the health of all replicas, ordered by shard. Unlike Status, it does not
+// read the store.
+func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
+	slowDisk := s.cfg.Node.DiskProblem()
+	for id := range uint32(graph.MaxShards) {
+		if r := s.Get(id); r != nil {
+			state, err := r.state()
+			out = append(out, graph.ReplicaHealth{
+				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
+			})
+		} else if err := s.failed[id].Load(); err != nil {
+			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
+		}
+	}
+	return out
+}
+
+// Fault returns the error that stopped the replica of a shard or keeps it from starting. It also
+// returns corruption in a replica that is still running.
+func (s *Set) Fault(id uint32) error {
+	if r := s.Get(id); r != nil {
+		if state, err := r.state(); state == stateFailed {
+			return err
+		}
+	} else if err := s.failed[id].Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// CheckServing returns an error unless every replica is serving or still joining its shard.
+func (s *Set) CheckServing() error {
+	for id := range s.failed {
+		if err := s.failed[id].Load(); err != nil {
+			return fmt.Errorf("shard %d: %w", id, *err)
+		}
+	}
+	for _, r := range s.All() {
+		if _, err := r.state(); err != nil {
+			return fmt.Errorf("shard %d: %w", r.ID, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,191 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+// Remote reaches the shards that other nodes lead.
+type Remote interface {
+	// Deliver calls Transport.Deliver on the leader of a shard. After an error, the command may or
+	// may not have been applied.
+	Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error)
+}
+
+// A Transport sends internal commands, such as deliveries, repairs and restore steps, to the leader
+// of a shard on any node. It implements outbox.Transport and is safe for concurrent use.
+type Transport struct {
+	replicas *Set
+	meta     *graph.Metadata
+	barrier  *Barrier
+	remote   Remote
+	admit    func(deleting bool) error
+	wg       sync.WaitGroup
+}
+
+// NewTransport returns a transport. remote is nil if there are no other nodes. admit returns an
+// error if the disk has no space for the rows of a restore.
+func NewTransport(replicas *Set, barrier *Barrier, remote Remote, admit func(deleting bool) error) *Transport {
+	return &Transport{replicas: replicas, meta: replicas.cfg.Meta, barrier: barrier, remote: remote, admit: admit}
+}
+
+// Wait waits for the calls to other nodes, which end when their contexts are canceled.
+func (t *Transport) Wait() { t.wg.Wait() }
+
+// ObserveOwners implements outbox.Transport.
+func (t *Transport) ObserveOwners(o graph.Owners) { t.meta.ObserveOwners(o) }
+
+// ProposeLocal implements outbox.Transport.
+func (t *Transport) ProposeLocal(id uint32, cmd []byte) error {
+	if t.barrier.remaining() > 0 {
+		// Outbox rows that are trimmed now could be missing from the backup.
+		return errors.New("outbox streams are paused for a backup")
+	}
+	r, err := t.replicas.Lookup(id)
+	if err == nil {
+		_, err = r.Propose(cmd)
+	}
+	return err
+}
+
+// Send implements outbox.Transport.
+func (t *Transport) Send(ctx context.Context, to uint32, cmd []byte) (f outbox.Future, remote bool, err error) {
+	if err := t.barrier.Wait(ctx); err != nil {
+		return nil, false, err
+	}
+	p, err := t.propose(to, cmd)
+	if err == nil {
+		return p, false, nil
+	}
+	if t.remote == nil || !graph.IsWrongReplica(err) {
+		return nil, false, err
+	}
+	call := &remoteCall{done: make(chan struct{})}
+	t.wg.Go(func() {
+		defer close(call.done)
+		var resp []byte
+		if resp, call.err = t.remote.Deliver(ctx, to, cmd); call.err == nil {
+			call.result, call.err = codec.DecodeDeliverResult(resp)
+		}
+	})
+	return call, true, nil
+}
+
+type remoteCall struct {
+	done   chan struct{}
+	result codec.DeliverResult
+	err    error
+}
+
+func (c *remoteCall) Done() <-chan struct{} { return c.done }
+func (c *remoteCall) Result() (any, error)  { return c.result, c.err }
+
+// Execute sends a command to the leader of a shard and waits for its result.
+func (t *Transport) Execute(ctx context.Context, to uint32, cmd []byte) (codec.DeliverResult, error) {
+	future, _, err := t.Send(ctx, to, cmd)
+	if err != nil {
+		return codec.DeliverResult{}, err
+	}
+	select {
+	case <-future.Done():
+	case <-ctx.Done():
+		return codec.DeliverResult{}, ctx.Err()
+	}
+	res, err := future.Result()
+	if err != nil {
+		return codec.DeliverResult{}, err
+	}
+	return res.(codec.DeliverResult), nil
+}
+
+// Deliver applies a command from another node to a shard that this node leads, and returns the
+// encoded result. It rejects malformed commands before they enter the log.
+func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
+	if err := errors.Join(validateID(to), codec.CheckDelivery(cmd)); err != nil {
+		// The error is not wrapped, because it must not count as local corruption.
+		return nil, fmt.Errorf("delivery to shard %d: %v", to, err)
+	}
+	p, err := t.propose(to, cmd)
+	if err != nil {
+		return nil, t.replicas.WithLeaderHint(to, err)
+	}
+	res, err := p.Wait(ctx)
+	if err != nil {
+		return nil, t.replicas.WithLeaderHint(to, err)
+	}
+	return res.(codec.DeliverResult).Encode(), nil
+}
+
+// propose submits a command to the local replica, unless the replica cannot accept it yet.
+func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
+	r, err := t.replicas.Lookup(to)
+	switch {
+	case err != nil:
+	case cmd[0] == codec.CmdDeliver:
+		err = checkSchemaVersion(r, cmd)
+	case cmd[0] == codec.CmdRestore && codec.RestoreOp(cmd[1]) == codec.RestoreOpStage:
+		err = t.admit(false) // A restore must not fill the disk that holds the live data.
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r.Propose(cmd)
+}
+
+// checkSchemaVersion rejects a delivery that needs a newer schema than the shard has. The sender
+// retries until the leader has applied that schema.
+func checkSchemaVersion(r *Replica, cmd []byte) error {
+	required, err := codec.DeliveryVersion(cmd[1:])
+	if err != nil || !r.Views.IsLeader() { // A follower's schema may be out of date.
+		return err
+	}
+	v, err := r.Views.Acquire()
+	if err != nil {
+		return err
+	}
+	defer v.Release()
+	if v.Schema == nil || v.Schema.Version < required {
+		return fmt.Errorf("shard %d does not have version %d of the schema yet", r.ID, required)
+	}
+	return nil
+}
+
+// OutboxEnds returns the last position that each other shard has queued for shard id. It returns
+// false if a shard does not respond or does not know that id owns slot.
+func (t *Transport) OutboxEnds(ctx context.Context, id uint32, slot graph.Slot) (ends []codec.StreamPosition, ok bool) {
+	// The responses must cover all slots. Otherwise a split has created a shard that was not queried.
+	var covered [graph.NumSlots]bool
+	cover := func(desc *graph.ShardDescriptor) {
+		for s := int(desc.First); s <= int(desc.Last); s++ {
+			covered[s] = true
+		}
+	}
+	for _, desc := range t.meta.Owners() {
+		if desc.Shard == id {
+			cover(&desc)
+			continue
+		}
+		res, err := t.Execute(ctx, desc.Shard, codec.EncodeStreamEnd(slot))
+		if err != nil {
+			return nil, false
+		}
+		t.meta.ObserveOwners(res.Owners)
+		current := res.Owners.OfShard(desc.Shard)
+		if current == nil || res.Owners.OfSlot(slot).Shard != id {
+			return nil, false
+		}
+		cover(current)
+		if res.Cursor > 0 {
+			ends = append(ends, codec.StreamPosition{Shard: desc.Shard, Pos: res.Cursor})
+		}
+	}
+	return ends, !slices.Contains(covered[:], false)
+}

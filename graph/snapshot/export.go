@@ -1,0 +1,201 @@
+package snapshot
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// ExportQuery selects either all counters or edges.
+type ExportQuery struct {
+	Counters bool
+	Edges    graph.EdgeType // 0 selects all edge types
+}
+
+// ExportedEdge is a forward edge in an export.
+type ExportedEdge struct {
+	Type     graph.EdgeType
+	Src, Dst uint64
+	Time     int64
+	Props    []byte
+}
+
+// ExportCursor marks where the export of a shard resumes. The zero value is the beginning.
+type ExportCursor struct {
+	Row  []byte // key of the last row read
+	Peer uint64 // last exported peer if Row is an unfinished list, and 0 otherwise
+}
+
+// Slot returns the slot that the export has reached.
+func (c ExportCursor) Slot() graph.Slot {
+	if len(c.Row) < 2 {
+		return 0
+	}
+	return graph.Slot(binary.BigEndian.Uint16(c.Row))
+}
+
+// ExportPage is one page of a shard's export, in key order.
+type ExportPage struct {
+	Edges    []ExportedEdge
+	Counters []graph.CounterValue
+	Next     ExportCursor
+	Done     bool // this is the last page
+}
+
+const (
+	maxPageBytes = 1 << 20 // keeps a page within the message size limit
+	maxPageRows  = 20_000  // limits the scan time if few rows match
+)
+
+// ReadExport returns the next page of edges or counters from a pinned snapshot.
+func (m *Manager) ReadExport(_ context.Context, id ID, q ExportQuery, from ExportCursor) (ExportPage, error) {
+	x := exporter{q: q}
+	err := m.withSnapshot(id, func(p *pinnedSnapshot) error {
+		x.snapshot, x.rows = p, &iterReader{Iterator: p.iters[0]}
+		return x.run(from)
+	})
+	if err != nil {
+		return ExportPage{}, fmt.Errorf("export: %w", err)
+	}
+	return x.out, nil
+}
+
+// iterReader serves point reads from an iterator, because a pinned snapshot has only iterators.
+type iterReader struct {
+	kv.Iterator
+	moved bool // a point read has moved the iterator away from the scan position
+}
+
+// Get appends the value of a key to dst.
+func (s *iterReader) Get(dst, key []byte) ([]byte, error) {
+	s.moved = true
+	if !s.SeekGE(key) || !bytes.Equal(s.Key(), key) {
+		return dst, errors.Join(kv.ErrNotFound, s.Error())
+	}
+	value, err := s.Value()
+	return append(dst, value...), err
+}
+
+type exporter struct {
+	q        ExportQuery
+	snapshot *pinnedSnapshot
+	rows     *iterReader
+	out      ExportPage
+	size     int
+}
+
+func (x *exporter) full() bool { return x.size >= maxPageBytes }
+
+// run reads from the cursor until the page is full.
+func (x *exporter) run(from ExportCursor) error {
+	ok := x.rows.SeekGE(from.Row)
+	if ok && from.Peer == 0 && bytes.Equal(x.rows.Key(), from.Row) {
+		ok = x.rows.Next()
+	}
+	for n := 0; ok; n++ {
+		if x.full() || n == maxPageRows {
+			return nil
+		}
+		x.out.Next = ExportCursor{Row: bytes.Clone(x.rows.Key())}
+		l, page, isList := codec.ParseListKey(x.out.Next.Row)
+		var err error
+		switch {
+		case isList && len(page) == 0 && !x.q.Counters && l.Dir == graph.Out && (x.q.Edges == 0 || x.q.Edges == l.Type):
+			err = x.readList(l, from.Peer)
+		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
+			err = x.readCounters(x.out.Next.Row)
+		}
+		if err != nil || x.out.Next.Peer != 0 { // The next page resumes within this list.
+			return err
+		}
+		from.Peer = 0
+		if x.rows.moved || isList && len(page) > 0 {
+			x.rows.moved = false
+			ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
+		} else {
+			ok = x.rows.Next()
+		}
+	}
+	x.out.Done = true
+	return x.rows.Error()
+}
+
+// readList exports the edges of a list whose peer is greater than after.
+func (x *exporter) readList(l graph.ListKey, after uint64) error {
+	def, ok := x.snapshot.schema.EdgeTypeByID(l.Type)
+	if !ok {
+		return kv.Corruptionf("list %v has an unknown edge type", l)
+	}
+	value, err := x.rows.Value()
+	if err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	head, err := edgelist.DecodePage(bytes.Clone(value))
+	if err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: x.rows, Head: head})
+	if err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	query := edgelist.Query{Order: edgelist.ByID}
+	if after > 0 {
+		query.From = &edgelist.Key{ID: after}
+	}
+	it := list.Iter(query)
+	for it.Next() {
+		e := it.Edge()
+		if def.Symmetric && e.Peer < l.Vertex.ID {
+			continue // The forward edge is stored under the smaller ID.
+		}
+		x.out.Edges = append(x.out.Edges, ExportedEdge{
+			Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer, Time: e.Time, Props: bytes.Clone(e.Props),
+		})
+		if x.size += 32 + len(e.Props); x.full() {
+			x.out.Next.Peer = e.Peer
+			return nil
+		}
+	}
+	if err := it.Err(); err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	return nil
+}
+
+// readCounters exports the counters in a row that have not expired at the snapshot's log time.
+func (x *exporter) readCounters(key []byte) error {
+	value, err := x.rows.Value()
+	if err != nil {
+		return fmt.Errorf("counters %x: %w", key, err)
+	}
+	row, err := counter.ParseRow(value)
+	if err != nil {
+		return fmt.Errorf("counters %x: %w", key, err)
+	}
+	ref := graph.CounterRef{}
+	if kind := binary.BigEndian.Uint16(key[2:]); kind == codec.TypeFreeKey {
+		ref.Key = string(key[4:])
+	} else {
+		ref.Vertex = graph.Vertex{Type: graph.VertexType(kind), ID: binary.BigEndian.Uint64(key[4:])}
+	}
+	for field := range uint16(row.Fields()) {
+		c := row.Get(field, x.snapshot.logTime)
+		if !c.Exists {
+			continue
+		}
+		if ref.Key == "" {
+			ref.Metric = graph.Metric(field + 1)
+		}
+		x.out.Counters = append(x.out.Counters, graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
+		x.size += 64 + len(ref.Key)
+	}
+	return nil
+}

@@ -1,0 +1,289 @@
+// Package snapshot pins and reads the shard snapshots from which backups and exports are made.
+//
+// Each shard is captured separately. The snapshots form a consistent cut if every outbox record is
+// either applied by its receiver or still in the sender's outbox. Each stream must satisfy
+//
+//	trimmed by the sender <= cursor of the receiver <= last position queued by the sender
+//
+// The coordinator therefore holds the write barrier on all nodes while it pins the snapshots, which
+// takes a few milliseconds. The barrier pauses deliveries, so no cursor moves. It also pauses client
+// writes, so a backup cannot contain a write without the earlier writes that caused it.
+//
+// A late delivery, a split or a schema change can still break the cut. [CheckCut] detects this, and
+// the coordinator takes new snapshots.
+package snapshot
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+)
+
+// idleTimeout is how long an unused snapshot stays pinned.
+const idleTimeout = time.Minute
+
+// ErrWritesNotPaused is returned by PinSnapshot if the backup does not hold the write barrier.
+var ErrWritesNotPaused = errors.New("writes on this node are not paused for the backup")
+
+// ID identifies the snapshot of one shard within a backup.
+type ID struct {
+	Backup uint64 // random ID chosen by the coordinator
+	Shard  uint32
+}
+
+// Info describes a pinned snapshot.
+type Info struct {
+	Owners      []graph.ShardDescriptor // owners of all slots, as known to the shard
+	Position    uint64
+	Time        int64  // log time in microseconds
+	Schema      uint64 // schema version
+	Timeline    uint64
+	Backfilling bool // a derived counter is being backfilled
+	// Queued and Trimmed hold the last queued and the last trimmed position of each outgoing stream.
+	// Received holds the cursor of each incoming stream. The key is the ID of the other shard.
+	Queued, Trimmed, Received map[uint32]uint64
+}
+
+// A Block is a run of rows from a snapshot. A block without rows marks the end.
+type Block struct {
+	Digest  backup.Digest
+	Rows    int
+	Bytes   int
+	Last    []byte // key of the last row
+	Content []byte // nil if the caller already has the block
+}
+
+// pinnedSnapshot holds iterators, which remain valid even if the replica is replaced or destroyed.
+type pinnedSnapshot struct {
+	schema  *graph.Schema
+	logTime int64
+	expires time.Time // guarded by Manager.mu
+
+	mu    sync.Mutex
+	iters []kv.Iterator // one per key span, data first; nil after close
+}
+
+func (p *pinnedSnapshot) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, it := range p.iters {
+		_ = it.Close() // Read errors have already been reported.
+	}
+	p.iters = nil
+}
+
+// A Manager holds the pinned snapshots of a node. It is safe for concurrent use. Reading a snapshot
+// that was released or has been idle for a minute fails with graph.ErrSnapshotExpired.
+type Manager struct {
+	replicas *replica.Set
+	barrier  *replica.Barrier
+
+	mu     sync.Mutex
+	pinned map[ID]*pinnedSnapshot
+}
+
+// NewManager returns a Manager. The caller must call Run.
+func NewManager(replicas *replica.Set, barrier *replica.Barrier) *Manager {
+	return &Manager{replicas: replicas, barrier: barrier, pinned: map[ID]*pinnedSnapshot{}}
+}
+
+// Run releases idle snapshots until ctx is canceled, and then releases all of them.
+func (m *Manager) Run(ctx context.Context) {
+	for wait.Sleep(ctx, idleTimeout/10) == nil {
+		m.releaseExpired(time.Now())
+	}
+	m.releaseExpired(time.Now().Add(2 * idleTimeout))
+}
+
+func (m *Manager) releaseExpired(now time.Time) {
+	var expired []*pinnedSnapshot
+	m.mu.Lock()
+	for id, p := range m.pinned {
+		if p.expires.Before(now) {
+			expired = append(expired, p)
+			delete(m.pinned, id)
+		}
+	}
+	m.mu.Unlock()
+	for _, p := range expired {
+		p.close()
+	}
+}
+
+// PauseWrites holds the write barrier for d, at most replica.MaxPause. Zero releases it.
+func (m *Manager) PauseWrites(_ context.Context, backupID uint64, d time.Duration) error {
+	m.barrier.Hold(backupID, d)
+	return nil
+}
+
+// PinSnapshot pins the state of a shard that this node leads, including every write acknowledged
+// before the call. PauseWrites must be in effect for the same backup.
+func (m *Manager) PinSnapshot(ctx context.Context, id ID) (Info, error) {
+	r, err := m.replicas.Lookup(id.Shard)
+	if err != nil {
+		return Info{}, err
+	}
+	if err := r.ReadIndex(ctx); err != nil {
+		return Info{}, m.replicas.WithLeaderHint(id.Shard, err)
+	}
+	v, err := r.AcquireFlushed()
+	if err != nil {
+		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, err)
+	}
+	defer v.Release()
+	switch {
+	case v.Schema == nil || v.Descriptor == nil || v.Restoring:
+		return Info{}, fmt.Errorf("shard %d is starting or being restored: %w", id.Shard, kv.ErrNotLeader)
+	case !m.barrier.HeldBy(id.Backup):
+		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, ErrWritesNotPaused)
+	}
+	p, info, err := pinView(v)
+	if err == nil {
+		// A replica that stayed the leader cannot have had its state replaced by a Raft snapshot.
+		err = r.ReadIndex(ctx)
+	}
+	if err != nil {
+		p.close()
+		return Info{}, m.replicas.WithLeaderHint(id.Shard, err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if old := m.pinned[id]; old != nil {
+		old.close()
+	}
+	p.expires = time.Now().Add(idleTimeout)
+	m.pinned[id] = p
+	return info, nil
+}
+
+// pinView opens iterators on a view. The caller must close the snapshot even after an error.
+func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
+	p := &pinnedSnapshot{schema: v.Schema, logTime: v.Now}
+	for _, span := range codec.ShardParts(v.Shard, v.Descriptor).Spans() {
+		it, err := v.Snapshot.NewIter(span)
+		if err != nil {
+			return p, Info{}, err
+		}
+		p.iters = append(p.iters, it)
+	}
+	streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
+	info := Info{
+		Owners: v.Owners, Position: v.Position, Time: v.Now,
+		Schema: v.Schema.Version, Timeline: v.Timeline, Backfilling: len(v.Backfills) > 0,
+		Queued: map[uint32]uint64{}, Trimmed: map[uint32]uint64{}, Received: map[uint32]uint64{},
+	}
+	for id, s := range streams {
+		info.Queued[id], info.Trimmed[id], info.Received[id] = s.Last, s.Trimmed, s.Cursor
+	}
+	return p, info, err
+}
+
+// KeepSnapshots resets the idle timeout of a backup's snapshots, or releases them if keep is false.
+func (m *Manager) KeepSnapshots(_ context.Context, backupID uint64, keep bool) error {
+	var expires time.Time
+	if keep {
+		expires = time.Now().Add(idleTimeout)
+	}
+	m.mu.Lock()
+	for id, p := range m.pinned {
+		if id.Backup == backupID {
+			p.expires = expires
+		}
+	}
+	m.mu.Unlock()
+	m.releaseExpired(time.Now())
+	return nil
+}
+
+// withSnapshot resets the idle timeout of a snapshot and calls read with exclusive access to it.
+func (m *Manager) withSnapshot(id ID, read func(*pinnedSnapshot) error) error {
+	m.mu.Lock()
+	p := m.pinned[id]
+	if p != nil {
+		p.expires = time.Now().Add(idleTimeout)
+	}
+	m.mu.Unlock()
+	err := graph.ErrSnapshotExpired
+	if p != nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.iters != nil {
+			err = read(p)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("shard %d: %w", id.Shard, err)
+	}
+	return nil
+}
+
+// ReadSnapshot returns the block that follows the key after, or the first block if after is nil. It
+// omits the content if the block's digest equals known.
+func (m *Manager) ReadSnapshot(_ context.Context, id ID, after []byte, known backup.Digest) (Block, error) {
+	var b backup.Builder
+	if err := m.withSnapshot(id, func(p *pinnedSnapshot) error { return p.readBlock(&b, after) }); err != nil {
+		return Block{}, err
+	}
+	block := Block{Digest: backup.DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), Last: b.LastKey}
+	if block.Digest != known {
+		block.Content = b.Content
+	}
+	return block, nil
+}
+
+// readBlock adds the rows that follow a key to b. A block never crosses the end of a key span.
+func (p *pinnedSnapshot) readBlock(b *backup.Builder, after []byte) error {
+	from := append(bytes.Clone(after), 0)
+	for _, it := range p.iters {
+		for ok := it.SeekGE(from); ok; ok = it.Next() {
+			if !codec.InBackup(it.Key()) {
+				continue
+			}
+			if b.EndsBefore(it.Key()) {
+				return nil
+			}
+			value, err := it.Value()
+			if err != nil {
+				return err
+			}
+			b.Add(it.Key(), value)
+		}
+		if err := it.Error(); err != nil || b.Rows > 0 {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckCut returns an error unless the snapshots, keyed by shard, form a consistent cut.
+func CheckCut(snapshots map[uint32]Info) error {
+	for id, info := range snapshots { // any order: one error is enough
+		for _, desc := range info.Owners {
+			other, ok := snapshots[desc.Shard]
+			if !ok || len(other.Owners) != len(info.Owners) || graph.Owners(other.Owners).OlderThan(info.Owners) {
+				return fmt.Errorf("shards %d and %d disagree about slot ownership", id, desc.Shard)
+			}
+			if other.Schema != info.Schema || other.Timeline != info.Timeline {
+				return fmt.Errorf("shards %d and %d differ in timeline or schema version (%d and %d)",
+					id, desc.Shard, info.Schema, other.Schema)
+			}
+			queued, trimmed, received := info.Queued[desc.Shard], info.Trimmed[desc.Shard], other.Received[id]
+			if desc.Shard != id && (received > queued || trimmed > received) {
+				return fmt.Errorf("stream from shard %d to shard %d: received position %d is not between trimmed %d and queued %d",
+					id, desc.Shard, received, trimmed, queued)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,226 @@
+package store
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv/shard"
+)
+
+const (
+	jobIdleInterval    = 100 * time.Millisecond // between passes if there are no jobs
+	jobBlockedInterval = 20 * time.Millisecond  // between passes if all jobs wait for other shards
+	jobStepTimeout     = 5 * time.Second
+
+	maxEdgesPerStep      = 32 // small, so that a client write behind a step does not wait long
+	minStepsPerSecond    = 20 // at a low rate limit, steps get smaller instead of less frequent
+	maxJobEndsPerPass    = 64
+	maxJobBacklogBytes   = 256 << 10 // jobs pause while a stream to or from their shard exceeds this
+	backfillSumsPerStep  = 128       // vertices whose sums are sent
+	backfillScansPerStep = 2048      // vertices that are scanned
+
+	// A query to other shards blocks all jobs on the node. After one fails, no query is sent for
+	// queryBackoffFactor times as long as it took.
+	queryBackoffFactor = 9
+)
+
+// jobWorker advances the vertex jobs and backfills of the shards that this node leads. Each step is a
+// command that names the cursor from which it continues, so a lost or repeated step is harmless. A
+// new leader needs none of the worker's state.
+type jobWorker struct {
+	meta           *graph.Metadata
+	replicas       *replica.Set
+	transport      *replica.Transport
+	edgesPerSecond int
+	now            func() time.Time
+	log            *slog.Logger
+
+	pass      int // selects the jobs of a shard in round-robin order
+	fences    map[jobID]deleteFence
+	nextQuery time.Time // earliest time to query other shards
+}
+
+type jobID struct {
+	shard uint32
+	job   uint64
+}
+
+// deleteFence holds the positions that incoming streams must reach before a deletion ends. They cover
+// all edges acknowledged before the deletion started, which must not reach the vertex afterward.
+type deleteFence struct {
+	routes *view.Routes // the shard's routes at the time of the query
+	ends   []codec.StreamPosition
+}
+
+func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, transport *replica.Transport) *jobWorker {
+	return &jobWorker{
+		meta: meta, replicas: replicas, transport: transport,
+		edgesPerSecond: cfg.JobEdgesPerSecond, now: cfg.Now, log: cfg.Logger, fences: map[jobID]deleteFence{},
+	}
+}
+
+func (w *jobWorker) run(ctx context.Context) {
+	for ; ; w.pass++ {
+		start, edges, pending := time.Now(), 0, false
+		for _, r := range w.replicas.All() {
+			r.Views.Checkpoint.Expire()
+			n, more := w.step(ctx, r)
+			edges, pending = edges+n, pending || more
+		}
+		delay := jobIdleInterval
+		switch elapsed := time.Since(start); {
+		case edges > 0:
+			// Stay below the rate limit, and work at most half of the time.
+			delay = max(elapsed, time.Duration(edges)*time.Second/time.Duration(w.edgesPerSecond)-elapsed)
+		case pending:
+			delay = jobBlockedInterval
+		}
+		if wait.Sleep(ctx, delay) != nil {
+			return
+		}
+	}
+}
+
+// step advances one backfill and one vertex job of a shard. It returns the number of edges to charge
+// to the rate limit, and whether work remains.
+func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
+	if r.Group() == nil || !r.Views.IsLeader() {
+		return 0, false
+	}
+	v, err := r.Views.Acquire()
+	if err != nil {
+		return 0, false // The replica is closed.
+	}
+	defer v.Release()
+	if len(v.Backfills)+len(v.Jobs) == 0 {
+		return 0, false
+	}
+	if w.isBacklogged(r) {
+		return 0, true
+	}
+	backfill, ok, err := v.NextBackfill(backfillSumsPerStep, backfillScansPerStep)
+	if err != nil {
+		w.log.Error("failed to backfill a derived counter", "shard", r.ID, "error", err)
+	} else if ok && applyStep(ctx, r, backfill.Encode()) {
+		edges = backfillSumsPerStep
+	}
+	if len(v.Jobs) == 0 {
+		return edges, ok
+	}
+	if scanning := w.endJobs(ctx, r, v.Jobs); len(scanning) > 0 {
+		job := scanning[w.pass%len(scanning)]
+		n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
+		if applyStep(ctx, r, codec.JobStep{Vertex: job.Vertex, Job: job.Job, From: job.Cursor, Edges: uint64(n)}.Encode()) {
+			edges += n
+		}
+	}
+	return edges, true
+}
+
+// applyStep proposes a step and reports whether it was applied. The next pass retries after a failure.
+func applyStep(ctx context.Context, r *replica.Replica, cmd []byte) bool {
+	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
+	defer cancel()
+	p, err := r.Propose(cmd)
+	if err == nil {
+		_, err = p.Wait(ctx)
+	}
+	return err == nil
+}
+
+// isBacklogged reports whether a local stream to or from the shard is too far behind for more steps.
+func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
+	for _, from := range w.replicas.All() {
+		for to, sender := range from.Outbox.Senders() {
+			if from != r && to != r.ID {
+				continue
+			}
+			if bytes, _ := sender.Backlog(); bytes > maxJobBacklogBytes {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// endJobs proposes to end the jobs that have scanned all their lists, and returns the others.
+func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []codec.RunningJob) (scanning []codec.RunningJob) {
+	var proposals []*shard.Proposal
+	scanned := 0
+	for i := range jobs {
+		job := &jobs[i]
+		if !job.Scanned {
+			scanning = append(scanning, *job)
+			continue
+		}
+		if scanned++; scanned > maxJobEndsPerPass || !w.canEnd(ctx, r, job) {
+			continue
+		}
+		if len(proposals) == 0 {
+			// The state machine learns from trims that other shards have applied the job's requests.
+			for _, trim := range r.Outbox.Trims() {
+				_, _ = r.Propose(trim.Encode())
+			}
+		}
+		if p, err := r.Propose(codec.JobEnd{Vertex: job.Vertex, Job: job.Job}.Encode()); err == nil {
+			proposals = append(proposals, p)
+		}
+	}
+	// Wait, so that the next pass does not propose the same commands again.
+	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
+	defer cancel()
+	for _, p := range proposals {
+		_, _ = p.Wait(ctx)
+	}
+	maps.DeleteFunc(w.fences, func(id jobID, _ deleteFence) bool {
+		return id.shard == r.ID && !slices.ContainsFunc(jobs, func(job codec.RunningJob) bool { return job.Job == id.job })
+	})
+	return scanning
+}
+
+// canEnd reports whether a job has received everything that other shards have queued for its vertex.
+//
+// A shard that has not heard of another shard's split may consider a request applied while it is still
+// in flight to the child. The fence is therefore taken after the job's requests are acknowledged,
+// and again whenever the shard learns of a split.
+func (w *jobWorker) canEnd(ctx context.Context, r *replica.Replica, job *codec.RunningJob) bool {
+	if job.State != graph.VertexDeleting {
+		return true // A late edge finds the mark of a hidden vertex, and a restored vertex needs none.
+	}
+	id, routes := jobID{r.ID, job.Job}, r.Views.Routes()
+	if w.fences[id].routes != routes {
+		if !r.Outbox.AckedUpTo(job.LastRequest) {
+			return false
+		}
+		ends, ok := w.outboxEnds(ctx, r.ID, graph.SlotOf(job.Vertex))
+		if !ok {
+			return false
+		}
+		w.fences[id] = deleteFence{routes, ends}
+	}
+	return r.Views.HasReceived(w.fences[id].ends) && !routes.OlderThan(w.meta.Owners())
+}
+
+// outboxEnds calls Transport.OutboxEnds with a timeout, and backs off after a failure.
+func (w *jobWorker) outboxEnds(ctx context.Context, id uint32, slot graph.Slot) ([]codec.StreamPosition, bool) {
+	start := w.now()
+	if start.Before(w.nextQuery) {
+		return nil, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
+	defer cancel()
+	ends, ok := w.transport.OutboxEnds(ctx, id, slot)
+	if !ok {
+		now := w.now()
+		w.nextQuery = now.Add(queryBackoffFactor * now.Sub(start))
+	}
+	return ends, ok
+}

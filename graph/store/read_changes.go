@@ -1,0 +1,107 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/kv"
+)
+
+// ChangeBounds returns the range of committed changes in the local change log of a shard.
+func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
+	v, err := r.replicas.View(id)
+	if err != nil {
+		return graph.ChangeBounds{}, err
+	}
+	defer v.Release()
+	return graph.ChangeBounds{Timeline: v.Timeline, Descriptor: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position}, nil
+}
+
+// ReadChanges calls emit, in order, for the changes of a shard that follow position after. emit must
+// not retain its argument. ReadChanges stops at the end of the log entry in which it reaches limit,
+// and returns the position from which to resume. It fails with graph.ErrTrimmed if after is too old.
+func (r *Reader) ReadChanges(ctx context.Context, id uint32, after uint64, limit int, emit func(*graph.Change)) (uint64, error) {
+	v, err := r.replicas.View(id)
+	if err != nil {
+		return after, err
+	}
+	defer v.Release()
+	if after < v.ChangeFloor {
+		return after, fmt.Errorf("shard %d: read changes after %d: the log starts after %d: %w", id, after, v.ChangeFloor, graph.ErrTrimmed)
+	}
+	through, err := v.ReadChanges(ctx, after, limit, emit)
+	if invalid := v.Validate(); invalid != nil { // Changes may have been skipped.
+		return after, invalid
+	}
+	if err != nil {
+		err = fmt.Errorf("shard %d: read changes after %d: %w", id, through, err)
+	}
+	if errors.Is(err, kv.ErrCorruption) {
+		err = v.Publisher().Fail(err)
+	}
+	return through, err
+}
+
+// ChangeRows returns encoded change log rows. The local replica must be the leader, or a follower
+// within the staleness limit.
+func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	rep, err := r.replicas.Lookup(req.Shard)
+	if err != nil {
+		return graph.ChangeRows{}, err
+	}
+	if req.After == graph.ChangesNow {
+		if err := rep.ReadIndex(ctx); err != nil {
+			return graph.ChangeRows{}, r.replicas.WithLeaderHint(req.Shard, err)
+		}
+	}
+	v, err := r.waitForChanges(ctx, rep, req)
+	if err != nil {
+		return graph.ChangeRows{}, err
+	}
+	defer v.Release()
+	out := graph.ChangeRows{Timeline: v.Timeline, Owners: v.Owners, Origin: v.Origin, Floor: v.ChangeFloor, Through: req.After}
+	switch {
+	case req.After == graph.ChangesNow:
+		out.Through = v.Position
+		return out, nil
+	case req.After < v.ChangeFloor || req.After >= v.Position:
+		return out, nil
+	}
+	if out.Rows, out.Through, err = v.ChangeRows(ctx, req.After); errors.Is(err, kv.ErrCorruption) {
+		err = v.Publisher().Fail(err)
+	}
+	return out, errors.Join(err, v.Validate())
+}
+
+// waitForChanges returns a view that is beyond req.After, or the latest view once req.Wait has passed.
+func (r *Reader) waitForChanges(ctx context.Context, rep *replica.Replica, req graph.ChangesRequest) (*view.View, error) {
+	timeout := time.NewTimer(req.Wait)
+	defer timeout.Stop()
+	for {
+		changed := rep.Views.Changed()
+		if !r.replicas.IsLeader(req.Shard) && !r.replicas.CanServeStale(req.Shard) {
+			return nil, r.errTooStale(req.Shard)
+		}
+		v, err := rep.AcquireFlushed()
+		if err != nil {
+			return nil, fmt.Errorf("shard %d: %w", req.Shard, err)
+		}
+		if v.Position > req.After || v.ChangeFloor > req.After || req.After == graph.ChangesNow || req.Wait == 0 {
+			return v, nil
+		}
+		select {
+		case <-changed:
+			v.Release()
+		case <-timeout.C:
+			return v, nil
+		case <-ctx.Done():
+			v.Release()
+			return nil, ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package store
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// GetCounters returns the value of each counter.
+func (r *Reader) GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
+	if err := graph.ValidateBatchSize("counters", len(refs)); err != nil {
+		return nil, "", err
+	}
+	tx, err := r.newReadTxn(opts, "")
+	if err != nil {
+		return nil, "", err
+	}
+	defer tx.close()
+	schema := r.meta.Schema()
+	out := make([]graph.CounterValue, len(refs))
+	for i := range refs {
+		if err := graph.ValidateCounter(schema, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
+			return nil, "", err
+		}
+		if out[i], err = tx.readCounter(ctx, refs[i]); err != nil {
+			return nil, "", err
+		}
+	}
+	token, err := tx.finish()
+	return out, token, err
+}
+
+// readCounter reads one counter. If it has expired by the local clock but not by log time, log time
+// is advanced first. A counter that was only hidden could reappear under a leader with a slower clock.
+func (tx *readTxn) readCounter(ctx context.Context, ref graph.CounterRef) (graph.CounterValue, error) {
+	for attempt := 0; ; attempt++ {
+		v, err := tx.slotView(ctx, ref.Slot())
+		if err != nil {
+			return graph.CounterValue{}, err
+		}
+		value, err := v.Counter(&ref)
+		if err != nil || value.ExpireAt == 0 || value.ExpireAt > tx.reader.meta.NowMicros() || attempt == 2 {
+			return value, err
+		}
+		group, err := tx.reader.replicas.Group(v.Shard)
+		if err != nil {
+			return graph.CounterValue{}, err
+		}
+		if err := group.Tick(ctx); err != nil {
+			return graph.CounterValue{}, err
+		}
+		tx.releaseView(v.Shard)
+	}
+}

@@ -1,0 +1,262 @@
+package store
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+)
+
+const (
+	edgeOverheadBytes   = 64  // estimated size of an edge in a response, without its properties
+	edgesPerCancelCheck = 512 // edges that a long read processes between checks of its context
+)
+
+func (r *Reader) edgeType(t graph.EdgeType) (*graph.EdgeTypeDef, error) {
+	def, ok := r.meta.Schema().EdgeTypeByID(t)
+	if !ok {
+		return nil, graph.Invalidf("type", "an edge type of the schema", "unknown edge type %d", t)
+	}
+	return def, nil
+}
+
+// HasEdges sets exists[i] to whether the edge to dsts[i] exists. srcs holds either a single source
+// or one source per destination.
+func (r *Reader) HasEdges(
+	ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool,
+) (string, error) {
+	def, err := r.edgeType(t)
+	if err != nil {
+		return "", err
+	}
+	if err := graph.ValidatePairs(srcs, dsts); err != nil {
+		return "", err
+	}
+	tx, err := r.newReadTxn(opts, "")
+	if err != nil {
+		return "", err
+	}
+	defer tx.close()
+	return tx.hasEdges(ctx, def, srcs, dsts, exists)
+}
+
+func (tx *readTxn) hasEdges(ctx context.Context, def *graph.EdgeTypeDef, srcs, dsts []uint64, exists []bool) (_ string, err error) {
+	var list *edgelist.List // stays open for consecutive edges from listSrc
+	var listSrc uint64
+	for i, dst := range dsts {
+		src := srcs[0]
+		if len(srcs) > 1 {
+			src = srcs[i]
+		}
+		if def.Symmetric && src > dst {
+			src, dst = dst, src
+		}
+		if list == nil || listSrc != src {
+			if list, err = tx.openList(ctx, def.ForwardList(src)); err != nil {
+				return "", err
+			}
+			listSrc = src
+		}
+		if exists[i], err = list.Has(dst); err != nil {
+			return "", tx.listError(err, def.ForwardList(src))
+		}
+	}
+	return tx.finish()
+}
+
+// GetEdge returns an edge, with dst as its Peer. It fails with graph.ErrNoEdge if there is none.
+func (r *Reader) GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
+	def, err := r.edgeType(t)
+	if err = cmp.Or(err, graph.ValidateID("src.id", src), graph.ValidateID("dst.id", dst)); err != nil {
+		return edgelist.Edge{}, "", err
+	}
+	owner, peer := src, dst
+	if def.Symmetric && src > dst {
+		owner, peer = dst, src
+	}
+	var edge edgelist.Edge
+	var found bool
+	token, err := r.forEachList(ctx, opts, []graph.ListKey{def.ForwardList(owner)}, func(_ int, list *edgelist.List) (err error) {
+		edge, found, err = list.Get(peer)
+		return err
+	})
+	if err != nil || !found {
+		return edgelist.Edge{}, "", cmp.Or(err, graph.ErrNoEdge)
+	}
+	edge.Peer = dst
+	return edge, token, nil
+}
+
+// CountEdges sets counts[i] to the number of edges of lists[i] within a time window.
+func (r *Reader) CountEdges(
+	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, window graph.Window, counts []uint64,
+) (string, error) {
+	if err := graph.ValidateBatchSize("lists", len(lists)); err != nil {
+		return "", err
+	}
+	if err := graph.ValidateWindow(window); err != nil {
+		return "", err
+	}
+	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) (err error) {
+		if window.IsAll() {
+			counts[i] = list.Count()
+			return nil
+		}
+		counts[i], err = list.CountWindow(window.Since, window.Until)
+		return err
+	})
+}
+
+// ListEdges returns one page of a list, limited to q.PageSize edges and about graph.MaxPageBytes.
+func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
+	from, err := r.meta.PageStart(&q)
+	if err != nil {
+		return graph.ListPage{}, err
+	}
+	firstPage := ""
+	if from != nil {
+		firstPage = from.Token
+	}
+	tx, err := r.newReadTxn(opts, firstPage)
+	if err != nil {
+		return graph.ListPage{}, err
+	}
+	defer tx.close()
+	list, err := tx.openList(ctx, q.List)
+	if err != nil {
+		return graph.ListPage{}, err
+	}
+	page, more, err := readPage(list, &q, from)
+	if err != nil {
+		return graph.ListPage{}, tx.listError(err, q.List)
+	}
+	if page.Token, err = tx.finish(); err != nil {
+		return graph.ListPage{}, err
+	}
+	if more {
+		last := page.Edges[len(page.Edges)-1]
+		page.Next = r.meta.PageToken(&q, graph.PageCursor{Time: last.Time, ID: last.Peer, Token: cmp.Or(firstPage, page.Token)})
+	}
+	return page, nil
+}
+
+// scanQuery converts an order and a time window. It returns false if the window is empty.
+func scanQuery(order graph.Order, window graph.Window) (edgelist.Query, bool) {
+	q := edgelist.Query{Order: edgelist.ByTime, Descending: order == graph.NewestFirst || order == graph.IDDescending}
+	if order == graph.IDAscending || order == graph.IDDescending {
+		q.Order = edgelist.ByID
+	}
+	if !window.IsAll() {
+		q.Since, q.Until = window.Since, window.Until
+	}
+	return q, window.Since != window.Until
+}
+
+func readPage(list *edgelist.List, q *graph.ListQuery, from *graph.PageCursor) (page graph.ListPage, more bool, err error) {
+	scan, ok := scanQuery(q.Order, q.Window)
+	if !ok {
+		return page, false, nil
+	}
+	scan.Skip = q.Skip
+	if from != nil {
+		scan.From = &edgelist.Key{Time: from.Time, ID: from.ID}
+	}
+	page.Edges = make([]edgelist.Edge, 0, min(uint64(q.PageSize), list.Count()))
+	it, size := list.Iter(scan), 0
+	for it.Next() {
+		if len(page.Edges) == q.PageSize || size > graph.MaxPageBytes {
+			return page, true, nil
+		}
+		e := it.Edge()
+		size += edgeOverheadBytes + len(e.Props)
+		page.Edges = append(page.Edges, e)
+	}
+	return page, false, it.Err()
+}
+
+// ReadLists stores the result of reads[i] in runs[i]. It stops after graph.MaxRunEdges edges in total.
+// The caller must repeat the reads whose run is not marked Done.
+func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+	if err := graph.ValidateListReads(reads); err != nil {
+		return "", err
+	}
+	tx, err := r.newReadTxn(opts, "")
+	if err != nil {
+		return "", err
+	}
+	defer tx.close()
+	schema, budget := r.meta.Schema(), graph.MaxRunEdges
+	for i := 0; i < len(reads) && budget > 0; i++ {
+		if err := ctx.Err(); err != nil {
+			return "", err
+		}
+		key, err := schema.Resolve(reads[i].List)
+		if err != nil {
+			return "", err
+		}
+		list, err := tx.openList(ctx, key)
+		if err != nil {
+			return "", err
+		}
+		if err := readRun(ctx, &runs[i], list, &reads[i], min(budget, reads[i].Limit)); err != nil {
+			return "", tx.listError(err, key)
+		}
+		budget -= len(runs[i].Peers)
+	}
+	return tx.finish()
+}
+
+func readRun(ctx context.Context, run *graph.ListRun, list *edgelist.List, q *graph.ListRead, limit int) error {
+	run.Done = true
+	scan, ok := scanQuery(q.Order, q.Window)
+	if !ok {
+		return nil
+	}
+	scan.From, scan.OmitProps = q.From, true
+	n := min(uint64(limit), list.Count())
+	run.Peers, run.Times = make([]uint64, 0, n), make([]int64, 0, n)
+	it := list.Iter(scan)
+	for it.Next() {
+		if len(run.Peers) == limit {
+			run.More = true
+			break
+		}
+		if (len(run.Peers)+1)%edgesPerCancelCheck == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		e := it.Edge()
+		run.Peers, run.Times = append(run.Peers, e.Peer), append(run.Times, e.Time)
+	}
+	return it.Err()
+}
+
+// FindPeers stores in found[i] which of the peers are in lists[i]. peers must be in ascending order.
+func (r *Reader) FindPeers(
+	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+) (string, error) {
+	if err := graph.ValidateLookups(lists, peers); err != nil {
+		return "", err
+	}
+	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) error { return findPeers(ctx, &found[i], list, peers) })
+}
+
+func findPeers(ctx context.Context, found *graph.FoundPeers, list *edgelist.List, peers []uint64) error {
+	if list.Count() == 0 {
+		return ctx.Err()
+	}
+	finder := list.Finder()
+	for i, peer := range peers {
+		if i%edgesPerCancelCheck == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		t, ok, err := finder.Time(peer)
+		if err != nil {
+			return err
+		}
+		if ok {
+			found.Indexes, found.Times = append(found.Indexes, uint32(i)), append(found.Times, t)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,47 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+)
+
+// SlotActivity calls emit for each slot with the number of reads that this node has served and the
+// number of changes that it has applied, as leader or follower.
+func (r *Reader) SlotActivity(emit func(slot graph.Slot, reads, writes uint64)) {
+	for slot := range graph.Slot(graph.NumSlots) {
+		reads, writes := r.replicas.Activity().Slot(slot)
+		emit(slot, reads, writes)
+	}
+}
+
+// LongestLists returns the n longest local lists accessed since the node started, longest first.
+func (r *Reader) LongestLists(n int) []graph.ListCount {
+	var out []graph.ListCount
+	for key := range r.replicas.Activity().LongLists() { // any order: sorted below
+		if v := r.localView(key.Vertex); v != nil {
+			if list, err := v.List(key); err == nil && list.Count() > 0 {
+				out = append(out, graph.ListCount{List: key, Count: list.Count()})
+			}
+			v.Release()
+		}
+	}
+	slices.SortFunc(out, func(a, b graph.ListCount) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.List.Vertex.ID, b.List.Vertex.ID),
+			cmp.Compare(a.List.Type, b.List.Type), cmp.Compare(a.List.Dir, b.List.Dir))
+	})
+	return out[:min(n, len(out))]
+}
+
+// ListShape returns the page layout of a list in the local replica. Other replicas may differ.
+func (r *Reader) ListShape(ctx context.Context, key graph.ListKey) (shape edgelist.Shape, err error) {
+	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh}
+	_, err = r.forEachList(ctx, opts, []graph.ListKey{key}, func(_ int, list *edgelist.List) (err error) {
+		shape, err = list.Shape()
+		return err
+	})
+	return shape, err
+}

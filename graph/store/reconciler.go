@@ -1,0 +1,121 @@
+package store
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/graph/replica"
+)
+
+// The reconciler polls quickly at first, so that a node becomes ready soon after it starts.
+const (
+	minReconcileInterval = 5 * time.Millisecond
+	maxReconcileInterval = 200 * time.Millisecond
+	expiryInterval       = time.Second
+)
+
+// reconciler brings the shards that this node leads in line with its metadata and configuration. It
+// ignores failed proposals, because the next pass repeats them.
+type reconciler struct {
+	meta            *graph.Metadata
+	replicas        *replica.Set
+	nodeID          string
+	log             *slog.Logger
+	initialTimeline uint64
+	initialShards   int
+	retention       graph.Retention
+
+	initialized atomic.Bool // set once all replicas have the schema and a leader
+}
+
+func (c *reconciler) run(ctx context.Context) {
+	delay := backoff.ExponentialBackOff{InitialInterval: minReconcileInterval, MaxInterval: maxReconcileInterval, Multiplier: 2}
+	for {
+		ready := c.replicas.StartChildren(ctx)
+		for _, r := range c.replicas.All() {
+			ready = c.syncSchema(ctx, r) && ready
+			if r.Views.IsLeader() {
+				c.syncOwners(r)
+				c.syncRetention(r)
+			}
+		}
+		if ready && !c.initialized.Swap(true) {
+			c.log.Info("shards are serving", "shards", len(c.replicas.All()), "schema_version", c.meta.Schema().Version)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.replicas.ChildAdded():
+		case <-time.After(delay.NextBackOff()):
+		}
+	}
+}
+
+// syncSchema updates either the node's schema or the shard's, whichever is older. It reports whether
+// the shard has the current schema and a leader.
+func (c *reconciler) syncSchema(ctx context.Context, r *replica.Replica) bool {
+	group := r.Group()
+	if group == nil {
+		return false
+	}
+	v, err := r.Views.Acquire()
+	if err != nil {
+		return false
+	}
+	var version uint64
+	if v.Schema != nil {
+		version = v.Schema.Version
+		c.meta.ObserveSchema(v.Schema)
+	}
+	v.Release()
+	if version >= c.meta.Schema().Version {
+		leader, _ := group.Leader()
+		return leader != "" && (leader != c.nodeID || r.Views.IsLeader())
+	}
+	_, err = group.Propose(ctx, codec.EncodeInit(c.initialTimeline, c.meta.Schema(), c.initialShards))
+	return err == nil
+}
+
+func (c *reconciler) syncOwners(r *replica.Replica) {
+	if routes, owners := r.Views.Routes(), c.meta.Owners(); routes != nil && routes.OlderThan(owners) {
+		_, _ = r.Propose(codec.EncodeSetOwners(owners))
+	}
+}
+
+// syncRetention replicates the leader's limits, so that all replicas trim the change log alike.
+func (c *reconciler) syncRetention(r *replica.Replica) {
+	v, err := r.Views.Acquire()
+	if err != nil {
+		return
+	}
+	defer v.Release()
+	if v.Schema != nil && (v.Retention.Marks == nil || v.Retention.Bounds != c.retention) {
+		_, _ = r.Propose(codec.EncodeSetRetention(c.retention))
+	}
+}
+
+// runExpiry proposes a command when counters, request IDs or change log rows are due to expire. An
+// idle shard would otherwise keep them, because its state changes only with log entries.
+func (c *reconciler) runExpiry(ctx context.Context) {
+	for wait.Sleep(ctx, expiryInterval) == nil {
+		now := c.meta.NowMicros()
+		for _, r := range c.replicas.All() {
+			v, err := r.Views.Acquire()
+			if err != nil {
+				continue
+			}
+			due := v.NextExpiry <= now || v.NextRequestIDExpiry <= v.Elapsed || v.Retention.NextTrimTime(v.Position) <= now
+			v.Release()
+			if due {
+				_, _ = r.Propose([]byte{codec.CmdExpire})
+			}
+		}
+	}
+}

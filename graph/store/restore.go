@@ -1,0 +1,221 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/wait"
+	"github.com/lianadb/liana/graph/replica"
+)
+
+const (
+	restorePollInterval = 200 * time.Millisecond
+	restoreStepTimeout  = 30 * time.Second // for one step of one shard, including retries
+	restoreRetryDelay   = 100 * time.Millisecond
+	restoreConcurrency  = 16 // shards that execute a step at the same time
+)
+
+// A Restorer moves all shards through the phases of a restore. See graph.RestorePhase.
+//
+// A client stages the rows through any node, and commits by closing the first shard, which owns slot
+// 0. The leader of that shard completes the restore in the background. It keeps no state and derives
+// each step from the phases that the shards report, so a new leader can take over at any time.
+type Restorer struct {
+	meta         *graph.Metadata
+	replicas     *replica.Set
+	transport    *replica.Transport
+	maxStaleness time.Duration
+	log          *slog.Logger
+}
+
+// BeginRestore prepares all shards to stage rows, or aborts if one of them cannot. position is the
+// highest position in the backup, and schema is its encoded schema.
+func (r *Restorer) BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]graph.RestoreShard, error) {
+	shards, err := r.broadcast(ctx, &codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: id, Position: position, Schema: schema})
+	if err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreStepTimeout)
+		defer cancel()
+		_ = r.advance(ctx, id, shards, codec.RestoreOpAbort) // An unreachable shard later treats it as abandoned.
+	}
+	return shards, err
+}
+
+// StageRestore sends a shard the next part of its new state. rows is encoded like a backup block.
+func (r *Restorer) StageRestore(ctx context.Context, id uint64, shard uint32, part uint64, last bool, rows []byte) error {
+	if shard >= graph.MaxShards {
+		return graph.Invalidf("shard", "a shard of the cluster", "unknown shard %d", shard)
+	}
+	if err := codec.ValidateRestoreRows(rows); err != nil {
+		// The cause is not wrapped, because it must not count as local corruption.
+		return fmt.Errorf("shard %d: %w: %v", shard, graph.ErrRestore, err)
+	}
+	s := &graph.RestoreShard{ShardDescriptor: graph.ShardDescriptor{Shard: shard}}
+	return r.step(ctx, s, &codec.RestoreCommand{Op: codec.RestoreOpStage, ID: id, Part: part, Last: last, Rows: rows})
+}
+
+// RestoreStatus returns the progress of a restore in each shard, ordered by slot.
+func (r *Restorer) RestoreStatus(ctx context.Context, id uint64) ([]graph.RestoreShard, error) {
+	return r.broadcast(ctx, &codec.RestoreCommand{Op: codec.RestoreOpStatus, ID: id})
+}
+
+// CommitRestore starts the switch to the staged state, which continues in the background. It fails
+// with graph.ErrRestore unless every shard has staged all its rows.
+func (r *Restorer) CommitRestore(ctx context.Context, id uint64) error {
+	shards, err := r.RestoreStatus(ctx, id)
+	if err != nil {
+		return err
+	}
+	for _, s := range shards {
+		if s.Phase < graph.RestoreStaged {
+			return fmt.Errorf("%w: shard %d does not have all rows (%v)", graph.ErrRestore, s.Shard, s.Phase)
+		}
+	}
+	return r.advance(ctx, id, shards[:1], codec.RestoreOpClose)
+}
+
+// DropRestore aborts a restore. It fails with graph.ErrRestore if the restore is already committed.
+func (r *Restorer) DropRestore(ctx context.Context, id uint64) error {
+	shards, err := r.RestoreStatus(ctx, id)
+	if err != nil {
+		return err
+	}
+	if shards[0].Phase < graph.RestoreClosed {
+		// Once the first shard has aborted, the restore can no longer be committed.
+		if err := r.advance(ctx, id, shards[:1], codec.RestoreOpAbort); err != nil {
+			return err
+		}
+	}
+	if shards[0].Phase >= graph.RestoreClosed {
+		return fmt.Errorf("%w: the restore is already committed", graph.ErrRestore)
+	}
+	return r.advance(ctx, id, shards[1:], codec.RestoreOpAbort, codec.RestoreOpReopen)
+}
+
+// run completes committed restores whenever this node leads the first shard.
+func (r *Restorer) run(ctx context.Context) {
+	for wait.Sleep(ctx, restorePollInterval) == nil {
+		first := r.replicas.Get(r.meta.ShardOf(0))
+		if first == nil || !first.Views.IsLeader() {
+			continue
+		}
+		if v := first.Views.Peek(); v != nil && v.Restoring {
+			if err := r.complete(ctx, v.RestoreID); err != nil && ctx.Err() == nil {
+				r.log.Warn("failed to complete a restore; retrying", "error", err)
+			}
+		}
+	}
+}
+
+// complete advances the shards in the earliest phase until the restore has ended.
+func (r *Restorer) complete(ctx context.Context, id uint64) error {
+	for {
+		shards, err := r.RestoreStatus(ctx, id)
+		if err != nil {
+			return err
+		}
+		earliest := graph.RestoreEnded
+		for _, s := range shards {
+			earliest = min(earliest, s.Phase)
+		}
+		switch earliest {
+		case graph.RestoreNone, graph.RestoreStaging:
+			// A shard has aborted or was created by a later split, so it will never have the rows. The
+			// previous leader may still close a shard that is open now, so each may need reopening.
+			return r.finish(ctx, id, shards, codec.RestoreOpAbort, codec.RestoreOpReopen)
+		case graph.RestoreStaged:
+			err = r.advance(ctx, id, shards, codec.RestoreOpClose)
+		case graph.RestoreClosed, graph.RestoreSwitching:
+			err = r.advance(ctx, id, shards, codec.RestoreOpSwitch)
+		default:
+			// Wait until no follower can serve stale reads from the old state.
+			if err := wait.Sleep(ctx, 2*r.maxStaleness); err != nil {
+				return err
+			}
+			return r.finish(ctx, id, shards, codec.RestoreOpOpen)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// finish applies the final operations. The first shard goes last, because its leader resumes an
+// interrupted restore only while that shard is closed.
+func (r *Restorer) finish(ctx context.Context, id uint64, shards []graph.RestoreShard, ops ...codec.RestoreOp) error {
+	if err := r.advance(ctx, id, shards[1:], ops...); err != nil {
+		return err
+	}
+	return r.advance(ctx, id, shards[:1], ops...)
+}
+
+// advance sends the operations to each shard in order. It repeats each one for as long as it applies
+// to the shard's phase, which it updates in shards.
+func (r *Restorer) advance(ctx context.Context, id uint64, shards []graph.RestoreShard, ops ...codec.RestoreOp) error {
+	return forEachShard(shards, func(s *graph.RestoreShard) (err error) {
+		for _, op := range ops {
+			for err == nil && op.AppliesTo(s.Phase) {
+				err = r.step(ctx, s, &codec.RestoreCommand{Op: op, ID: id})
+			}
+		}
+		return err
+	})
+}
+
+// broadcast sends a command to all shards. It starts over if the responses reveal a split.
+func (r *Restorer) broadcast(ctx context.Context, cmd *codec.RestoreCommand) ([]graph.RestoreShard, error) {
+	for {
+		owners := r.meta.Owners()
+		shards := make([]graph.RestoreShard, len(owners))
+		for i := range owners {
+			shards[i].ShardDescriptor = owners[i]
+		}
+		err := forEachShard(shards, func(s *graph.RestoreShard) error { return r.step(ctx, s, cmd) })
+		if err != nil || slices.Equal(r.meta.Owners(), owners) {
+			return shards, err
+		}
+	}
+}
+
+// step sends a command to a shard and records the resulting phase in s. Restore commands are
+// idempotent, so it retries until it gets a response.
+func (r *Restorer) step(ctx context.Context, s *graph.RestoreShard, cmd *codec.RestoreCommand) error {
+	ctx, cancel := context.WithTimeout(ctx, restoreStepTimeout)
+	defer cancel()
+	for encoded := cmd.Encode(); ; {
+		res, err := r.transport.Execute(ctx, s.Shard, encoded)
+		if err == nil {
+			r.meta.ObserveOwners(res.Owners)
+			s.Phase, s.Parts = graph.RestorePhase(res.Cursor), res.Cursor>>8
+			if res.Rejected != "" {
+				return fmt.Errorf("shard %d: %w: %s", s.Shard, graph.ErrRestore, res.Rejected)
+			}
+			return nil
+		}
+		if wait.Sleep(ctx, restoreRetryDelay) != nil {
+			return fmt.Errorf("shard %d: %w", s.Shard, err)
+		}
+	}
+}
+
+// forEachShard calls fn concurrently for all shards and joins the errors.
+func forEachShard(shards []graph.RestoreShard, fn func(*graph.RestoreShard) error) error {
+	var wg sync.WaitGroup
+	errs := make([]error, len(shards))
+	semaphore := make(chan struct{}, restoreConcurrency)
+	for i := range shards {
+		semaphore <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-semaphore }()
+			errs[i] = fn(&shards[i])
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
