@@ -9,7 +9,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server/peer"
 )
 
 // service implements the peer Cluster service.
@@ -27,7 +26,7 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		Gateway: req.GetGateway(), Storage: req.GetStorage(), Zone: req.GetZone(), Level: req.GetLevel(),
 	})
 	if err != nil {
-		return nil, peer.ToStatus(err)
+		return nil, err
 	}
 	// The caller does not require the returned map to include its registration.
 	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode()}, nil
@@ -42,7 +41,7 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 		case <-s.catalog.maps.NewerThan(have):
 		case <-time.After(livenessTimeout):
 			if !s.catalog.replica.hasLeaderContact() {
-				return peer.ToStatus(fmt.Errorf("%w: the node has no contact with the catalog leader", graph.ErrUnreachable))
+				return fmt.Errorf("%w: the node has no contact with the catalog leader", graph.ErrUnreachable)
 			}
 			continue
 		case <-stream.Context().Done():
@@ -59,48 +58,32 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 func (s *service) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
 	res, err := s.catalog.replica.propose(ctx, req.GetCommand())
 	if err != nil {
-		return nil, peer.ToStatus(err)
+		return nil, err
 	}
 	return resultToProto(res), nil
 }
 
 func (s *service) PrepareReplica(_ context.Context, req *peerv1.PrepareReplicaRequest) (*peerv1.PrepareReplicaResponse, error) {
 	replica, err := s.replicas.prepare(req.GetShard())
-	if err != nil {
-		return nil, peer.ToStatus(err)
-	}
-	return &peerv1.PrepareReplicaResponse{Replica: replica}, nil
+	return &peerv1.PrepareReplicaResponse{Replica: replica}, err
 }
 
 func (s *service) DestroyReplica(_ context.Context, req *peerv1.DestroyReplicaRequest) (*peerv1.DestroyReplicaResponse, error) {
-	if err := s.replicas.destroy(req.GetShard(), req.GetReplica()); err != nil {
-		return nil, peer.ToStatus(err)
-	}
-	return &peerv1.DestroyReplicaResponse{}, nil
+	return &peerv1.DestroyReplicaResponse{}, s.replicas.destroy(req.GetShard(), req.GetReplica())
 }
 
 func (s *service) ChangeMembers(ctx context.Context, req *peerv1.ChangeMembersRequest) (*peerv1.ChangeMembersResponse, error) {
-	if err := s.replicas.changeMembers(ctx, req); err != nil {
-		return nil, peer.ToStatus(err)
-	}
-	return &peerv1.ChangeMembersResponse{}, nil
+	return &peerv1.ChangeMembersResponse{}, s.replicas.changeMembers(ctx, req)
 }
 
 func (s *service) SplitShard(ctx context.Context, req *peerv1.SplitShardRequest) (*peerv1.SplitShardResponse, error) {
 	at, err := s.replicas.split(ctx, req)
-	if err != nil {
-		return nil, peer.ToStatus(err)
-	}
-	return &peerv1.SplitShardResponse{At: uint32(at)}, nil
+	return &peerv1.SplitShardResponse{At: uint32(at)}, err
 }
 
 func (s *service) GetReplicas(context.Context, *peerv1.GetReplicasRequest) (*peerv1.GetReplicasResponse, error) {
 	if s.stopping.Load() {
-		return nil, peer.ToStatus(fmt.Errorf("%w: the node is shutting down", graph.ErrUnreachable))
+		return nil, fmt.Errorf("%w: the node is shutting down", graph.ErrUnreachable)
 	}
-	rep, err := s.reporter.report()
-	if err != nil {
-		return nil, peer.ToStatus(err)
-	}
-	return rep, nil
+	return s.reporter.report()
 }

@@ -28,34 +28,31 @@ type backupServer struct {
 	local BackupSource
 }
 
-func (k *backupServer) Rest(ctx context.Context, req *peerv1.RestRequest) (*peerv1.RestResponse, error) {
+func (k *backupServer) PauseWrites(ctx context.Context, req *peerv1.PauseWritesRequest) (*peerv1.PauseWritesResponse, error) {
 	err := k.local.PauseWrites(ctx, req.GetBackup(), time.Duration(req.GetMilliseconds())*time.Millisecond)
-	return &peerv1.RestResponse{}, ToStatus(err)
+	return &peerv1.PauseWritesResponse{}, err
 }
 
-func (k *backupServer) Freeze(ctx context.Context, req *peerv1.FreezeRequest) (*peerv1.FreezeResponse, error) {
+func (k *backupServer) PinSnapshot(ctx context.Context, req *peerv1.PinSnapshotRequest) (*peerv1.PinSnapshotResponse, error) {
 	f, err := k.local.PinSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()})
 	if err != nil {
-		return nil, ToStatus(err)
+		return nil, err
 	}
-	return &peerv1.FreezeResponse{
+	return &peerv1.PinSnapshotResponse{
 		Owners: mapSlice(f.Owners, descriptorToProto), Position: f.Position, Time: f.Time,
-		Given: f.Queued, Trimmed: f.Trimmed, Received: f.Received, SchemaVersion: f.Schema, Timeline: f.Timeline, Counting: f.Backfilling,
+		Sent: f.Queued, Trimmed: f.Trimmed, Received: f.Received, SchemaVersion: f.Schema, Timeline: f.Timeline, Backfilling: f.Backfilling,
 	}, nil
 }
 
-func (k *backupServer) KeepFrozen(ctx context.Context, req *peerv1.KeepFrozenRequest) (*peerv1.KeepFrozenResponse, error) {
-	return &peerv1.KeepFrozenResponse{}, ToStatus(k.local.KeepSnapshots(ctx, req.GetBackup(), req.GetKeep()))
+func (k *backupServer) RetainSnapshots(ctx context.Context, req *peerv1.RetainSnapshotsRequest) (*peerv1.RetainSnapshotsResponse, error) {
+	return &peerv1.RetainSnapshotsResponse{}, k.local.KeepSnapshots(ctx, req.GetBackup(), req.GetKeep())
 }
 
-func (k *backupServer) ReadFrozen(ctx context.Context, req *peerv1.ReadFrozenRequest) (*peerv1.ReadFrozenResponse, error) {
+func (k *backupServer) ReadSnapshot(ctx context.Context, req *peerv1.ReadSnapshotRequest) (*peerv1.ReadSnapshotResponse, error) {
 	var known backup.Digest
-	copy(known[:], req.GetHas())
+	copy(known[:], req.GetKnownDigest())
 	b, err := k.local.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, req.GetAfter(), known)
-	if err != nil {
-		return nil, ToStatus(err)
-	}
-	return &peerv1.ReadFrozenResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content}, nil
+	return &peerv1.ReadSnapshotResponse{Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content}, err
 }
 
 func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportRequest) (*peerv1.ReadExportResponse, error) {
@@ -63,7 +60,7 @@ func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportReq
 		snapshot.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
 		snapshot.ExportCursor{Row: req.GetRow(), Peer: req.GetPeer()})
 	if err != nil {
-		return nil, ToStatus(err)
+		return nil, err
 	}
 	return &peerv1.ReadExportResponse{
 		Edges: mapSlice(x.Edges, func(e snapshot.ExportedEdge) *peerv1.ExportedEdge {
@@ -78,29 +75,29 @@ func (k *backupServer) ReadExport(ctx context.Context, req *peerv1.ReadExportReq
 
 // PauseWrites implements BackupSource.
 func (c *Client) PauseWrites(ctx context.Context, backup uint64, d time.Duration) error {
-	_, err := callUnary(ctx, c, false, c.backup.Rest, &peerv1.RestRequest{Backup: backup, Milliseconds: uint32(d.Milliseconds())})
+	_, err := callUnary(ctx, c, false, c.backup.PauseWrites, &peerv1.PauseWritesRequest{Backup: backup, Milliseconds: uint32(d.Milliseconds())})
 	return err
 }
 
 // PinSnapshot implements BackupSource.
 func (c *Client) PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.Info, error) {
-	r, err := callUnary(ctx, c, false, c.backup.Freeze, &peerv1.FreezeRequest{Backup: name.Backup, Shard: name.Shard})
+	r, err := callUnary(ctx, c, false, c.backup.PinSnapshot, &peerv1.PinSnapshotRequest{Backup: name.Backup, Shard: name.Shard})
 	return snapshot.Info{
 		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: r.GetPosition(), Time: r.GetTime(),
-		Queued: maps.Clone(r.GetGiven()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
-		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Backfilling: r.GetCounting(),
+		Queued: maps.Clone(r.GetSent()), Trimmed: maps.Clone(r.GetTrimmed()), Received: maps.Clone(r.GetReceived()),
+		Schema: r.GetSchemaVersion(), Timeline: r.GetTimeline(), Backfilling: r.GetBackfilling(),
 	}, err
 }
 
 // KeepSnapshots implements BackupSource.
 func (c *Client) KeepSnapshots(ctx context.Context, backup uint64, keep bool) error {
-	_, err := callUnary(ctx, c, false, c.backup.KeepFrozen, &peerv1.KeepFrozenRequest{Backup: backup, Keep: keep})
+	_, err := callUnary(ctx, c, false, c.backup.RetainSnapshots, &peerv1.RetainSnapshotsRequest{Backup: backup, Keep: keep})
 	return err
 }
 
 // ReadSnapshot implements BackupSource.
 func (c *Client) ReadSnapshot(ctx context.Context, name snapshot.ID, after []byte, known backup.Digest) (snapshot.Block, error) {
-	r, err := callUnary(ctx, c, false, c.backup.ReadFrozen, &peerv1.ReadFrozenRequest{Backup: name.Backup, Shard: name.Shard, After: after, Has: known[:]})
+	r, err := callUnary(ctx, c, false, c.backup.ReadSnapshot, &peerv1.ReadSnapshotRequest{Backup: name.Backup, Shard: name.Shard, After: after, KnownDigest: known[:]})
 	b := snapshot.Block{Rows: int(r.GetRows()), Bytes: int(r.GetBytes()), Last: r.GetLast(), Content: r.GetContent()}
 	copy(b.Digest[:], r.GetDigest())
 	return b, err

@@ -4,361 +4,240 @@ import (
 	"context"
 	"errors"
 	"io"
-	"path"
-	"runtime"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-
-	spb "google.golang.org/genproto/googleapis/rpc/status"
 
 	"github.com/lianadb/liana/graph/calltrace"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// Bounds of a lane.
-const (
-	// laneErrand is the size of the largest call that goes by a lane: larger ones would
-	// hold up the others.
-	laneErrand = 64 << 10
-	// laneMessage is how many bytes of calls or answers a message gathers.
-	laneMessage = 256 << 10
-)
+var errClientClosed = status.Error(codes.Canceled, "the client is closed")
 
-// lane is the connection to a node as a client of Calls uses it. Small calls go
-// together on one stream: what is called while a message is formed goes in it.
-type lane struct {
-	*grpc.ClientConn
-	calls peerv1.LaneClient
+// batchClient multiplexes requests to one node over a batch stream. Its errors are gRPC statuses.
+type batchClient struct {
+	rpc    peerv1.CallsClient
+	lastID atomic.Uint64
+	wake   chan struct{}
+	stop   context.CancelFunc
+	wg     sync.WaitGroup
 
-	ctx  context.Context // ends with close
-	stop context.CancelFunc
-	wake chan struct{} // of capacity 1
-	done sync.WaitGroup
-
-	mu        sync.Mutex
-	closed    bool
-	runs      bool
-	number    uint64 // of the newest errand
-	waiting   []*errand
-	cancelled []uint64
-	sent      map[uint64]*errand
-	on        *laneStream // nil: it is opened with the next message
+	mu       sync.Mutex
+	closed   bool
+	stream   *batchStream   // nil until the next request opens one
+	queue    []*pendingCall // not sent yet
+	inFlight map[uint64]*pendingCall
+	canceled []uint64 // IDs whose cancellation is not sent yet
 }
 
-// laneStream is one stream of a lane.
-type laneStream struct {
-	grpc.BidiStreamingClient[peerv1.CarryRequest, peerv1.CarryResponse]
-	closing bool // the node wants to end it; guarded by lane.mu
+type batchStream struct {
+	peerv1.Calls_BatchClient
+	closing bool // the server is shutting down; guarded by batchClient.mu
 }
 
-// errand is a call on its way.
-type errand struct {
-	wire *peerv1.Errand
-	on   *laneStream // nil: it was not sent; guarded by lane.mu
-	// answer and err are set before done is closed.
-	answer []byte
-	err    error
-	done   chan struct{}
+type pendingCall struct {
+	id      uint64
+	encoded []byte       // an item for setItems
+	stream  *batchStream // nil until sent; guarded by batchClient.mu until done is closed
+	res     *peerv1.Response
+	err     error
+	done    chan struct{}
 }
 
-var _ grpc.ClientConnInterface = (*lane)(nil)
-
-func newLane(conn *grpc.ClientConn) *lane {
-	l := &lane{ClientConn: conn, calls: peerv1.NewLaneClient(conn), wake: make(chan struct{}, 1), sent: map[uint64]*errand{}}
-	l.ctx, l.stop = context.WithCancel(context.Background())
-	return l
+func (p *pendingCall) complete(res *peerv1.Response, err error) {
+	p.res, p.err = res, err
+	close(p.done)
 }
 
-func (l *lane) close() error {
-	l.mu.Lock()
-	l.closed = true
-	l.mu.Unlock()
-	l.stop()
-	err := l.ClientConn.Close()
-	l.done.Wait()
-	return err
+func newBatchClient(rpc peerv1.CallsClient) *batchClient {
+	ctx, stop := context.WithCancel(context.Background())
+	b := &batchClient{rpc: rpc, stop: stop, wake: make(chan struct{}, 1), inFlight: map[uint64]*pendingCall{}}
+	b.wg.Go(func() { b.sendLoop(ctx) })
+	return b
 }
 
-// Invoke implements grpc.ClientConnInterface. Of the options it heeds grpc.Peer: the
-// address is set if the call was sent.
-func (l *lane) Invoke(ctx context.Context, method string, in, out any, opts ...grpc.CallOption) error {
-	request, err := proto.Marshal(in.(proto.Message))
-	if err != nil {
-		return status.Error(codes.Internal, err.Error())
-	}
-	if len(request) > laneErrand {
-		return l.ClientConn.Invoke(ctx, method, in, out, opts...)
-	}
-	e := &errand{wire: &peerv1.Errand{Method: path.Base(method), Request: request, Span: calltrace.Inject(ctx)}, done: make(chan struct{})}
-	if end, ok := ctx.Deadline(); ok {
-		left := time.Until(end)
-		if left <= 0 {
-			return status.FromContextError(context.DeadlineExceeded).Err()
+func (b *batchClient) close() {
+	b.mu.Lock()
+	b.closed = true
+	b.mu.Unlock()
+	b.stop()
+	b.wg.Wait()
+}
+
+// prepare adds an ID, the deadline and the trace context to a request, and encodes it.
+func (b *batchClient) prepare(ctx context.Context, req *peerv1.Request) (*pendingCall, error) {
+	req.Id, req.Traceparent = b.lastID.Add(1), calltrace.Inject(ctx)
+	if deadline, ok := ctx.Deadline(); ok {
+		remaining := time.Until(deadline)
+		if remaining <= 0 {
+			return nil, status.FromContextError(context.DeadlineExceeded).Err()
 		}
-		e.wire.Timeout = uint64(left.Microseconds()) + 1
+		req.TimeoutMicros = uint64(remaining.Microseconds()) + 1
 	}
-	if err := l.push(e); err != nil {
+	encoded, err := proto.Marshal(&peerv1.BatchRequest{Requests: []*peerv1.Request{req}})
+	return &pendingCall{id: req.Id, encoded: encoded, done: make(chan struct{})}, err
+}
+
+// roundTrip sends a call and waits for its response, or until ctx or responsive ends. sent reports
+// whether the request may have reached the node.
+func (b *batchClient) roundTrip(ctx, responsive context.Context, p *pendingCall) (res *peerv1.Response, sent bool, err error) {
+	if responsive.Err() != nil {
+		return nil, false, errUnresponsive
+	}
+	b.mu.Lock()
+	if b.closed {
+		p.complete(nil, errClientClosed)
+	} else {
+		b.queue = append(b.queue, p)
+	}
+	b.mu.Unlock()
+	notify(b.wake)
+	select {
+	case <-p.done:
+		return p.res, p.stream != nil, p.err
+	case <-ctx.Done():
+		return nil, b.abandon(p), status.FromContextError(ctx.Err()).Err()
+	case <-responsive.Done():
+		return nil, b.abandon(p), errUnresponsive
+	}
+}
+
+// abandon cancels a call and reports whether it was already sent.
+func (b *batchClient) abandon(p *pendingCall) (sent bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.inFlight[p.id] != nil {
+		delete(b.inFlight, p.id)
+		b.canceled = append(b.canceled, p.id)
+		notify(b.wake)
+	} else if i := slices.Index(b.queue, p); i >= 0 {
+		b.queue = slices.Delete(b.queue, i, i+1)
+	}
+	return p.stream != nil
+}
+
+// sendLoop is the only goroutine that opens streams, sends on them and closes them.
+func (b *batchClient) sendLoop(ctx context.Context) {
+	for {
+		select {
+		case <-b.wake:
+			yieldWhileGrowing(&b.mu, func() int { return len(b.queue) })
+			b.flush(ctx)
+		case <-ctx.Done():
+			b.failQueued(errClientClosed)
+			return
+		}
+	}
+}
+
+// flush sends all queued calls. If the stream breaks, receiveLoop wakes the sender again.
+func (b *batchClient) flush(ctx context.Context) {
+	for {
+		if err := b.ensureStream(ctx); err != nil {
+			b.failQueued(err)
+			return
+		}
+		stream, items, canceled := b.dequeue()
+		if len(items) == 0 && len(canceled) == 0 {
+			return
+		}
+		batch := &peerv1.BatchRequest{Canceled: canceled}
+		setItems(batch, items)
+		if stream.Send(batch) != nil {
+			return
+		}
+	}
+}
+
+// ensureStream retires a closing stream, and opens a new one if calls are queued.
+func (b *batchClient) ensureStream(ctx context.Context) error {
+	b.mu.Lock()
+	if b.stream != nil && b.stream.closing {
+		_ = b.stream.CloseSend() // Recv reports any error.
+		b.stream = nil
+	}
+	needed := b.stream == nil && len(b.queue) > 0
+	b.mu.Unlock()
+	if !needed {
+		return nil
+	}
+	opened, err := b.rpc.Batch(ctx)
+	if err != nil {
 		return err
 	}
-	select {
-	case <-e.done:
-		err = e.err
-	case <-ctx.Done():
-		err = status.FromContextError(ctx.Err()).Err()
-		l.giveUp(e)
-	}
-	l.tellPeer(e, opts)
-	if err == nil {
-		if err = proto.Unmarshal(e.answer, out.(proto.Message)); err != nil {
-			err = status.Error(codes.Internal, err.Error())
-		}
-	}
-	return err
-}
-
-// tellPeer tells a caller that asks for the peer whether the errand was sent.
-func (l *lane) tellPeer(e *errand, opts []grpc.CallOption) {
-	l.mu.Lock()
-	on := e.on
-	l.mu.Unlock()
-	if on == nil {
-		return
-	}
-	for _, o := range opts {
-		if want, ok := o.(grpc.PeerCallOption); ok {
-			want.PeerAddr.Addr = laneAddr(l.Target())
-		}
-	}
-}
-
-// laneAddr is where a lane leads.
-type laneAddr string
-
-func (laneAddr) Network() string  { return "tcp" }
-func (a laneAddr) String() string { return string(a) }
-
-func (l *lane) push(e *errand) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
-		return status.Error(codes.Canceled, "the client is closed")
-	}
-	if !l.runs {
-		l.runs = true
-		l.done.Go(l.run)
-	}
-	l.number++
-	e.wire.Number = l.number
-	l.waiting = append(l.waiting, e)
-	l.poke()
+	stream := &batchStream{Calls_BatchClient: opened}
+	b.mu.Lock()
+	b.stream = stream
+	b.mu.Unlock()
+	b.wg.Go(func() { b.receiveLoop(stream) })
 	return nil
 }
 
-func (l *lane) poke() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
+// dequeue assigns up to one batch of calls to the current stream, if there is one.
+func (b *batchClient) dequeue() (stream *batchStream, items [][]byte, canceled []uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.stream == nil {
+		return nil, nil, nil
 	}
+	for size := 0; len(items) < len(b.queue) && size < batchBytes; {
+		p := b.queue[len(items)]
+		p.stream, b.inFlight[p.id] = b.stream, p
+		items, size = append(items, p.encoded), size+len(p.encoded)
+	}
+	b.queue = slices.Delete(b.queue, 0, len(items))
+	canceled, b.canceled = b.canceled, nil
+	return b.stream, items, canceled
 }
 
-// giveUp forgets an errand that nobody waits for.
-func (l *lane) giveUp(e *errand) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if e.on != nil {
-		if _, ok := l.sent[e.wire.Number]; ok {
-			delete(l.sent, e.wire.Number)
-			l.cancelled = append(l.cancelled, e.wire.Number)
-			l.poke()
-		}
-		return
+func (b *batchClient) failQueued(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, p := range b.queue {
+		p.complete(nil, err)
 	}
-	for i, w := range l.waiting {
-		if w == e {
-			l.waiting = append(l.waiting[:i], l.waiting[i+1:]...)
-			return
-		}
-	}
+	b.queue = nil
 }
 
-// run sends what waits, until the lane is closed.
-func (l *lane) run() {
-	for l.ctx.Err() == nil {
-		select {
-		case <-l.wake:
-			gather(func() int {
-				l.mu.Lock()
-				defer l.mu.Unlock()
-				return len(l.waiting)
-			})
-			l.send()
-		case <-l.ctx.Done():
-		}
+// receiveLoop dispatches responses until the stream ends, and then fails the stream's remaining calls.
+func (b *batchClient) receiveLoop(stream *batchStream) {
+	batch, err := stream.Recv()
+	for ; err == nil; batch, err = stream.Recv() {
+		b.dispatch(stream, batch)
 	}
-	l.fail(nil, status.Error(codes.Canceled, "the client is closed"))
-}
-
-// gather yields the processor as long as more comes to be sent.
-func gather(length func() int) {
-	for last := 0; ; {
-		n := length()
-		if n == last {
-			return
-		}
-		last = n
-		runtime.Gosched()
-	}
-}
-
-// send forms messages of what waits and sends them.
-func (l *lane) send() {
-	for {
-		on, err := l.stream()
-		if err != nil {
-			l.fail(nil, err)
-			return
-		}
-		m := l.take(on)
-		if m == nil {
-			return
-		}
-		if err := on.Send(m); err != nil {
-			return // receive learns why, and fails what was sent
-		}
-	}
-}
-
-// stream returns the stream to send on. Nothing is opened where nothing waits.
-func (l *lane) stream() (*laneStream, error) {
-	l.mu.Lock()
-	on, idle := l.on, len(l.waiting) == 0
-	if on != nil && on.closing {
-		_ = on.CloseSend() // its error is that of Recv
-		l.on, on = nil, nil
-	}
-	l.mu.Unlock()
-	if on != nil || idle {
-		return on, nil
-	}
-	s, err := l.calls.Carry(l.ctx)
-	if err != nil {
-		return nil, err
-	}
-	on = &laneStream{BidiStreamingClient: s}
-	l.mu.Lock()
-	l.on = on
-	l.mu.Unlock()
-	l.done.Go(func() { l.receive(on) })
-	return on, nil
-}
-
-// take returns a message of what waits, nil where nothing does.
-func (l *lane) take(on *laneStream) *peerv1.CarryRequest {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if on == nil || on != l.on {
-		if len(l.waiting) > 0 {
-			l.poke() // it broke meanwhile: by another
-		}
-		return nil
-	}
-	if len(l.waiting) == 0 && len(l.cancelled) == 0 {
-		return nil
-	}
-	m := &peerv1.CarryRequest{Cancelled: l.cancelled}
-	l.cancelled = nil
-	n, size := 0, 0
-	for n < len(l.waiting) && size < laneMessage {
-		e := l.waiting[n]
-		e.on = on
-		l.sent[e.wire.Number] = e
-		m.Errands = append(m.Errands, e.wire)
-		size += len(e.wire.Request)
-		n++
-	}
-	rest := copy(l.waiting, l.waiting[n:])
-	clear(l.waiting[rest:])
-	l.waiting = l.waiting[:rest]
-	return m
-}
-
-// receive takes the answers of a stream, until it ends.
-func (l *lane) receive(on *laneStream) {
-	for {
-		m, err := on.Recv()
-		if err != nil {
-			l.ended(on, err)
-			return
-		}
-		l.answered(m)
-		if m.GetClosing() {
-			l.mu.Lock()
-			on.closing = true
-			l.poke() // only one goroutine may send and close
-			l.mu.Unlock()
-		}
-	}
-}
-
-func (l *lane) answered(m *peerv1.CarryResponse) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, a := range m.GetAnswers() {
-		e := l.sent[a.GetNumber()]
-		if e == nil {
-			continue // given up
-		}
-		delete(l.sent, a.GetNumber())
-		e.answer = a.GetResponse()
-		if len(a.GetStatus()) > 0 {
-			var s spb.Status
-			if err := proto.Unmarshal(a.GetStatus(), &s); err != nil {
-				e.err = status.Error(codes.Internal, err.Error())
-			} else {
-				e.err = status.ErrorProto(&s)
-			}
-		}
-		close(e.done)
-	}
-}
-
-func (l *lane) ended(on *laneStream, err error) {
-	l.mu.Lock()
-	if l.on == on {
-		l.on = nil
-		l.poke() // for what waits
-	}
-	l.mu.Unlock()
 	if errors.Is(err, io.EOF) {
-		err = status.Error(codes.Unavailable, "the stream has ended")
+		err = status.Error(codes.Unavailable, "the batch stream was closed")
 	}
-	l.fail(on, err)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.stream == stream {
+		b.stream = nil
+		notify(b.wake)
+	}
+	for id, p := range b.inFlight { // any order: the calls are independent
+		if p.stream == stream {
+			delete(b.inFlight, id)
+			p.complete(nil, err)
+		}
+	}
 }
 
-// fail ends what was sent on a stream; nil: what waits.
-func (l *lane) fail(on *laneStream, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	end := func(e *errand) {
-		e.err = err
-		close(e.done)
-	}
-	if on == nil {
-		for _, e := range l.waiting {
-			end(e)
+func (b *batchClient) dispatch(stream *batchStream, batch *peerv1.BatchResponse) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, res := range batch.GetResponses() {
+		if p := b.inFlight[res.GetId()]; p != nil {
+			delete(b.inFlight, p.id)
+			p.complete(res, nil)
 		}
-		l.waiting = nil
-		return
 	}
-	for number, e := range l.sent { // any order: each is another caller's
-		if e.on == on {
-			delete(l.sent, number)
-			end(e)
-		}
+	if batch.GetClosing() {
+		stream.closing = true
+		notify(b.wake)
 	}
 }

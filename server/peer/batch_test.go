@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
@@ -229,22 +227,34 @@ func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
 	}
 }
 
-func TestBadRequestDoesNotAffectOthers(t *testing.T) {
-	_, c := serve(t, &fakeNode{}, nil)
+// invalidToken returns a token that is not valid UTF-8.
+type invalidToken struct{ fakeNode }
+
+func (*invalidToken) SetCounter(context.Context, graph.CounterRef, int64, int64) (string, error) {
+	return "\xff", nil
+}
+
+func TestClientSurvivesBadMessages(t *testing.T) {
+	_, c := serve(t, &invalidToken{}, nil)
 	ctx := testCtx(t)
-	var out peerv1.DeliverResponse
-	err := c.conn.Invoke(ctx, "/peer.v1.Calls/Launch", &peerv1.DeliverRequest{}, &out)
-	if status.Code(err) != codes.Unimplemented {
-		t.Errorf("an unknown call: %v", err)
+	if _, err := c.write(ctx, &peerv1.Request{}); !strings.Contains(fmt.Sprint(err), errUnsupportedRequest.Error()) {
+		t.Errorf("unknown request type: got %v, want %v", err, errUnsupportedRequest)
 	}
-	e := &errand{wire: &peerv1.Errand{Method: "Deliver", Request: []byte{0xff}}, done: make(chan struct{})}
-	if err := c.conn.push(e); err != nil {
-		t.Fatal(err)
+	stream := c.batch.stream
+	if _, _, err := c.IncrPart(ctx, nil, nil, "\xff"); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
+		t.Errorf("request that cannot be encoded: got %v, want an error for an unsent request", err)
 	}
-	if <-e.done; e.err == nil {
-		t.Error("bytes that are no request were answered")
+	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); !errors.Is(err, kv.ErrOutcomeUnknown) {
+		t.Errorf("response that cannot be encoded: got %v, want ErrOutcomeUnknown", err)
+	}
+	if _, err := c.Deliver(ctx, 1, []byte("d")); err != nil || c.batch.stream != stream {
+		t.Errorf("next call: got %v, want success on the same stream", err)
+	}
+	// Malformed bytes end the stream, and the next call opens a new one.
+	if _, _, err := c.batch.roundTrip(ctx, ctx, &pendingCall{encoded: []byte{0xff}, done: make(chan struct{})}); err == nil {
+		t.Error("a malformed request succeeded")
 	}
 	if _, err := c.Deliver(ctx, 1, []byte("d")); err != nil {
-		t.Errorf("the call after it: %v", err)
+		t.Errorf("call after a malformed request: %v", err)
 	}
 }

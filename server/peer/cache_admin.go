@@ -15,25 +15,31 @@ type CacheAdmin interface {
 
 var _ CacheAdmin = (*Client)(nil)
 
-func (c *cacheCalls) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
-	return answerOf(c.copies == nil, func() (*peerv1.HotKeysResponse, error) { return c.copies.HotKeys(ctx, req) })
+// cacheServer implements the Cache service. A node without a cache returns empty responses.
+type cacheServer struct {
+	peerv1.UnimplementedCacheServer
+	admin CacheAdmin
 }
 
-func (c *cacheCalls) CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
-	return answerOf(c.copies == nil, func() (*peerv1.CacheStatsResponse, error) { return c.copies.CacheStats(ctx, req) })
-}
-
-func (c *cacheCalls) InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
-	return answerOf(c.copies == nil, func() (*peerv1.InvalidateVertexResponse, error) { return c.copies.InvalidateVertex(ctx, req) })
-}
-
-// answerOf is the answer of the node's caches, the empty one where there are none.
-func answerOf[R any](none bool, ask func() (*R, error)) (*R, error) {
-	if none {
-		return new(R), nil
+func (c *cacheServer) HotKeys(ctx context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
+	if c.admin == nil {
+		return &peerv1.HotKeysResponse{}, nil
 	}
-	r, err := ask()
-	return r, ToStatus(err)
+	return c.admin.HotKeys(ctx, req)
+}
+
+func (c *cacheServer) CacheStats(ctx context.Context, req *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
+	if c.admin == nil {
+		return &peerv1.CacheStatsResponse{}, nil
+	}
+	return c.admin.CacheStats(ctx, req)
+}
+
+func (c *cacheServer) InvalidateVertex(ctx context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
+	if c.admin == nil {
+		return &peerv1.InvalidateVertexResponse{}, nil
+	}
+	return c.admin.InvalidateVertex(ctx, req)
 }
 
 // HotKeys implements CacheAdmin.

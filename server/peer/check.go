@@ -34,7 +34,7 @@ func (c *Client) sendPriority(ctx context.Context) context.Context {
 
 // checkServer implements the Check service.
 type checkServer struct {
-	peerv1.UnimplementedAuditServer
+	peerv1.UnimplementedCheckServer
 	local Checker
 }
 
@@ -49,144 +49,129 @@ func withCallerPriority(ctx context.Context) context.Context {
 func (a *checkServer) CheckReplicas(ctx context.Context, _ *peerv1.CheckReplicasRequest) (*peerv1.CheckReplicasResponse, error) {
 	r, err := a.local.Check(withCallerPriority(ctx), nil)
 	if err != nil {
-		return nil, ToStatus(err)
+		return nil, err
 	}
 	return &peerv1.CheckReplicasResponse{
-		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, Elsewhere: r.CrossNode,
+		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, CrossNode: r.CrossNode,
 		Faults: r.Faults, Findings: r.Findings,
-		MendEdges:   mapSlice(r.Repairs.Edges, func(n graph.EdgeName) *peerv1.EdgeEnd { return entryToProto(check.Entry{EdgeName: n}) }),
-		MendDerived: mapSlice(r.Repairs.Derived, derivedFaultToProto), MendTotals: mapSlice(r.Repairs.Totals, totalsFaultToProto), Damaged: r.Repairs.CorruptShards,
-		DamagedLists: mapSlice(r.Repairs.Lists, listKeyToProto),
+		RepairEdges:   mapSlice(r.Repairs.Edges, func(n graph.EdgeName) *peerv1.EdgeEntry { return entryToProto(check.Entry{EdgeName: n}) }),
+		RepairDerived: mapSlice(r.Repairs.Derived, derivedFaultToProto), RepairTotals: mapSlice(r.Repairs.Totals, totalsFaultToProto), CorruptShards: r.Repairs.CorruptShards,
+		CorruptLists: mapSlice(r.Repairs.Lists, listKeyToProto),
 	}, nil
 }
 
-func (a *checkServer) Digest(ctx context.Context, req *peerv1.DigestRequest) (*peerv1.DigestResponse, error) {
-	d, err := a.local.Checksum(withCallerPriority(ctx), req.GetShard(), req.GetSeal())
-	if err != nil {
-		return nil, ToStatus(err)
-	}
-	return &peerv1.DigestResponse{Applied: d.Applied, Hash: d.Hash}, nil
+func (a *checkServer) GetChecksum(ctx context.Context, req *peerv1.GetChecksumRequest) (*peerv1.GetChecksumResponse, error) {
+	d, err := a.local.Checksum(withCallerPriority(ctx), req.GetShard(), req.GetCheckpoint())
+	return &peerv1.GetChecksumResponse{Applied: d.Applied, Hash: d.Hash}, err
 }
 
-func (a *checkServer) SumEnds(ctx context.Context, req *peerv1.SumEndsRequest) (*peerv1.SumEndsResponse, error) {
+func (a *checkServer) SumEdges(ctx context.Context, req *peerv1.SumRequest) (*peerv1.SumResponse, error) {
 	buckets, err := a.local.SumEdges(withCallerPriority(ctx), req.GetShard(), req.GetSeed())
-	if err != nil {
-		return nil, ToStatus(err)
-	}
-	return &peerv1.SumEndsResponse{Sums: buckets}, nil
+	return &peerv1.SumResponse{Sums: buckets}, err
 }
 
-func (a *checkServer) FindEnds(ctx context.Context, req *peerv1.FindEndsRequest) (*peerv1.FindEndsResponse, error) {
-	entries, err := a.local.FindEdges(withCallerPriority(ctx), req.GetShard(), req.GetSeed(), req.GetSums())
-	if err != nil {
-		return nil, ToStatus(err)
-	}
-	return &peerv1.FindEndsResponse{Ends: mapSlice(entries, entryToProto)}, nil
+func (a *checkServer) FindEdges(ctx context.Context, req *peerv1.FindEdgesRequest) (*peerv1.FindEdgesResponse, error) {
+	entries, err := a.local.FindEdges(withCallerPriority(ctx), req.GetShard(), req.GetSeed(), req.GetBuckets())
+	return &peerv1.FindEdgesResponse{Entries: mapSlice(entries, entryToProto)}, err
 }
 
-func (a *checkServer) LookAtEnds(ctx context.Context, req *peerv1.LookAtEndsRequest) (*peerv1.LookAtEndsResponse, error) {
-	seen, err := a.local.ObserveEdges(ctx, req.GetShard(), req.GetSeed(), mapSlice(req.GetEnds(), entryFromProto))
+func (a *checkServer) ObserveEdges(ctx context.Context, req *peerv1.ObserveEdgesRequest) (*peerv1.ObserveEdgesResponse, error) {
+	seen, err := a.local.ObserveEdges(ctx, req.GetShard(), req.GetSeed(), mapSlice(req.GetEntries(), entryFromProto))
 	if err != nil {
-		return nil, ToStatus(err)
+		return nil, err
 	}
-	return &peerv1.LookAtEndsResponse{
-		Given: seen.Sent, Received: seen.Received,
-		Ends: mapSlice(seen.Entries, func(e check.EntryState) *peerv1.SeenEnd {
-			return &peerv1.SeenEnd{Content: e.Hash, Time: e.Time, Before: e.Before, After: e.After, Away: e.Moved}
+	return &peerv1.ObserveEdgesResponse{
+		Sent: seen.Sent, Received: seen.Received,
+		Entries: mapSlice(seen.Entries, func(e check.EntryState) *peerv1.EntryState {
+			return &peerv1.EntryState{Hash: e.Hash, Time: e.Time, Before: e.Before, After: e.After, Moved: e.Moved}
 		}),
 	}, nil
 }
 
-func (a *checkServer) SumDerived(ctx context.Context, req *peerv1.SumEndsRequest) (*peerv1.SumEndsResponse, error) {
+func (a *checkServer) SumDerived(ctx context.Context, req *peerv1.SumRequest) (*peerv1.SumResponse, error) {
 	buckets, err := a.local.SumDerived(withCallerPriority(ctx), req.GetShard(), req.GetSeed())
-	if err != nil {
-		return nil, ToStatus(err)
-	}
-	return &peerv1.SumEndsResponse{Sums: buckets}, nil
+	return &peerv1.SumResponse{Sums: buckets}, err
 }
 
 func (a *checkServer) FindDerived(ctx context.Context, req *peerv1.FindDerivedRequest) (*peerv1.FindDerivedResponse, error) {
 	found, err := a.local.FindDerived(withCallerPriority(ctx), check.DerivedRequest{
-		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetSums(), Outgoing: req.GetOthers(), Received: req.GetReceived(),
+		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetBuckets(), Outgoing: req.GetOutgoing(), Received: req.GetReceived(),
 	})
 	if err != nil {
-		return nil, ToStatus(err)
+		return nil, err
 	}
-	return &peerv1.FindDerivedResponse{Parts: mapSlice(found.Parts, derivedPartToProto), Received: found.Received, Late: found.Retry, Slots: uint32(found.Slots)}, nil
+	return &peerv1.FindDerivedResponse{Parts: mapSlice(found.Parts, derivedPartToProto), Received: found.Received, Retry: found.Retry, Slots: uint32(found.Slots)}, nil
 }
 
-func (a *checkServer) Condemn(ctx context.Context, req *peerv1.CondemnRequest) (*peerv1.CondemnResponse, error) {
-	if err := a.local.MarkCorrupt(ctx, req.GetShard(), req.GetWhy()); err != nil {
-		return nil, ToStatus(err)
-	}
-	return &peerv1.CondemnResponse{}, nil
+func (a *checkServer) MarkCorrupt(ctx context.Context, req *peerv1.MarkCorruptRequest) (*peerv1.MarkCorruptResponse, error) {
+	return &peerv1.MarkCorruptResponse{}, a.local.MarkCorrupt(ctx, req.GetShard(), req.GetReason())
 }
 
 // Check implements Checker. It does not report progress.
 func (c *Client) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.CheckReplicas, &peerv1.CheckReplicasRequest{})
 	return check.Report{
-		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(), CrossNode: r.GetElsewhere(),
+		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(), CrossNode: r.GetCrossNode(),
 		Faults: r.GetFaults(), Findings: r.GetFindings(),
 		Repairs: check.Repairs{
-			Lists:   mapSlice(r.GetDamagedLists(), listKeyFromProto),
-			Edges:   mapSlice(r.GetMendEdges(), func(e *peerv1.EdgeEnd) graph.EdgeName { return entryFromProto(e).EdgeName }),
-			Derived: mapSlice(r.GetMendDerived(), derivedFaultFromProto), Totals: mapSlice(r.GetMendTotals(), totalsFaultFromProto), CorruptShards: r.GetDamaged(),
+			Lists:   mapSlice(r.GetCorruptLists(), listKeyFromProto),
+			Edges:   mapSlice(r.GetRepairEdges(), func(e *peerv1.EdgeEntry) graph.EdgeName { return entryFromProto(e).EdgeName }),
+			Derived: mapSlice(r.GetRepairDerived(), derivedFaultFromProto), Totals: mapSlice(r.GetRepairTotals(), totalsFaultFromProto), CorruptShards: r.GetCorruptShards(),
 		},
 	}, err
 }
 
 // Checksum implements Checker.
 func (c *Client) Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.Digest, &peerv1.DigestRequest{Shard: shard, Seal: checkpoint})
+	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.GetChecksum, &peerv1.GetChecksumRequest{Shard: shard, Checkpoint: checkpoint})
 	return check.Checksum{Shard: shard, Applied: r.GetApplied(), Hash: r.GetHash()}, err
 }
 
 // SumEdges implements Checker.
 func (c *Client) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.SumEnds, &peerv1.SumEndsRequest{Shard: shard, Seed: seed})
+	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.SumEdges, &peerv1.SumRequest{Shard: shard, Seed: seed})
 	return r.GetSums(), err
 }
 
 // FindEdges implements Checker.
 func (c *Client) FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]check.Entry, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindEnds, &peerv1.FindEndsRequest{Shard: shard, Seed: seed, Sums: buckets})
-	return mapSlice(r.GetEnds(), entryFromProto), err
+	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindEdges, &peerv1.FindEdgesRequest{Shard: shard, Seed: seed, Buckets: buckets})
+	return mapSlice(r.GetEntries(), entryFromProto), err
 }
 
 // ObserveEdges implements Checker.
 func (c *Client) ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []check.Entry) (*check.Observation, error) {
-	r, err := callUnary(ctx, c, false, c.check.LookAtEnds, &peerv1.LookAtEndsRequest{Shard: shard, Seed: seed, Ends: mapSlice(entries, entryToProto)})
+	r, err := callUnary(ctx, c, false, c.check.ObserveEdges, &peerv1.ObserveEdgesRequest{Shard: shard, Seed: seed, Entries: mapSlice(entries, entryToProto)})
 	if err != nil {
 		return nil, err
 	}
 	return &check.Observation{
-		Sent: r.GetGiven(), Received: r.GetReceived(),
-		Entries: mapSlice(r.GetEnds(), func(e *peerv1.SeenEnd) check.EntryState {
-			return check.EntryState{Hash: e.GetContent(), Time: e.GetTime(), Before: e.GetBefore(), After: e.GetAfter(), Moved: e.GetAway()}
+		Sent: r.GetSent(), Received: r.GetReceived(),
+		Entries: mapSlice(r.GetEntries(), func(e *peerv1.EntryState) check.EntryState {
+			return check.EntryState{Hash: e.GetHash(), Time: e.GetTime(), Before: e.GetBefore(), After: e.GetAfter(), Moved: e.GetMoved()}
 		}),
-	}, c.checkLen(len(r.GetEnds()), len(entries))
+	}, c.checkLen(len(r.GetEntries()), len(entries))
 }
 
 // SumDerived implements Checker.
 func (c *Client) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.SumDerived, &peerv1.SumEndsRequest{Shard: shard, Seed: seed})
+	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.SumDerived, &peerv1.SumRequest{Shard: shard, Seed: seed})
 	return r.GetSums(), err
 }
 
 // FindDerived implements Checker.
 func (c *Client) FindDerived(ctx context.Context, req check.DerivedRequest) (*check.DerivedParts, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindDerived, &peerv1.FindDerivedRequest{
-		Shard: req.Shard, Seed: req.Seed, Sums: req.Buckets, Others: req.Outgoing, Received: req.Received,
+		Shard: req.Shard, Seed: req.Seed, Buckets: req.Buckets, Outgoing: req.Outgoing, Received: req.Received,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &check.DerivedParts{Parts: mapSlice(r.GetParts(), derivedPartFromProto), Received: r.GetReceived(), Retry: r.GetLate(), Slots: int(r.GetSlots())}, nil
+	return &check.DerivedParts{Parts: mapSlice(r.GetParts(), derivedPartFromProto), Received: r.GetReceived(), Retry: r.GetRetry(), Slots: int(r.GetSlots())}, nil
 }
 
 // MarkCorrupt implements Checker.
 func (c *Client) MarkCorrupt(ctx context.Context, shard uint32, reason string) error {
-	_, err := callUnary(ctx, c, true, c.check.Condemn, &peerv1.CondemnRequest{Shard: shard, Why: reason})
+	_, err := callUnary(ctx, c, true, c.check.MarkCorrupt, &peerv1.MarkCorruptRequest{Shard: shard, Reason: reason})
 	return err
 }

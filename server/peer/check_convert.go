@@ -6,14 +6,14 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-func entryToProto(e check.Entry) *peerv1.EdgeEnd {
-	return &peerv1.EdgeEnd{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, AtSource: e.Forward, Content: e.Hash, Hidden: e.Hidden}
+func entryToProto(e check.Entry) *peerv1.EdgeEntry {
+	return &peerv1.EdgeEntry{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Forward: e.Forward, Hash: e.Hash, Hidden: e.Hidden}
 }
 
-func entryFromProto(e *peerv1.EdgeEnd) check.Entry {
+func entryFromProto(e *peerv1.EdgeEntry) check.Entry {
 	return check.Entry{
 		EdgeName: graph.EdgeName{Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Hidden: e.GetHidden()},
-		Forward:  e.GetAtSource(), Hash: e.GetContent(),
+		Forward:  e.GetForward(), Hash: e.GetHash(),
 	}
 }
 
@@ -37,11 +37,11 @@ func derivedFaultFromProto(p *peerv1.DerivedPart) check.DerivedFault {
 }
 
 func totalsFaultToProto(f check.TotalsFault) *peerv1.Totals {
-	return &peerv1.Totals{Shard: f.Shard, Type: uint32(f.Type), Lacks: f.Deltas[:]}
+	return &peerv1.Totals{Shard: f.Shard, Type: uint32(f.Type), Deltas: f.Deltas[:]}
 }
 
 func totalsFaultFromProto(t *peerv1.Totals) check.TotalsFault {
 	f := check.TotalsFault{Shard: t.GetShard(), Type: graph.EdgeType(t.GetType())}
-	copy(f.Deltas[:], t.GetLacks())
+	copy(f.Deltas[:], t.GetDeltas())
 	return f
 }

@@ -1,6 +1,9 @@
 package peer
 
 import (
+	"fmt"
+	"time"
+
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -138,4 +141,142 @@ func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 		Before: &peerv1.CounterValue{Value: r.Before.Value, Exists: r.Before.Exists, ExpireAt: r.Before.ExpireAt},
 		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: r.Pos, Timeline: r.Timeline, Error: encodeError(r.Err),
 	}
+}
+
+func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
+	out := graph.ListRead{List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), Window: graph.AllTime(), Limit: int(r.GetLimit())}
+	if w := r.GetWindow(); w != nil {
+		out.Window = windowFromProto(w)
+	}
+	if k := r.GetFrom(); k != nil {
+		out.From = &edgelist.Key{Time: k.GetTime(), ID: k.GetId()}
+	}
+	return out
+}
+
+func listReadToProto(r graph.ListRead) *peerv1.ListRead {
+	out := &peerv1.ListRead{List: listKeyToProto(r.List), Order: uint32(r.Order), Limit: uint32(r.Limit)}
+	if !r.Window.IsAll() {
+		out.Window = windowToProto(r.Window)
+	}
+	if r.From != nil {
+		out.From = &peerv1.Key{Time: r.From.Time, Id: r.From.ID}
+	}
+	return out
+}
+
+func listRunToProto(r graph.ListRun) *peerv1.ListRun {
+	return &peerv1.ListRun{Peers: r.Peers, Times: deltaEncode(r.Times), More: r.More, Done: r.Done}
+}
+
+func foundPeersToProto(f graph.FoundPeers) *peerv1.FoundPeers {
+	return &peerv1.FoundPeers{At: deltaEncode(f.Indexes), Times: deltaEncode(f.Times)}
+}
+
+// deltaEncode replaces each number with its difference from the previous one, in place.
+func deltaEncode[N int64 | uint32](in []N) []N {
+	for i := len(in) - 1; i > 0; i-- {
+		in[i] -= in[i-1]
+	}
+	return in
+}
+
+func deltaDecode[N int64 | uint32](in []N) []N {
+	for i := 1; i < len(in); i++ {
+		in[i] += in[i-1]
+	}
+	return in
+}
+
+func vertexJobToProto(j graph.VertexJob) *peerv1.VertexJob {
+	return &peerv1.VertexJob{
+		VertexType: uint32(j.Vertex.Type), VertexId: j.Vertex.ID, State: uint32(j.State),
+		StartTime: j.StartTime, Total: j.Total, Done: j.Done,
+	}
+}
+
+func vertexJobFromProto(j *peerv1.VertexJob) graph.VertexJob {
+	return graph.VertexJob{
+		Vertex: graph.Vertex{Type: graph.VertexType(j.GetVertexType()), ID: j.GetVertexId()},
+		State:  graph.VertexState(j.GetState()), StartTime: j.GetStartTime(), Total: j.GetTotal(), Done: j.GetDone(),
+	}
+}
+
+func descriptorToProto(c graph.ShardDescriptor) *peerv1.ShardDescriptor {
+	return &peerv1.ShardDescriptor{First: uint32(c.First), Last: uint32(c.Last), Shard: c.Shard, Generation: c.Gen}
+}
+
+func descriptorFromProto(c *peerv1.ShardDescriptor) graph.ShardDescriptor {
+	return graph.ShardDescriptor{
+		First: slotFromProto(c.GetFirst()), Last: slotFromProto(c.GetLast()),
+		Shard: c.GetShard(), Gen: c.GetGeneration(),
+	}
+}
+
+// slotFromProto maps out-of-range values to NumSlots, so that they cannot wrap to a valid slot.
+func slotFromProto(s uint32) graph.Slot { return graph.Slot(min(s, graph.NumSlots)) }
+
+func fillRequestFromProto(w *peerv1.FillRequest) graph.FillRequest {
+	return graph.FillRequest{
+		Kind: graph.FillKind(w.GetKind()), List: graph.ListKey{
+			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
+			Type:   graph.EdgeType(w.GetType()), Dir: graph.Direction(w.GetDirection()),
+		},
+		MinPosition: w.GetMin(), First: w.GetFirst(), Span: w.GetSpan(), MinPeers: w.GetMinPeers(), Edges: int(w.GetEdges()),
+	}
+}
+
+func fillRequestToProto(w graph.FillRequest) *peerv1.FillRequest {
+	return &peerv1.FillRequest{
+		Kind: uint32(w.Kind), VertexType: uint32(w.List.Vertex.Type), VertexId: w.List.Vertex.ID,
+		Type: uint32(w.List.Type), Direction: uint32(w.List.Dir),
+		Min: w.MinPosition, First: w.First, Span: w.Span, MinPeers: w.MinPeers, Edges: uint32(w.Edges),
+	}
+}
+
+func fillToProto(e graph.Fill) *peerv1.Fill {
+	out := &peerv1.Fill{
+		Timeline: e.Timeline, Position: e.Position, Total: e.Total, Properties: e.Props, Bits: e.Bits,
+		Metrics: mapSlice(e.Metrics, func(m graph.CounterValue) *peerv1.Metric {
+			return &peerv1.Metric{Metric: uint32(m.Counter.Metric), Value: m.Value, Exists: m.Exists, ExpireAt: m.ExpireAt}
+		}),
+		Lengths: mapSlice(e.Counts, func(l graph.ListCount) *peerv1.Length {
+			return &peerv1.Length{Type: uint32(l.List.Type), Direction: uint32(l.List.Dir), Count: l.Count}
+		}),
+	}
+	prev := int64(0)
+	for _, edge := range e.Edges {
+		out.Peers, out.Times = append(out.Peers, edge.Peer), append(out.Times, edge.Time-prev)
+		prev = edge.Time
+	}
+	return out
+}
+
+// fillFromProto decodes and validates the response to the request w.
+func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill, error) {
+	out := graph.Fill{
+		Timeline: e.GetTimeline(), Position: e.GetPosition(), Total: e.GetTotal(), Props: e.GetProperties(), Bits: e.GetBits(),
+		Metrics: mapSlice(e.GetMetrics(), func(m *peerv1.Metric) graph.CounterValue {
+			ref := graph.CounterRef{Vertex: w.List.Vertex, Metric: graph.Metric(m.GetMetric())}
+			return graph.CounterValue{Counter: ref, Value: m.GetValue(), Exists: m.GetExists(), ExpireAt: m.GetExpireAt()}
+		}),
+		Counts: mapSlice(e.GetLengths(), func(l *peerv1.Length) graph.ListCount {
+			list := graph.ListKey{Vertex: w.List.Vertex, Type: graph.EdgeType(l.GetType()), Dir: graph.Direction(l.GetDirection())}
+			return graph.ListCount{List: list, Count: l.GetCount()}
+		}),
+	}
+	if len(e.GetTimes()) != len(e.GetPeers()) || w.Kind == graph.FillPeers && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
+		return out, &remoteError{c.node, fmt.Sprintf("malformed cache fill: %d peers, %d times and %d bitmap bytes",
+			len(e.GetPeers()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost}
+	}
+	prev := int64(0)
+	for i, peer := range e.GetPeers() {
+		prev += e.GetTimes()[i]
+		out.Edges = append(out.Edges, edgelist.Edge{Peer: peer, Time: prev})
+	}
+	return out, nil
+}
+
+func durationFromMicros(micros uint64, limit time.Duration) time.Duration {
+	return time.Duration(min(micros, uint64(limit.Microseconds()))) * time.Microsecond
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -73,7 +74,7 @@ func encodeError(err error) *peerv1.Error {
 	if err == nil {
 		return nil
 	}
-	out := &peerv1.Error{Kind: kindOther, Message: err.Error()}
+	out := &peerv1.Error{Kind: kindOther, Message: strings.ToValidUTF8(err.Error(), "?")}
 	var invalid *graph.InvalidError
 	if errors.As(err, &invalid) {
 		out.Kind, out.Message, out.Field, out.Limit = kindInvalid, invalid.Msg, invalid.Field, invalid.Limit
@@ -87,20 +88,9 @@ func encodeError(err error) *peerv1.Error {
 	}
 	var moved *graph.MovedError
 	if errors.As(err, &moved) {
-		out.Shard, out.Leader, out.Claims = moved.Shard, moved.Leader, mapSlice(moved.Owners, descriptorToProto)
+		out.Shard, out.Leader, out.Owners = moved.Shard, moved.Leader, mapSlice(moved.Owners, descriptorToProto)
 	}
 	return out
-}
-
-func descriptorToProto(c graph.ShardDescriptor) *peerv1.Claim {
-	return &peerv1.Claim{First: uint32(c.First), Last: uint32(c.Last), Shard: c.Shard, Generation: c.Gen}
-}
-
-func descriptorFromProto(c *peerv1.Claim) graph.ShardDescriptor {
-	return graph.ShardDescriptor{
-		First: graph.Slot(min(c.GetFirst(), graph.NumSlots)), Last: graph.Slot(min(c.GetLast(), graph.NumSlots)),
-		Shard: c.GetShard(), Gen: c.GetGeneration(),
-	}
 }
 
 // remoteError is an error from a call to another node.
@@ -119,7 +109,7 @@ func decodeError(node string, e *peerv1.Error) error {
 	case e.Kind == kindInvalid:
 		return &graph.InvalidError{Field: e.Field, Limit: e.Limit, Msg: e.Message}
 	case e.Kind == kindMoved:
-		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Owners: mapSlice(e.Claims, descriptorFromProto)}
+		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Owners: mapSlice(e.Owners, descriptorFromProto)}
 	}
 	for _, k := range errorKinds() {
 		if k.number == e.Kind {
@@ -129,14 +119,14 @@ func decodeError(node string, e *peerv1.Error) error {
 	return &remoteError{node, e.Message, nil}
 }
 
-// ToStatus is err as the answer to a call.
-func ToStatus(err error) error {
-	if err == nil {
-		return nil
+// toStatus wraps a handler's error in a gRPC status. It leaves nil and existing statuses unchanged.
+func toStatus(err error) error {
+	if _, ok := status.FromError(err); ok {
+		return err
 	}
-	st, bad := status.New(codes.Aborted, "see details").WithDetails(encodeError(err))
-	if bad != nil { // text that is not UTF-8
-		return status.Error(codes.Internal, "the error cannot be told")
+	st, err := status.New(codes.Aborted, "see details").WithDetails(encodeError(err))
+	if err != nil {
+		return status.Errorf(codes.Internal, "encode error details: %v", err)
 	}
 	return st.Err()
 }

@@ -2,12 +2,16 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
+	"runtime/debug"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 )
 
 // targetNodeKey is the metadata key for the ID of the intended recipient. A node that lost its data
@@ -21,37 +25,55 @@ func withTargetNode(node string) []grpc.DialOption {
 		return metadata.AppendToOutgoingContext(ctx, targetNodeKey, node)
 	}
 	return []grpc.DialOption{
-		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
+			invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+		) error {
 			return invoke(annotate(ctx), method, req, reply, cc, opts...)
 		}),
-		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, stream grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string,
+			stream grpc.Streamer, opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
 			return stream(annotate(ctx), desc, cc, method, opts...)
 		}),
 	}
 }
 
-// asked refuses calls that are meant for another node than this one.
-func asked(node string) []grpc.ServerOption {
+// serverInterceptors reject calls for other nodes, convert errors, and recover from panics in unary calls.
+func serverInterceptors(node string, log *slog.Logger) []grpc.ServerOption {
 	check := func(ctx context.Context) error {
 		for _, other := range metadata.ValueFromIncomingContext(ctx, targetNodeKey) {
 			if other != node {
-				return ToStatus(fmt.Errorf("%w: its address is that of node %s", graph.ErrUnreachable, node))
+				return toStatus(fmt.Errorf("%w: its address now belongs to node %s", graph.ErrUnreachable, node))
 			}
 		}
 		return nil
 	}
 	return []grpc.ServerOption{
-		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (res any, err error) {
 			if err := check(ctx); err != nil {
 				return nil, err
 			}
+			defer func() { err = toStatus(err) }()
+			defer recoverPanic(log, true, &err)
 			return handle(ctx, req)
 		}),
 		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 			if err := check(stream.Context()); err != nil {
 				return err
 			}
-			return handle(srv, stream)
+			return toStatus(handle(srv, stream))
 		}),
+	}
+}
+
+// recoverPanic, when deferred, converts a panic into an error. The error is not retryable, so that the
+// same request does not cause a panic on every replica.
+func recoverPanic(log *slog.Logger, mayHaveWritten bool, err *error) {
+	if p := recover(); p != nil {
+		log.Error("panic while serving a peer request", "panic", p, "stack", string(debug.Stack()))
+		*err = errors.New("panic while serving the request")
+		if mayHaveWritten {
+			*err = fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, *err)
+		}
 	}
 }

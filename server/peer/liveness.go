@@ -21,6 +21,8 @@ const (
 	recoveryInterval = 50 * time.Millisecond
 )
 
+var errUnresponsive = status.Error(codes.Unavailable, "no response to liveness probes")
+
 // liveness detects a node that keeps its connections open but does not respond, because it is
 // paused or partitioned. The keepalive of gRPC cannot: its minimum interval is 10 seconds.
 type liveness struct {
@@ -113,5 +115,5 @@ func (c failFastConn) Invoke(ctx context.Context, method string, in, out any, op
 			return err
 		}
 	}
-	return status.Error(codes.Unavailable, "no response to liveness probes")
+	return errUnresponsive
 }

@@ -43,7 +43,7 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	calls := map[string]func() error{
 		"write":          write,
 		"delivery":       func() error { _, err := c.Deliver(ctx, 1, []byte{1}); return err },
-		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*laneErrand)); return err },
+		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*maxBatchedRequestBytes)); return err },
 		"read":           func() error { _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); return err },
 		"cache poll":     func() error { _, err := c.LastChanges(ctx, 1, make([]graph.Slot, 2), make([]uint64, 2)); return err },
 		"vertex states": func() error {

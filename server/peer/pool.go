@@ -101,7 +101,10 @@ func DialClient(addr string, dial DialFunc, tlsConfig TLSConfigFunc) (*Client, e
 }
 
 // Close closes the client's connections.
-func (c *Client) Close() error { return errors.Join(c.conn.close(), c.liveness.close()) }
+func (c *Client) Close() error {
+	c.batch.close()
+	return errors.Join(c.conn.Close(), c.liveness.close())
+}
 
 func (d dialer) client(node, addr string, opts ...grpc.DialOption) (*Client, error) {
 	conn, err := d.clientConn(node, addr, opts...)

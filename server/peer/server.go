@@ -96,20 +96,19 @@ func (p *Server) Addr() string { return p.listener.Addr().String() }
 // Serve starts serving in the background until Stop is called.
 func (p *Server) Serve(s Services) {
 	p.acceptRaft = s.AcceptRaft
-	reads := &turnstile{most: int64(s.MaxReads), log: p.log}
-	p.grpc = grpc.NewServer(append(asked(s.NodeID), grpc.ChainUnaryInterceptor(reads.pass),
+	p.grpc = grpc.NewServer(append(serverInterceptors(s.NodeID, p.log),
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)...)
-	local := &calls{local: s.Local}
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
-	peerv1.RegisterCallsServer(p.grpc, local)
-	peerv1.RegisterLaneServer(p.grpc, &carrier{calls: local, reads: reads, stop: p.stop, trace: s.Tracer})
-	peerv1.RegisterAuditServer(p.grpc, &checkServer{local: s.Local})
+	peerv1.RegisterCallsServer(p.grpc, &callsServer{
+		local: s.Local, tracer: s.Tracer, log: p.log, stopping: p.stop, maxReads: int64(s.MaxReads),
+	})
+	peerv1.RegisterCheckServer(p.grpc, &checkServer{local: s.Local})
 	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
-	peerv1.RegisterCacheServer(p.grpc, &cacheCalls{local: s.Local, copies: s.Cache})
+	peerv1.RegisterCacheServer(p.grpc, &cacheServer{admin: s.Cache})
 	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.stop})
 	if s.Activity != nil {
 		pb.RegisterActivityServer(p.grpc, s.Activity)

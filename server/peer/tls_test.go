@@ -150,12 +150,16 @@ func TestTLSRequiresNodeCertificate(t *testing.T) {
 				_, _ = io.ReadAll(conn)
 				_ = conn.Close()
 			}
+			wait := 200 * time.Millisecond
+			if c.in {
+				wait = time.Minute
+			}
 			select {
 			case got := <-streams:
 				if !c.in || !strings.HasSuffix(got, "secret") {
 					t.Errorf("a stream arrived: %q", got)
 				}
-			case <-time.After(200 * time.Millisecond):
+			case <-time.After(wait):
 				if c.in {
 					t.Error("no stream arrived")
 				}

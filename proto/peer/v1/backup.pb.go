@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type RestRequest struct {
+type PauseWritesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Milliseconds  uint32                 `protobuf:"varint,1,opt,name=milliseconds,proto3" json:"milliseconds,omitempty"`
 	Backup        uint64                 `protobuf:"fixed64,2,opt,name=backup,proto3" json:"backup,omitempty"`
@@ -29,20 +29,20 @@ type RestRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RestRequest) Reset() {
-	*x = RestRequest{}
+func (x *PauseWritesRequest) Reset() {
+	*x = PauseWritesRequest{}
 	mi := &file_peer_v1_backup_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RestRequest) String() string {
+func (x *PauseWritesRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RestRequest) ProtoMessage() {}
+func (*PauseWritesRequest) ProtoMessage() {}
 
-func (x *RestRequest) ProtoReflect() protoreflect.Message {
+func (x *PauseWritesRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -54,45 +54,45 @@ func (x *RestRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RestRequest.ProtoReflect.Descriptor instead.
-func (*RestRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use PauseWritesRequest.ProtoReflect.Descriptor instead.
+func (*PauseWritesRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{0}
 }
 
-func (x *RestRequest) GetMilliseconds() uint32 {
+func (x *PauseWritesRequest) GetMilliseconds() uint32 {
 	if x != nil {
 		return x.Milliseconds
 	}
 	return 0
 }
 
-func (x *RestRequest) GetBackup() uint64 {
+func (x *PauseWritesRequest) GetBackup() uint64 {
 	if x != nil {
 		return x.Backup
 	}
 	return 0
 }
 
-type RestResponse struct {
+type PauseWritesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RestResponse) Reset() {
-	*x = RestResponse{}
+func (x *PauseWritesResponse) Reset() {
+	*x = PauseWritesResponse{}
 	mi := &file_peer_v1_backup_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RestResponse) String() string {
+func (x *PauseWritesResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RestResponse) ProtoMessage() {}
+func (*PauseWritesResponse) ProtoMessage() {}
 
-func (x *RestResponse) ProtoReflect() protoreflect.Message {
+func (x *PauseWritesResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -104,12 +104,12 @@ func (x *RestResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RestResponse.ProtoReflect.Descriptor instead.
-func (*RestResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use PauseWritesResponse.ProtoReflect.Descriptor instead.
+func (*PauseWritesResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{1}
 }
 
-type FreezeRequest struct {
+type PinSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backup        uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -117,20 +117,20 @@ type FreezeRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FreezeRequest) Reset() {
-	*x = FreezeRequest{}
+func (x *PinSnapshotRequest) Reset() {
+	*x = PinSnapshotRequest{}
 	mi := &file_peer_v1_backup_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FreezeRequest) String() string {
+func (x *PinSnapshotRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FreezeRequest) ProtoMessage() {}
+func (*PinSnapshotRequest) ProtoMessage() {}
 
-func (x *FreezeRequest) ProtoReflect() protoreflect.Message {
+func (x *PinSnapshotRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -142,56 +142,56 @@ func (x *FreezeRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FreezeRequest.ProtoReflect.Descriptor instead.
-func (*FreezeRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use PinSnapshotRequest.ProtoReflect.Descriptor instead.
+func (*PinSnapshotRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *FreezeRequest) GetBackup() uint64 {
+func (x *PinSnapshotRequest) GetBackup() uint64 {
 	if x != nil {
 		return x.Backup
 	}
 	return 0
 }
 
-func (x *FreezeRequest) GetShard() uint32 {
+func (x *PinSnapshotRequest) GetShard() uint32 {
 	if x != nil {
 		return x.Shard
 	}
 	return 0
 }
 
-type FreezeResponse struct {
+type PinSnapshotResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Owners   []*Claim               `protobuf:"bytes,1,rep,name=owners,proto3" json:"owners,omitempty"`
+	Owners   []*ShardDescriptor     `protobuf:"bytes,1,rep,name=owners,proto3" json:"owners,omitempty"`
 	Position uint64                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
 	Time     int64                  `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
-	// Positions of the shard's streams by the other shard.
-	Given         map[uint32]uint64 `protobuf:"bytes,4,rep,name=given,proto3" json:"given,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Stream positions, keyed by the other shard's ID.
+	Sent          map[uint32]uint64 `protobuf:"bytes,4,rep,name=sent,proto3" json:"sent,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Trimmed       map[uint32]uint64 `protobuf:"bytes,5,rep,name=trimmed,proto3" json:"trimmed,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Received      map[uint32]uint64 `protobuf:"bytes,6,rep,name=received,proto3" json:"received,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	SchemaVersion uint64            `protobuf:"varint,7,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
 	Timeline      uint64            `protobuf:"fixed64,8,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	// A derived counter that is new does not count all vertices yet.
-	Counting      bool `protobuf:"varint,9,opt,name=counting,proto3" json:"counting,omitempty"`
+	// The shard is still backfilling a new derived counter.
+	Backfilling   bool `protobuf:"varint,9,opt,name=backfilling,proto3" json:"backfilling,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FreezeResponse) Reset() {
-	*x = FreezeResponse{}
+func (x *PinSnapshotResponse) Reset() {
+	*x = PinSnapshotResponse{}
 	mi := &file_peer_v1_backup_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FreezeResponse) String() string {
+func (x *PinSnapshotResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FreezeResponse) ProtoMessage() {}
+func (*PinSnapshotResponse) ProtoMessage() {}
 
-func (x *FreezeResponse) ProtoReflect() protoreflect.Message {
+func (x *PinSnapshotResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -203,97 +203,97 @@ func (x *FreezeResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FreezeResponse.ProtoReflect.Descriptor instead.
-func (*FreezeResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use PinSnapshotResponse.ProtoReflect.Descriptor instead.
+func (*PinSnapshotResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *FreezeResponse) GetOwners() []*Claim {
+func (x *PinSnapshotResponse) GetOwners() []*ShardDescriptor {
 	if x != nil {
 		return x.Owners
 	}
 	return nil
 }
 
-func (x *FreezeResponse) GetPosition() uint64 {
+func (x *PinSnapshotResponse) GetPosition() uint64 {
 	if x != nil {
 		return x.Position
 	}
 	return 0
 }
 
-func (x *FreezeResponse) GetTime() int64 {
+func (x *PinSnapshotResponse) GetTime() int64 {
 	if x != nil {
 		return x.Time
 	}
 	return 0
 }
 
-func (x *FreezeResponse) GetGiven() map[uint32]uint64 {
+func (x *PinSnapshotResponse) GetSent() map[uint32]uint64 {
 	if x != nil {
-		return x.Given
+		return x.Sent
 	}
 	return nil
 }
 
-func (x *FreezeResponse) GetTrimmed() map[uint32]uint64 {
+func (x *PinSnapshotResponse) GetTrimmed() map[uint32]uint64 {
 	if x != nil {
 		return x.Trimmed
 	}
 	return nil
 }
 
-func (x *FreezeResponse) GetReceived() map[uint32]uint64 {
+func (x *PinSnapshotResponse) GetReceived() map[uint32]uint64 {
 	if x != nil {
 		return x.Received
 	}
 	return nil
 }
 
-func (x *FreezeResponse) GetSchemaVersion() uint64 {
+func (x *PinSnapshotResponse) GetSchemaVersion() uint64 {
 	if x != nil {
 		return x.SchemaVersion
 	}
 	return 0
 }
 
-func (x *FreezeResponse) GetTimeline() uint64 {
+func (x *PinSnapshotResponse) GetTimeline() uint64 {
 	if x != nil {
 		return x.Timeline
 	}
 	return 0
 }
 
-func (x *FreezeResponse) GetCounting() bool {
+func (x *PinSnapshotResponse) GetBackfilling() bool {
 	if x != nil {
-		return x.Counting
+		return x.Backfilling
 	}
 	return false
 }
 
-type KeepFrozenRequest struct {
+type RetainSnapshotsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Backup uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
-	// False: it is not needed any more.
+	// If false, the snapshots are released.
 	Keep          bool `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeepFrozenRequest) Reset() {
-	*x = KeepFrozenRequest{}
+func (x *RetainSnapshotsRequest) Reset() {
+	*x = RetainSnapshotsRequest{}
 	mi := &file_peer_v1_backup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeepFrozenRequest) String() string {
+func (x *RetainSnapshotsRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeepFrozenRequest) ProtoMessage() {}
+func (*RetainSnapshotsRequest) ProtoMessage() {}
 
-func (x *KeepFrozenRequest) ProtoReflect() protoreflect.Message {
+func (x *RetainSnapshotsRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -305,45 +305,45 @@ func (x *KeepFrozenRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use KeepFrozenRequest.ProtoReflect.Descriptor instead.
-func (*KeepFrozenRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use RetainSnapshotsRequest.ProtoReflect.Descriptor instead.
+func (*RetainSnapshotsRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *KeepFrozenRequest) GetBackup() uint64 {
+func (x *RetainSnapshotsRequest) GetBackup() uint64 {
 	if x != nil {
 		return x.Backup
 	}
 	return 0
 }
 
-func (x *KeepFrozenRequest) GetKeep() bool {
+func (x *RetainSnapshotsRequest) GetKeep() bool {
 	if x != nil {
 		return x.Keep
 	}
 	return false
 }
 
-type KeepFrozenResponse struct {
+type RetainSnapshotsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeepFrozenResponse) Reset() {
-	*x = KeepFrozenResponse{}
+func (x *RetainSnapshotsResponse) Reset() {
+	*x = RetainSnapshotsResponse{}
 	mi := &file_peer_v1_backup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeepFrozenResponse) String() string {
+func (x *RetainSnapshotsResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeepFrozenResponse) ProtoMessage() {}
+func (*RetainSnapshotsResponse) ProtoMessage() {}
 
-func (x *KeepFrozenResponse) ProtoReflect() protoreflect.Message {
+func (x *RetainSnapshotsResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -355,37 +355,37 @@ func (x *KeepFrozenResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use KeepFrozenResponse.ProtoReflect.Descriptor instead.
-func (*KeepFrozenResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use RetainSnapshotsResponse.ProtoReflect.Descriptor instead.
+func (*RetainSnapshotsResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{5}
 }
 
-type ReadFrozenRequest struct {
+type ReadSnapshotRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Backup uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	Shard  uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The key that the block follows; empty: the first block.
+	// The last key of the previous block, or empty for the first block.
 	After []byte `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// Digest of the block that the caller has there.
-	Has           []byte `protobuf:"bytes,4,opt,name=has,proto3" json:"has,omitempty"`
+	// The digest of the block that the caller already has at this key, if any.
+	KnownDigest   []byte `protobuf:"bytes,4,opt,name=known_digest,json=knownDigest,proto3" json:"known_digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ReadFrozenRequest) Reset() {
-	*x = ReadFrozenRequest{}
+func (x *ReadSnapshotRequest) Reset() {
+	*x = ReadSnapshotRequest{}
 	mi := &file_peer_v1_backup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ReadFrozenRequest) String() string {
+func (x *ReadSnapshotRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ReadFrozenRequest) ProtoMessage() {}
+func (*ReadSnapshotRequest) ProtoMessage() {}
 
-func (x *ReadFrozenRequest) ProtoReflect() protoreflect.Message {
+func (x *ReadSnapshotRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -397,66 +397,66 @@ func (x *ReadFrozenRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ReadFrozenRequest.ProtoReflect.Descriptor instead.
-func (*ReadFrozenRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use ReadSnapshotRequest.ProtoReflect.Descriptor instead.
+func (*ReadSnapshotRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *ReadFrozenRequest) GetBackup() uint64 {
+func (x *ReadSnapshotRequest) GetBackup() uint64 {
 	if x != nil {
 		return x.Backup
 	}
 	return 0
 }
 
-func (x *ReadFrozenRequest) GetShard() uint32 {
+func (x *ReadSnapshotRequest) GetShard() uint32 {
 	if x != nil {
 		return x.Shard
 	}
 	return 0
 }
 
-func (x *ReadFrozenRequest) GetAfter() []byte {
+func (x *ReadSnapshotRequest) GetAfter() []byte {
 	if x != nil {
 		return x.After
 	}
 	return nil
 }
 
-func (x *ReadFrozenRequest) GetHas() []byte {
+func (x *ReadSnapshotRequest) GetKnownDigest() []byte {
 	if x != nil {
-		return x.Has
+		return x.KnownDigest
 	}
 	return nil
 }
 
-type ReadFrozenResponse struct {
+type ReadSnapshotResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 0: there are no more.
+	// 0 at the end of the snapshot.
 	Rows   uint32 `protobuf:"varint,1,opt,name=rows,proto3" json:"rows,omitempty"`
 	Bytes  uint32 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Last   []byte `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
 	Digest []byte `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Empty where the caller has it.
+	// Empty if the digest equals known_digest.
 	Content       []byte `protobuf:"bytes,5,opt,name=content,proto3" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ReadFrozenResponse) Reset() {
-	*x = ReadFrozenResponse{}
+func (x *ReadSnapshotResponse) Reset() {
+	*x = ReadSnapshotResponse{}
 	mi := &file_peer_v1_backup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ReadFrozenResponse) String() string {
+func (x *ReadSnapshotResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ReadFrozenResponse) ProtoMessage() {}
+func (*ReadSnapshotResponse) ProtoMessage() {}
 
-func (x *ReadFrozenResponse) ProtoReflect() protoreflect.Message {
+func (x *ReadSnapshotResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_backup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -468,40 +468,40 @@ func (x *ReadFrozenResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ReadFrozenResponse.ProtoReflect.Descriptor instead.
-func (*ReadFrozenResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use ReadSnapshotResponse.ProtoReflect.Descriptor instead.
+func (*ReadSnapshotResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_backup_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *ReadFrozenResponse) GetRows() uint32 {
+func (x *ReadSnapshotResponse) GetRows() uint32 {
 	if x != nil {
 		return x.Rows
 	}
 	return 0
 }
 
-func (x *ReadFrozenResponse) GetBytes() uint32 {
+func (x *ReadSnapshotResponse) GetBytes() uint32 {
 	if x != nil {
 		return x.Bytes
 	}
 	return 0
 }
 
-func (x *ReadFrozenResponse) GetLast() []byte {
+func (x *ReadSnapshotResponse) GetLast() []byte {
 	if x != nil {
 		return x.Last
 	}
 	return nil
 }
 
-func (x *ReadFrozenResponse) GetDigest() []byte {
+func (x *ReadSnapshotResponse) GetDigest() []byte {
 	if x != nil {
 		return x.Digest
 	}
 	return nil
 }
 
-func (x *ReadFrozenResponse) GetContent() []byte {
+func (x *ReadSnapshotResponse) GetContent() []byte {
 	if x != nil {
 		return x.Content
 	}
@@ -512,11 +512,11 @@ type ReadExportRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Backup uint64                 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	Shard  uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// All counters; else edges.
+	// If true, reads counters instead of edges.
 	Counters bool `protobuf:"varint,3,opt,name=counters,proto3" json:"counters,omitempty"`
-	// 0: of all types.
+	// 0 selects all edge types.
 	EdgeType uint32 `protobuf:"varint,4,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
-	// Where the part before has ended.
+	// The cursor from the previous response.
 	Row           []byte `protobuf:"bytes,5,opt,name=row,proto3" json:"row,omitempty"`
 	Peer          uint64 `protobuf:"varint,6,opt,name=peer,proto3" json:"peer,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -601,7 +601,7 @@ type ReadExportResponse struct {
 	Counters []*ExportedCounter     `protobuf:"bytes,2,rep,name=counters,proto3" json:"counters,omitempty"`
 	Row      []byte                 `protobuf:"bytes,3,opt,name=row,proto3" json:"row,omitempty"`
 	Peer     uint64                 `protobuf:"varint,4,opt,name=peer,proto3" json:"peer,omitempty"`
-	// There is no more.
+	// This is the last page.
 	Done          bool `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -804,26 +804,25 @@ var File_peer_v1_backup_proto protoreflect.FileDescriptor
 
 const file_peer_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x14peer/v1/backup.proto\x12\apeer.v1\x1a\x13peer/v1/calls.proto\"I\n" +
-	"\vRestRequest\x12\"\n" +
+	"\x14peer/v1/backup.proto\x12\apeer.v1\x1a\x13peer/v1/calls.proto\"P\n" +
+	"\x12PauseWritesRequest\x12\"\n" +
 	"\fmilliseconds\x18\x01 \x01(\rR\fmilliseconds\x12\x16\n" +
-	"\x06backup\x18\x02 \x01(\x06R\x06backup\"\x0e\n" +
-	"\fRestResponse\"=\n" +
-	"\rFreezeRequest\x12\x16\n" +
+	"\x06backup\x18\x02 \x01(\x06R\x06backup\"\x15\n" +
+	"\x13PauseWritesResponse\"B\n" +
+	"\x12PinSnapshotRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard\"\xb7\x04\n" +
-	"\x0eFreezeResponse\x12&\n" +
-	"\x06owners\x18\x01 \x03(\v2\x0e.peer.v1.ClaimR\x06owners\x12\x1a\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\"\xd7\x04\n" +
+	"\x13PinSnapshotResponse\x120\n" +
+	"\x06owners\x18\x01 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x12\n" +
-	"\x04time\x18\x03 \x01(\x03R\x04time\x128\n" +
-	"\x05given\x18\x04 \x03(\v2\".peer.v1.FreezeResponse.GivenEntryR\x05given\x12>\n" +
-	"\atrimmed\x18\x05 \x03(\v2$.peer.v1.FreezeResponse.TrimmedEntryR\atrimmed\x12A\n" +
-	"\breceived\x18\x06 \x03(\v2%.peer.v1.FreezeResponse.ReceivedEntryR\breceived\x12%\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\x12:\n" +
+	"\x04sent\x18\x04 \x03(\v2&.peer.v1.PinSnapshotResponse.SentEntryR\x04sent\x12C\n" +
+	"\atrimmed\x18\x05 \x03(\v2).peer.v1.PinSnapshotResponse.TrimmedEntryR\atrimmed\x12F\n" +
+	"\breceived\x18\x06 \x03(\v2*.peer.v1.PinSnapshotResponse.ReceivedEntryR\breceived\x12%\n" +
 	"\x0eschema_version\x18\a \x01(\x04R\rschemaVersion\x12\x1a\n" +
-	"\btimeline\x18\b \x01(\x06R\btimeline\x12\x1a\n" +
-	"\bcounting\x18\t \x01(\bR\bcounting\x1a8\n" +
-	"\n" +
-	"GivenEntry\x12\x10\n" +
+	"\btimeline\x18\b \x01(\x06R\btimeline\x12 \n" +
+	"\vbackfilling\x18\t \x01(\bR\vbackfilling\x1a7\n" +
+	"\tSentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a:\n" +
 	"\fTrimmedEntry\x12\x10\n" +
@@ -831,17 +830,17 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
 	"\rReceivedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"?\n" +
-	"\x11KeepFrozenRequest\x12\x16\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"D\n" +
+	"\x16RetainSnapshotsRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x12\n" +
-	"\x04keep\x18\x02 \x01(\bR\x04keep\"\x14\n" +
-	"\x12KeepFrozenResponse\"i\n" +
-	"\x11ReadFrozenRequest\x12\x16\n" +
+	"\x04keep\x18\x02 \x01(\bR\x04keep\"\x19\n" +
+	"\x17RetainSnapshotsResponse\"|\n" +
+	"\x13ReadSnapshotRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05after\x18\x03 \x01(\fR\x05after\x12\x10\n" +
-	"\x03has\x18\x04 \x01(\fR\x03has\"\x84\x01\n" +
-	"\x12ReadFrozenResponse\x12\x12\n" +
+	"\x05after\x18\x03 \x01(\fR\x05after\x12!\n" +
+	"\fknown_digest\x18\x04 \x01(\fR\vknownDigest\"\x86\x01\n" +
+	"\x14ReadSnapshotResponse\x12\x12\n" +
 	"\x04rows\x18\x01 \x01(\rR\x04rows\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\fR\x04last\x12\x16\n" +
@@ -870,14 +869,12 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"properties\"j\n" +
 	"\x0fExportedCounter\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.peer.v1.CounterValueR\x05value2\xcd\x02\n" +
-	"\x06Backup\x123\n" +
-	"\x04Rest\x12\x14.peer.v1.RestRequest\x1a\x15.peer.v1.RestResponse\x129\n" +
-	"\x06Freeze\x12\x16.peer.v1.FreezeRequest\x1a\x17.peer.v1.FreezeResponse\x12E\n" +
-	"\n" +
-	"KeepFrozen\x12\x1a.peer.v1.KeepFrozenRequest\x1a\x1b.peer.v1.KeepFrozenResponse\x12E\n" +
-	"\n" +
-	"ReadFrozen\x12\x1a.peer.v1.ReadFrozenRequest\x1a\x1b.peer.v1.ReadFrozenResponse\x12E\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.peer.v1.CounterValueR\x05value2\x86\x03\n" +
+	"\x06Backup\x12H\n" +
+	"\vPauseWrites\x12\x1b.peer.v1.PauseWritesRequest\x1a\x1c.peer.v1.PauseWritesResponse\x12H\n" +
+	"\vPinSnapshot\x12\x1b.peer.v1.PinSnapshotRequest\x1a\x1c.peer.v1.PinSnapshotResponse\x12T\n" +
+	"\x0fRetainSnapshots\x12\x1f.peer.v1.RetainSnapshotsRequest\x1a .peer.v1.RetainSnapshotsResponse\x12K\n" +
+	"\fReadSnapshot\x12\x1c.peer.v1.ReadSnapshotRequest\x1a\x1d.peer.v1.ReadSnapshotResponse\x12E\n" +
 	"\n" +
 	"ReadExport\x12\x1a.peer.v1.ReadExportRequest\x1a\x1b.peer.v1.ReadExportResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
@@ -895,43 +892,43 @@ func file_peer_v1_backup_proto_rawDescGZIP() []byte {
 
 var file_peer_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_peer_v1_backup_proto_goTypes = []any{
-	(*RestRequest)(nil),        // 0: peer.v1.RestRequest
-	(*RestResponse)(nil),       // 1: peer.v1.RestResponse
-	(*FreezeRequest)(nil),      // 2: peer.v1.FreezeRequest
-	(*FreezeResponse)(nil),     // 3: peer.v1.FreezeResponse
-	(*KeepFrozenRequest)(nil),  // 4: peer.v1.KeepFrozenRequest
-	(*KeepFrozenResponse)(nil), // 5: peer.v1.KeepFrozenResponse
-	(*ReadFrozenRequest)(nil),  // 6: peer.v1.ReadFrozenRequest
-	(*ReadFrozenResponse)(nil), // 7: peer.v1.ReadFrozenResponse
-	(*ReadExportRequest)(nil),  // 8: peer.v1.ReadExportRequest
-	(*ReadExportResponse)(nil), // 9: peer.v1.ReadExportResponse
-	(*ExportedEdge)(nil),       // 10: peer.v1.ExportedEdge
-	(*ExportedCounter)(nil),    // 11: peer.v1.ExportedCounter
-	nil,                        // 12: peer.v1.FreezeResponse.GivenEntry
-	nil,                        // 13: peer.v1.FreezeResponse.TrimmedEntry
-	nil,                        // 14: peer.v1.FreezeResponse.ReceivedEntry
-	(*Claim)(nil),              // 15: peer.v1.Claim
-	(*Counter)(nil),            // 16: peer.v1.Counter
-	(*CounterValue)(nil),       // 17: peer.v1.CounterValue
+	(*PauseWritesRequest)(nil),      // 0: peer.v1.PauseWritesRequest
+	(*PauseWritesResponse)(nil),     // 1: peer.v1.PauseWritesResponse
+	(*PinSnapshotRequest)(nil),      // 2: peer.v1.PinSnapshotRequest
+	(*PinSnapshotResponse)(nil),     // 3: peer.v1.PinSnapshotResponse
+	(*RetainSnapshotsRequest)(nil),  // 4: peer.v1.RetainSnapshotsRequest
+	(*RetainSnapshotsResponse)(nil), // 5: peer.v1.RetainSnapshotsResponse
+	(*ReadSnapshotRequest)(nil),     // 6: peer.v1.ReadSnapshotRequest
+	(*ReadSnapshotResponse)(nil),    // 7: peer.v1.ReadSnapshotResponse
+	(*ReadExportRequest)(nil),       // 8: peer.v1.ReadExportRequest
+	(*ReadExportResponse)(nil),      // 9: peer.v1.ReadExportResponse
+	(*ExportedEdge)(nil),            // 10: peer.v1.ExportedEdge
+	(*ExportedCounter)(nil),         // 11: peer.v1.ExportedCounter
+	nil,                             // 12: peer.v1.PinSnapshotResponse.SentEntry
+	nil,                             // 13: peer.v1.PinSnapshotResponse.TrimmedEntry
+	nil,                             // 14: peer.v1.PinSnapshotResponse.ReceivedEntry
+	(*ShardDescriptor)(nil),         // 15: peer.v1.ShardDescriptor
+	(*Counter)(nil),                 // 16: peer.v1.Counter
+	(*CounterValue)(nil),            // 17: peer.v1.CounterValue
 }
 var file_peer_v1_backup_proto_depIdxs = []int32{
-	15, // 0: peer.v1.FreezeResponse.owners:type_name -> peer.v1.Claim
-	12, // 1: peer.v1.FreezeResponse.given:type_name -> peer.v1.FreezeResponse.GivenEntry
-	13, // 2: peer.v1.FreezeResponse.trimmed:type_name -> peer.v1.FreezeResponse.TrimmedEntry
-	14, // 3: peer.v1.FreezeResponse.received:type_name -> peer.v1.FreezeResponse.ReceivedEntry
+	15, // 0: peer.v1.PinSnapshotResponse.owners:type_name -> peer.v1.ShardDescriptor
+	12, // 1: peer.v1.PinSnapshotResponse.sent:type_name -> peer.v1.PinSnapshotResponse.SentEntry
+	13, // 2: peer.v1.PinSnapshotResponse.trimmed:type_name -> peer.v1.PinSnapshotResponse.TrimmedEntry
+	14, // 3: peer.v1.PinSnapshotResponse.received:type_name -> peer.v1.PinSnapshotResponse.ReceivedEntry
 	10, // 4: peer.v1.ReadExportResponse.edges:type_name -> peer.v1.ExportedEdge
 	11, // 5: peer.v1.ReadExportResponse.counters:type_name -> peer.v1.ExportedCounter
 	16, // 6: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
 	17, // 7: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
-	0,  // 8: peer.v1.Backup.Rest:input_type -> peer.v1.RestRequest
-	2,  // 9: peer.v1.Backup.Freeze:input_type -> peer.v1.FreezeRequest
-	4,  // 10: peer.v1.Backup.KeepFrozen:input_type -> peer.v1.KeepFrozenRequest
-	6,  // 11: peer.v1.Backup.ReadFrozen:input_type -> peer.v1.ReadFrozenRequest
+	0,  // 8: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
+	2,  // 9: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
+	4,  // 10: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
+	6,  // 11: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
 	8,  // 12: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
-	1,  // 13: peer.v1.Backup.Rest:output_type -> peer.v1.RestResponse
-	3,  // 14: peer.v1.Backup.Freeze:output_type -> peer.v1.FreezeResponse
-	5,  // 15: peer.v1.Backup.KeepFrozen:output_type -> peer.v1.KeepFrozenResponse
-	7,  // 16: peer.v1.Backup.ReadFrozen:output_type -> peer.v1.ReadFrozenResponse
+	1,  // 13: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
+	3,  // 14: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
+	5,  // 15: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
+	7,  // 16: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
 	9,  // 17: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
 	13, // [13:18] is the sub-list for method output_type
 	8,  // [8:13] is the sub-list for method input_type

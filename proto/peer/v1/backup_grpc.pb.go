@@ -19,27 +19,28 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Backup_Rest_FullMethodName       = "/peer.v1.Backup/Rest"
-	Backup_Freeze_FullMethodName     = "/peer.v1.Backup/Freeze"
-	Backup_KeepFrozen_FullMethodName = "/peer.v1.Backup/KeepFrozen"
-	Backup_ReadFrozen_FullMethodName = "/peer.v1.Backup/ReadFrozen"
-	Backup_ReadExport_FullMethodName = "/peer.v1.Backup/ReadExport"
+	Backup_PauseWrites_FullMethodName     = "/peer.v1.Backup/PauseWrites"
+	Backup_PinSnapshot_FullMethodName     = "/peer.v1.Backup/PinSnapshot"
+	Backup_RetainSnapshots_FullMethodName = "/peer.v1.Backup/RetainSnapshots"
+	Backup_ReadSnapshot_FullMethodName    = "/peer.v1.Backup/ReadSnapshot"
+	Backup_ReadExport_FullMethodName      = "/peer.v1.Backup/ReadExport"
 )
 
 // BackupClient is the client API for Backup service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Backup is what a node that makes a backup asks the others. It is served on the peer port
-// only.
+// Backup runs the per-node steps of a backup or export. It is served only on the peer port.
 type BackupClient interface {
-	// Has the node's shards deliver nothing and take no writes for some time; 0 ends that.
-	Rest(ctx context.Context, in *RestRequest, opts ...grpc.CallOption) (*RestResponse, error)
-	// Keeps the present state of a shard that the node leads.
-	Freeze(ctx context.Context, in *FreezeRequest, opts ...grpc.CallOption) (*FreezeResponse, error)
-	KeepFrozen(ctx context.Context, in *KeepFrozenRequest, opts ...grpc.CallOption) (*KeepFrozenResponse, error)
-	ReadFrozen(ctx context.Context, in *ReadFrozenRequest, opts ...grpc.CallOption) (*ReadFrozenResponse, error)
-	// Reads what an export tells of such a state.
+	// Pauses writes and deliveries on the node. A duration of 0 resumes them.
+	PauseWrites(ctx context.Context, in *PauseWritesRequest, opts ...grpc.CallOption) (*PauseWritesResponse, error)
+	// Pins a snapshot of a shard that the node leads.
+	PinSnapshot(ctx context.Context, in *PinSnapshotRequest, opts ...grpc.CallOption) (*PinSnapshotResponse, error)
+	// Renews or releases the snapshots of a backup.
+	RetainSnapshots(ctx context.Context, in *RetainSnapshotsRequest, opts ...grpc.CallOption) (*RetainSnapshotsResponse, error)
+	// Reads one block of rows from a snapshot.
+	ReadSnapshot(ctx context.Context, in *ReadSnapshotRequest, opts ...grpc.CallOption) (*ReadSnapshotResponse, error)
+	// Reads one page of edges or counters from a snapshot.
 	ReadExport(ctx context.Context, in *ReadExportRequest, opts ...grpc.CallOption) (*ReadExportResponse, error)
 }
 
@@ -51,40 +52,40 @@ func NewBackupClient(cc grpc.ClientConnInterface) BackupClient {
 	return &backupClient{cc}
 }
 
-func (c *backupClient) Rest(ctx context.Context, in *RestRequest, opts ...grpc.CallOption) (*RestResponse, error) {
+func (c *backupClient) PauseWrites(ctx context.Context, in *PauseWritesRequest, opts ...grpc.CallOption) (*PauseWritesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(RestResponse)
-	err := c.cc.Invoke(ctx, Backup_Rest_FullMethodName, in, out, cOpts...)
+	out := new(PauseWritesResponse)
+	err := c.cc.Invoke(ctx, Backup_PauseWrites_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *backupClient) Freeze(ctx context.Context, in *FreezeRequest, opts ...grpc.CallOption) (*FreezeResponse, error) {
+func (c *backupClient) PinSnapshot(ctx context.Context, in *PinSnapshotRequest, opts ...grpc.CallOption) (*PinSnapshotResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FreezeResponse)
-	err := c.cc.Invoke(ctx, Backup_Freeze_FullMethodName, in, out, cOpts...)
+	out := new(PinSnapshotResponse)
+	err := c.cc.Invoke(ctx, Backup_PinSnapshot_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *backupClient) KeepFrozen(ctx context.Context, in *KeepFrozenRequest, opts ...grpc.CallOption) (*KeepFrozenResponse, error) {
+func (c *backupClient) RetainSnapshots(ctx context.Context, in *RetainSnapshotsRequest, opts ...grpc.CallOption) (*RetainSnapshotsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(KeepFrozenResponse)
-	err := c.cc.Invoke(ctx, Backup_KeepFrozen_FullMethodName, in, out, cOpts...)
+	out := new(RetainSnapshotsResponse)
+	err := c.cc.Invoke(ctx, Backup_RetainSnapshots_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *backupClient) ReadFrozen(ctx context.Context, in *ReadFrozenRequest, opts ...grpc.CallOption) (*ReadFrozenResponse, error) {
+func (c *backupClient) ReadSnapshot(ctx context.Context, in *ReadSnapshotRequest, opts ...grpc.CallOption) (*ReadSnapshotResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReadFrozenResponse)
-	err := c.cc.Invoke(ctx, Backup_ReadFrozen_FullMethodName, in, out, cOpts...)
+	out := new(ReadSnapshotResponse)
+	err := c.cc.Invoke(ctx, Backup_ReadSnapshot_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -105,16 +106,17 @@ func (c *backupClient) ReadExport(ctx context.Context, in *ReadExportRequest, op
 // All implementations must embed UnimplementedBackupServer
 // for forward compatibility.
 //
-// Backup is what a node that makes a backup asks the others. It is served on the peer port
-// only.
+// Backup runs the per-node steps of a backup or export. It is served only on the peer port.
 type BackupServer interface {
-	// Has the node's shards deliver nothing and take no writes for some time; 0 ends that.
-	Rest(context.Context, *RestRequest) (*RestResponse, error)
-	// Keeps the present state of a shard that the node leads.
-	Freeze(context.Context, *FreezeRequest) (*FreezeResponse, error)
-	KeepFrozen(context.Context, *KeepFrozenRequest) (*KeepFrozenResponse, error)
-	ReadFrozen(context.Context, *ReadFrozenRequest) (*ReadFrozenResponse, error)
-	// Reads what an export tells of such a state.
+	// Pauses writes and deliveries on the node. A duration of 0 resumes them.
+	PauseWrites(context.Context, *PauseWritesRequest) (*PauseWritesResponse, error)
+	// Pins a snapshot of a shard that the node leads.
+	PinSnapshot(context.Context, *PinSnapshotRequest) (*PinSnapshotResponse, error)
+	// Renews or releases the snapshots of a backup.
+	RetainSnapshots(context.Context, *RetainSnapshotsRequest) (*RetainSnapshotsResponse, error)
+	// Reads one block of rows from a snapshot.
+	ReadSnapshot(context.Context, *ReadSnapshotRequest) (*ReadSnapshotResponse, error)
+	// Reads one page of edges or counters from a snapshot.
 	ReadExport(context.Context, *ReadExportRequest) (*ReadExportResponse, error)
 	mustEmbedUnimplementedBackupServer()
 }
@@ -126,17 +128,17 @@ type BackupServer interface {
 // pointer dereference when methods are called.
 type UnimplementedBackupServer struct{}
 
-func (UnimplementedBackupServer) Rest(context.Context, *RestRequest) (*RestResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Rest not implemented")
+func (UnimplementedBackupServer) PauseWrites(context.Context, *PauseWritesRequest) (*PauseWritesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PauseWrites not implemented")
 }
-func (UnimplementedBackupServer) Freeze(context.Context, *FreezeRequest) (*FreezeResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Freeze not implemented")
+func (UnimplementedBackupServer) PinSnapshot(context.Context, *PinSnapshotRequest) (*PinSnapshotResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PinSnapshot not implemented")
 }
-func (UnimplementedBackupServer) KeepFrozen(context.Context, *KeepFrozenRequest) (*KeepFrozenResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method KeepFrozen not implemented")
+func (UnimplementedBackupServer) RetainSnapshots(context.Context, *RetainSnapshotsRequest) (*RetainSnapshotsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RetainSnapshots not implemented")
 }
-func (UnimplementedBackupServer) ReadFrozen(context.Context, *ReadFrozenRequest) (*ReadFrozenResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ReadFrozen not implemented")
+func (UnimplementedBackupServer) ReadSnapshot(context.Context, *ReadSnapshotRequest) (*ReadSnapshotResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadSnapshot not implemented")
 }
 func (UnimplementedBackupServer) ReadExport(context.Context, *ReadExportRequest) (*ReadExportResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadExport not implemented")
@@ -162,74 +164,74 @@ func RegisterBackupServer(s grpc.ServiceRegistrar, srv BackupServer) {
 	s.RegisterService(&Backup_ServiceDesc, srv)
 }
 
-func _Backup_Rest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(RestRequest)
+func _Backup_PauseWrites_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PauseWritesRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(BackupServer).Rest(ctx, in)
+		return srv.(BackupServer).PauseWrites(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Backup_Rest_FullMethodName,
+		FullMethod: Backup_PauseWrites_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).Rest(ctx, req.(*RestRequest))
+		return srv.(BackupServer).PauseWrites(ctx, req.(*PauseWritesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Backup_Freeze_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FreezeRequest)
+func _Backup_PinSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PinSnapshotRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(BackupServer).Freeze(ctx, in)
+		return srv.(BackupServer).PinSnapshot(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Backup_Freeze_FullMethodName,
+		FullMethod: Backup_PinSnapshot_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).Freeze(ctx, req.(*FreezeRequest))
+		return srv.(BackupServer).PinSnapshot(ctx, req.(*PinSnapshotRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Backup_KeepFrozen_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(KeepFrozenRequest)
+func _Backup_RetainSnapshots_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RetainSnapshotsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(BackupServer).KeepFrozen(ctx, in)
+		return srv.(BackupServer).RetainSnapshots(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Backup_KeepFrozen_FullMethodName,
+		FullMethod: Backup_RetainSnapshots_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).KeepFrozen(ctx, req.(*KeepFrozenRequest))
+		return srv.(BackupServer).RetainSnapshots(ctx, req.(*RetainSnapshotsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Backup_ReadFrozen_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReadFrozenRequest)
+func _Backup_ReadSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadSnapshotRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(BackupServer).ReadFrozen(ctx, in)
+		return srv.(BackupServer).ReadSnapshot(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Backup_ReadFrozen_FullMethodName,
+		FullMethod: Backup_ReadSnapshot_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(BackupServer).ReadFrozen(ctx, req.(*ReadFrozenRequest))
+		return srv.(BackupServer).ReadSnapshot(ctx, req.(*ReadSnapshotRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -260,20 +262,20 @@ var Backup_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*BackupServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "Rest",
-			Handler:    _Backup_Rest_Handler,
+			MethodName: "PauseWrites",
+			Handler:    _Backup_PauseWrites_Handler,
 		},
 		{
-			MethodName: "Freeze",
-			Handler:    _Backup_Freeze_Handler,
+			MethodName: "PinSnapshot",
+			Handler:    _Backup_PinSnapshot_Handler,
 		},
 		{
-			MethodName: "KeepFrozen",
-			Handler:    _Backup_KeepFrozen_Handler,
+			MethodName: "RetainSnapshots",
+			Handler:    _Backup_RetainSnapshots_Handler,
 		},
 		{
-			MethodName: "ReadFrozen",
-			Handler:    _Backup_ReadFrozen_Handler,
+			MethodName: "ReadSnapshot",
+			Handler:    _Backup_ReadSnapshot_Handler,
 		},
 		{
 			MethodName: "ReadExport",

@@ -19,8 +19,6 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Cache_LastChanges_FullMethodName      = "/peer.v1.Cache/LastChanges"
-	Cache_Excerpts_FullMethodName         = "/peer.v1.Cache/Excerpts"
 	Cache_HotKeys_FullMethodName          = "/peer.v1.Cache/HotKeys"
 	Cache_CacheStats_FullMethodName       = "/peer.v1.Cache/CacheStats"
 	Cache_InvalidateVertex_FullMethodName = "/peer.v1.Cache/InvalidateVertex"
@@ -30,18 +28,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Cache is what the caches of a node ask another. It is served on the peer port only.
+// Cache administers the caches of one node. It is served only on the peer port.
 type CacheClient interface {
-	// How far slots of a shard have come that the node leads, as a linearizable read finds
-	// it.
-	LastChanges(ctx context.Context, in *LastChangesRequest, opts ...grpc.CallOption) (*LastChangesResponse, error)
-	// Parts of the state, each at a position or later.
-	Excerpts(ctx context.Context, in *ExcerptsRequest, opts ...grpc.CallOption) (*ExcerptsResponse, error)
-	// What the copies of the node are asked for most.
+	// Returns the most frequently accessed keys.
 	HotKeys(ctx context.Context, in *HotKeysRequest, opts ...grpc.CallOption) (*HotKeysResponse, error)
-	// The figures of its caches.
+	// Returns the stats of each cache tier.
 	CacheStats(ctx context.Context, in *CacheStatsRequest, opts ...grpc.CallOption) (*CacheStatsResponse, error)
-	// Forgets the copies of a vertex in its memory.
+	// Removes a vertex from the in-process cache.
 	InvalidateVertex(ctx context.Context, in *InvalidateVertexRequest, opts ...grpc.CallOption) (*InvalidateVertexResponse, error)
 }
 
@@ -51,26 +44,6 @@ type cacheClient struct {
 
 func NewCacheClient(cc grpc.ClientConnInterface) CacheClient {
 	return &cacheClient{cc}
-}
-
-func (c *cacheClient) LastChanges(ctx context.Context, in *LastChangesRequest, opts ...grpc.CallOption) (*LastChangesResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(LastChangesResponse)
-	err := c.cc.Invoke(ctx, Cache_LastChanges_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *cacheClient) Excerpts(ctx context.Context, in *ExcerptsRequest, opts ...grpc.CallOption) (*ExcerptsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ExcerptsResponse)
-	err := c.cc.Invoke(ctx, Cache_Excerpts_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
 }
 
 func (c *cacheClient) HotKeys(ctx context.Context, in *HotKeysRequest, opts ...grpc.CallOption) (*HotKeysResponse, error) {
@@ -107,18 +80,13 @@ func (c *cacheClient) InvalidateVertex(ctx context.Context, in *InvalidateVertex
 // All implementations must embed UnimplementedCacheServer
 // for forward compatibility.
 //
-// Cache is what the caches of a node ask another. It is served on the peer port only.
+// Cache administers the caches of one node. It is served only on the peer port.
 type CacheServer interface {
-	// How far slots of a shard have come that the node leads, as a linearizable read finds
-	// it.
-	LastChanges(context.Context, *LastChangesRequest) (*LastChangesResponse, error)
-	// Parts of the state, each at a position or later.
-	Excerpts(context.Context, *ExcerptsRequest) (*ExcerptsResponse, error)
-	// What the copies of the node are asked for most.
+	// Returns the most frequently accessed keys.
 	HotKeys(context.Context, *HotKeysRequest) (*HotKeysResponse, error)
-	// The figures of its caches.
+	// Returns the stats of each cache tier.
 	CacheStats(context.Context, *CacheStatsRequest) (*CacheStatsResponse, error)
-	// Forgets the copies of a vertex in its memory.
+	// Removes a vertex from the in-process cache.
 	InvalidateVertex(context.Context, *InvalidateVertexRequest) (*InvalidateVertexResponse, error)
 	mustEmbedUnimplementedCacheServer()
 }
@@ -130,12 +98,6 @@ type CacheServer interface {
 // pointer dereference when methods are called.
 type UnimplementedCacheServer struct{}
 
-func (UnimplementedCacheServer) LastChanges(context.Context, *LastChangesRequest) (*LastChangesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method LastChanges not implemented")
-}
-func (UnimplementedCacheServer) Excerpts(context.Context, *ExcerptsRequest) (*ExcerptsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Excerpts not implemented")
-}
 func (UnimplementedCacheServer) HotKeys(context.Context, *HotKeysRequest) (*HotKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method HotKeys not implemented")
 }
@@ -164,42 +126,6 @@ func RegisterCacheServer(s grpc.ServiceRegistrar, srv CacheServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Cache_ServiceDesc, srv)
-}
-
-func _Cache_LastChanges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(LastChangesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CacheServer).LastChanges(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cache_LastChanges_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CacheServer).LastChanges(ctx, req.(*LastChangesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Cache_Excerpts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ExcerptsRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CacheServer).Excerpts(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Cache_Excerpts_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CacheServer).Excerpts(ctx, req.(*ExcerptsRequest))
-	}
-	return interceptor(ctx, in, info, handler)
 }
 
 func _Cache_HotKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -263,14 +189,6 @@ var Cache_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "peer.v1.Cache",
 	HandlerType: (*CacheServer)(nil),
 	Methods: []grpc.MethodDesc{
-		{
-			MethodName: "LastChanges",
-			Handler:    _Cache_LastChanges_Handler,
-		},
-		{
-			MethodName: "Excerpts",
-			Handler:    _Cache_Excerpts_Handler,
-		},
 		{
 			MethodName: "HotKeys",
 			Handler:    _Cache_HotKeys_Handler,

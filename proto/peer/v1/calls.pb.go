@@ -21,27 +21,795 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Error is what became of a call, or of an item of one, that failed. kind is a
-// number of the table in server/peer/errors.go; 0 is no error.
+type Request_Class int32
+
+const (
+	Request_UNSPECIFIED Request_Class = 0
+	// A read of graph data. It is subject to the node's limit on concurrent reads.
+	Request_READ  Request_Class = 1
+	Request_WRITE Request_Class = 2
+	// A read of positions, change logs or job state. It is exempt from the limit.
+	Request_CONTROL Request_Class = 3
+)
+
+// Enum value maps for Request_Class.
+var (
+	Request_Class_name = map[int32]string{
+		0: "UNSPECIFIED",
+		1: "READ",
+		2: "WRITE",
+		3: "CONTROL",
+	}
+	Request_Class_value = map[string]int32{
+		"UNSPECIFIED": 0,
+		"READ":        1,
+		"WRITE":       2,
+		"CONTROL":     3,
+	}
+)
+
+func (x Request_Class) Enum() *Request_Class {
+	p := new(Request_Class)
+	*p = x
+	return p
+}
+
+func (x Request_Class) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Request_Class) Descriptor() protoreflect.EnumDescriptor {
+	return file_peer_v1_calls_proto_enumTypes[0].Descriptor()
+}
+
+func (Request_Class) Type() protoreflect.EnumType {
+	return &file_peer_v1_calls_proto_enumTypes[0]
+}
+
+func (x Request_Class) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Request_Class.Descriptor instead.
+func (Request_Class) EnumDescriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{2, 0}
+}
+
+type BatchRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Requests []*Request             `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`
+	// The IDs of requests that the caller no longer waits for.
+	Canceled      []uint64 `protobuf:"varint,2,rep,packed,name=canceled,proto3" json:"canceled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchRequest) Reset() {
+	*x = BatchRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchRequest) ProtoMessage() {}
+
+func (x *BatchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
+func (*BatchRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *BatchRequest) GetRequests() []*Request {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+func (x *BatchRequest) GetCanceled() []uint64 {
+	if x != nil {
+		return x.Canceled
+	}
+	return nil
+}
+
+type BatchResponse struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Responses []*Response            `protobuf:"bytes,1,rep,name=responses,proto3" json:"responses,omitempty"`
+	// The node is shutting down. The caller must close its side of the stream. All requests sent
+	// until then get a response.
+	Closing       bool `protobuf:"varint,2,opt,name=closing,proto3" json:"closing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchResponse) Reset() {
+	*x = BatchResponse{}
+	mi := &file_peer_v1_calls_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchResponse) ProtoMessage() {}
+
+func (x *BatchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
+func (*BatchResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *BatchResponse) GetResponses() []*Response {
+	if x != nil {
+		return x.Responses
+	}
+	return nil
+}
+
+func (x *BatchResponse) GetClosing() bool {
+	if x != nil {
+		return x.Closing
+	}
+	return false
+}
+
+type Request struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Matches a batched request with its response.
+	Id    uint64        `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Class Request_Class `protobuf:"varint,2,opt,name=class,proto3,enum=peer.v1.Request_Class" json:"class,omitempty"`
+	// The time remaining for a batched request, or 0 for no deadline.
+	TimeoutMicros uint64 `protobuf:"varint,3,opt,name=timeout_micros,json=timeoutMicros,proto3" json:"timeout_micros,omitempty"`
+	// The W3C trace context, or empty if the request is not traced.
+	Traceparent string       `protobuf:"bytes,4,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
+	Options     *ReadOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	// Types that are valid to be assigned to Body:
+	//
+	//	*Request_HasEdges
+	//	*Request_GetEdge
+	//	*Request_CountEdges
+	//	*Request_ListEdges
+	//	*Request_ReadLists
+	//	*Request_FindPeers
+	//	*Request_GetCounters
+	//	*Request_ReadFills
+	//	*Request_Mutate
+	//	*Request_Deliver
+	//	*Request_Increment
+	//	*Request_SetCounter
+	//	*Request_DeleteCounter
+	//	*Request_EditCounters
+	//	*Request_ChangeVertex
+	//	*Request_ChangeRows
+	//	*Request_LastChanges
+	//	*Request_GetVertexStates
+	//	*Request_GetShardJobs
+	Body          isRequest_Body `protobuf_oneof:"body"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Request) Reset() {
+	*x = Request{}
+	mi := &file_peer_v1_calls_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Request) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Request) ProtoMessage() {}
+
+func (x *Request) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Request.ProtoReflect.Descriptor instead.
+func (*Request) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Request) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Request) GetClass() Request_Class {
+	if x != nil {
+		return x.Class
+	}
+	return Request_UNSPECIFIED
+}
+
+func (x *Request) GetTimeoutMicros() uint64 {
+	if x != nil {
+		return x.TimeoutMicros
+	}
+	return 0
+}
+
+func (x *Request) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
+	}
+	return ""
+}
+
+func (x *Request) GetOptions() *ReadOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *Request) GetBody() isRequest_Body {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *Request) GetHasEdges() *HasEdgesRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_HasEdges); ok {
+			return x.HasEdges
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetGetEdge() *GetEdgeRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_GetEdge); ok {
+			return x.GetEdge
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetCountEdges() *CountEdgesRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_CountEdges); ok {
+			return x.CountEdges
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetListEdges() *ListEdgesRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_ListEdges); ok {
+			return x.ListEdges
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetReadLists() *ReadListsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_ReadLists); ok {
+			return x.ReadLists
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetFindPeers() *FindPeersRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_FindPeers); ok {
+			return x.FindPeers
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetGetCounters() *GetCountersRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_GetCounters); ok {
+			return x.GetCounters
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetReadFills() *ReadFillsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_ReadFills); ok {
+			return x.ReadFills
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetMutate() *MutateRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_Mutate); ok {
+			return x.Mutate
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetDeliver() *DeliverRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_Deliver); ok {
+			return x.Deliver
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetIncrement() *IncrementRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_Increment); ok {
+			return x.Increment
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetSetCounter() *SetCounterRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_SetCounter); ok {
+			return x.SetCounter
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetDeleteCounter() *DeleteCounterRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_DeleteCounter); ok {
+			return x.DeleteCounter
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetEditCounters() *EditCountersRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_EditCounters); ok {
+			return x.EditCounters
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetChangeVertex() *ChangeVertexRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_ChangeVertex); ok {
+			return x.ChangeVertex
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetChangeRows() *ChangeRowsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_ChangeRows); ok {
+			return x.ChangeRows
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetLastChanges() *LastChangesRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_LastChanges); ok {
+			return x.LastChanges
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetGetVertexStates() *GetVertexStatesRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_GetVertexStates); ok {
+			return x.GetVertexStates
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetGetShardJobs() *GetShardJobsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_GetShardJobs); ok {
+			return x.GetShardJobs
+		}
+	}
+	return nil
+}
+
+type isRequest_Body interface {
+	isRequest_Body()
+}
+
+type Request_HasEdges struct {
+	// Class READ:
+	HasEdges *HasEdgesRequest `protobuf:"bytes,6,opt,name=has_edges,json=hasEdges,proto3,oneof"`
+}
+
+type Request_GetEdge struct {
+	GetEdge *GetEdgeRequest `protobuf:"bytes,7,opt,name=get_edge,json=getEdge,proto3,oneof"`
+}
+
+type Request_CountEdges struct {
+	CountEdges *CountEdgesRequest `protobuf:"bytes,8,opt,name=count_edges,json=countEdges,proto3,oneof"`
+}
+
+type Request_ListEdges struct {
+	ListEdges *ListEdgesRequest `protobuf:"bytes,9,opt,name=list_edges,json=listEdges,proto3,oneof"`
+}
+
+type Request_ReadLists struct {
+	ReadLists *ReadListsRequest `protobuf:"bytes,10,opt,name=read_lists,json=readLists,proto3,oneof"`
+}
+
+type Request_FindPeers struct {
+	FindPeers *FindPeersRequest `protobuf:"bytes,11,opt,name=find_peers,json=findPeers,proto3,oneof"`
+}
+
+type Request_GetCounters struct {
+	GetCounters *GetCountersRequest `protobuf:"bytes,12,opt,name=get_counters,json=getCounters,proto3,oneof"`
+}
+
+type Request_ReadFills struct {
+	ReadFills *ReadFillsRequest `protobuf:"bytes,13,opt,name=read_fills,json=readFills,proto3,oneof"`
+}
+
+type Request_Mutate struct {
+	// Class WRITE:
+	Mutate *MutateRequest `protobuf:"bytes,14,opt,name=mutate,proto3,oneof"`
+}
+
+type Request_Deliver struct {
+	Deliver *DeliverRequest `protobuf:"bytes,15,opt,name=deliver,proto3,oneof"`
+}
+
+type Request_Increment struct {
+	Increment *IncrementRequest `protobuf:"bytes,16,opt,name=increment,proto3,oneof"`
+}
+
+type Request_SetCounter struct {
+	SetCounter *SetCounterRequest `protobuf:"bytes,17,opt,name=set_counter,json=setCounter,proto3,oneof"`
+}
+
+type Request_DeleteCounter struct {
+	DeleteCounter *DeleteCounterRequest `protobuf:"bytes,18,opt,name=delete_counter,json=deleteCounter,proto3,oneof"`
+}
+
+type Request_EditCounters struct {
+	EditCounters *EditCountersRequest `protobuf:"bytes,19,opt,name=edit_counters,json=editCounters,proto3,oneof"`
+}
+
+type Request_ChangeVertex struct {
+	ChangeVertex *ChangeVertexRequest `protobuf:"bytes,20,opt,name=change_vertex,json=changeVertex,proto3,oneof"`
+}
+
+type Request_ChangeRows struct {
+	// Class CONTROL:
+	ChangeRows *ChangeRowsRequest `protobuf:"bytes,21,opt,name=change_rows,json=changeRows,proto3,oneof"`
+}
+
+type Request_LastChanges struct {
+	LastChanges *LastChangesRequest `protobuf:"bytes,22,opt,name=last_changes,json=lastChanges,proto3,oneof"`
+}
+
+type Request_GetVertexStates struct {
+	GetVertexStates *GetVertexStatesRequest `protobuf:"bytes,23,opt,name=get_vertex_states,json=getVertexStates,proto3,oneof"`
+}
+
+type Request_GetShardJobs struct {
+	GetShardJobs *GetShardJobsRequest `protobuf:"bytes,24,opt,name=get_shard_jobs,json=getShardJobs,proto3,oneof"`
+}
+
+func (*Request_HasEdges) isRequest_Body() {}
+
+func (*Request_GetEdge) isRequest_Body() {}
+
+func (*Request_CountEdges) isRequest_Body() {}
+
+func (*Request_ListEdges) isRequest_Body() {}
+
+func (*Request_ReadLists) isRequest_Body() {}
+
+func (*Request_FindPeers) isRequest_Body() {}
+
+func (*Request_GetCounters) isRequest_Body() {}
+
+func (*Request_ReadFills) isRequest_Body() {}
+
+func (*Request_Mutate) isRequest_Body() {}
+
+func (*Request_Deliver) isRequest_Body() {}
+
+func (*Request_Increment) isRequest_Body() {}
+
+func (*Request_SetCounter) isRequest_Body() {}
+
+func (*Request_DeleteCounter) isRequest_Body() {}
+
+func (*Request_EditCounters) isRequest_Body() {}
+
+func (*Request_ChangeVertex) isRequest_Body() {}
+
+func (*Request_ChangeRows) isRequest_Body() {}
+
+func (*Request_LastChanges) isRequest_Body() {}
+
+func (*Request_GetVertexStates) isRequest_Body() {}
+
+func (*Request_GetShardJobs) isRequest_Body() {}
+
+// Response holds either an error or the result field for the request's type. Repeated results are
+// in the order of the request's items.
+type Response struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Error *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// The consistency token, for requests that return one.
+	Token         string                   `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Exists        []bool                   `protobuf:"varint,4,rep,packed,name=exists,proto3" json:"exists,omitempty"`  // HasEdges
+	Edge          *Edge                    `protobuf:"bytes,5,opt,name=edge,proto3" json:"edge,omitempty"`              // GetEdge
+	Counts        []uint64                 `protobuf:"varint,6,rep,packed,name=counts,proto3" json:"counts,omitempty"`  // CountEdges
+	Page          *EdgePage                `protobuf:"bytes,7,opt,name=page,proto3" json:"page,omitempty"`              // ListEdges
+	Runs          []*ListRun               `protobuf:"bytes,8,rep,name=runs,proto3" json:"runs,omitempty"`              // ReadLists
+	Found         []*FoundPeers            `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`            // FindPeers
+	Values        []*CounterValue          `protobuf:"bytes,10,rep,name=values,proto3" json:"values,omitempty"`         // GetCounters
+	Fills         []*Fill                  `protobuf:"bytes,11,rep,name=fills,proto3" json:"fills,omitempty"`           // ReadFills
+	Mutations     []*MutationResult        `protobuf:"bytes,12,rep,name=mutations,proto3" json:"mutations,omitempty"`   // Mutate
+	Ack           []byte                   `protobuf:"bytes,13,opt,name=ack,proto3" json:"ack,omitempty"`               // Deliver
+	Increments    []*IncrementResult       `protobuf:"bytes,14,rep,name=increments,proto3" json:"increments,omitempty"` // Increment
+	Existed       bool                     `protobuf:"varint,15,opt,name=existed,proto3" json:"existed,omitempty"`      // DeleteCounter
+	Edits         []*EditResult            `protobuf:"bytes,16,rep,name=edits,proto3" json:"edits,omitempty"`           // EditCounters
+	Job           *VertexJob               `protobuf:"bytes,17,opt,name=job,proto3" json:"job,omitempty"`               // ChangeVertex
+	ChangeRows    *ChangeRowsResponse      `protobuf:"bytes,18,opt,name=change_rows,json=changeRows,proto3" json:"change_rows,omitempty"`
+	LastChanges   *LastChangesResponse     `protobuf:"bytes,19,opt,name=last_changes,json=lastChanges,proto3" json:"last_changes,omitempty"`
+	VertexStates  *GetVertexStatesResponse `protobuf:"bytes,20,opt,name=vertex_states,json=vertexStates,proto3" json:"vertex_states,omitempty"`
+	ShardJobs     *GetShardJobsResponse    `protobuf:"bytes,21,opt,name=shard_jobs,json=shardJobs,proto3" json:"shard_jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Response) Reset() {
+	*x = Response{}
+	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Response) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Response) ProtoMessage() {}
+
+func (x *Response) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Response.ProtoReflect.Descriptor instead.
+func (*Response) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Response) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Response) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *Response) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *Response) GetExists() []bool {
+	if x != nil {
+		return x.Exists
+	}
+	return nil
+}
+
+func (x *Response) GetEdge() *Edge {
+	if x != nil {
+		return x.Edge
+	}
+	return nil
+}
+
+func (x *Response) GetCounts() []uint64 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *Response) GetPage() *EdgePage {
+	if x != nil {
+		return x.Page
+	}
+	return nil
+}
+
+func (x *Response) GetRuns() []*ListRun {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *Response) GetFound() []*FoundPeers {
+	if x != nil {
+		return x.Found
+	}
+	return nil
+}
+
+func (x *Response) GetValues() []*CounterValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *Response) GetFills() []*Fill {
+	if x != nil {
+		return x.Fills
+	}
+	return nil
+}
+
+func (x *Response) GetMutations() []*MutationResult {
+	if x != nil {
+		return x.Mutations
+	}
+	return nil
+}
+
+func (x *Response) GetAck() []byte {
+	if x != nil {
+		return x.Ack
+	}
+	return nil
+}
+
+func (x *Response) GetIncrements() []*IncrementResult {
+	if x != nil {
+		return x.Increments
+	}
+	return nil
+}
+
+func (x *Response) GetExisted() bool {
+	if x != nil {
+		return x.Existed
+	}
+	return false
+}
+
+func (x *Response) GetEdits() []*EditResult {
+	if x != nil {
+		return x.Edits
+	}
+	return nil
+}
+
+func (x *Response) GetJob() *VertexJob {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+func (x *Response) GetChangeRows() *ChangeRowsResponse {
+	if x != nil {
+		return x.ChangeRows
+	}
+	return nil
+}
+
+func (x *Response) GetLastChanges() *LastChangesResponse {
+	if x != nil {
+		return x.LastChanges
+	}
+	return nil
+}
+
+func (x *Response) GetVertexStates() *GetVertexStatesResponse {
+	if x != nil {
+		return x.VertexStates
+	}
+	return nil
+}
+
+func (x *Response) GetShardJobs() *GetShardJobsResponse {
+	if x != nil {
+		return x.ShardJobs
+	}
+	return nil
+}
+
+// Error describes a failed request or a failed item of a request.
 type Error struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Kind    uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Message string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// Of a call that met a shard which another node leads; leader may be unknown.
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A code from errorKinds in server/peer/errors.go. 0 means success.
+	Kind    uint32 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// For a redirect: the shard and its leader, which is empty if unknown.
 	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
 	Leader string `protobuf:"bytes,4,opt,name=leader,proto3" json:"leader,omitempty"`
-	// Of a mistake in a request.
+	// For an invalid request: the field and the limit that it violates.
 	Field string `protobuf:"bytes,5,opt,name=field,proto3" json:"field,omitempty"`
 	Limit string `protobuf:"bytes,6,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Of a call for slots that the shard does not own: who does.
-	Claims        []*Claim `protobuf:"bytes,7,rep,name=claims,proto3" json:"claims,omitempty"`
+	// For a redirect after a split: the current owners of the slots.
+	Owners        []*ShardDescriptor `protobuf:"bytes,7,rep,name=owners,proto3" json:"owners,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_peer_v1_calls_proto_msgTypes[0]
+	mi := &file_peer_v1_calls_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -53,7 +821,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[0]
+	mi := &file_peer_v1_calls_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -66,7 +834,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{0}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Error) GetKind() uint32 {
@@ -111,16 +879,16 @@ func (x *Error) GetLimit() string {
 	return ""
 }
 
-func (x *Error) GetClaims() []*Claim {
+func (x *Error) GetOwners() []*ShardDescriptor {
 	if x != nil {
-		return x.Claims
+		return x.Owners
 	}
 	return nil
 }
 
-// Claim says that a shard owns a range of slots, both ends included. Of two claims to
-// a slot the one of the higher generation is the newer.
-type Claim struct {
+// ShardDescriptor assigns an inclusive range of slots to a shard. If descriptors overlap, the
+// higher generation wins.
+type ShardDescriptor struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	First         uint32                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
 	Last          uint32                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
@@ -130,21 +898,21 @@ type Claim struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Claim) Reset() {
-	*x = Claim{}
-	mi := &file_peer_v1_calls_proto_msgTypes[1]
+func (x *ShardDescriptor) Reset() {
+	*x = ShardDescriptor{}
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Claim) String() string {
+func (x *ShardDescriptor) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Claim) ProtoMessage() {}
+func (*ShardDescriptor) ProtoMessage() {}
 
-func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[1]
+func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,33 +923,33 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Claim.ProtoReflect.Descriptor instead.
-func (*Claim) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{1}
+// Deprecated: Use ShardDescriptor.ProtoReflect.Descriptor instead.
+func (*ShardDescriptor) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *Claim) GetFirst() uint32 {
+func (x *ShardDescriptor) GetFirst() uint32 {
 	if x != nil {
 		return x.First
 	}
 	return 0
 }
 
-func (x *Claim) GetLast() uint32 {
+func (x *ShardDescriptor) GetLast() uint32 {
 	if x != nil {
 		return x.Last
 	}
 	return 0
 }
 
-func (x *Claim) GetShard() uint32 {
+func (x *ShardDescriptor) GetShard() uint32 {
 	if x != nil {
 		return x.Shard
 	}
 	return 0
 }
 
-func (x *Claim) GetGeneration() uint32 {
+func (x *ShardDescriptor) GetGeneration() uint32 {
 	if x != nil {
 		return x.Generation
 	}
@@ -198,7 +966,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_peer_v1_calls_proto_msgTypes[2]
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -210,7 +978,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[2]
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -223,7 +991,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{2}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReadOptions) GetLevel() uint32 {
@@ -254,7 +1022,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -266,7 +1034,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -279,7 +1047,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{3}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Mutation) GetOp() uint32 {
@@ -334,7 +1102,7 @@ type MutateRequest struct {
 
 func (x *MutateRequest) Reset() {
 	*x = MutateRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -346,7 +1114,7 @@ func (x *MutateRequest) String() string {
 func (*MutateRequest) ProtoMessage() {}
 
 func (x *MutateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -359,7 +1127,7 @@ func (x *MutateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateRequest.ProtoReflect.Descriptor instead.
 func (*MutateRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{4}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MutateRequest) GetMutations() []*Mutation {
@@ -376,58 +1144,6 @@ func (x *MutateRequest) GetWait() uint32 {
 	return 0
 }
 
-type MutateResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*MutationResult      `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *MutateResponse) Reset() {
-	*x = MutateResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *MutateResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*MutateResponse) ProtoMessage() {}
-
-func (x *MutateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use MutateResponse.ProtoReflect.Descriptor instead.
-func (*MutateResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *MutateResponse) GetResults() []*MutationResult {
-	if x != nil {
-		return x.Results
-	}
-	return nil
-}
-
-func (x *MutateResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type MutationResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       uint32                 `protobuf:"varint,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
@@ -439,7 +1155,7 @@ type MutationResult struct {
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +1167,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +1180,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MutationResult) GetOutcome() uint32 {
@@ -489,19 +1205,18 @@ func (x *MutationResult) GetError() *Error {
 }
 
 type HasEdgesRequest struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Options *ReadOptions           `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
-	Type    uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`
-	// One source for all, or one for each.
-	Srcs          []uint64 `protobuf:"fixed64,3,rep,packed,name=srcs,proto3" json:"srcs,omitempty"`
-	Dsts          []uint64 `protobuf:"fixed64,4,rep,packed,name=dsts,proto3" json:"dsts,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Type  uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
+	// Either one source for all destinations, or one source per destination.
+	Srcs          []uint64 `protobuf:"fixed64,2,rep,packed,name=srcs,proto3" json:"srcs,omitempty"`
+	Dsts          []uint64 `protobuf:"fixed64,3,rep,packed,name=dsts,proto3" json:"dsts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HasEdgesRequest) Reset() {
 	*x = HasEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -513,7 +1228,7 @@ func (x *HasEdgesRequest) String() string {
 func (*HasEdgesRequest) ProtoMessage() {}
 
 func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -526,14 +1241,7 @@ func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *HasEdgesRequest) GetOptions() *ReadOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HasEdgesRequest) GetType() uint32 {
@@ -557,58 +1265,6 @@ func (x *HasEdgesRequest) GetDsts() []uint64 {
 	return nil
 }
 
-type HasEdgesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Exists        []bool                 `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *HasEdgesResponse) Reset() {
-	*x = HasEdgesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *HasEdgesResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*HasEdgesResponse) ProtoMessage() {}
-
-func (x *HasEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use HasEdgesResponse.ProtoReflect.Descriptor instead.
-func (*HasEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *HasEdgesResponse) GetExists() []bool {
-	if x != nil {
-		return x.Exists
-	}
-	return nil
-}
-
-func (x *HasEdgesResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type Edge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Peer          uint64                 `protobuf:"varint,1,opt,name=peer,proto3" json:"peer,omitempty"`
@@ -620,7 +1276,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -632,7 +1288,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -645,7 +1301,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Edge) GetPeer() uint64 {
@@ -671,17 +1327,16 @@ func (x *Edge) GetProperties() []byte {
 
 type GetEdgeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Options       *ReadOptions           `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
-	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`
-	Src           uint64                 `protobuf:"varint,3,opt,name=src,proto3" json:"src,omitempty"`
-	Dst           uint64                 `protobuf:"varint,4,opt,name=dst,proto3" json:"dst,omitempty"`
+	Type          uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
+	Src           uint64                 `protobuf:"varint,2,opt,name=src,proto3" json:"src,omitempty"`
+	Dst           uint64                 `protobuf:"varint,3,opt,name=dst,proto3" json:"dst,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetEdgeRequest) Reset() {
 	*x = GetEdgeRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -693,7 +1348,7 @@ func (x *GetEdgeRequest) String() string {
 func (*GetEdgeRequest) ProtoMessage() {}
 
 func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -706,14 +1361,7 @@ func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEdgeRequest.ProtoReflect.Descriptor instead.
 func (*GetEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *GetEdgeRequest) GetOptions() *ReadOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetEdgeRequest) GetType() uint32 {
@@ -737,58 +1385,6 @@ func (x *GetEdgeRequest) GetDst() uint64 {
 	return 0
 }
 
-type GetEdgeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Edge          *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetEdgeResponse) Reset() {
-	*x = GetEdgeResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetEdgeResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetEdgeResponse) ProtoMessage() {}
-
-func (x *GetEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetEdgeResponse.ProtoReflect.Descriptor instead.
-func (*GetEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *GetEdgeResponse) GetEdge() *Edge {
-	if x != nil {
-		return x.Edge
-	}
-	return nil
-}
-
-func (x *GetEdgeResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type List struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
@@ -801,7 +1397,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -813,7 +1409,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -826,7 +1422,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -867,7 +1463,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +1475,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +1488,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Window) GetSince() int64 {
@@ -911,16 +1507,15 @@ func (x *Window) GetUntil() int64 {
 
 type CountEdgesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Options       *ReadOptions           `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
-	Lists         []*List                `protobuf:"bytes,2,rep,name=lists,proto3" json:"lists,omitempty"`
-	Window        *Window                `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
+	Lists         []*List                `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
+	Window        *Window                `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CountEdgesRequest) Reset() {
 	*x = CountEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1527,7 @@ func (x *CountEdgesRequest) String() string {
 func (*CountEdgesRequest) ProtoMessage() {}
 
 func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,14 +1540,7 @@ func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesRequest.ProtoReflect.Descriptor instead.
 func (*CountEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *CountEdgesRequest) GetOptions() *ReadOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CountEdgesRequest) GetLists() []*List {
@@ -969,67 +1557,14 @@ func (x *CountEdgesRequest) GetWindow() *Window {
 	return nil
 }
 
-type CountEdgesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counts        []uint64               `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CountEdgesResponse) Reset() {
-	*x = CountEdgesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CountEdgesResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CountEdgesResponse) ProtoMessage() {}
-
-func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CountEdgesResponse.ProtoReflect.Descriptor instead.
-func (*CountEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
-}
-
-func (x *CountEdgesResponse) GetCounts() []uint64 {
-	if x != nil {
-		return x.Counts
-	}
-	return nil
-}
-
-func (x *CountEdgesResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type ListEdgesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Options       *ReadOptions           `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
-	List          *List                  `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"`
-	Order         uint32                 `protobuf:"varint,3,opt,name=order,proto3" json:"order,omitempty"`
-	PageSize      uint32                 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	PageToken     string                 `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	Skip          uint64                 `protobuf:"varint,6,opt,name=skip,proto3" json:"skip,omitempty"`
-	Window        *Window                `protobuf:"bytes,7,opt,name=window,proto3" json:"window,omitempty"`
+	List          *List                  `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	Order         uint32                 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
+	PageSize      uint32                 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Skip          uint64                 `protobuf:"varint,5,opt,name=skip,proto3" json:"skip,omitempty"`
+	Window        *Window                `protobuf:"bytes,6,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1062,13 +1597,6 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *ListEdgesRequest) GetOptions() *ReadOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -1113,29 +1641,28 @@ func (x *ListEdgesRequest) GetWindow() *Window {
 	return nil
 }
 
-type ListEdgesResponse struct {
+type EdgePage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Edges         []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	Token         string                 `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ListEdgesResponse) Reset() {
-	*x = ListEdgesResponse{}
+func (x *EdgePage) Reset() {
+	*x = EdgePage{}
 	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ListEdgesResponse) String() string {
+func (x *EdgePage) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ListEdgesResponse) ProtoMessage() {}
+func (*EdgePage) ProtoMessage() {}
 
-func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
+func (x *EdgePage) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1147,33 +1674,26 @@ func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ListEdgesResponse.ProtoReflect.Descriptor instead.
-func (*ListEdgesResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
+func (*EdgePage) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
-func (x *ListEdgesResponse) GetEdges() []*Edge {
+func (x *EdgePage) GetEdges() []*Edge {
 	if x != nil {
 		return x.Edges
 	}
 	return nil
 }
 
-func (x *ListEdgesResponse) GetNextPageToken() string {
+func (x *EdgePage) GetNextPageToken() string {
 	if x != nil {
 		return x.NextPageToken
 	}
 	return ""
 }
 
-func (x *ListEdgesResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
-// Key is a place in a list.
+// Key is the sort key of an edge in a list.
 type Key struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Time          int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`
@@ -1230,9 +1750,9 @@ type ListRead struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	List  *List                  `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
 	Order uint32                 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
-	// None: all of time.
+	// If absent, the read has no time limits.
 	Window *Window `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
-	// Absent: from the beginning.
+	// If absent, the read starts at the beginning of the list.
 	From          *Key   `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
 	Limit         uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1306,8 +1826,7 @@ func (x *ListRead) GetLimit() uint32 {
 
 type ReadListsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Options       *ReadOptions           `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
-	Reads         []*ListRead            `protobuf:"bytes,2,rep,name=reads,proto3" json:"reads,omitempty"`
+	Reads         []*ListRead            `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1342,13 +1861,6 @@ func (*ReadListsRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
-func (x *ReadListsRequest) GetOptions() *ReadOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
-}
-
 func (x *ReadListsRequest) GetReads() []*ListRead {
 	if x != nil {
 		return x.Reads
@@ -1356,63 +1868,10 @@ func (x *ReadListsRequest) GetReads() []*ListRead {
 	return nil
 }
 
-type ReadListsResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each read, in their order.
-	Runs          []*ListRun `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
-	Token         string     `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadListsResponse) Reset() {
-	*x = ReadListsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadListsResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadListsResponse) ProtoMessage() {}
-
-func (x *ReadListsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadListsResponse.ProtoReflect.Descriptor instead.
-func (*ReadListsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
-}
-
-func (x *ReadListsResponse) GetRuns() []*ListRun {
-	if x != nil {
-		return x.Runs
-	}
-	return nil
-}
-
-func (x *ReadListsResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type ListRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Peers []uint64               `protobuf:"fixed64,1,rep,packed,name=peers,proto3" json:"peers,omitempty"`
-	// Each but the first is the difference to the one before.
+	// Delta-encoded.
 	Times         []int64 `protobuf:"zigzag64,2,rep,packed,name=times,proto3" json:"times,omitempty"`
 	More          bool    `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	Done          bool    `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
@@ -1422,7 +1881,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1893,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1906,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListRun) GetPeers() []uint64 {
@@ -1479,18 +1938,17 @@ func (x *ListRun) GetDone() bool {
 }
 
 type FindPeersRequest struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Options *ReadOptions           `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
-	Lists   []*List                `protobuf:"bytes,2,rep,name=lists,proto3" json:"lists,omitempty"`
-	// Ascending.
-	Peers         []uint64 `protobuf:"fixed64,3,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Lists []*List                `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
+	// In ascending order.
+	Peers         []uint64 `protobuf:"fixed64,2,rep,packed,name=peers,proto3" json:"peers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FindPeersRequest) Reset() {
 	*x = FindPeersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1502,7 +1960,7 @@ func (x *FindPeersRequest) String() string {
 func (*FindPeersRequest) ProtoMessage() {}
 
 func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1515,14 +1973,7 @@ func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPeersRequest.ProtoReflect.Descriptor instead.
 func (*FindPeersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
-}
-
-func (x *FindPeersRequest) GetOptions() *ReadOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FindPeersRequest) GetLists() []*List {
@@ -1539,62 +1990,9 @@ func (x *FindPeersRequest) GetPeers() []uint64 {
 	return nil
 }
 
-type FindPeersResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each list, in their order.
-	Found         []*FoundPeers `protobuf:"bytes,1,rep,name=found,proto3" json:"found,omitempty"`
-	Token         string        `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *FindPeersResponse) Reset() {
-	*x = FindPeersResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *FindPeersResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*FindPeersResponse) ProtoMessage() {}
-
-func (x *FindPeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use FindPeersResponse.ProtoReflect.Descriptor instead.
-func (*FindPeersResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
-}
-
-func (x *FindPeersResponse) GetFound() []*FoundPeers {
-	if x != nil {
-		return x.Found
-	}
-	return nil
-}
-
-func (x *FindPeersResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type FoundPeers struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Indexes of peers, ascending; each but the first is the difference to the one before.
+	// Ascending indexes into the request's peers. Both fields are delta-encoded.
 	At            []uint32 `protobuf:"varint,1,rep,packed,name=at,proto3" json:"at,omitempty"`
 	Times         []int64  `protobuf:"zigzag64,2,rep,packed,name=times,proto3" json:"times,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1603,7 +2001,7 @@ type FoundPeers struct {
 
 func (x *FoundPeers) Reset() {
 	*x = FoundPeers{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +2013,7 @@ func (x *FoundPeers) String() string {
 func (*FoundPeers) ProtoMessage() {}
 
 func (x *FoundPeers) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +2026,7 @@ func (x *FoundPeers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundPeers.ProtoReflect.Descriptor instead.
 func (*FoundPeers) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FoundPeers) GetAt() []uint32 {
@@ -1648,9 +2046,9 @@ func (x *FoundPeers) GetTimes() []int64 {
 type ChangeRowsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// A position; 2^64-1: none, but how far the log is.
-	Past uint64 `protobuf:"varint,2,opt,name=past,proto3" json:"past,omitempty"`
-	// How long to wait for a change, in µs.
+	// Changes after this position are returned. 2^64-1 requests only the current position.
+	After uint64 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
+	// How long to wait for a change, in microseconds.
 	Wait          uint64 `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1658,7 +2056,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +2068,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +2081,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -1693,9 +2091,9 @@ func (x *ChangeRowsRequest) GetShard() uint32 {
 	return 0
 }
 
-func (x *ChangeRowsRequest) GetPast() uint64 {
+func (x *ChangeRowsRequest) GetAfter() uint64 {
 	if x != nil {
-		return x.Past
+		return x.After
 	}
 	return 0
 }
@@ -1710,12 +2108,12 @@ func (x *ChangeRowsRequest) GetWait() uint64 {
 type ChangeRowsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Timeline uint64                 `protobuf:"varint,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	Owners   []*Claim               `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
-	// Of which shard it was split off.
-	Birth   *Birth `protobuf:"bytes,3,opt,name=birth,proto3" json:"birth,omitempty"`
-	Floor   uint64 `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
-	Through uint64 `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
-	// As graph/record.go lays them out.
+	Owners   []*ShardDescriptor     `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
+	// Set if the shard was created by a split.
+	Origin  *SplitOrigin `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`
+	Floor   uint64       `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
+	Through uint64       `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
+	// Change log rows in their storage encoding.
 	Rows          [][]byte `protobuf:"bytes,6,rep,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1723,7 +2121,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +2133,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +2146,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -1758,16 +2156,16 @@ func (x *ChangeRowsResponse) GetTimeline() uint64 {
 	return 0
 }
 
-func (x *ChangeRowsResponse) GetOwners() []*Claim {
+func (x *ChangeRowsResponse) GetOwners() []*ShardDescriptor {
 	if x != nil {
 		return x.Owners
 	}
 	return nil
 }
 
-func (x *ChangeRowsResponse) GetBirth() *Birth {
+func (x *ChangeRowsResponse) GetOrigin() *SplitOrigin {
 	if x != nil {
-		return x.Birth
+		return x.Origin
 	}
 	return nil
 }
@@ -1793,7 +2191,7 @@ func (x *ChangeRowsResponse) GetRows() [][]byte {
 	return nil
 }
 
-type Birth struct {
+type SplitOrigin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parent        uint32                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
 	Base          uint64                 `protobuf:"varint,2,opt,name=base,proto3" json:"base,omitempty"`
@@ -1801,21 +2199,21 @@ type Birth struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Birth) Reset() {
-	*x = Birth{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+func (x *SplitOrigin) Reset() {
+	*x = SplitOrigin{}
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Birth) String() string {
+func (x *SplitOrigin) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Birth) ProtoMessage() {}
+func (*SplitOrigin) ProtoMessage() {}
 
-func (x *Birth) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,32 +2224,32 @@ func (x *Birth) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Birth.ProtoReflect.Descriptor instead.
-func (*Birth) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+// Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
+func (*SplitOrigin) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
-func (x *Birth) GetParent() uint32 {
+func (x *SplitOrigin) GetParent() uint32 {
 	if x != nil {
 		return x.Parent
 	}
 	return 0
 }
 
-func (x *Birth) GetBase() uint64 {
+func (x *SplitOrigin) GetBase() uint64 {
 	if x != nil {
 		return x.Base
 	}
 	return 0
 }
 
-// Counter is a metric of a vertex, or (key not empty) a free-form key.
+// Counter identifies a free-form counter if key is set, and a metric of a vertex otherwise.
 type Counter struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	VertexType uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	VertexId   uint64                 `protobuf:"varint,2,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
 	Metric     uint32                 `protobuf:"varint,3,opt,name=metric,proto3" json:"metric,omitempty"`
-	// Any bytes: the Redis-protocol port takes keys that are no text.
+	// Keys from the Redis protocol need not be valid UTF-8.
 	Key           []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1859,7 +2257,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1871,7 +2269,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1884,7 +2282,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -1922,7 +2320,7 @@ type Increment struct {
 	Min      *int64                 `protobuf:"varint,3,opt,name=min,proto3,oneof" json:"min,omitempty"`
 	Max      *int64                 `protobuf:"varint,4,opt,name=max,proto3,oneof" json:"max,omitempty"`
 	ExpireAt int64                  `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
-	// Place in the client's whole request.
+	// The index of this increment in the client's original request.
 	Ordinal       uint32 `protobuf:"varint,6,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1930,7 +2328,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +2340,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2353,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Increment) GetCounter() *Counter {
@@ -2010,7 +2408,7 @@ type IncrementRequest struct {
 
 func (x *IncrementRequest) Reset() {
 	*x = IncrementRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2022,7 +2420,7 @@ func (x *IncrementRequest) String() string {
 func (*IncrementRequest) ProtoMessage() {}
 
 func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2035,7 +2433,7 @@ func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
 func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *IncrementRequest) GetIncrements() []*Increment {
@@ -2052,58 +2450,6 @@ func (x *IncrementRequest) GetRequestId() string {
 	return ""
 }
 
-type IncrementResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*IncrementResult     `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *IncrementResponse) Reset() {
-	*x = IncrementResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *IncrementResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*IncrementResponse) ProtoMessage() {}
-
-func (x *IncrementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use IncrementResponse.ProtoReflect.Descriptor instead.
-func (*IncrementResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
-}
-
-func (x *IncrementResponse) GetResults() []*IncrementResult {
-	if x != nil {
-		return x.Results
-	}
-	return nil
-}
-
-func (x *IncrementResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type IncrementResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Value         int64                  `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
@@ -2115,7 +2461,7 @@ type IncrementResult struct {
 
 func (x *IncrementResult) Reset() {
 	*x = IncrementResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2473,7 @@ func (x *IncrementResult) String() string {
 func (*IncrementResult) ProtoMessage() {}
 
 func (x *IncrementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2486,7 @@ func (x *IncrementResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementResult.ProtoReflect.Descriptor instead.
 func (*IncrementResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *IncrementResult) GetValue() int64 {
@@ -2166,15 +2512,14 @@ func (x *IncrementResult) GetError() *Error {
 
 type GetCountersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Options       *ReadOptions           `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
-	Counters      []*Counter             `protobuf:"bytes,2,rep,name=counters,proto3" json:"counters,omitempty"`
+	Counters      []*Counter             `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetCountersRequest) Reset() {
 	*x = GetCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2186,7 +2531,7 @@ func (x *GetCountersRequest) String() string {
 func (*GetCountersRequest) ProtoMessage() {}
 
 func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2199,14 +2544,7 @@ func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCountersRequest.ProtoReflect.Descriptor instead.
 func (*GetCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
-}
-
-func (x *GetCountersRequest) GetOptions() *ReadOptions {
-	if x != nil {
-		return x.Options
-	}
-	return nil
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetCountersRequest) GetCounters() []*Counter {
@@ -2214,59 +2552,6 @@ func (x *GetCountersRequest) GetCounters() []*Counter {
 		return x.Counters
 	}
 	return nil
-}
-
-type GetCountersResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each counter asked for, in their order.
-	Values        []*CounterValue `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
-	Token         string          `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetCountersResponse) Reset() {
-	*x = GetCountersResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetCountersResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetCountersResponse) ProtoMessage() {}
-
-func (x *GetCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetCountersResponse.ProtoReflect.Descriptor instead.
-func (*GetCountersResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
-}
-
-func (x *GetCountersResponse) GetValues() []*CounterValue {
-	if x != nil {
-		return x.Values
-	}
-	return nil
-}
-
-func (x *GetCountersResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
 }
 
 type CounterValue struct {
@@ -2280,7 +2565,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2292,7 +2577,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2590,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -2340,7 +2625,7 @@ type SetCounterRequest struct {
 
 func (x *SetCounterRequest) Reset() {
 	*x = SetCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2637,7 @@ func (x *SetCounterRequest) String() string {
 func (*SetCounterRequest) ProtoMessage() {}
 
 func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2650,7 @@ func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCounterRequest.ProtoReflect.Descriptor instead.
 func (*SetCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetCounterRequest) GetCounter() *Counter {
@@ -2389,50 +2674,6 @@ func (x *SetCounterRequest) GetExpireAt() int64 {
 	return 0
 }
 
-type SetCounterResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetCounterResponse) Reset() {
-	*x = SetCounterResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetCounterResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetCounterResponse) ProtoMessage() {}
-
-func (x *SetCounterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetCounterResponse.ProtoReflect.Descriptor instead.
-func (*SetCounterResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
-}
-
-func (x *SetCounterResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
-}
-
 type DeleteCounterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Counter       *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
@@ -2442,7 +2683,7 @@ type DeleteCounterRequest struct {
 
 func (x *DeleteCounterRequest) Reset() {
 	*x = DeleteCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2695,7 @@ func (x *DeleteCounterRequest) String() string {
 func (*DeleteCounterRequest) ProtoMessage() {}
 
 func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2708,7 @@ func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCounterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeleteCounterRequest) GetCounter() *Counter {
@@ -2475,58 +2716,6 @@ func (x *DeleteCounterRequest) GetCounter() *Counter {
 		return x.Counter
 	}
 	return nil
-}
-
-type DeleteCounterResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Existed       bool                   `protobuf:"varint,1,opt,name=existed,proto3" json:"existed,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeleteCounterResponse) Reset() {
-	*x = DeleteCounterResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeleteCounterResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeleteCounterResponse) ProtoMessage() {}
-
-func (x *DeleteCounterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeleteCounterResponse.ProtoReflect.Descriptor instead.
-func (*DeleteCounterResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
-}
-
-func (x *DeleteCounterResponse) GetExisted() bool {
-	if x != nil {
-		return x.Existed
-	}
-	return false
-}
-
-func (x *DeleteCounterResponse) GetToken() string {
-	if x != nil {
-		return x.Token
-	}
-	return ""
 }
 
 type EditCountersRequest struct {
@@ -2538,7 +2727,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2739,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2752,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -2587,7 +2776,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2788,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2801,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -2657,50 +2846,6 @@ func (x *CounterEdit) GetKeep() bool {
 	return false
 }
 
-type EditCountersResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*EditResult          `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *EditCountersResponse) Reset() {
-	*x = EditCountersResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *EditCountersResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*EditCountersResponse) ProtoMessage() {}
-
-func (x *EditCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use EditCountersResponse.ProtoReflect.Descriptor instead.
-func (*EditCountersResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
-}
-
-func (x *EditCountersResponse) GetResults() []*EditResult {
-	if x != nil {
-		return x.Results
-	}
-	return nil
-}
-
 type EditResult struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Before   *CounterValue          `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
@@ -2709,7 +2854,7 @@ type EditResult struct {
 	Changed  bool                   `protobuf:"varint,4,opt,name=changed,proto3" json:"changed,omitempty"`
 	Position uint64                 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
 	Error    *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
-	// The timeline of position.
+	// The timeline that position belongs to.
 	Timeline      uint64 `protobuf:"fixed64,7,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2717,7 +2862,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2729,7 +2874,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2742,7 +2887,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -2795,16 +2940,17 @@ func (x *EditResult) GetTimeline() uint64 {
 }
 
 type DeliverRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	To            uint32                 `protobuf:"varint,1,opt,name=to,proto3" json:"to,omitempty"`
-	Delivery      []byte                 `protobuf:"bytes,2,opt,name=delivery,proto3" json:"delivery,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	To    uint32                 `protobuf:"varint,1,opt,name=to,proto3" json:"to,omitempty"`
+	// An encoded state machine command.
+	Delivery      []byte `protobuf:"bytes,2,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2816,7 +2962,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2829,7 +2975,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -2846,50 +2992,6 @@ func (x *DeliverRequest) GetDelivery() []byte {
 	return nil
 }
 
-type DeliverResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Answer        []byte                 `protobuf:"bytes,1,opt,name=answer,proto3" json:"answer,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DeliverResponse) Reset() {
-	*x = DeliverResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DeliverResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DeliverResponse) ProtoMessage() {}
-
-func (x *DeliverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DeliverResponse.ProtoReflect.Descriptor instead.
-func (*DeliverResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
-}
-
-func (x *DeliverResponse) GetAnswer() []byte {
-	if x != nil {
-		return x.Answer
-	}
-	return nil
-}
-
 type ChangeVertexRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Op            uint32                 `protobuf:"varint,1,opt,name=op,proto3" json:"op,omitempty"`
@@ -2901,7 +3003,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3015,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3028,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -2955,7 +3057,7 @@ type VertexJob struct {
 	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	VertexId      uint64                 `protobuf:"varint,2,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
 	State         uint32                 `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
-	Began         int64                  `protobuf:"varint,4,opt,name=began,proto3" json:"began,omitempty"`
+	StartTime     int64                  `protobuf:"varint,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	Total         uint64                 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
 	Done          uint64                 `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2964,7 +3066,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3078,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3091,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3013,9 +3115,9 @@ func (x *VertexJob) GetState() uint32 {
 	return 0
 }
 
-func (x *VertexJob) GetBegan() int64 {
+func (x *VertexJob) GetStartTime() int64 {
 	if x != nil {
-		return x.Began
+		return x.StartTime
 	}
 	return 0
 }
@@ -3036,7 +3138,7 @@ func (x *VertexJob) GetDone() uint64 {
 
 type GetVertexStatesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of each vertex its type and its id.
+	// Parallel arrays with one element per vertex.
 	VertexTypes   []uint32 `protobuf:"varint,1,rep,packed,name=vertex_types,json=vertexTypes,proto3" json:"vertex_types,omitempty"`
 	VertexIds     []uint64 `protobuf:"varint,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3045,7 +3147,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3057,7 +3159,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3070,7 +3172,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3088,17 +3190,18 @@ func (x *GetVertexStatesRequest) GetVertexIds() []uint64 {
 }
 
 type GetVertexStatesResponse struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	States []byte                 `protobuf:"bytes,1,opt,name=states,proto3" json:"states,omitempty"` // one byte each
-	// Shards of these vertices that have none which is hidden or being deleted.
-	PlainShards   []uint32 `protobuf:"varint,2,rep,packed,name=plain_shards,json=plainShards,proto3" json:"plain_shards,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One byte per vertex.
+	States []byte `protobuf:"bytes,1,opt,name=states,proto3" json:"states,omitempty"`
+	// The queried shards in which no vertex is hidden or being deleted.
+	AllActiveShards []uint32 `protobuf:"varint,2,rep,packed,name=all_active_shards,json=allActiveShards,proto3" json:"all_active_shards,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3213,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3226,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3133,9 +3236,9 @@ func (x *GetVertexStatesResponse) GetStates() []byte {
 	return nil
 }
 
-func (x *GetVertexStatesResponse) GetPlainShards() []uint32 {
+func (x *GetVertexStatesResponse) GetAllActiveShards() []uint32 {
 	if x != nil {
-		return x.PlainShards
+		return x.AllActiveShards
 	}
 	return nil
 }
@@ -3149,7 +3252,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3264,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3277,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3194,7 +3297,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +3309,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +3322,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3247,7 +3350,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3259,7 +3362,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3272,7 +3375,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3296,20 +3399,598 @@ func (x *Backfill) GetDone() float64 {
 	return 0
 }
 
+// LastChangesRequest is a linearizable read of the last change position of each slot.
+type LastChangesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Slots         []uint32               `protobuf:"varint,2,rep,packed,name=slots,proto3" json:"slots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LastChangesRequest) Reset() {
+	*x = LastChangesRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LastChangesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LastChangesRequest) ProtoMessage() {}
+
+func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
+func (*LastChangesRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *LastChangesRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *LastChangesRequest) GetSlots() []uint32 {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+type LastChangesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Timeline      uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Positions     []uint64               `protobuf:"varint,2,rep,packed,name=positions,proto3" json:"positions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LastChangesResponse) Reset() {
+	*x = LastChangesResponse{}
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LastChangesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LastChangesResponse) ProtoMessage() {}
+
+func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
+func (*LastChangesResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *LastChangesResponse) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
+func (x *LastChangesResponse) GetPositions() []uint64 {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+type ReadFillsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fills         []*FillRequest         `protobuf:"bytes,1,rep,name=fills,proto3" json:"fills,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadFillsRequest) Reset() {
+	*x = ReadFillsRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadFillsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadFillsRequest) ProtoMessage() {}
+
+func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
+func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *ReadFillsRequest) GetFills() []*FillRequest {
+	if x != nil {
+		return x.Fills
+	}
+	return nil
+}
+
+// FillRequest selects the data for one cache entry. See graph.FillRequest.
+type FillRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	VertexType    uint32                 `protobuf:"varint,2,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	VertexId      uint64                 `protobuf:"varint,3,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
+	Type          uint32                 `protobuf:"varint,4,opt,name=type,proto3" json:"type,omitempty"`
+	Direction     uint32                 `protobuf:"varint,5,opt,name=direction,proto3" json:"direction,omitempty"`
+	Min           uint64                 `protobuf:"varint,6,opt,name=min,proto3" json:"min,omitempty"`
+	First         uint64                 `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`
+	Span          uint64                 `protobuf:"varint,8,opt,name=span,proto3" json:"span,omitempty"`
+	MinPeers      uint64                 `protobuf:"varint,9,opt,name=min_peers,json=minPeers,proto3" json:"min_peers,omitempty"`
+	Edges         uint32                 `protobuf:"varint,10,opt,name=edges,proto3" json:"edges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FillRequest) Reset() {
+	*x = FillRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FillRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FillRequest) ProtoMessage() {}
+
+func (x *FillRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
+func (*FillRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *FillRequest) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *FillRequest) GetVertexType() uint32 {
+	if x != nil {
+		return x.VertexType
+	}
+	return 0
+}
+
+func (x *FillRequest) GetVertexId() uint64 {
+	if x != nil {
+		return x.VertexId
+	}
+	return 0
+}
+
+func (x *FillRequest) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *FillRequest) GetDirection() uint32 {
+	if x != nil {
+		return x.Direction
+	}
+	return 0
+}
+
+func (x *FillRequest) GetMin() uint64 {
+	if x != nil {
+		return x.Min
+	}
+	return 0
+}
+
+func (x *FillRequest) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *FillRequest) GetSpan() uint64 {
+	if x != nil {
+		return x.Span
+	}
+	return 0
+}
+
+func (x *FillRequest) GetMinPeers() uint64 {
+	if x != nil {
+		return x.MinPeers
+	}
+	return 0
+}
+
+func (x *FillRequest) GetEdges() uint32 {
+	if x != nil {
+		return x.Edges
+	}
+	return 0
+}
+
+// Fill is the data for one cache entry. A timeline of 0 means that it was omitted.
+type Fill struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Timeline uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Position uint64                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Metrics  []*Metric              `protobuf:"bytes,3,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	Lengths  []*Length              `protobuf:"bytes,4,rep,name=lengths,proto3" json:"lengths,omitempty"`
+	// The length of the whole list.
+	Total uint64 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
+	// The newest edges, newest first. The times are delta-encoded.
+	Peers      []uint64 `protobuf:"fixed64,6,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	Times      []int64  `protobuf:"zigzag64,7,rep,packed,name=times,proto3" json:"times,omitempty"`
+	Properties bool     `protobuf:"varint,8,opt,name=properties,proto3" json:"properties,omitempty"`
+	// A bitmap of the peers that exist in the requested range.
+	Bits          []byte `protobuf:"bytes,9,opt,name=bits,proto3" json:"bits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Fill) Reset() {
+	*x = Fill{}
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Fill) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Fill) ProtoMessage() {}
+
+func (x *Fill) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Fill.ProtoReflect.Descriptor instead.
+func (*Fill) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *Fill) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
+func (x *Fill) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *Fill) GetMetrics() []*Metric {
+	if x != nil {
+		return x.Metrics
+	}
+	return nil
+}
+
+func (x *Fill) GetLengths() []*Length {
+	if x != nil {
+		return x.Lengths
+	}
+	return nil
+}
+
+func (x *Fill) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *Fill) GetPeers() []uint64 {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+func (x *Fill) GetTimes() []int64 {
+	if x != nil {
+		return x.Times
+	}
+	return nil
+}
+
+func (x *Fill) GetProperties() bool {
+	if x != nil {
+		return x.Properties
+	}
+	return false
+}
+
+func (x *Fill) GetBits() []byte {
+	if x != nil {
+		return x.Bits
+	}
+	return nil
+}
+
+type Metric struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Metric        uint32                 `protobuf:"varint,1,opt,name=metric,proto3" json:"metric,omitempty"`
+	Value         int64                  `protobuf:"zigzag64,2,opt,name=value,proto3" json:"value,omitempty"`
+	Exists        bool                   `protobuf:"varint,3,opt,name=exists,proto3" json:"exists,omitempty"`
+	ExpireAt      int64                  `protobuf:"varint,4,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Metric) Reset() {
+	*x = Metric{}
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Metric) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Metric) ProtoMessage() {}
+
+func (x *Metric) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Metric.ProtoReflect.Descriptor instead.
+func (*Metric) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *Metric) GetMetric() uint32 {
+	if x != nil {
+		return x.Metric
+	}
+	return 0
+}
+
+func (x *Metric) GetValue() int64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
+func (x *Metric) GetExists() bool {
+	if x != nil {
+		return x.Exists
+	}
+	return false
+}
+
+func (x *Metric) GetExpireAt() int64 {
+	if x != nil {
+		return x.ExpireAt
+	}
+	return 0
+}
+
+type Length struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Type          uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
+	Direction     uint32                 `protobuf:"varint,2,opt,name=direction,proto3" json:"direction,omitempty"`
+	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Length) Reset() {
+	*x = Length{}
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Length) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Length) ProtoMessage() {}
+
+func (x *Length) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Length.ProtoReflect.Descriptor instead.
+func (*Length) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *Length) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *Length) GetDirection() uint32 {
+	if x != nil {
+		return x.Direction
+	}
+	return 0
+}
+
+func (x *Length) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xb7\x01\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"X\n" +
+	"\fBatchRequest\x12,\n" +
+	"\brequests\x18\x01 \x03(\v2\x10.peer.v1.RequestR\brequests\x12\x1a\n" +
+	"\bcanceled\x18\x02 \x03(\x04R\bcanceled\"Z\n" +
+	"\rBatchResponse\x12/\n" +
+	"\tresponses\x18\x01 \x03(\v2\x11.peer.v1.ResponseR\tresponses\x12\x18\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xad\v\n" +
+	"\aRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
+	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12%\n" +
+	"\x0etimeout_micros\x18\x03 \x01(\x04R\rtimeoutMicros\x12 \n" +
+	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
+	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x127\n" +
+	"\thas_edges\x18\x06 \x01(\v2\x18.peer.v1.HasEdgesRequestH\x00R\bhasEdges\x124\n" +
+	"\bget_edge\x18\a \x01(\v2\x17.peer.v1.GetEdgeRequestH\x00R\agetEdge\x12=\n" +
+	"\vcount_edges\x18\b \x01(\v2\x1a.peer.v1.CountEdgesRequestH\x00R\n" +
+	"countEdges\x12:\n" +
+	"\n" +
+	"list_edges\x18\t \x01(\v2\x19.peer.v1.ListEdgesRequestH\x00R\tlistEdges\x12:\n" +
+	"\n" +
+	"read_lists\x18\n" +
+	" \x01(\v2\x19.peer.v1.ReadListsRequestH\x00R\treadLists\x12:\n" +
+	"\n" +
+	"find_peers\x18\v \x01(\v2\x19.peer.v1.FindPeersRequestH\x00R\tfindPeers\x12@\n" +
+	"\fget_counters\x18\f \x01(\v2\x1b.peer.v1.GetCountersRequestH\x00R\vgetCounters\x12:\n" +
+	"\n" +
+	"read_fills\x18\r \x01(\v2\x19.peer.v1.ReadFillsRequestH\x00R\treadFills\x120\n" +
+	"\x06mutate\x18\x0e \x01(\v2\x16.peer.v1.MutateRequestH\x00R\x06mutate\x123\n" +
+	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x129\n" +
+	"\tincrement\x18\x10 \x01(\v2\x19.peer.v1.IncrementRequestH\x00R\tincrement\x12=\n" +
+	"\vset_counter\x18\x11 \x01(\v2\x1a.peer.v1.SetCounterRequestH\x00R\n" +
+	"setCounter\x12F\n" +
+	"\x0edelete_counter\x18\x12 \x01(\v2\x1d.peer.v1.DeleteCounterRequestH\x00R\rdeleteCounter\x12C\n" +
+	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12C\n" +
+	"\rchange_vertex\x18\x14 \x01(\v2\x1c.peer.v1.ChangeVertexRequestH\x00R\fchangeVertex\x12=\n" +
+	"\vchange_rows\x18\x15 \x01(\v2\x1a.peer.v1.ChangeRowsRequestH\x00R\n" +
+	"changeRows\x12@\n" +
+	"\flast_changes\x18\x16 \x01(\v2\x1b.peer.v1.LastChangesRequestH\x00R\vlastChanges\x12M\n" +
+	"\x11get_vertex_states\x18\x17 \x01(\v2\x1f.peer.v1.GetVertexStatesRequestH\x00R\x0fgetVertexStates\x12D\n" +
+	"\x0eget_shard_jobs\x18\x18 \x01(\v2\x1c.peer.v1.GetShardJobsRequestH\x00R\fgetShardJobs\":\n" +
+	"\x05Class\x12\x0f\n" +
+	"\vUNSPECIFIED\x10\x00\x12\b\n" +
+	"\x04READ\x10\x01\x12\t\n" +
+	"\x05WRITE\x10\x02\x12\v\n" +
+	"\aCONTROL\x10\x03B\x06\n" +
+	"\x04body\"\xe7\x06\n" +
+	"\bResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
+	"\x05error\x18\x02 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
+	"\x06exists\x18\x04 \x03(\bR\x06exists\x12!\n" +
+	"\x04edge\x18\x05 \x01(\v2\r.peer.v1.EdgeR\x04edge\x12\x16\n" +
+	"\x06counts\x18\x06 \x03(\x04R\x06counts\x12%\n" +
+	"\x04page\x18\a \x01(\v2\x11.peer.v1.EdgePageR\x04page\x12$\n" +
+	"\x04runs\x18\b \x03(\v2\x10.peer.v1.ListRunR\x04runs\x12)\n" +
+	"\x05found\x18\t \x03(\v2\x13.peer.v1.FoundPeersR\x05found\x12-\n" +
+	"\x06values\x18\n" +
+	" \x03(\v2\x15.peer.v1.CounterValueR\x06values\x12#\n" +
+	"\x05fills\x18\v \x03(\v2\r.peer.v1.FillR\x05fills\x125\n" +
+	"\tmutations\x18\f \x03(\v2\x17.peer.v1.MutationResultR\tmutations\x12\x10\n" +
+	"\x03ack\x18\r \x01(\fR\x03ack\x128\n" +
+	"\n" +
+	"increments\x18\x0e \x03(\v2\x18.peer.v1.IncrementResultR\n" +
+	"increments\x12\x18\n" +
+	"\aexisted\x18\x0f \x01(\bR\aexisted\x12)\n" +
+	"\x05edits\x18\x10 \x03(\v2\x13.peer.v1.EditResultR\x05edits\x12$\n" +
+	"\x03job\x18\x11 \x01(\v2\x12.peer.v1.VertexJobR\x03job\x12<\n" +
+	"\vchange_rows\x18\x12 \x01(\v2\x1b.peer.v1.ChangeRowsResponseR\n" +
+	"changeRows\x12?\n" +
+	"\flast_changes\x18\x13 \x01(\v2\x1c.peer.v1.LastChangesResponseR\vlastChanges\x12E\n" +
+	"\rvertex_states\x18\x14 \x01(\v2 .peer.v1.GetVertexStatesResponseR\fvertexStates\x12<\n" +
+	"\n" +
+	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\"\xc1\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\tR\x06leader\x12\x14\n" +
 	"\x05field\x18\x05 \x01(\tR\x05field\x12\x14\n" +
-	"\x05limit\x18\x06 \x01(\tR\x05limit\x12&\n" +
-	"\x06claims\x18\a \x03(\v2\x0e.peer.v1.ClaimR\x06claims\"g\n" +
-	"\x05Claim\x12\x14\n" +
+	"\x05limit\x18\x06 \x01(\tR\x05limit\x120\n" +
+	"\x06owners\x18\a \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\"q\n" +
+	"\x0fShardDescriptor\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x1e\n" +
@@ -3330,36 +4011,25 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"properties\"T\n" +
 	"\rMutateRequest\x12/\n" +
 	"\tmutations\x18\x01 \x03(\v2\x11.peer.v1.MutationR\tmutations\x12\x12\n" +
-	"\x04wait\x18\x02 \x01(\rR\x04wait\"Y\n" +
-	"\x0eMutateResponse\x121\n" +
-	"\aresults\x18\x01 \x03(\v2\x17.peer.v1.MutationResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"j\n" +
+	"\x04wait\x18\x02 \x01(\rR\x04wait\"j\n" +
 	"\x0eMutationResult\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
-	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"}\n" +
-	"\x0fHasEdgesRequest\x12.\n" +
-	"\aoptions\x18\x01 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\rR\x04type\x12\x12\n" +
-	"\x04srcs\x18\x03 \x03(\x06R\x04srcs\x12\x12\n" +
-	"\x04dsts\x18\x04 \x03(\x06R\x04dsts\"@\n" +
-	"\x10HasEdgesResponse\x12\x16\n" +
-	"\x06exists\x18\x01 \x03(\bR\x06exists\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"N\n" +
+	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"M\n" +
+	"\x0fHasEdgesRequest\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\rR\x04type\x12\x12\n" +
+	"\x04srcs\x18\x02 \x03(\x06R\x04srcs\x12\x12\n" +
+	"\x04dsts\x18\x03 \x03(\x06R\x04dsts\"N\n" +
 	"\x04Edge\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\x04R\x04peer\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1e\n" +
 	"\n" +
 	"properties\x18\x03 \x01(\fR\n" +
-	"properties\"x\n" +
-	"\x0eGetEdgeRequest\x12.\n" +
-	"\aoptions\x18\x01 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
-	"\x03src\x18\x03 \x01(\x04R\x03src\x12\x10\n" +
-	"\x03dst\x18\x04 \x01(\x04R\x03dst\"J\n" +
-	"\x0fGetEdgeResponse\x12!\n" +
-	"\x04edge\x18\x01 \x01(\v2\r.peer.v1.EdgeR\x04edge\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"v\n" +
+	"properties\"H\n" +
+	"\x0eGetEdgeRequest\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\rR\x04type\x12\x10\n" +
+	"\x03src\x18\x02 \x01(\x04R\x03src\x12\x10\n" +
+	"\x03dst\x18\x03 \x01(\x04R\x03dst\"v\n" +
 	"\x04List\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
@@ -3368,27 +4038,21 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tdirection\x18\x04 \x01(\rR\tdirection\"4\n" +
 	"\x06Window\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\x91\x01\n" +
-	"\x11CountEdgesRequest\x12.\n" +
-	"\aoptions\x18\x01 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12#\n" +
-	"\x05lists\x18\x02 \x03(\v2\r.peer.v1.ListR\x05lists\x12'\n" +
-	"\x06window\x18\x03 \x01(\v2\x0f.peer.v1.WindowR\x06window\"B\n" +
-	"\x12CountEdgesResponse\x12\x16\n" +
-	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xf4\x01\n" +
-	"\x10ListEdgesRequest\x12.\n" +
-	"\aoptions\x18\x01 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12!\n" +
-	"\x04list\x18\x02 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
-	"\x05order\x18\x03 \x01(\rR\x05order\x12\x1b\n" +
-	"\tpage_size\x18\x04 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"a\n" +
+	"\x11CountEdgesRequest\x12#\n" +
+	"\x05lists\x18\x01 \x03(\v2\r.peer.v1.ListR\x05lists\x12'\n" +
+	"\x06window\x18\x02 \x01(\v2\x0f.peer.v1.WindowR\x06window\"\xc4\x01\n" +
+	"\x10ListEdgesRequest\x12!\n" +
+	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
+	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x05 \x01(\tR\tpageToken\x12\x12\n" +
-	"\x04skip\x18\x06 \x01(\x04R\x04skip\x12'\n" +
-	"\x06window\x18\a \x01(\v2\x0f.peer.v1.WindowR\x06window\"v\n" +
-	"\x11ListEdgesResponse\x12#\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x12\n" +
+	"\x04skip\x18\x05 \x01(\x04R\x04skip\x12'\n" +
+	"\x06window\x18\x06 \x01(\v2\x0f.peer.v1.WindowR\x06window\"W\n" +
+	"\bEdgePage\x12#\n" +
 	"\x05edges\x18\x01 \x03(\v2\r.peer.v1.EdgeR\x05edges\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\")\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\")\n" +
 	"\x03Key\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\"\xa4\x01\n" +
@@ -3397,41 +4061,33 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12'\n" +
 	"\x06window\x18\x03 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12 \n" +
 	"\x04from\x18\x04 \x01(\v2\f.peer.v1.KeyR\x04from\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\rR\x05limit\"k\n" +
-	"\x10ReadListsRequest\x12.\n" +
-	"\aoptions\x18\x01 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12'\n" +
-	"\x05reads\x18\x02 \x03(\v2\x11.peer.v1.ListReadR\x05reads\"O\n" +
-	"\x11ReadListsResponse\x12$\n" +
-	"\x04runs\x18\x01 \x03(\v2\x10.peer.v1.ListRunR\x04runs\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"]\n" +
+	"\x05limit\x18\x05 \x01(\rR\x05limit\";\n" +
+	"\x10ReadListsRequest\x12'\n" +
+	"\x05reads\x18\x01 \x03(\v2\x11.peer.v1.ListReadR\x05reads\"]\n" +
 	"\aListRun\x12\x14\n" +
 	"\x05peers\x18\x01 \x03(\x06R\x05peers\x12\x14\n" +
 	"\x05times\x18\x02 \x03(\x12R\x05times\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x12\n" +
-	"\x04done\x18\x04 \x01(\bR\x04done\"}\n" +
-	"\x10FindPeersRequest\x12.\n" +
-	"\aoptions\x18\x01 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12#\n" +
-	"\x05lists\x18\x02 \x03(\v2\r.peer.v1.ListR\x05lists\x12\x14\n" +
-	"\x05peers\x18\x03 \x03(\x06R\x05peers\"T\n" +
-	"\x11FindPeersResponse\x12)\n" +
-	"\x05found\x18\x01 \x03(\v2\x13.peer.v1.FoundPeersR\x05found\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"2\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\"M\n" +
+	"\x10FindPeersRequest\x12#\n" +
+	"\x05lists\x18\x01 \x03(\v2\r.peer.v1.ListR\x05lists\x12\x14\n" +
+	"\x05peers\x18\x02 \x03(\x06R\x05peers\"2\n" +
 	"\n" +
 	"FoundPeers\x12\x0e\n" +
 	"\x02at\x18\x01 \x03(\rR\x02at\x12\x14\n" +
-	"\x05times\x18\x02 \x03(\x12R\x05times\"Q\n" +
+	"\x05times\x18\x02 \x03(\x12R\x05times\"S\n" +
 	"\x11ChangeRowsRequest\x12\x14\n" +
-	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
-	"\x04past\x18\x02 \x01(\x04R\x04past\x12\x12\n" +
-	"\x04wait\x18\x03 \x01(\x04R\x04wait\"\xc2\x01\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x12\n" +
+	"\x04wait\x18\x03 \x01(\x04R\x04wait\"\xd4\x01\n" +
 	"\x12ChangeRowsResponse\x12\x1a\n" +
-	"\btimeline\x18\x01 \x01(\x04R\btimeline\x12&\n" +
-	"\x06owners\x18\x02 \x03(\v2\x0e.peer.v1.ClaimR\x06owners\x12$\n" +
-	"\x05birth\x18\x03 \x01(\v2\x0e.peer.v1.BirthR\x05birth\x12\x14\n" +
+	"\btimeline\x18\x01 \x01(\x04R\btimeline\x120\n" +
+	"\x06owners\x18\x02 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x12,\n" +
+	"\x06origin\x18\x03 \x01(\v2\x14.peer.v1.SplitOriginR\x06origin\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\x04R\athrough\x12\x12\n" +
-	"\x04rows\x18\x06 \x03(\fR\x04rows\"3\n" +
-	"\x05Birth\x12\x16\n" +
+	"\x04rows\x18\x06 \x03(\fR\x04rows\"9\n" +
+	"\vSplitOrigin\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\rR\x06parent\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x04R\x04base\"q\n" +
 	"\aCounter\x12\x1f\n" +
@@ -3454,20 +4110,13 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"increments\x18\x01 \x03(\v2\x12.peer.v1.IncrementR\n" +
 	"increments\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"]\n" +
-	"\x11IncrementResponse\x122\n" +
-	"\aresults\x18\x01 \x03(\v2\x18.peer.v1.IncrementResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"g\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\"g\n" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
-	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"r\n" +
-	"\x12GetCountersRequest\x12.\n" +
-	"\aoptions\x18\x01 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12,\n" +
-	"\bcounters\x18\x02 \x03(\v2\x10.peer.v1.CounterR\bcounters\"Z\n" +
-	"\x13GetCountersResponse\x12-\n" +
-	"\x06values\x18\x01 \x03(\v2\x15.peer.v1.CounterValueR\x06values\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"Y\n" +
+	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"B\n" +
+	"\x12GetCountersRequest\x12,\n" +
+	"\bcounters\x18\x01 \x03(\v2\x10.peer.v1.CounterR\bcounters\"Y\n" +
 	"\fCounterValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x16\n" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
@@ -3475,14 +4124,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x11SetCounterRequest\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x1b\n" +
-	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"*\n" +
-	"\x12SetCounterResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"B\n" +
+	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"B\n" +
 	"\x14DeleteCounterRequest\x12*\n" +
-	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\"G\n" +
-	"\x15DeleteCounterResponse\x12\x18\n" +
-	"\aexisted\x18\x01 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"A\n" +
+	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
 	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xb4\x01\n" +
 	"\vCounterEdit\x12*\n" +
@@ -3493,9 +4137,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"conditions\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\x03R\x05value\x12\x1b\n" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12\x12\n" +
-	"\x04keep\x18\x06 \x01(\bR\x04keep\"E\n" +
-	"\x14EditCountersResponse\x12-\n" +
-	"\aresults\x18\x01 \x03(\v2\x13.peer.v1.EditResultR\aresults\"\xe3\x01\n" +
+	"\x04keep\x18\x06 \x01(\bR\x04keep\"\xe3\x01\n" +
 	"\n" +
 	"EditResult\x12-\n" +
 	"\x06before\x18\x01 \x01(\v2\x15.peer.v1.CounterValueR\x06before\x12\x14\n" +
@@ -3507,29 +4149,28 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\btimeline\x18\a \x01(\x06R\btimeline\"<\n" +
 	"\x0eDeliverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
-	"\bdelivery\x18\x02 \x01(\fR\bdelivery\")\n" +
-	"\x0fDeliverResponse\x12\x16\n" +
-	"\x06answer\x18\x01 \x01(\fR\x06answer\"c\n" +
+	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"c\n" +
 	"\x13ChangeVertexRequest\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x1f\n" +
 	"\vvertex_type\x18\x02 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
-	"\tvertex_id\x18\x03 \x01(\x04R\bvertexId\"\x9f\x01\n" +
+	"\tvertex_id\x18\x03 \x01(\x04R\bvertexId\"\xa8\x01\n" +
 	"\tVertexJob\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
 	"\tvertex_id\x18\x02 \x01(\x04R\bvertexId\x12\x14\n" +
-	"\x05state\x18\x03 \x01(\rR\x05state\x12\x14\n" +
-	"\x05began\x18\x04 \x01(\x03R\x05began\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\rR\x05state\x12\x1d\n" +
+	"\n" +
+	"start_time\x18\x04 \x01(\x03R\tstartTime\x12\x14\n" +
 	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x12\n" +
 	"\x04done\x18\x06 \x01(\x04R\x04done\"Z\n" +
 	"\x16GetVertexStatesRequest\x12!\n" +
 	"\fvertex_types\x18\x01 \x03(\rR\vvertexTypes\x12\x1d\n" +
 	"\n" +
-	"vertex_ids\x18\x02 \x03(\x04R\tvertexIds\"T\n" +
+	"vertex_ids\x18\x02 \x03(\x04R\tvertexIds\"]\n" +
 	"\x17GetVertexStatesResponse\x12\x16\n" +
-	"\x06states\x18\x01 \x01(\fR\x06states\x12!\n" +
-	"\fplain_shards\x18\x02 \x03(\rR\vplainShards\"+\n" +
+	"\x06states\x18\x01 \x01(\fR\x06states\x12*\n" +
+	"\x11all_active_shards\x18\x02 \x03(\rR\x0fallActiveShards\"+\n" +
 	"\x13GetShardJobsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"w\n" +
 	"\x14GetShardJobsResponse\x12.\n" +
@@ -3539,28 +4180,52 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\rR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done2\xb0\t\n" +
-	"\x05Calls\x129\n" +
-	"\x06Mutate\x12\x16.peer.v1.MutateRequest\x1a\x17.peer.v1.MutateResponse\x12?\n" +
-	"\bHasEdges\x12\x18.peer.v1.HasEdgesRequest\x1a\x19.peer.v1.HasEdgesResponse\x12<\n" +
-	"\aGetEdge\x12\x17.peer.v1.GetEdgeRequest\x1a\x18.peer.v1.GetEdgeResponse\x12E\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done\"@\n" +
+	"\x12LastChangesRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
+	"\x05slots\x18\x02 \x03(\rR\x05slots\"O\n" +
+	"\x13LastChangesResponse\x12\x1a\n" +
+	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12\x1c\n" +
+	"\tpositions\x18\x02 \x03(\x04R\tpositions\">\n" +
+	"\x10ReadFillsRequest\x12*\n" +
+	"\x05fills\x18\x01 \x03(\v2\x14.peer.v1.FillRequestR\x05fills\"\x80\x02\n" +
+	"\vFillRequest\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1f\n" +
+	"\vvertex_type\x18\x02 \x01(\rR\n" +
+	"vertexType\x12\x1b\n" +
+	"\tvertex_id\x18\x03 \x01(\x04R\bvertexId\x12\x12\n" +
+	"\x04type\x18\x04 \x01(\rR\x04type\x12\x1c\n" +
+	"\tdirection\x18\x05 \x01(\rR\tdirection\x12\x10\n" +
+	"\x03min\x18\x06 \x01(\x04R\x03min\x12\x14\n" +
+	"\x05first\x18\a \x01(\x04R\x05first\x12\x12\n" +
+	"\x04span\x18\b \x01(\x04R\x04span\x12\x1b\n" +
+	"\tmin_peers\x18\t \x01(\x04R\bminPeers\x12\x14\n" +
+	"\x05edges\x18\n" +
+	" \x01(\rR\x05edges\"\x8a\x02\n" +
+	"\x04Fill\x12\x1a\n" +
+	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\x04R\bposition\x12)\n" +
+	"\ametrics\x18\x03 \x03(\v2\x0f.peer.v1.MetricR\ametrics\x12)\n" +
+	"\alengths\x18\x04 \x03(\v2\x0f.peer.v1.LengthR\alengths\x12\x14\n" +
+	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x14\n" +
+	"\x05peers\x18\x06 \x03(\x06R\x05peers\x12\x14\n" +
+	"\x05times\x18\a \x03(\x12R\x05times\x12\x1e\n" +
 	"\n" +
-	"CountEdges\x12\x1a.peer.v1.CountEdgesRequest\x1a\x1b.peer.v1.CountEdgesResponse\x12B\n" +
-	"\tListEdges\x12\x19.peer.v1.ListEdgesRequest\x1a\x1a.peer.v1.ListEdgesResponse\x12B\n" +
-	"\tReadLists\x12\x19.peer.v1.ReadListsRequest\x1a\x1a.peer.v1.ReadListsResponse\x12B\n" +
-	"\tFindPeers\x12\x19.peer.v1.FindPeersRequest\x1a\x1a.peer.v1.FindPeersResponse\x12E\n" +
-	"\n" +
-	"ChangeRows\x12\x1a.peer.v1.ChangeRowsRequest\x1a\x1b.peer.v1.ChangeRowsResponse\x12B\n" +
-	"\tIncrement\x12\x19.peer.v1.IncrementRequest\x1a\x1a.peer.v1.IncrementResponse\x12H\n" +
-	"\vGetCounters\x12\x1b.peer.v1.GetCountersRequest\x1a\x1c.peer.v1.GetCountersResponse\x12E\n" +
-	"\n" +
-	"SetCounter\x12\x1a.peer.v1.SetCounterRequest\x1a\x1b.peer.v1.SetCounterResponse\x12N\n" +
-	"\rDeleteCounter\x12\x1d.peer.v1.DeleteCounterRequest\x1a\x1e.peer.v1.DeleteCounterResponse\x12K\n" +
-	"\fEditCounters\x12\x1c.peer.v1.EditCountersRequest\x1a\x1d.peer.v1.EditCountersResponse\x12@\n" +
-	"\fChangeVertex\x12\x1c.peer.v1.ChangeVertexRequest\x1a\x12.peer.v1.VertexJob\x12K\n" +
-	"\fGetShardJobs\x12\x1c.peer.v1.GetShardJobsRequest\x1a\x1d.peer.v1.GetShardJobsResponse\x12T\n" +
-	"\x0fGetVertexStates\x12\x1f.peer.v1.GetVertexStatesRequest\x1a .peer.v1.GetVertexStatesResponse\x12<\n" +
-	"\aDeliver\x12\x17.peer.v1.DeliverRequest\x1a\x18.peer.v1.DeliverResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
+	"properties\x18\b \x01(\bR\n" +
+	"properties\x12\x12\n" +
+	"\x04bits\x18\t \x01(\fR\x04bits\"k\n" +
+	"\x06Metric\x12\x16\n" +
+	"\x06metric\x18\x01 \x01(\rR\x06metric\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x12R\x05value\x12\x16\n" +
+	"\x06exists\x18\x03 \x01(\bR\x06exists\x12\x1b\n" +
+	"\texpire_at\x18\x04 \x01(\x03R\bexpireAt\"P\n" +
+	"\x06Length\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\rR\x04type\x12\x1c\n" +
+	"\tdirection\x18\x02 \x01(\rR\tdirection\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count2p\n" +
+	"\x05Calls\x12:\n" +
+	"\x05Batch\x12\x15.peer.v1.BatchRequest\x1a\x16.peer.v1.BatchResponse(\x010\x01\x12+\n" +
+	"\x04Call\x12\x10.peer.v1.Request\x1a\x11.peer.v1.ResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
 var (
 	file_peer_v1_calls_proto_rawDescOnce sync.Once
@@ -3574,144 +4239,142 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 	return file_peer_v1_calls_proto_rawDescData
 }
 
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_peer_v1_calls_proto_goTypes = []any{
-	(*Error)(nil),                   // 0: peer.v1.Error
-	(*Claim)(nil),                   // 1: peer.v1.Claim
-	(*ReadOptions)(nil),             // 2: peer.v1.ReadOptions
-	(*Mutation)(nil),                // 3: peer.v1.Mutation
-	(*MutateRequest)(nil),           // 4: peer.v1.MutateRequest
-	(*MutateResponse)(nil),          // 5: peer.v1.MutateResponse
-	(*MutationResult)(nil),          // 6: peer.v1.MutationResult
-	(*HasEdgesRequest)(nil),         // 7: peer.v1.HasEdgesRequest
-	(*HasEdgesResponse)(nil),        // 8: peer.v1.HasEdgesResponse
-	(*Edge)(nil),                    // 9: peer.v1.Edge
-	(*GetEdgeRequest)(nil),          // 10: peer.v1.GetEdgeRequest
-	(*GetEdgeResponse)(nil),         // 11: peer.v1.GetEdgeResponse
-	(*List)(nil),                    // 12: peer.v1.List
-	(*Window)(nil),                  // 13: peer.v1.Window
-	(*CountEdgesRequest)(nil),       // 14: peer.v1.CountEdgesRequest
-	(*CountEdgesResponse)(nil),      // 15: peer.v1.CountEdgesResponse
-	(*ListEdgesRequest)(nil),        // 16: peer.v1.ListEdgesRequest
-	(*ListEdgesResponse)(nil),       // 17: peer.v1.ListEdgesResponse
-	(*Key)(nil),                     // 18: peer.v1.Key
-	(*ListRead)(nil),                // 19: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 20: peer.v1.ReadListsRequest
-	(*ReadListsResponse)(nil),       // 21: peer.v1.ReadListsResponse
+	(Request_Class)(0),              // 0: peer.v1.Request.Class
+	(*BatchRequest)(nil),            // 1: peer.v1.BatchRequest
+	(*BatchResponse)(nil),           // 2: peer.v1.BatchResponse
+	(*Request)(nil),                 // 3: peer.v1.Request
+	(*Response)(nil),                // 4: peer.v1.Response
+	(*Error)(nil),                   // 5: peer.v1.Error
+	(*ShardDescriptor)(nil),         // 6: peer.v1.ShardDescriptor
+	(*ReadOptions)(nil),             // 7: peer.v1.ReadOptions
+	(*Mutation)(nil),                // 8: peer.v1.Mutation
+	(*MutateRequest)(nil),           // 9: peer.v1.MutateRequest
+	(*MutationResult)(nil),          // 10: peer.v1.MutationResult
+	(*HasEdgesRequest)(nil),         // 11: peer.v1.HasEdgesRequest
+	(*Edge)(nil),                    // 12: peer.v1.Edge
+	(*GetEdgeRequest)(nil),          // 13: peer.v1.GetEdgeRequest
+	(*List)(nil),                    // 14: peer.v1.List
+	(*Window)(nil),                  // 15: peer.v1.Window
+	(*CountEdgesRequest)(nil),       // 16: peer.v1.CountEdgesRequest
+	(*ListEdgesRequest)(nil),        // 17: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 18: peer.v1.EdgePage
+	(*Key)(nil),                     // 19: peer.v1.Key
+	(*ListRead)(nil),                // 20: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 21: peer.v1.ReadListsRequest
 	(*ListRun)(nil),                 // 22: peer.v1.ListRun
 	(*FindPeersRequest)(nil),        // 23: peer.v1.FindPeersRequest
-	(*FindPeersResponse)(nil),       // 24: peer.v1.FindPeersResponse
-	(*FoundPeers)(nil),              // 25: peer.v1.FoundPeers
-	(*ChangeRowsRequest)(nil),       // 26: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 27: peer.v1.ChangeRowsResponse
-	(*Birth)(nil),                   // 28: peer.v1.Birth
-	(*Counter)(nil),                 // 29: peer.v1.Counter
-	(*Increment)(nil),               // 30: peer.v1.Increment
-	(*IncrementRequest)(nil),        // 31: peer.v1.IncrementRequest
-	(*IncrementResponse)(nil),       // 32: peer.v1.IncrementResponse
-	(*IncrementResult)(nil),         // 33: peer.v1.IncrementResult
-	(*GetCountersRequest)(nil),      // 34: peer.v1.GetCountersRequest
-	(*GetCountersResponse)(nil),     // 35: peer.v1.GetCountersResponse
-	(*CounterValue)(nil),            // 36: peer.v1.CounterValue
-	(*SetCounterRequest)(nil),       // 37: peer.v1.SetCounterRequest
-	(*SetCounterResponse)(nil),      // 38: peer.v1.SetCounterResponse
-	(*DeleteCounterRequest)(nil),    // 39: peer.v1.DeleteCounterRequest
-	(*DeleteCounterResponse)(nil),   // 40: peer.v1.DeleteCounterResponse
-	(*EditCountersRequest)(nil),     // 41: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 42: peer.v1.CounterEdit
-	(*EditCountersResponse)(nil),    // 43: peer.v1.EditCountersResponse
-	(*EditResult)(nil),              // 44: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 45: peer.v1.DeliverRequest
-	(*DeliverResponse)(nil),         // 46: peer.v1.DeliverResponse
-	(*ChangeVertexRequest)(nil),     // 47: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 48: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 49: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 50: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 51: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 52: peer.v1.GetShardJobsResponse
-	(*Backfill)(nil),                // 53: peer.v1.Backfill
+	(*FoundPeers)(nil),              // 24: peer.v1.FoundPeers
+	(*ChangeRowsRequest)(nil),       // 25: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 26: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 27: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 28: peer.v1.Counter
+	(*Increment)(nil),               // 29: peer.v1.Increment
+	(*IncrementRequest)(nil),        // 30: peer.v1.IncrementRequest
+	(*IncrementResult)(nil),         // 31: peer.v1.IncrementResult
+	(*GetCountersRequest)(nil),      // 32: peer.v1.GetCountersRequest
+	(*CounterValue)(nil),            // 33: peer.v1.CounterValue
+	(*SetCounterRequest)(nil),       // 34: peer.v1.SetCounterRequest
+	(*DeleteCounterRequest)(nil),    // 35: peer.v1.DeleteCounterRequest
+	(*EditCountersRequest)(nil),     // 36: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 37: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 38: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 39: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 40: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 41: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 42: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 43: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 44: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 45: peer.v1.GetShardJobsResponse
+	(*Backfill)(nil),                // 46: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 47: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 48: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 49: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 50: peer.v1.FillRequest
+	(*Fill)(nil),                    // 51: peer.v1.Fill
+	(*Metric)(nil),                  // 52: peer.v1.Metric
+	(*Length)(nil),                  // 53: peer.v1.Length
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
-	1,  // 0: peer.v1.Error.claims:type_name -> peer.v1.Claim
-	3,  // 1: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	6,  // 2: peer.v1.MutateResponse.results:type_name -> peer.v1.MutationResult
-	0,  // 3: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	2,  // 4: peer.v1.HasEdgesRequest.options:type_name -> peer.v1.ReadOptions
-	2,  // 5: peer.v1.GetEdgeRequest.options:type_name -> peer.v1.ReadOptions
-	9,  // 6: peer.v1.GetEdgeResponse.edge:type_name -> peer.v1.Edge
-	2,  // 7: peer.v1.CountEdgesRequest.options:type_name -> peer.v1.ReadOptions
-	12, // 8: peer.v1.CountEdgesRequest.lists:type_name -> peer.v1.List
-	13, // 9: peer.v1.CountEdgesRequest.window:type_name -> peer.v1.Window
-	2,  // 10: peer.v1.ListEdgesRequest.options:type_name -> peer.v1.ReadOptions
-	12, // 11: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	13, // 12: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	9,  // 13: peer.v1.ListEdgesResponse.edges:type_name -> peer.v1.Edge
-	12, // 14: peer.v1.ListRead.list:type_name -> peer.v1.List
-	13, // 15: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	18, // 16: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	2,  // 17: peer.v1.ReadListsRequest.options:type_name -> peer.v1.ReadOptions
-	19, // 18: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	22, // 19: peer.v1.ReadListsResponse.runs:type_name -> peer.v1.ListRun
-	2,  // 20: peer.v1.FindPeersRequest.options:type_name -> peer.v1.ReadOptions
-	12, // 21: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	25, // 22: peer.v1.FindPeersResponse.found:type_name -> peer.v1.FoundPeers
-	1,  // 23: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.Claim
-	28, // 24: peer.v1.ChangeRowsResponse.birth:type_name -> peer.v1.Birth
-	29, // 25: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	30, // 26: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	33, // 27: peer.v1.IncrementResponse.results:type_name -> peer.v1.IncrementResult
-	0,  // 28: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	2,  // 29: peer.v1.GetCountersRequest.options:type_name -> peer.v1.ReadOptions
-	29, // 30: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	36, // 31: peer.v1.GetCountersResponse.values:type_name -> peer.v1.CounterValue
-	29, // 32: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	29, // 33: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	42, // 34: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	29, // 35: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	44, // 36: peer.v1.EditCountersResponse.results:type_name -> peer.v1.EditResult
-	36, // 37: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	0,  // 38: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	48, // 39: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	53, // 40: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	4,  // 41: peer.v1.Calls.Mutate:input_type -> peer.v1.MutateRequest
-	7,  // 42: peer.v1.Calls.HasEdges:input_type -> peer.v1.HasEdgesRequest
-	10, // 43: peer.v1.Calls.GetEdge:input_type -> peer.v1.GetEdgeRequest
-	14, // 44: peer.v1.Calls.CountEdges:input_type -> peer.v1.CountEdgesRequest
-	16, // 45: peer.v1.Calls.ListEdges:input_type -> peer.v1.ListEdgesRequest
-	20, // 46: peer.v1.Calls.ReadLists:input_type -> peer.v1.ReadListsRequest
-	23, // 47: peer.v1.Calls.FindPeers:input_type -> peer.v1.FindPeersRequest
-	26, // 48: peer.v1.Calls.ChangeRows:input_type -> peer.v1.ChangeRowsRequest
-	31, // 49: peer.v1.Calls.Increment:input_type -> peer.v1.IncrementRequest
-	34, // 50: peer.v1.Calls.GetCounters:input_type -> peer.v1.GetCountersRequest
-	37, // 51: peer.v1.Calls.SetCounter:input_type -> peer.v1.SetCounterRequest
-	39, // 52: peer.v1.Calls.DeleteCounter:input_type -> peer.v1.DeleteCounterRequest
-	41, // 53: peer.v1.Calls.EditCounters:input_type -> peer.v1.EditCountersRequest
-	47, // 54: peer.v1.Calls.ChangeVertex:input_type -> peer.v1.ChangeVertexRequest
-	51, // 55: peer.v1.Calls.GetShardJobs:input_type -> peer.v1.GetShardJobsRequest
-	49, // 56: peer.v1.Calls.GetVertexStates:input_type -> peer.v1.GetVertexStatesRequest
-	45, // 57: peer.v1.Calls.Deliver:input_type -> peer.v1.DeliverRequest
-	5,  // 58: peer.v1.Calls.Mutate:output_type -> peer.v1.MutateResponse
-	8,  // 59: peer.v1.Calls.HasEdges:output_type -> peer.v1.HasEdgesResponse
-	11, // 60: peer.v1.Calls.GetEdge:output_type -> peer.v1.GetEdgeResponse
-	15, // 61: peer.v1.Calls.CountEdges:output_type -> peer.v1.CountEdgesResponse
-	17, // 62: peer.v1.Calls.ListEdges:output_type -> peer.v1.ListEdgesResponse
-	21, // 63: peer.v1.Calls.ReadLists:output_type -> peer.v1.ReadListsResponse
-	24, // 64: peer.v1.Calls.FindPeers:output_type -> peer.v1.FindPeersResponse
-	27, // 65: peer.v1.Calls.ChangeRows:output_type -> peer.v1.ChangeRowsResponse
-	32, // 66: peer.v1.Calls.Increment:output_type -> peer.v1.IncrementResponse
-	35, // 67: peer.v1.Calls.GetCounters:output_type -> peer.v1.GetCountersResponse
-	38, // 68: peer.v1.Calls.SetCounter:output_type -> peer.v1.SetCounterResponse
-	40, // 69: peer.v1.Calls.DeleteCounter:output_type -> peer.v1.DeleteCounterResponse
-	43, // 70: peer.v1.Calls.EditCounters:output_type -> peer.v1.EditCountersResponse
-	48, // 71: peer.v1.Calls.ChangeVertex:output_type -> peer.v1.VertexJob
-	52, // 72: peer.v1.Calls.GetShardJobs:output_type -> peer.v1.GetShardJobsResponse
-	50, // 73: peer.v1.Calls.GetVertexStates:output_type -> peer.v1.GetVertexStatesResponse
-	46, // 74: peer.v1.Calls.Deliver:output_type -> peer.v1.DeliverResponse
-	58, // [58:75] is the sub-list for method output_type
-	41, // [41:58] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	3,  // 0: peer.v1.BatchRequest.requests:type_name -> peer.v1.Request
+	4,  // 1: peer.v1.BatchResponse.responses:type_name -> peer.v1.Response
+	0,  // 2: peer.v1.Request.class:type_name -> peer.v1.Request.Class
+	7,  // 3: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
+	11, // 4: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
+	13, // 5: peer.v1.Request.get_edge:type_name -> peer.v1.GetEdgeRequest
+	16, // 6: peer.v1.Request.count_edges:type_name -> peer.v1.CountEdgesRequest
+	17, // 7: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	21, // 8: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	23, // 9: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	32, // 10: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
+	49, // 11: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	9,  // 12: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	39, // 13: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	30, // 14: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
+	34, // 15: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
+	35, // 16: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
+	36, // 17: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	40, // 18: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	25, // 19: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	47, // 20: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	42, // 21: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	44, // 22: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	5,  // 23: peer.v1.Response.error:type_name -> peer.v1.Error
+	12, // 24: peer.v1.Response.edge:type_name -> peer.v1.Edge
+	18, // 25: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	22, // 26: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	24, // 27: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	33, // 28: peer.v1.Response.values:type_name -> peer.v1.CounterValue
+	51, // 29: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	10, // 30: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	31, // 31: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	38, // 32: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	41, // 33: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	26, // 34: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	48, // 35: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	43, // 36: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	45, // 37: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	6,  // 38: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	8,  // 39: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	5,  // 40: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	14, // 41: peer.v1.CountEdgesRequest.lists:type_name -> peer.v1.List
+	15, // 42: peer.v1.CountEdgesRequest.window:type_name -> peer.v1.Window
+	14, // 43: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	15, // 44: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	12, // 45: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	14, // 46: peer.v1.ListRead.list:type_name -> peer.v1.List
+	15, // 47: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	19, // 48: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	20, // 49: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	14, // 50: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	6,  // 51: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	27, // 52: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	28, // 53: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	29, // 54: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	5,  // 55: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	28, // 56: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
+	28, // 57: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	28, // 58: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	37, // 59: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	28, // 60: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	33, // 61: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	5,  // 62: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	41, // 63: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	46, // 64: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	50, // 65: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	52, // 66: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	53, // 67: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 68: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
+	3,  // 69: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 70: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
+	4,  // 71: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	70, // [70:72] is the sub-list for method output_type
+	68, // [68:70] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -3719,19 +4382,41 @@ func file_peer_v1_calls_proto_init() {
 	if File_peer_v1_calls_proto != nil {
 		return
 	}
-	file_peer_v1_calls_proto_msgTypes[30].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[2].OneofWrappers = []any{
+		(*Request_HasEdges)(nil),
+		(*Request_GetEdge)(nil),
+		(*Request_CountEdges)(nil),
+		(*Request_ListEdges)(nil),
+		(*Request_ReadLists)(nil),
+		(*Request_FindPeers)(nil),
+		(*Request_GetCounters)(nil),
+		(*Request_ReadFills)(nil),
+		(*Request_Mutate)(nil),
+		(*Request_Deliver)(nil),
+		(*Request_Increment)(nil),
+		(*Request_SetCounter)(nil),
+		(*Request_DeleteCounter)(nil),
+		(*Request_EditCounters)(nil),
+		(*Request_ChangeVertex)(nil),
+		(*Request_ChangeRows)(nil),
+		(*Request_LastChanges)(nil),
+		(*Request_GetVertexStates)(nil),
+		(*Request_GetShardJobs)(nil),
+	}
+	file_peer_v1_calls_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   54,
+			NumEnums:      1,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_peer_v1_calls_proto_goTypes,
 		DependencyIndexes: file_peer_v1_calls_proto_depIdxs,
+		EnumInfos:         file_peer_v1_calls_proto_enumTypes,
 		MessageInfos:      file_peer_v1_calls_proto_msgTypes,
 	}.Build()
 	File_peer_v1_calls_proto = out.File

@@ -19,56 +19,22 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Calls_Mutate_FullMethodName          = "/peer.v1.Calls/Mutate"
-	Calls_HasEdges_FullMethodName        = "/peer.v1.Calls/HasEdges"
-	Calls_GetEdge_FullMethodName         = "/peer.v1.Calls/GetEdge"
-	Calls_CountEdges_FullMethodName      = "/peer.v1.Calls/CountEdges"
-	Calls_ListEdges_FullMethodName       = "/peer.v1.Calls/ListEdges"
-	Calls_ReadLists_FullMethodName       = "/peer.v1.Calls/ReadLists"
-	Calls_FindPeers_FullMethodName       = "/peer.v1.Calls/FindPeers"
-	Calls_ChangeRows_FullMethodName      = "/peer.v1.Calls/ChangeRows"
-	Calls_Increment_FullMethodName       = "/peer.v1.Calls/Increment"
-	Calls_GetCounters_FullMethodName     = "/peer.v1.Calls/GetCounters"
-	Calls_SetCounter_FullMethodName      = "/peer.v1.Calls/SetCounter"
-	Calls_DeleteCounter_FullMethodName   = "/peer.v1.Calls/DeleteCounter"
-	Calls_EditCounters_FullMethodName    = "/peer.v1.Calls/EditCounters"
-	Calls_ChangeVertex_FullMethodName    = "/peer.v1.Calls/ChangeVertex"
-	Calls_GetShardJobs_FullMethodName    = "/peer.v1.Calls/GetShardJobs"
-	Calls_GetVertexStates_FullMethodName = "/peer.v1.Calls/GetVertexStates"
-	Calls_Deliver_FullMethodName         = "/peer.v1.Calls/Deliver"
+	Calls_Batch_FullMethodName = "/peer.v1.Calls/Batch"
+	Calls_Call_FullMethodName  = "/peer.v1.Calls/Call"
 )
 
 // CallsClient is the client API for Calls service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Calls is what a node asks another for on behalf of a client, and what shards
-// send each other. It is served on the peer port only, and answered by the replicas
-// of that node: a call is never passed on a second time. Names of types are numbers
-// of the schema here. Errors carry an Error as detail.
+// Calls carries forwarded client requests and deliveries between shards. It is served only on the
+// peer port. The receiving node uses its own replicas and never forwards a request again. Types and
+// metrics are identified by their numeric schema IDs.
 type CallsClient interface {
-	Mutate(ctx context.Context, in *MutateRequest, opts ...grpc.CallOption) (*MutateResponse, error)
-	HasEdges(ctx context.Context, in *HasEdgesRequest, opts ...grpc.CallOption) (*HasEdgesResponse, error)
-	GetEdge(ctx context.Context, in *GetEdgeRequest, opts ...grpc.CallOption) (*GetEdgeResponse, error)
-	CountEdges(ctx context.Context, in *CountEdgesRequest, opts ...grpc.CallOption) (*CountEdgesResponse, error)
-	ListEdges(ctx context.Context, in *ListEdgesRequest, opts ...grpc.CallOption) (*ListEdgesResponse, error)
-	// Runs of many lists, and look-ups in many lists.
-	ReadLists(ctx context.Context, in *ReadListsRequest, opts ...grpc.CallOption) (*ReadListsResponse, error)
-	FindPeers(ctx context.Context, in *FindPeersRequest, opts ...grpc.CallOption) (*FindPeersResponse, error)
-	// The change log of a shard.
-	ChangeRows(ctx context.Context, in *ChangeRowsRequest, opts ...grpc.CallOption) (*ChangeRowsResponse, error)
-	Increment(ctx context.Context, in *IncrementRequest, opts ...grpc.CallOption) (*IncrementResponse, error)
-	GetCounters(ctx context.Context, in *GetCountersRequest, opts ...grpc.CallOption) (*GetCountersResponse, error)
-	SetCounter(ctx context.Context, in *SetCounterRequest, opts ...grpc.CallOption) (*SetCounterResponse, error)
-	DeleteCounter(ctx context.Context, in *DeleteCounterRequest, opts ...grpc.CallOption) (*DeleteCounterResponse, error)
-	// EditCounters is called once all nodes know it.
-	EditCounters(ctx context.Context, in *EditCountersRequest, opts ...grpc.CallOption) (*EditCountersResponse, error)
-	// An operation on a vertex, and what is at work in a shard.
-	ChangeVertex(ctx context.Context, in *ChangeVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
-	GetShardJobs(ctx context.Context, in *GetShardJobsRequest, opts ...grpc.CallOption) (*GetShardJobsResponse, error)
-	GetVertexStates(ctx context.Context, in *GetVertexStatesRequest, opts ...grpc.CallOption) (*GetVertexStatesResponse, error)
-	// A delivery of one shard to another: a command of the state machine.
-	Deliver(ctx context.Context, in *DeliverRequest, opts ...grpc.CallOption) (*DeliverResponse, error)
+	// Carries many small requests per message. Responses arrive in any order.
+	Batch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[BatchRequest, BatchResponse], error)
+	// Carries one request whose size would delay the others in a batch.
+	Call(ctx context.Context, in *Request, opts ...grpc.CallOption) (*Response, error)
 }
 
 type callsClient struct {
@@ -79,170 +45,23 @@ func NewCallsClient(cc grpc.ClientConnInterface) CallsClient {
 	return &callsClient{cc}
 }
 
-func (c *callsClient) Mutate(ctx context.Context, in *MutateRequest, opts ...grpc.CallOption) (*MutateResponse, error) {
+func (c *callsClient) Batch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[BatchRequest, BatchResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(MutateResponse)
-	err := c.cc.Invoke(ctx, Calls_Mutate_FullMethodName, in, out, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Calls_ServiceDesc.Streams[0], Calls_Batch_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	return out, nil
+	x := &grpc.GenericClientStream[BatchRequest, BatchResponse]{ClientStream: stream}
+	return x, nil
 }
 
-func (c *callsClient) HasEdges(ctx context.Context, in *HasEdgesRequest, opts ...grpc.CallOption) (*HasEdgesResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(HasEdgesResponse)
-	err := c.cc.Invoke(ctx, Calls_HasEdges_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Calls_BatchClient = grpc.BidiStreamingClient[BatchRequest, BatchResponse]
 
-func (c *callsClient) GetEdge(ctx context.Context, in *GetEdgeRequest, opts ...grpc.CallOption) (*GetEdgeResponse, error) {
+func (c *callsClient) Call(ctx context.Context, in *Request, opts ...grpc.CallOption) (*Response, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetEdgeResponse)
-	err := c.cc.Invoke(ctx, Calls_GetEdge_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) CountEdges(ctx context.Context, in *CountEdgesRequest, opts ...grpc.CallOption) (*CountEdgesResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(CountEdgesResponse)
-	err := c.cc.Invoke(ctx, Calls_CountEdges_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) ListEdges(ctx context.Context, in *ListEdgesRequest, opts ...grpc.CallOption) (*ListEdgesResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ListEdgesResponse)
-	err := c.cc.Invoke(ctx, Calls_ListEdges_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) ReadLists(ctx context.Context, in *ReadListsRequest, opts ...grpc.CallOption) (*ReadListsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReadListsResponse)
-	err := c.cc.Invoke(ctx, Calls_ReadLists_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) FindPeers(ctx context.Context, in *FindPeersRequest, opts ...grpc.CallOption) (*FindPeersResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FindPeersResponse)
-	err := c.cc.Invoke(ctx, Calls_FindPeers_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) ChangeRows(ctx context.Context, in *ChangeRowsRequest, opts ...grpc.CallOption) (*ChangeRowsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ChangeRowsResponse)
-	err := c.cc.Invoke(ctx, Calls_ChangeRows_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) Increment(ctx context.Context, in *IncrementRequest, opts ...grpc.CallOption) (*IncrementResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(IncrementResponse)
-	err := c.cc.Invoke(ctx, Calls_Increment_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) GetCounters(ctx context.Context, in *GetCountersRequest, opts ...grpc.CallOption) (*GetCountersResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetCountersResponse)
-	err := c.cc.Invoke(ctx, Calls_GetCounters_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) SetCounter(ctx context.Context, in *SetCounterRequest, opts ...grpc.CallOption) (*SetCounterResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(SetCounterResponse)
-	err := c.cc.Invoke(ctx, Calls_SetCounter_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) DeleteCounter(ctx context.Context, in *DeleteCounterRequest, opts ...grpc.CallOption) (*DeleteCounterResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DeleteCounterResponse)
-	err := c.cc.Invoke(ctx, Calls_DeleteCounter_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) EditCounters(ctx context.Context, in *EditCountersRequest, opts ...grpc.CallOption) (*EditCountersResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(EditCountersResponse)
-	err := c.cc.Invoke(ctx, Calls_EditCounters_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) ChangeVertex(ctx context.Context, in *ChangeVertexRequest, opts ...grpc.CallOption) (*VertexJob, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(VertexJob)
-	err := c.cc.Invoke(ctx, Calls_ChangeVertex_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) GetShardJobs(ctx context.Context, in *GetShardJobsRequest, opts ...grpc.CallOption) (*GetShardJobsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetShardJobsResponse)
-	err := c.cc.Invoke(ctx, Calls_GetShardJobs_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) GetVertexStates(ctx context.Context, in *GetVertexStatesRequest, opts ...grpc.CallOption) (*GetVertexStatesResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetVertexStatesResponse)
-	err := c.cc.Invoke(ctx, Calls_GetVertexStates_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *callsClient) Deliver(ctx context.Context, in *DeliverRequest, opts ...grpc.CallOption) (*DeliverResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DeliverResponse)
-	err := c.cc.Invoke(ctx, Calls_Deliver_FullMethodName, in, out, cOpts...)
+	out := new(Response)
+	err := c.cc.Invoke(ctx, Calls_Call_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -253,33 +72,14 @@ func (c *callsClient) Deliver(ctx context.Context, in *DeliverRequest, opts ...g
 // All implementations must embed UnimplementedCallsServer
 // for forward compatibility.
 //
-// Calls is what a node asks another for on behalf of a client, and what shards
-// send each other. It is served on the peer port only, and answered by the replicas
-// of that node: a call is never passed on a second time. Names of types are numbers
-// of the schema here. Errors carry an Error as detail.
+// Calls carries forwarded client requests and deliveries between shards. It is served only on the
+// peer port. The receiving node uses its own replicas and never forwards a request again. Types and
+// metrics are identified by their numeric schema IDs.
 type CallsServer interface {
-	Mutate(context.Context, *MutateRequest) (*MutateResponse, error)
-	HasEdges(context.Context, *HasEdgesRequest) (*HasEdgesResponse, error)
-	GetEdge(context.Context, *GetEdgeRequest) (*GetEdgeResponse, error)
-	CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error)
-	ListEdges(context.Context, *ListEdgesRequest) (*ListEdgesResponse, error)
-	// Runs of many lists, and look-ups in many lists.
-	ReadLists(context.Context, *ReadListsRequest) (*ReadListsResponse, error)
-	FindPeers(context.Context, *FindPeersRequest) (*FindPeersResponse, error)
-	// The change log of a shard.
-	ChangeRows(context.Context, *ChangeRowsRequest) (*ChangeRowsResponse, error)
-	Increment(context.Context, *IncrementRequest) (*IncrementResponse, error)
-	GetCounters(context.Context, *GetCountersRequest) (*GetCountersResponse, error)
-	SetCounter(context.Context, *SetCounterRequest) (*SetCounterResponse, error)
-	DeleteCounter(context.Context, *DeleteCounterRequest) (*DeleteCounterResponse, error)
-	// EditCounters is called once all nodes know it.
-	EditCounters(context.Context, *EditCountersRequest) (*EditCountersResponse, error)
-	// An operation on a vertex, and what is at work in a shard.
-	ChangeVertex(context.Context, *ChangeVertexRequest) (*VertexJob, error)
-	GetShardJobs(context.Context, *GetShardJobsRequest) (*GetShardJobsResponse, error)
-	GetVertexStates(context.Context, *GetVertexStatesRequest) (*GetVertexStatesResponse, error)
-	// A delivery of one shard to another: a command of the state machine.
-	Deliver(context.Context, *DeliverRequest) (*DeliverResponse, error)
+	// Carries many small requests per message. Responses arrive in any order.
+	Batch(grpc.BidiStreamingServer[BatchRequest, BatchResponse]) error
+	// Carries one request whose size would delay the others in a batch.
+	Call(context.Context, *Request) (*Response, error)
 	mustEmbedUnimplementedCallsServer()
 }
 
@@ -290,56 +90,11 @@ type CallsServer interface {
 // pointer dereference when methods are called.
 type UnimplementedCallsServer struct{}
 
-func (UnimplementedCallsServer) Mutate(context.Context, *MutateRequest) (*MutateResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Mutate not implemented")
+func (UnimplementedCallsServer) Batch(grpc.BidiStreamingServer[BatchRequest, BatchResponse]) error {
+	return status.Error(codes.Unimplemented, "method Batch not implemented")
 }
-func (UnimplementedCallsServer) HasEdges(context.Context, *HasEdgesRequest) (*HasEdgesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method HasEdges not implemented")
-}
-func (UnimplementedCallsServer) GetEdge(context.Context, *GetEdgeRequest) (*GetEdgeResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetEdge not implemented")
-}
-func (UnimplementedCallsServer) CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method CountEdges not implemented")
-}
-func (UnimplementedCallsServer) ListEdges(context.Context, *ListEdgesRequest) (*ListEdgesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ListEdges not implemented")
-}
-func (UnimplementedCallsServer) ReadLists(context.Context, *ReadListsRequest) (*ReadListsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ReadLists not implemented")
-}
-func (UnimplementedCallsServer) FindPeers(context.Context, *FindPeersRequest) (*FindPeersResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method FindPeers not implemented")
-}
-func (UnimplementedCallsServer) ChangeRows(context.Context, *ChangeRowsRequest) (*ChangeRowsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ChangeRows not implemented")
-}
-func (UnimplementedCallsServer) Increment(context.Context, *IncrementRequest) (*IncrementResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Increment not implemented")
-}
-func (UnimplementedCallsServer) GetCounters(context.Context, *GetCountersRequest) (*GetCountersResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetCounters not implemented")
-}
-func (UnimplementedCallsServer) SetCounter(context.Context, *SetCounterRequest) (*SetCounterResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method SetCounter not implemented")
-}
-func (UnimplementedCallsServer) DeleteCounter(context.Context, *DeleteCounterRequest) (*DeleteCounterResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method DeleteCounter not implemented")
-}
-func (UnimplementedCallsServer) EditCounters(context.Context, *EditCountersRequest) (*EditCountersResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method EditCounters not implemented")
-}
-func (UnimplementedCallsServer) ChangeVertex(context.Context, *ChangeVertexRequest) (*VertexJob, error) {
-	return nil, status.Error(codes.Unimplemented, "method ChangeVertex not implemented")
-}
-func (UnimplementedCallsServer) GetShardJobs(context.Context, *GetShardJobsRequest) (*GetShardJobsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetShardJobs not implemented")
-}
-func (UnimplementedCallsServer) GetVertexStates(context.Context, *GetVertexStatesRequest) (*GetVertexStatesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetVertexStates not implemented")
-}
-func (UnimplementedCallsServer) Deliver(context.Context, *DeliverRequest) (*DeliverResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Deliver not implemented")
+func (UnimplementedCallsServer) Call(context.Context, *Request) (*Response, error) {
+	return nil, status.Error(codes.Unimplemented, "method Call not implemented")
 }
 func (UnimplementedCallsServer) mustEmbedUnimplementedCallsServer() {}
 func (UnimplementedCallsServer) testEmbeddedByValue()               {}
@@ -362,308 +117,27 @@ func RegisterCallsServer(s grpc.ServiceRegistrar, srv CallsServer) {
 	s.RegisterService(&Calls_ServiceDesc, srv)
 }
 
-func _Calls_Mutate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(MutateRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).Mutate(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_Mutate_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).Mutate(ctx, req.(*MutateRequest))
-	}
-	return interceptor(ctx, in, info, handler)
+func _Calls_Batch_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(CallsServer).Batch(&grpc.GenericServerStream[BatchRequest, BatchResponse]{ServerStream: stream})
 }
 
-func _Calls_HasEdges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(HasEdgesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).HasEdges(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_HasEdges_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).HasEdges(ctx, req.(*HasEdgesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Calls_BatchServer = grpc.BidiStreamingServer[BatchRequest, BatchResponse]
 
-func _Calls_GetEdge_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetEdgeRequest)
+func _Calls_Call_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(Request)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(CallsServer).GetEdge(ctx, in)
+		return srv.(CallsServer).Call(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Calls_GetEdge_FullMethodName,
+		FullMethod: Calls_Call_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).GetEdge(ctx, req.(*GetEdgeRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_CountEdges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(CountEdgesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).CountEdges(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_CountEdges_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).CountEdges(ctx, req.(*CountEdgesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_ListEdges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ListEdgesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).ListEdges(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_ListEdges_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).ListEdges(ctx, req.(*ListEdgesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_ReadLists_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReadListsRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).ReadLists(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_ReadLists_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).ReadLists(ctx, req.(*ReadListsRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_FindPeers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FindPeersRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).FindPeers(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_FindPeers_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).FindPeers(ctx, req.(*FindPeersRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_ChangeRows_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ChangeRowsRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).ChangeRows(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_ChangeRows_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).ChangeRows(ctx, req.(*ChangeRowsRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_Increment_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(IncrementRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).Increment(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_Increment_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).Increment(ctx, req.(*IncrementRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_GetCounters_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetCountersRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).GetCounters(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_GetCounters_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).GetCounters(ctx, req.(*GetCountersRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_SetCounter_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(SetCounterRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).SetCounter(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_SetCounter_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).SetCounter(ctx, req.(*SetCounterRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_DeleteCounter_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DeleteCounterRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).DeleteCounter(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_DeleteCounter_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).DeleteCounter(ctx, req.(*DeleteCounterRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_EditCounters_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(EditCountersRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).EditCounters(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_EditCounters_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).EditCounters(ctx, req.(*EditCountersRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_ChangeVertex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ChangeVertexRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).ChangeVertex(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_ChangeVertex_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).ChangeVertex(ctx, req.(*ChangeVertexRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_GetShardJobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetShardJobsRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).GetShardJobs(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_GetShardJobs_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).GetShardJobs(ctx, req.(*GetShardJobsRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_GetVertexStates_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(GetVertexStatesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).GetVertexStates(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_GetVertexStates_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).GetVertexStates(ctx, req.(*GetVertexStatesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Calls_Deliver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DeliverRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(CallsServer).Deliver(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Calls_Deliver_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(CallsServer).Deliver(ctx, req.(*DeliverRequest))
+		return srv.(CallsServer).Call(ctx, req.(*Request))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -676,74 +150,17 @@ var Calls_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*CallsServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "Mutate",
-			Handler:    _Calls_Mutate_Handler,
-		},
-		{
-			MethodName: "HasEdges",
-			Handler:    _Calls_HasEdges_Handler,
-		},
-		{
-			MethodName: "GetEdge",
-			Handler:    _Calls_GetEdge_Handler,
-		},
-		{
-			MethodName: "CountEdges",
-			Handler:    _Calls_CountEdges_Handler,
-		},
-		{
-			MethodName: "ListEdges",
-			Handler:    _Calls_ListEdges_Handler,
-		},
-		{
-			MethodName: "ReadLists",
-			Handler:    _Calls_ReadLists_Handler,
-		},
-		{
-			MethodName: "FindPeers",
-			Handler:    _Calls_FindPeers_Handler,
-		},
-		{
-			MethodName: "ChangeRows",
-			Handler:    _Calls_ChangeRows_Handler,
-		},
-		{
-			MethodName: "Increment",
-			Handler:    _Calls_Increment_Handler,
-		},
-		{
-			MethodName: "GetCounters",
-			Handler:    _Calls_GetCounters_Handler,
-		},
-		{
-			MethodName: "SetCounter",
-			Handler:    _Calls_SetCounter_Handler,
-		},
-		{
-			MethodName: "DeleteCounter",
-			Handler:    _Calls_DeleteCounter_Handler,
-		},
-		{
-			MethodName: "EditCounters",
-			Handler:    _Calls_EditCounters_Handler,
-		},
-		{
-			MethodName: "ChangeVertex",
-			Handler:    _Calls_ChangeVertex_Handler,
-		},
-		{
-			MethodName: "GetShardJobs",
-			Handler:    _Calls_GetShardJobs_Handler,
-		},
-		{
-			MethodName: "GetVertexStates",
-			Handler:    _Calls_GetVertexStates_Handler,
-		},
-		{
-			MethodName: "Deliver",
-			Handler:    _Calls_Deliver_Handler,
+			MethodName: "Call",
+			Handler:    _Calls_Call_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Batch",
+			Handler:       _Calls_Batch_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
 	Metadata: "peer/v1/calls.proto",
 }

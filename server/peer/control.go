@@ -1,0 +1,131 @@
+package peer
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// maxChangeWait limits a long poll of the change log.
+const maxChangeWait = 10 * time.Second
+
+// serveControl executes a request of class CONTROL.
+func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.Response, error) {
+	switch body := req.GetBody().(type) {
+	case *peerv1.Request_ChangeRows:
+		r := body.ChangeRows
+		wait := durationFromMicros(r.GetWait(), maxChangeWait)
+		rows, err := local.ChangeRows(ctx, graph.ChangesRequest{Shard: r.GetShard(), After: r.GetAfter(), Wait: wait})
+		out := &peerv1.ChangeRowsResponse{
+			Timeline: rows.Timeline, Owners: mapSlice(rows.Owners, descriptorToProto),
+			Floor: rows.Floor, Through: rows.Through, Rows: rows.Rows,
+		}
+		if rows.Origin != nil {
+			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: rows.Origin.Base}
+		}
+		return &peerv1.Response{ChangeRows: out}, err
+	case *peerv1.Request_LastChanges:
+		r := body.LastChanges
+		positions := make([]uint64, len(r.GetSlots()))
+		timeline, err := local.LastChanges(ctx, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
+		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{Timeline: timeline, Positions: positions}}, err
+	case *peerv1.Request_GetVertexStates:
+		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
+		if len(types) != len(ids) {
+			return nil, fmt.Errorf("malformed request: %d vertex types for %d IDs", len(types), len(ids))
+		}
+		vs, states := make([]graph.Vertex, len(ids)), make([]graph.VertexState, len(ids))
+		for i := range vs {
+			vs[i] = graph.Vertex{Type: graph.VertexType(types[i]), ID: ids[i]}
+		}
+		allActive, err := local.VertexStates(ctx, vs, states)
+		encoded := mapSlice(states, func(s graph.VertexState) byte { return byte(s) })
+		return &peerv1.Response{VertexStates: &peerv1.GetVertexStatesResponse{States: encoded, AllActiveShards: allActive}}, err
+	case *peerv1.Request_GetShardJobs:
+		jobs, err := local.ShardJobs(ctx, body.GetShardJobs.GetShard())
+		return &peerv1.Response{ShardJobs: &peerv1.GetShardJobsResponse{
+			Vertices: mapSlice(jobs.Vertices, vertexJobToProto),
+			Backfills: mapSlice(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
+				return &peerv1.Backfill{VertexType: uint32(b.Vertex), Metric: uint32(b.Metric), Done: b.Done}
+			}),
+		}}, err
+	}
+	return nil, errUnsupportedRequest
+}
+
+func (c *Client) control(ctx context.Context, req *peerv1.Request) (*peerv1.Response, error) {
+	req.Class = peerv1.Request_CONTROL
+	return c.call(ctx, false, req)
+}
+
+// ChangeRows implements router.Service.
+func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.ChangeRows, error) {
+	req := &peerv1.ChangeRowsRequest{
+		Shard: q.Shard, After: q.After, Wait: uint64(q.Wait.Microseconds()),
+	}
+	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_ChangeRows{ChangeRows: req}})
+	if err != nil {
+		return graph.ChangeRows{}, err
+	}
+	rows := res.GetChangeRows()
+	out := graph.ChangeRows{
+		Timeline: rows.GetTimeline(), Owners: mapSlice(rows.GetOwners(), descriptorFromProto),
+		Floor: rows.GetFloor(), Through: rows.GetThrough(), Rows: rows.GetRows(),
+	}
+	if b := rows.GetOrigin(); b != nil {
+		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: b.GetBase()}
+	}
+	return out, nil
+}
+
+// LastChanges implements router.Service.
+func (c *Client) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (timeline uint64, err error) {
+	req := &peerv1.LastChangesRequest{Shard: shard, Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) })}
+	res, err := c.callUnbatched(ctx, false,
+		&peerv1.Request{Class: peerv1.Request_CONTROL, Body: &peerv1.Request_LastChanges{LastChanges: req}})
+	if err != nil {
+		return 0, err
+	}
+	last := res.GetLastChanges()
+	copy(at, last.GetPositions())
+	return last.GetTimeline(), c.checkLen(len(last.GetPositions()), len(slots))
+}
+
+// VertexStates implements router.Service.
+func (c *Client) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (allActive []uint32, err error) {
+	req := &peerv1.GetVertexStatesRequest{}
+	for _, v := range vs {
+		req.VertexTypes, req.VertexIds = append(req.VertexTypes, uint32(v.Type)), append(req.VertexIds, v.ID)
+	}
+	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_GetVertexStates{GetVertexStates: req}})
+	if err != nil {
+		return nil, err
+	}
+	result := res.GetVertexStates()
+	if err := c.checkLen(len(result.GetStates()), len(vs)); err != nil {
+		return nil, err
+	}
+	for i, s := range result.GetStates() {
+		states[i] = graph.VertexState(s)
+	}
+	return result.GetAllActiveShards(), nil
+}
+
+// ShardJobs implements router.Service.
+func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
+	req := &peerv1.GetShardJobsRequest{Shard: shard}
+	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_GetShardJobs{GetShardJobs: req}})
+	if err != nil {
+		return graph.ShardJobs{Shard: shard}, err
+	}
+	jobs := res.GetShardJobs()
+	return graph.ShardJobs{
+		Shard: shard, Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
+		Backfills: mapSlice(jobs.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
+			return graph.Backfill{Vertex: graph.VertexType(b.GetVertexType()), Metric: graph.Metric(b.GetMetric()), Done: b.GetDone()}
+		}),
+	}, nil
+}

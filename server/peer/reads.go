@@ -1,0 +1,195 @@
+package peer
+
+import (
+	"context"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// serveRead executes a request of class READ. To add a read, add it to Request in calls.proto, and add
+// a case here and a Client method below.
+func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.Response, error) {
+	ro := readOptionsFromProto(req.GetOptions())
+	switch body := req.GetBody().(type) {
+	case *peerv1.Request_HasEdges:
+		r := body.HasEdges
+		exists := make([]bool, len(r.GetDsts()))
+		token, err := local.HasEdges(ctx, ro, graph.EdgeType(r.GetType()), r.GetSrcs(), r.GetDsts(), exists)
+		return &peerv1.Response{Token: token, Exists: exists}, err
+	case *peerv1.Request_GetEdge:
+		r := body.GetEdge
+		edge, token, err := local.GetEdge(ctx, ro, graph.EdgeType(r.GetType()), r.GetSrc(), r.GetDst())
+		return &peerv1.Response{Token: token, Edge: edgeToProto(edge)}, err
+	case *peerv1.Request_CountEdges:
+		r := body.CountEdges
+		counts := make([]uint64, len(r.GetLists()))
+		token, err := local.CountEdges(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), windowFromProto(r.GetWindow()), counts)
+		return &peerv1.Response{Token: token, Counts: counts}, err
+	case *peerv1.Request_ListEdges:
+		r := body.ListEdges
+		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
+			List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), PageSize: int(r.GetPageSize()),
+			PageToken: r.GetPageToken(), Skip: r.GetSkip(), Window: windowFromProto(r.GetWindow()),
+		})
+		edges := mapSlice(page.Edges, edgeToProto)
+		return &peerv1.Response{Token: page.Token, Page: &peerv1.EdgePage{Edges: edges, NextPageToken: page.Next}}, err
+	case *peerv1.Request_GetCounters:
+		values, token, err := local.GetCounters(ctx, ro, mapSlice(body.GetCounters.GetCounters(), counterRefFromProto))
+		return &peerv1.Response{Token: token, Values: mapSlice(values, counterValueToProto)}, err
+	case *peerv1.Request_ReadLists:
+		runs := make([]graph.ListRun, len(body.ReadLists.GetReads()))
+		token, err := local.ReadLists(ctx, ro, mapSlice(body.ReadLists.GetReads(), listReadFromProto), runs)
+		return &peerv1.Response{Token: token, Runs: mapSlice(runs, listRunToProto)}, err
+	case *peerv1.Request_FindPeers:
+		r := body.FindPeers
+		found := make([]graph.FoundPeers, len(r.GetLists()))
+		token, err := local.FindPeers(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), r.GetPeers(), found)
+		return &peerv1.Response{Token: token, Found: mapSlice(found, foundPeersToProto)}, err
+	case *peerv1.Request_ReadFills:
+		fills := make([]graph.Fill, len(body.ReadFills.GetFills()))
+		err := local.ReadFills(ctx, mapSlice(body.ReadFills.GetFills(), fillRequestFromProto), fills)
+		return &peerv1.Response{Fills: mapSlice(fills, fillToProto)}, err
+	}
+	return nil, errUnsupportedRequest
+}
+
+func (c *Client) read(ctx context.Context, ro graph.ReadOptions, req *peerv1.Request) (*peerv1.Response, error) {
+	req.Class, req.Options = peerv1.Request_READ, readOptionsToProto(ro)
+	return c.call(ctx, false, req)
+}
+
+// HasEdges implements router.Service.
+func (c *Client) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
+	req := &peerv1.HasEdgesRequest{
+		Type: uint32(t), Srcs: srcs, Dsts: dsts,
+	}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_HasEdges{HasEdges: req}})
+	if err != nil {
+		return "", err
+	}
+	copy(exists, res.GetExists())
+	return res.GetToken(), c.checkLen(len(res.GetExists()), len(dsts))
+}
+
+// GetEdge implements router.Service.
+func (c *Client) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
+	req := &peerv1.GetEdgeRequest{
+		Type: uint32(t), Src: src, Dst: dst,
+	}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_GetEdge{GetEdge: req}})
+	if err != nil {
+		return edgelist.Edge{}, "", err
+	}
+	return edgeFromProto(res.GetEdge()), res.GetToken(), nil
+}
+
+// CountEdges implements router.Service.
+func (c *Client) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
+	req := &peerv1.CountEdgesRequest{
+		Lists: mapSlice(lists, listKeyToProto), Window: windowToProto(w),
+	}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_CountEdges{CountEdges: req}})
+	if err != nil {
+		return "", err
+	}
+	copy(counts, res.GetCounts())
+	return res.GetToken(), c.checkLen(len(res.GetCounts()), len(lists))
+}
+
+// ListEdges implements router.Service.
+func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
+	req := &peerv1.ListEdgesRequest{
+		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
+		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window),
+	}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
+	if err != nil {
+		return graph.ListPage{}, err
+	}
+	return graph.ListPage{Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(), Token: res.GetToken()}, nil
+}
+
+// GetCounters implements router.Service.
+func (c *Client) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
+	req := &peerv1.GetCountersRequest{
+		Counters: mapSlice(refs, counterRefToProto),
+	}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_GetCounters{GetCounters: req}})
+	if err != nil {
+		return nil, "", err
+	}
+	if err := c.checkLen(len(res.GetValues()), len(refs)); err != nil {
+		return nil, "", err
+	}
+	out := make([]graph.CounterValue, len(refs))
+	for i, v := range res.GetValues() {
+		out[i] = graph.CounterValue{Counter: refs[i], Value: v.GetValue(), Exists: v.GetExists(), ExpireAt: v.GetExpireAt()}
+	}
+	return out, res.GetToken(), nil
+}
+
+// ReadLists implements router.Service.
+func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+	req := &peerv1.ReadListsRequest{Reads: mapSlice(reads, listReadToProto)}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ReadLists{ReadLists: req}})
+	if err != nil {
+		return "", err
+	}
+	if err := c.checkLen(len(res.GetRuns()), len(reads)); err != nil {
+		return "", err
+	}
+	for i, r := range res.GetRuns() {
+		if err := c.checkLen(len(r.GetTimes()), len(r.GetPeers())); err != nil {
+			return "", err
+		}
+		runs[i] = graph.ListRun{Peers: r.GetPeers(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone()}
+	}
+	return res.GetToken(), nil
+}
+
+// FindPeers implements router.Service.
+func (c *Client) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+	req := &peerv1.FindPeersRequest{
+		Lists: mapSlice(lists, listKeyToProto), Peers: peers,
+	}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_FindPeers{FindPeers: req}})
+	if err != nil {
+		return "", err
+	}
+	if err := c.checkLen(len(res.GetFound()), len(lists)); err != nil {
+		return "", err
+	}
+	for i, f := range res.GetFound() {
+		at := deltaDecode(f.GetAt())
+		if err := c.checkLen(len(f.GetTimes()), len(at)); err != nil {
+			return "", err
+		}
+		for _, k := range at {
+			if int(k) >= len(peers) {
+				return "", c.checkLen(int(k)+1, len(peers))
+			}
+		}
+		found[i] = graph.FoundPeers{Indexes: at, Times: deltaDecode(f.GetTimes())}
+	}
+	return res.GetToken(), nil
+}
+
+// ReadFills implements router.Service. It is not batched, because its responses can be large.
+func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
+	req := &peerv1.ReadFillsRequest{Fills: mapSlice(requests, fillRequestToProto)}
+	res, err := c.callUnbatched(ctx, false, &peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ReadFills{ReadFills: req}})
+	if err != nil {
+		return err
+	}
+	if err := c.checkLen(len(res.GetFills()), len(requests)); err != nil {
+		return err
+	}
+	for i, e := range res.GetFills() {
+		if fills[i], err = c.fillFromProto(&requests[i], e); err != nil {
+			return err
+		}
+	}
+	return nil
+}

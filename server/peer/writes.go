@@ -1,0 +1,133 @@
+package peer
+
+import (
+	"context"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/counter"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// serveWrite executes a request of class WRITE.
+func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.Response, error) {
+	switch body := req.GetBody().(type) {
+	case *peerv1.Request_Mutate:
+		r := body.Mutate
+		results, token, err := local.Mutate(ctx, mapSlice(r.GetMutations(), mutationFromProto), graph.Wait(r.GetWait()))
+		return &peerv1.Response{Token: token, Mutations: mapSlice(results, mutationResultToProto)}, err
+	case *peerv1.Request_Increment:
+		r := body.Increment
+		ordinals := mapSlice(r.GetIncrements(), (*peerv1.Increment).GetOrdinal)
+		results, token, err := local.IncrPart(ctx, mapSlice(r.GetIncrements(), incrementFromProto), ordinals, r.GetRequestId())
+		return &peerv1.Response{Token: token, Increments: mapSlice(results, incrResultToProto)}, err
+	case *peerv1.Request_EditCounters:
+		results, err := local.EditCounters(ctx, mapSlice(body.EditCounters.GetEdits(), counterEditFromProto))
+		return &peerv1.Response{Edits: mapSlice(results, editResultToProto)}, err
+	case *peerv1.Request_SetCounter:
+		r := body.SetCounter
+		token, err := local.SetCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetValue(), r.GetExpireAt())
+		return &peerv1.Response{Token: token}, err
+	case *peerv1.Request_DeleteCounter:
+		existed, token, err := local.DeleteCounter(ctx, counterRefFromProto(body.DeleteCounter.GetCounter()))
+		return &peerv1.Response{Token: token, Existed: existed}, err
+	case *peerv1.Request_Deliver:
+		ack, err := local.Deliver(ctx, body.Deliver.GetTo(), body.Deliver.GetDelivery())
+		return &peerv1.Response{Ack: ack}, err
+	case *peerv1.Request_ChangeVertex:
+		r := body.ChangeVertex
+		v := graph.Vertex{Type: graph.VertexType(r.GetVertexType()), ID: r.GetVertexId()}
+		job, err := local.VertexJob(ctx, graph.VertexOp(r.GetOp()), v)
+		return &peerv1.Response{Job: vertexJobToProto(job)}, err
+	}
+	return nil, errUnsupportedRequest
+}
+
+func (c *Client) write(ctx context.Context, req *peerv1.Request) (*peerv1.Response, error) {
+	req.Class = peerv1.Request_WRITE
+	return c.call(ctx, true, req)
+}
+
+// Mutate implements router.Service.
+func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+	req := &peerv1.MutateRequest{Mutations: mapSlice(ms, mutationToProto), Wait: uint32(wait)}
+	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Mutate{Mutate: req}})
+	if err != nil {
+		return nil, "", err
+	}
+	if err := c.checkLen(len(res.GetMutations()), len(ms)); err != nil {
+		return nil, "", err
+	}
+	return mapSlice(res.GetMutations(), func(r *peerv1.MutationResult) graph.MutationResult {
+		return graph.MutationResult{Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Err: decodeError(c.node, r.GetError())}
+	}), res.GetToken(), nil
+}
+
+// IncrPart implements router.Service.
+func (c *Client) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, string, error) {
+	req := &peerv1.IncrementRequest{RequestId: requestID}
+	for i := range ins {
+		req.Increments = append(req.Increments, incrementToProto(ins[i], ordinals[i]))
+	}
+	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Increment{Increment: req}})
+	if err != nil {
+		return nil, "", err
+	}
+	if err := c.checkLen(len(res.GetIncrements()), len(ins)); err != nil {
+		return nil, "", err
+	}
+	return mapSlice(res.GetIncrements(), func(r *peerv1.IncrementResult) graph.IncrResult {
+		return graph.IncrResult{Value: r.GetValue(), Changed: r.GetChanged(), Err: decodeError(c.node, r.GetError())}
+	}), res.GetToken(), nil
+}
+
+// EditCounters implements router.Service.
+func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	req := &peerv1.EditCountersRequest{Edits: mapSlice(es, counterEditToProto)}
+	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_EditCounters{EditCounters: req}})
+	if err != nil {
+		return nil, err
+	}
+	if err := c.checkLen(len(res.GetEdits()), len(es)); err != nil {
+		return nil, err
+	}
+	return mapSlice(res.GetEdits(), func(r *peerv1.EditResult) graph.EditResult {
+		return graph.EditResult{
+			EditResult: counter.EditResult{
+				Before: counterValueFromProto(r.GetBefore()), Value: r.GetValue(),
+				Outcome: counter.Outcome(r.GetOutcome()), Changed: r.GetChanged(),
+			},
+			Pos: r.GetPosition(), Timeline: r.GetTimeline(), Err: decodeError(c.node, r.GetError()),
+		}
+	}), nil
+}
+
+// SetCounter implements router.Service.
+func (c *Client) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64) (string, error) {
+	req := &peerv1.SetCounterRequest{
+		Counter: counterRefToProto(ref), Value: value, ExpireAt: expireAt,
+	}
+	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_SetCounter{SetCounter: req}})
+	return res.GetToken(), err
+}
+
+// DeleteCounter implements router.Service.
+func (c *Client) DeleteCounter(ctx context.Context, ref graph.CounterRef) (bool, string, error) {
+	req := &peerv1.DeleteCounterRequest{Counter: counterRefToProto(ref)}
+	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_DeleteCounter{DeleteCounter: req}})
+	return res.GetExisted(), res.GetToken(), err
+}
+
+// Deliver applies an outbox delivery to a shard that the node leads.
+func (c *Client) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
+	req := &peerv1.DeliverRequest{To: to, Delivery: delivery}
+	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Deliver{Deliver: req}})
+	return res.GetAck(), err
+}
+
+// VertexJob implements router.Service.
+func (c *Client) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error) {
+	req := &peerv1.ChangeVertexRequest{Op: uint32(op), VertexType: uint32(v.Type), VertexId: v.ID}
+	res, err := c.call(ctx, op != graph.VertexGet,
+		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: req}})
+	return vertexJobFromProto(res.GetJob()), err
+}
