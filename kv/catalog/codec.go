@@ -17,9 +17,9 @@ const maxGen = kv.NumSlots
 // encoder writes a document. Node ids are written in full where they come first and
 // by their number after that: a map of many shards names each node often.
 type encoder struct {
-	b   []byte
-	ids map[string]uint64 // number of each id, from 1
-	bad bool              // a replica id cannot be one
+	b       []byte
+	ids     map[string]uint64 // number of each id, from 1
+	invalid bool              // a replica id cannot be one
 }
 
 func newEncoder(head ...byte) *encoder {
@@ -31,7 +31,7 @@ func (e *encoder) uvarint(v uint64)  { e.b = binary.AppendUvarint(e.b, v) }
 func (e *encoder) uint64(v uint64)   { e.b = binary.BigEndian.AppendUint64(e.b, v) }
 func (e *encoder) bytes(v []byte)    { e.b = wire.AppendBytes(e.b, v) }
 func (e *encoder) string(v string)   { e.b = wire.AppendBytes(e.b, v) }
-func (e *encoder) replica(r Replica) { e.id(r.Node); e.number(r.Node, r.ID) }
+func (e *encoder) replica(r Replica) { e.nodeID(r.Node); e.replicaID(r.Node, r.ID) }
 func (e *encoder) replicas(rs []Replica) {
 	e.uvarint(uint64(len(rs)))
 	for _, r := range rs {
@@ -39,7 +39,7 @@ func (e *encoder) replicas(rs []Replica) {
 	}
 }
 
-func (e *encoder) id(v string) {
+func (e *encoder) nodeID(v string) {
 	if n, ok := e.ids[v]; ok {
 		e.uvarint(n)
 		return
@@ -49,20 +49,20 @@ func (e *encoder) id(v string) {
 	e.string(v)
 }
 
-func (e *encoder) optional(id string) {
+func (e *encoder) optionalNodeID(id string) {
 	if id == "" {
 		e.byte(0)
 		return
 	}
 	e.byte(1)
-	e.id(id)
+	e.nodeID(id)
 }
 
-// number writes the replica id of a copy on node.
-func (e *encoder) number(node, id string) {
+// replicaID writes the replica id of a copy on node.
+func (e *encoder) replicaID(node, id string) {
 	n, ok := replicaNumber(node, id)
 	if !ok {
-		e.bad = e.bad || id != ""
+		e.invalid = e.invalid || id != ""
 		e.byte(0)
 		return
 	}
@@ -71,7 +71,7 @@ func (e *encoder) number(node, id string) {
 }
 
 func (e *encoder) node(n *Node) {
-	e.id(n.ID)
+	e.nodeID(n.ID)
 	e.uvarint(n.Changed)
 	e.uint64(n.Incarnation)
 	e.roles(n.Gateway, n.Storage)
@@ -99,27 +99,27 @@ func (e *encoder) shard(s *Shard) {
 	e.uvarint(uint64(s.First))
 	e.uvarint(uint64(s.Last))
 	e.replicas(s.Replicas)
-	var has byte
+	var flags byte
 	if s.Moving != nil {
-		has |= shardMoves
+		flags |= flagMove
 	}
 	if s.Splitting != nil {
-		has |= shardSplits
+		flags |= flagSplit
 	}
 	if s.Gen > 0 {
-		has |= shardGen
+		flags |= flagGen
 	}
 	if s.Moving != nil && s.Moving.Next != "" {
-		has |= shardMoveNext
+		flags |= flagMoveNext
 	}
-	e.byte(has)
+	e.byte(flags)
 	if s.Moving != nil {
-		e.optional(s.Moving.From)
-		e.optional(s.Moving.To)
-		e.number(s.Moving.To, s.Moving.ID)
+		e.optionalNodeID(s.Moving.From)
+		e.optionalNodeID(s.Moving.To)
+		e.replicaID(s.Moving.To, s.Moving.ID)
 	}
-	if has&shardMoveNext != 0 {
-		e.id(s.Moving.Next)
+	if flags&flagMoveNext != 0 {
+		e.nodeID(s.Moving.Next)
 	}
 	if s.Splitting != nil {
 		e.uvarint(uint64(s.Splitting.At))
@@ -132,10 +132,10 @@ func (e *encoder) shard(s *Shard) {
 
 // These flags mark the optional parts of an encoded shard. Splits and generations need SplitLevel.
 const (
-	shardMoves    = 1
-	shardSplits   = 2
-	shardGen      = 4
-	shardMoveNext = 8
+	flagMove     = 1
+	flagSplit    = 2
+	flagGen      = 4
+	flagMoveNext = 8
 )
 
 // decoder accepts only the canonical encoding of a message. After the first error it returns zero
@@ -216,7 +216,7 @@ func (d *decoder) bytes(limit uint64) []byte {
 
 func (d *decoder) string(limit uint64) string { return string(d.take(d.uvarint(limit))) }
 
-func (d *decoder) id() string {
+func (d *decoder) nodeID() string {
 	n := d.uvarint(uint64(len(d.ids)))
 	if n > 0 {
 		return d.ids[n-1]
@@ -230,14 +230,14 @@ func (d *decoder) id() string {
 	return id
 }
 
-func (d *decoder) optional() string {
+func (d *decoder) optionalNodeID() string {
 	if d.byte(1) == 0 {
 		return ""
 	}
-	return d.id()
+	return d.nodeID()
 }
 
-func (d *decoder) number(node string) string {
+func (d *decoder) replicaID(node string) string {
 	if d.byte(1) == 0 {
 		return ""
 	}
@@ -255,14 +255,14 @@ func (d *decoder) replicas() []Replica {
 	}
 	rs := make([]Replica, n)
 	for i := range rs {
-		rs[i].Node = d.id()
-		rs[i].ID = d.number(rs[i].Node)
+		rs[i].Node = d.nodeID()
+		rs[i].ID = d.replicaID(rs[i].Node)
 	}
 	return rs
 }
 
 func (d *decoder) node() Node {
-	n := Node{ID: d.id(), Changed: d.uvarint(maxVersion), Incarnation: d.uint64()}
+	n := Node{ID: d.nodeID(), Changed: d.uvarint(maxVersion), Incarnation: d.uint64()}
 	n.Gateway, n.Storage = d.roles()
 	n.State = NodeState(d.byte(byte(Leaving)))
 	n.Level = d.level()
@@ -279,21 +279,21 @@ func (d *decoder) shard() Shard {
 	s := Shard{ID: d.shardID(), Changed: d.uvarint(maxVersion)}
 	s.First, s.Last = uint16(d.uvarint(kv.NumSlots-1)), uint16(d.uvarint(kv.NumSlots-1))
 	s.Replicas = d.replicas()
-	has := d.byte(shardMoves | shardSplits | shardGen | shardMoveNext)
-	if has&shardMoves != 0 {
-		v := Move{From: d.optional(), To: d.optional()}
-		v.ID = d.number(v.To)
-		if has&shardMoveNext != 0 {
-			v.Next = d.id()
+	flags := d.byte(flagMove | flagSplit | flagGen | flagMoveNext)
+	if flags&flagMove != 0 {
+		v := Move{From: d.optionalNodeID(), To: d.optionalNodeID()}
+		v.ID = d.replicaID(v.To)
+		if flags&flagMoveNext != 0 {
+			v.Next = d.nodeID()
 		}
 		s.Moving = &v
 	} else {
-		d.require(has&shardMoveNext == 0, "second move target without a move")
+		d.require(flags&flagMoveNext == 0, "second move target without a move")
 	}
-	if has&shardSplits != 0 {
+	if flags&flagSplit != 0 {
 		s.Splitting = &Split{At: uint16(d.uvarint(kv.NumSlots - 1)), New: uint32(d.uvarint(kv.NumSlots - 1))}
 	}
-	if has&shardGen != 0 {
+	if flags&flagGen != 0 {
 		s.Gen = uint32(d.uvarint(maxGen))
 		d.require(s.Gen != 0, "generation 0 must be omitted")
 	}

@@ -18,7 +18,7 @@ var writeGolden = flag.Bool("write-golden", false, "write missing golden files; 
 
 // The bytes of format 2. If this test fails, nodes cannot read what others or they
 // themselves wrote before: raise the format instead of changing the golden file.
-func TestTheFormatIsFrozen(t *testing.T) {
+func TestGoldenFormat(t *testing.T) {
 	for name, got := range map[string][]byte{
 		"map.v2": sample().Encode(), "delta.v2": sample().Since(850).Encode(), "commands.v2": goldenCommands(t), "rows.v2": goldenRows(t),
 	} {
@@ -44,7 +44,7 @@ func mustBeGolden(t *testing.T, name string, got []byte) {
 
 // The part of the API keys came later: it is there where there are keys, and what has none
 // is as it was.
-func TestTheFormatOfKeysIsFrozen(t *testing.T) {
+func TestGoldenKeysFormat(t *testing.T) {
 	m := withKeys()
 	var all []byte
 	for _, b := range [][]byte{m.Encode(), m.Since(850).Encode(), mustCommand(t, 5, SetKeys{Text: m.Keys})} {
@@ -80,7 +80,7 @@ func TestOtherFormatVersionsAreRejected(t *testing.T) {
 // goldenEdits has one of each kind.
 func goldenEdits() []Edit {
 	return []Edit{
-		Initialize{Map: firstOf(sample())},
+		Initialize{Map: initialMapOf(sample())},
 		RegisterNode{ID: "a", Incarnation: 1, PeerAddr: "p:1", GRPCAddr: "g:2", Gateway: true, Storage: true, Zone: "z", Level: 2},
 		SetNodeState{ID: "a", State: Draining},
 		SetReplicas{Shard: 1, Replicas: []Replica{{Node: "a", ID: ReplicaID("a", 5)}, {Node: "b"}}},
@@ -121,15 +121,15 @@ func mustCommand(t testing.TB, expected uint64, e Edit) []byte {
 func goldenRows(t *testing.T) []byte {
 	store := kv.NewMem(nil)
 	defer store.Close()
-	w := newWorking(*sample())
-	w.all()
+	w := newState(*sample())
+	w.markAllDirty()
 	b := store.NewBatch()
 	defer b.Close()
-	if err := errors.Join(w.cut(b), b.Commit(kv.Sync)); err != nil {
+	if err := errors.Join(w.writeDirty(b), b.Commit(kv.Sync)); err != nil {
 		t.Fatal(err)
 	}
 	var all []byte
-	each(t, store, func(key, value []byte) {
+	forEachRow(t, store, func(key, value []byte) {
 		all = append(append(all, byte(len(key))), key...)
 		all = append(append(all, byte(len(value))), value...)
 	})
@@ -141,7 +141,7 @@ func goldenRows(t *testing.T) []byte {
 	return all
 }
 
-func each(t *testing.T, r kv.Reader, f func(key, value []byte)) {
+func forEachRow(t *testing.T, r kv.Reader, f func(key, value []byte)) {
 	t.Helper()
 	it, err := r.NewIter(kv.Span{})
 	if err != nil {
@@ -157,7 +157,7 @@ func each(t *testing.T, r kv.Reader, f func(key, value []byte)) {
 	}
 }
 
-func TestCommandRefusesWhatCannotBeApplied(t *testing.T) {
+func TestEncodeCommandRejectsInvalidEdits(t *testing.T) {
 	for _, e := range []Edit{
 		Initialize{}, Initialize{Map: &Map{Version: 1}},
 		RegisterNode{}, RegisterNode{ID: strings.Repeat("x", 65)}, RegisterNode{ID: "a", Zone: strings.Repeat("x", 65)},
@@ -172,18 +172,18 @@ func TestCommandRefusesWhatCannotBeApplied(t *testing.T) {
 }
 
 // One document has one encoding, so that equal maps have equal bytes.
-func TestOtherEncodingsAreRefused(t *testing.T) {
+func TestNonCanonicalEncodingsAreRejected(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"a number of two bytes that needs one": {formatVersion, byte(kindSetReplication), 0, 0x85, 0x00},
-		"an id in full that was met before":    {formatVersion, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'a'},
-		"an id by a number not given yet":      {formatVersion, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 2},
-		"a flag that is neither 0 nor 1":       {formatVersion, byte(kindBeginMove), 0, 5, 2, 0, 1, 'a', 0},
+		"an id in full that was met before":    {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'a'},
+		"an id by a number not given yet":      {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 2},
+		"a flag that is neither 0 nor 1":       {formatVersion, byte(kindStartMove), 0, 5, 2, 0, 1, 'a', 0},
 	} {
 		if _, e, err := DecodeCommand(b); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%s: %+v, %v", name, e, err)
 		}
 	}
-	good := []byte{formatVersion, byte(kindBeginMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'b'}
+	good := []byte{formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'b'}
 	if _, _, err := DecodeCommand(good); err != nil {
 		t.Error(err)
 	}
@@ -218,7 +218,7 @@ func TestDeltasAddUpToTheMap(t *testing.T) {
 	}
 }
 
-func TestDeltasOfOthersAreRefused(t *testing.T) {
+func TestMismatchedDeltasAreRejected(t *testing.T) {
 	m := sample()
 	other := *m
 	other.ClusterID = "another"
@@ -269,7 +269,7 @@ func fuzzDecoder(f *testing.F, seeds [][]byte, decode func(b []byte) (encoded []
 
 // What a decoder takes has one encoding, and is a sound map.
 func FuzzDecodeMap(f *testing.F) {
-	fuzzDecoder(f, [][]byte{sample().Encode(), withKeys().Encode(), firstOf(sample()).Encode(), (&Map{}).Encode()}, func(b []byte) ([]byte, error) {
+	fuzzDecoder(f, [][]byte{sample().Encode(), withKeys().Encode(), initialMapOf(sample()).Encode(), (&Map{}).Encode()}, func(b []byte) ([]byte, error) {
 		m, err := DecodeMap(b)
 		if err != nil {
 			return nil, err
@@ -302,7 +302,7 @@ func FuzzParseCommand(f *testing.F) {
 		if err != nil {
 			return nil, err
 		}
-		w := newWorking(*sample())
+		w := newState(*sample())
 		_, _ = w.apply(expected, edit)
 		if err := w.m.Validate(); err != nil {
 			return nil, err
@@ -313,7 +313,7 @@ func FuzzParseCommand(f *testing.F) {
 
 // What nodes are sent and keep, at the size of the simulator: 1,000 nodes, 4,096
 // shards of three copies.
-func TestABigMapIsSmall(t *testing.T) {
+func TestEncodedSizeOfLargeCluster(t *testing.T) {
 	nodes := makeNodes(1000, zonesOf(3))
 	for i := range nodes {
 		nodes[i].ID = "00112233-4455-4677-8899-aabbcc" + nodes[i].ID[:1] + "0" + nodes[i].ID[1:]
@@ -326,10 +326,10 @@ func TestABigMapIsSmall(t *testing.T) {
 			r.ID = ReplicaID(r.Node, uint64(i))
 		}
 	}
-	whole := s.w.published()
+	whole := s.w.snapshot()
 	step := MakePlan(whole, ClusterStatus{Dead: set(nodes[0].ID)}).Steps[0]
-	s.begin(step)
-	m := s.w.published()
+	s.startMove(step)
+	m := s.w.snapshot()
 	b := whole.Encode()
 	one := m.Since(whole.Version).Encode()
 	t.Logf("map: %d bytes; delta of a move begun and named: %d bytes", len(b), len(one))
@@ -344,7 +344,7 @@ func TestABigMapIsSmall(t *testing.T) {
 }
 
 func BenchmarkMap(b *testing.B) {
-	m := newSimulation(b, makeNodes(1000, zonesOf(3)), 4096, 3).w.published()
+	m := newSimulation(b, makeNodes(1000, zonesOf(3)), 4096, 3).w.snapshot()
 	encoded := m.Encode()
 	b.Run("Encode", func(b *testing.B) {
 		for b.Loop() {
@@ -359,18 +359,18 @@ func BenchmarkMap(b *testing.B) {
 		}
 	})
 	b.Run("Edit", func(b *testing.B) { // and publish
-		w := newWorking(*m)
+		w := newState(*m)
 		for i := 0; b.Loop(); i++ {
 			if _, err := w.apply(AnyVersion, SetReplication{Replicas: 1 + i%7}); err != nil {
 				b.Fatal(err)
 			}
-			w.published()
+			w.snapshot()
 		}
 	})
 	b.Run("Plan", func(b *testing.B) {
-		sit := ClusterStatus{Dead: set("n0007")}
+		status := ClusterStatus{Dead: set("n0007")}
 		for b.Loop() {
-			MakePlan(m, sit)
+			MakePlan(m, status)
 		}
 	})
 	b.Run("Leaders", func(b *testing.B) {

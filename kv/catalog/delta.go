@@ -117,13 +117,13 @@ func putNode(nodes []Node, n Node) []Node {
 // mergeShards replaces shards by number: a split changes where the parent ends and
 // adds a shard.
 func mergeShards(old, changed []Shard) []Shard {
-	gone := make(map[uint32]bool, len(changed))
+	replaced := make(map[uint32]bool, len(changed))
 	for _, s := range changed {
-		gone[s.ID] = true
+		replaced[s.ID] = true
 	}
 	shards := slices.Clone(changed)
 	for _, s := range old {
-		if !gone[s.ID] {
+		if !replaced[s.ID] {
 			shards = append(shards, s)
 		}
 	}
@@ -154,7 +154,7 @@ func DecodeMap(b []byte) (*Map, error) {
 func (d Delta) Encode() []byte {
 	p, e := &d.Part, newEncoder(formatVersion)
 	e.uvarint(d.Base)
-	e.head(p)
+	e.header(p)
 	if p.SettingsVersion > d.Base {
 		e.bytes(p.Schema)
 	}
@@ -182,8 +182,8 @@ func (d Delta) Encode() []byte {
 // bootstrappingFlag is the bit of the encoded replication that stores Map.Bootstrapping.
 const bootstrappingFlag = 8
 
-// head writes all of a map that is no list, but the schema.
-func (e *encoder) head(m *Map) {
+// header writes all of a map that is no list, but the schema.
+func (e *encoder) header(m *Map) {
 	e.uvarint(m.Version)
 	e.string(m.ClusterID)
 	e.uint64(m.Timeline)
@@ -209,7 +209,7 @@ func (d *decoder) keys(m *Map, base uint64) {
 	d.require(m.KeysVersion > base, "delta contains unchanged API keys")
 }
 
-func (d *decoder) head() Map {
+func (d *decoder) header() Map {
 	m := Map{Version: d.uvarint(maxVersion), ClusterID: d.string(MaxClusterID), Timeline: d.uint64()}
 	m.Level = d.level()
 	m.SettingsVersion = d.uvarint(maxVersion)
@@ -224,7 +224,7 @@ func (d *decoder) head() Map {
 func DecodeDelta(b []byte) (Delta, error) {
 	d := newDecoder(b)
 	out := Delta{Base: d.uvarint(maxVersion)}
-	out.Part = d.head()
+	out.Part = d.header()
 	if out.Part.SettingsVersion > out.Base {
 		out.Part.Schema = d.bytes(MaxSchema)
 	}

@@ -34,29 +34,29 @@ const AnyVersion = math.MaxUint64
 type Edit interface {
 	kind() editKind
 	encode(e *encoder)
-	// propose returns what the edit makes of w. It changes nothing.
-	propose(w *working) (change, error)
-	// seen is the version that changed last what the edit is about; 0 where that is new.
-	seen(w *working) uint64
+	// evaluate returns what the edit makes of w. It changes nothing.
+	evaluate(w *state) (change, error)
+	// targetVersion is the version that changed last what the edit is about; 0 where that is new.
+	targetVersion(w *state) uint64
 }
 
 // editKind numbers the edits in commands. The numbers are stored in logs.
 type editKind byte
 
 const (
-	kindFound editKind = iota + 1
+	kindInitialize editKind = iota + 1
 	kindRegisterNode
 	kindSetNodeState
 	kindSetReplicas
-	kindNameReplica
-	kindBeginMove
+	kindSetReplicaID
+	kindStartMove
 	kindFinishMove
 	kindCancelMove
 	kindSetSchema
 	kindSetReplication
-	kindSplitShard
+	kindFinishSplit
 	kindRaiseLevel
-	kindBeginSplit
+	kindStartSplit
 	kindSetKeys
 	kindFastForward
 )
@@ -64,11 +64,11 @@ const (
 // EditName describes the kind of an edit for logs and error messages.
 func EditName(e Edit) string {
 	return [...]string{
-		kindFound: "initialize the cluster", kindFastForward: "fast-forward the map", kindRaiseLevel: "raise the feature level",
+		kindInitialize: "initialize the cluster", kindFastForward: "fast-forward the map", kindRaiseLevel: "raise the feature level",
 		kindRegisterNode: "register the node", kindSetNodeState: "set the node state",
-		kindSetReplicas: "set the replicas", kindNameReplica: "record the replica ID",
-		kindBeginMove: "start the move", kindFinishMove: "finish the move", kindCancelMove: "cancel the move",
-		kindBeginSplit: "start the split", kindSplitShard: "finish the split",
+		kindSetReplicas: "set the replicas", kindSetReplicaID: "record the replica ID",
+		kindStartMove: "start the move", kindFinishMove: "finish the move", kindCancelMove: "cancel the move",
+		kindStartSplit: "start the split", kindFinishSplit: "finish the split",
 		kindSetSchema: "set the schema", kindSetKeys: "set the API keys", kindSetReplication: "set the replication factor",
 	}[e.kind()]
 }
@@ -163,19 +163,19 @@ type FinishSplit struct {
 // never lowered: raising it to a lower one changes nothing.
 type RaiseLevel struct{ Level uint32 }
 
-func (Initialize) kind() editKind     { return kindFound }
+func (Initialize) kind() editKind     { return kindInitialize }
 func (RegisterNode) kind() editKind   { return kindRegisterNode }
 func (SetNodeState) kind() editKind   { return kindSetNodeState }
 func (SetReplicas) kind() editKind    { return kindSetReplicas }
-func (SetReplicaID) kind() editKind   { return kindNameReplica }
-func (StartMove) kind() editKind      { return kindBeginMove }
+func (SetReplicaID) kind() editKind   { return kindSetReplicaID }
+func (StartMove) kind() editKind      { return kindStartMove }
 func (FinishMove) kind() editKind     { return kindFinishMove }
 func (CancelMove) kind() editKind     { return kindCancelMove }
 func (SetSchema) kind() editKind      { return kindSetSchema }
 func (SetReplication) kind() editKind { return kindSetReplication }
-func (FinishSplit) kind() editKind    { return kindSplitShard }
+func (FinishSplit) kind() editKind    { return kindFinishSplit }
 func (RaiseLevel) kind() editKind     { return kindRaiseLevel }
-func (StartSplit) kind() editKind     { return kindBeginSplit }
+func (StartSplit) kind() editKind     { return kindStartSplit }
 func (FastForward) kind() editKind    { return kindFastForward }
 func (SetKeys) kind() editKind        { return kindSetKeys }
 
@@ -184,7 +184,7 @@ func (c Initialize) encode(e *encoder) { e.bytes(c.Map.Encode()) }
 func (c FastForward) encode(e *encoder) { e.bytes(c.Map.Encode()) }
 
 func (c RegisterNode) encode(e *encoder) {
-	e.id(c.ID)
+	e.nodeID(c.ID)
 	e.uint64(c.Incarnation)
 	e.roles(c.Gateway, c.Storage)
 	e.uvarint(uint64(c.Level))
@@ -193,22 +193,22 @@ func (c RegisterNode) encode(e *encoder) {
 	e.string(c.Zone)
 }
 
-func (c SetNodeState) encode(e *encoder) { e.id(c.ID); e.byte(byte(c.State)) }
+func (c SetNodeState) encode(e *encoder) { e.nodeID(c.ID); e.byte(byte(c.State)) }
 
 func (c SetReplicas) encode(e *encoder) { e.uvarint(uint64(c.Shard)); e.replicas(c.Replicas) }
 
 func (c SetReplicaID) encode(e *encoder) {
 	e.uvarint(uint64(c.Shard))
-	e.id(c.Node)
-	e.number(c.Node, c.ID)
+	e.nodeID(c.Node)
+	e.replicaID(c.Node, c.ID)
 }
 
 func (c StartMove) encode(e *encoder) {
 	e.uvarint(uint64(c.Shard))
-	e.optional(c.From)
-	e.optional(c.To)
+	e.optionalNodeID(c.From)
+	e.optionalNodeID(c.To)
 	if c.Next != "" {
-		e.id(c.Next)
+		e.nodeID(c.Next)
 	}
 }
 
@@ -246,7 +246,7 @@ func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 		}
 	}
 	edit.encode(e)
-	if _, _, err := DecodeCommand(e.b); err != nil || e.bad {
+	if _, _, err := DecodeCommand(e.b); err != nil || e.invalid {
 		return nil, fmt.Errorf("%w: cannot %s: a value is malformed or out of range: %+v", ErrRejected, EditName(edit), edit)
 	}
 	return e.b, nil
@@ -270,7 +270,7 @@ func DecodeCommand(b []byte) (expected uint64, edit Edit, err error) {
 
 func (d *decoder) edit(kind editKind) (Edit, error) {
 	switch kind {
-	case kindFound:
+	case kindInitialize:
 		m, err := DecodeMap(d.bytes(math.MaxInt32))
 		if err != nil {
 			return nil, err
@@ -280,23 +280,23 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 		m, err := DecodeMap(d.bytes(math.MaxInt32))
 		return FastForward{Map: m}, err
 	case kindRegisterNode:
-		c := RegisterNode{ID: d.id(), Incarnation: d.uint64()}
+		c := RegisterNode{ID: d.nodeID(), Incarnation: d.uint64()}
 		c.Gateway, c.Storage = d.roles()
 		c.Level = d.level()
 		c.PeerAddr, c.GRPCAddr, c.Zone = d.string(MaxAddress), d.string(MaxAddress), d.string(MaxZone)
 		return c, nil
 	case kindSetNodeState:
-		return SetNodeState{ID: d.id(), State: NodeState(d.byte(byte(Leaving)))}, nil
+		return SetNodeState{ID: d.nodeID(), State: NodeState(d.byte(byte(Leaving)))}, nil
 	case kindSetReplicas:
 		return SetReplicas{Shard: d.shardID(), Replicas: d.replicas()}, nil
-	case kindNameReplica:
-		c := SetReplicaID{Shard: d.shardID(), Node: d.id()}
-		c.ID = d.number(c.Node)
+	case kindSetReplicaID:
+		c := SetReplicaID{Shard: d.shardID(), Node: d.nodeID()}
+		c.ID = d.replicaID(c.Node)
 		return c, nil
-	case kindBeginMove:
-		c := StartMove{Shard: d.shardID(), From: d.optional(), To: d.optional()}
+	case kindStartMove:
+		c := StartMove{Shard: d.shardID(), From: d.optionalNodeID(), To: d.optionalNodeID()}
 		if len(d.in.Rest) > 0 {
-			c.Next = d.id()
+			c.Next = d.nodeID()
 		}
 		return c, nil
 	case kindFinishMove:
@@ -309,9 +309,9 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 		return SetKeys{Text: d.bytes(MaxKeys)}, nil
 	case kindSetReplication:
 		return SetReplication{Replicas: int(d.uvarint(MaxReplication))}, nil
-	case kindSplitShard:
+	case kindFinishSplit:
 		return FinishSplit{Shard: d.shardID(), At: uint16(d.uvarint(kv.NumSlots - 1)), New: d.shardID()}, nil
-	case kindBeginSplit:
+	case kindStartSplit:
 		return StartSplit{Shard: d.shardID(), At: uint16(d.uvarint(kv.NumSlots - 1)), New: d.shardID()}, nil
 	case kindRaiseLevel:
 		return RaiseLevel{Level: uint32(d.uvarint(MaxLevel))}, nil

@@ -7,19 +7,19 @@ import (
 	"testing"
 )
 
-// try is a row of a table of edits: the edit, and the words of its refusal; "" where
+// editCase is a row of a table of edits: the edit, and the words of its refusal; "" where
 // it is taken, "=" where it changes nothing.
-type try struct {
+type editCase struct {
 	edit Edit
 	want string
 	is   error
 }
 
-func runEdits(t *testing.T, m *Map, tries []try) *working {
+func runEdits(t *testing.T, m *Map, cases []editCase) *state {
 	t.Helper()
-	w := newWorking(*m)
-	for i, c := range tries {
-		before := w.published().Encode()
+	w := newState(*m)
+	for i, c := range cases {
+		before := w.snapshot().Encode()
 		changed, err := w.apply(AnyVersion, c.edit)
 		switch {
 		case c.want == "" && c.is == nil && (err != nil || !changed):
@@ -29,10 +29,10 @@ func runEdits(t *testing.T, m *Map, tries []try) *working {
 		case c.is != nil && (!errors.Is(err, c.is) || !strings.Contains(err.Error(), c.want)):
 			t.Errorf("%d: %T %+v: %v; want %v, %q", i, c.edit, c.edit, err, c.is, c.want)
 		}
-		if after := w.published().Encode(); !changed && !slices.Equal(before, after) {
+		if after := w.snapshot().Encode(); !changed && !slices.Equal(before, after) {
 			t.Errorf("%d: %T: the map changed", i, c.edit)
 		}
-		if err := w.published().Validate(); err != nil {
+		if err := w.snapshot().Validate(); err != nil {
 			t.Errorf("%d: %T: %v", i, c.edit, err)
 		}
 	}
@@ -40,7 +40,7 @@ func runEdits(t *testing.T, m *Map, tries []try) *working {
 }
 
 func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
-	w := runEdits(t, sample(), []try{
+	w := runEdits(t, sample(), []editCase{
 		{edit: RegisterNode{ID: "f", Incarnation: 6, PeerAddr: "f:1", Storage: true, Zone: "x", Level: 2}},
 		{edit: RegisterNode{ID: "f", Incarnation: 6, PeerAddr: "f:1", Storage: true, Zone: "x", Level: 2}, want: "="},
 		{edit: RegisterNode{ID: "f", PeerAddr: "f:2", Storage: true, Zone: "x", Level: 2}}, // the address changed
@@ -76,7 +76,7 @@ func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
 }
 
 func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
-	w := runEdits(t, sample(), []try{
+	w := runEdits(t, sample(), []editCase{
 		{edit: RaiseLevel{Level: 3}, want: "a node is of level 2", is: ErrRejected},
 		{edit: RaiseLevel{Level: 2}, want: "="},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 3}},
@@ -96,8 +96,8 @@ func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 }
 
 // All nodes come back with new addresses, two of them with each other's.
-func TestChangedAddressesHeal(t *testing.T) {
-	w := runEdits(t, sample(), []try{
+func TestNodesCanSwapAddresses(t *testing.T) {
+	w := runEdits(t, sample(), []editCase{
 		{edit: RegisterNode{ID: "b", PeerAddr: "10.0.0.1:7403", Storage: true, Level: 2}},
 		{edit: RegisterNode{ID: "a", PeerAddr: "10.0.0.2:7403", Storage: true, Level: 2}},
 		{edit: RegisterNode{ID: "c", PeerAddr: "10.0.1.3:7403", Storage: true, Level: 2}},
@@ -107,21 +107,21 @@ func TestChangedAddressesHeal(t *testing.T) {
 	}
 }
 
-func TestTheMapTakesSoManyNodesOnly(t *testing.T) {
+func TestNodeLimit(t *testing.T) {
 	m := sample()
 	for i := range MaxNodes - len(m.Nodes) {
 		n := m.Nodes[4]
 		n.ID = "n" + ReplicaID("", uint64(i))
 		m.Nodes = putNode(m.Nodes, n)
 	}
-	runEdits(t, m, []try{
+	runEdits(t, m, []editCase{
 		{edit: RegisterNode{ID: "one-more", Storage: true, Level: 2}, is: ErrRejected, want: "takes no more"},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}},
 	})
 }
 
-func TestCopiesMoveOneAtATime(t *testing.T) {
-	w := runEdits(t, sample(), []try{
+func TestReplicasMoveOneAtATime(t *testing.T) {
+	w := runEdits(t, sample(), []editCase{
 		{edit: StartMove{Shard: 0, From: "b", To: "d"}},
 		{edit: StartMove{Shard: 0, From: "b", To: "d"}, want: "="},
 		{edit: StartMove{Shard: 0, From: "c", To: "d"}, want: "finish or cancel", is: ErrRejected},
@@ -162,7 +162,7 @@ func TestCopiesMoveOneAtATime(t *testing.T) {
 }
 
 func TestShardsSplitAndSettingsChange(t *testing.T) {
-	w := runEdits(t, sample(), []try{
+	w := runEdits(t, sample(), []editCase{
 		{edit: FinishSplit{Shard: 9, At: 1500, New: 100}},
 		{edit: FinishSplit{Shard: 9, At: 1500, New: 100}, want: "="},
 		{edit: FinishSplit{Shard: 9, At: 1500, New: 101}, is: ErrRejected, want: "both parts need one"},
@@ -177,7 +177,7 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 		{edit: SetKeys{Text: []byte("hashes")}},
 		{edit: SetKeys{Text: []byte("hashes")}, want: "="},
 		{edit: SetReplication{}, is: ErrRejected, want: "replication is 0"},
-		{edit: Initialize{Map: firstOf(sample())}, want: "="},
+		{edit: Initialize{Map: initialMapOf(sample())}, want: "="},
 	})
 	child := w.m.ShardOf(1500)
 	mustEqual(t, *child, Shard{ID: 100, First: 1500, Last: 2047, Replicas: []Replica{{Node: "a"}, {Node: "b"}, {Node: "c"}}, Gen: 1, Changed: 901})
@@ -187,11 +187,11 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 }
 
 // A left-over founding makes no second cluster.
-func TestAnotherClusterIsNotFoundedOverTheFirst(t *testing.T) {
-	other := firstOf(sample())
+func TestInitializeRejectsSecondCluster(t *testing.T) {
+	other := initialMapOf(sample())
 	other.ClusterID = "another"
-	runEdits(t, sample(), []try{{edit: Initialize{Map: other}, is: ErrRejected, want: "founded here already"}})
-	w := newWorking(Map{})
+	runEdits(t, sample(), []editCase{{edit: Initialize{Map: other}, is: ErrRejected, want: "founded here already"}})
+	w := newState(Map{})
 	if _, err := w.apply(AnyVersion, SetReplication{Replicas: 1}); !errors.Is(err, ErrUninitialized) {
 		t.Error(err)
 	}
@@ -200,7 +200,7 @@ func TestAnotherClusterIsNotFoundedOverTheFirst(t *testing.T) {
 	}
 }
 
-func TestEditsOfWhatWasChangedMeanwhileAreStale(t *testing.T) {
+func TestConflictingEditsAreStale(t *testing.T) {
 	for _, c := range []struct {
 		edit  Edit
 		since uint64
@@ -216,7 +216,7 @@ func TestEditsOfWhatWasChangedMeanwhileAreStale(t *testing.T) {
 		{SetReplicas{Shard: 9, Replicas: []Replica{{Node: "a"}}}, 890},
 		{CancelMove{Shard: 1}, 899},
 	} {
-		w := newWorking(*sample())
+		w := newState(*sample())
 		if _, err := w.apply(c.since-1, c.edit); !errors.Is(err, ErrStale) || w.m.Version != 900 {
 			t.Errorf("%T, seen %d: %v", c.edit, c.since-1, err)
 		}
@@ -233,11 +233,11 @@ func TestEditsOfWhatWasChangedMeanwhileAreStale(t *testing.T) {
 }
 
 func TestFastForwardTakesOnlyANewerMapOfTheSameCluster(t *testing.T) {
-	w := newWorking(Map{})
-	for _, m := range []*Map{firstOf(sample()), sample(), firstOf(sample())} {
+	w := newState(Map{})
+	for _, m := range []*Map{initialMapOf(sample()), sample(), initialMapOf(sample())} {
 		applyEncoded(t, w, FastForward{Map: m})
 	}
-	mustEqual(t, w.published(), sample())
+	mustEqual(t, w.snapshot(), sample())
 	other := sample()
 	other.Version, other.ClusterID = other.Version+1, "other"
 	if _, err := w.apply(AnyVersion, FastForward{Map: other}); !errors.Is(err, ErrRejected) {

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	fileMagic   = "LIANAMAP"
-	fileVersion = 1
-	fileHead    = len(fileMagic) + 1 + 4
-	fileDraft   = ".new" // added to the name while the file is written
-	maxFileSize = 64 << 20
+	fileMagic      = "LIANAMAP"
+	fileVersion    = 1
+	fileHeaderSize = len(fileMagic) + 1 + 4
+	tempSuffix     = ".new" // added to the name while the file is written
+	maxFileSize    = 64 << 20
 )
 
 // File keeps the last map that a node knew, so that the node can run when the catalog
@@ -41,14 +41,14 @@ func (f *File) Load() (*Map, error) {
 	if err != nil {
 		return nil, fmt.Errorf("catalog: last map: %w", err)
 	}
-	if len(b) < fileHead || string(b[:len(fileMagic)]) != fileMagic {
+	if len(b) < fileHeaderSize || string(b[:len(fileMagic)]) != fileMagic {
 		return nil, corruptf("%s is no map", f.path)
 	}
 	if v := b[len(fileMagic)]; v != fileVersion {
 		return nil, corruptf("%s has format %d, this program reads %d", f.path, v, fileVersion)
 	}
-	body := b[fileHead:]
-	if binary.BigEndian.Uint32(b[fileHead-4:]) != checksum(body) {
+	body := b[fileHeaderSize:]
+	if binary.BigEndian.Uint32(b[fileHeaderSize-4:]) != checksum(body) {
 		return nil, corruptf("%s: the checksum differs", f.path)
 	}
 	m, err := DecodeMap(body)
@@ -79,28 +79,28 @@ func (f *File) Save(m *Map) error {
 		return nil
 	}
 	body := m.Encode()
-	b := append(make([]byte, 0, fileHead+len(body)), fileMagic...)
+	b := append(make([]byte, 0, fileHeaderSize+len(body)), fileMagic...)
 	b = append(b, fileVersion)
 	b = binary.BigEndian.AppendUint32(b, checksum(body))
-	if err := replace(f.path, append(b, body...)); err != nil {
+	if err := writeAtomically(f.path, append(b, body...)); err != nil {
 		return fmt.Errorf("catalog: last map: %w", err)
 	}
 	f.version = m.Version
 	return nil
 }
 
-// replace puts a new content under a name: a draft, synced, renamed, and the rename
+// writeAtomically puts a new content under a name: a draft, synced, renamed, and the rename
 // synced.
-func replace(path string, b []byte) error {
-	draft, err := os.OpenFile(path+fileDraft, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+func writeAtomically(path string, b []byte) error {
+	tmp, err := os.OpenFile(path+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = draft.Write(b)
-	if err := errors.Join(err, draft.Sync(), draft.Close()); err != nil {
+	_, err = tmp.Write(b)
+	if err := errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(path+fileDraft, path); err != nil {
+	if err := os.Rename(path+tempSuffix, path); err != nil {
 		return err
 	}
 	dir, err := os.Open(filepath.Dir(path))
@@ -113,10 +113,10 @@ func replace(path string, b []byte) error {
 // SaveUpdates saves what board shows, at most once every pause, until ctx ends; then it
 // saves once more and returns. report is called with each error; the map is saved at
 // the next change again.
-func (f *File) SaveUpdates(ctx context.Context, board *MapCache, pause time.Duration, report func(error)) {
+func (f *File) SaveUpdates(ctx context.Context, maps *MapCache, interval time.Duration, report func(error)) {
 	for {
 		last := ctx.Err() != nil // asked first: what was shown before the end is saved
-		m := board.Map()
+		m := maps.Map()
 		if err := f.Save(m); err != nil {
 			report(err)
 		}
@@ -124,14 +124,14 @@ func (f *File) SaveUpdates(ctx context.Context, board *MapCache, pause time.Dura
 			return
 		}
 		select {
-		case <-board.NewerThan(m.Version):
+		case <-maps.NewerThan(m.Version):
 		case <-ctx.Done():
 		}
-		rest := time.NewTimer(pause)
+		timer := time.NewTimer(interval)
 		select {
-		case <-rest.C:
+		case <-timer.C:
 		case <-ctx.Done():
 		}
-		rest.Stop()
+		timer.Stop()
 	}
 }

@@ -52,7 +52,7 @@ func TestTheCatalogRunsAsAGroup(t *testing.T) {
 	if r := g.propose(t, 0, SetReplication{Replicas: 2}); !errors.Is(r.Err, ErrUninitialized) {
 		t.Errorf("%+v", r)
 	}
-	if r := g.propose(t, 0, Initialize{Map: firstOf(sample())}); r.Err != nil || !r.Changed || r.Version != 1 {
+	if r := g.propose(t, 0, Initialize{Map: initialMapOf(sample())}); r.Err != nil || !r.Changed || r.Version != 1 {
 		t.Errorf("%+v", r)
 	}
 	newer := g.machine.MapCache().NewerThan(1)

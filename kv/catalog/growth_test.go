@@ -3,16 +3,16 @@ package catalog
 import "testing"
 
 // bootstrapping returns a new cluster of three nodes that has one replica of three.
-func bootstrapping(t *testing.T) *working {
+func bootstrapping(t *testing.T) *state {
 	t.Helper()
 	m := *cluster(t, 3, 1, 1)
 	m.Replication, m.Bootstrapping = 3, true
-	return newWorking(m)
+	return newState(m)
 }
 
 // applyEncoded applies an edit after a round trip through its encoding, and verifies that the
 // resulting map survives one too.
-func applyEncoded(t *testing.T, w *working, e Edit) {
+func applyEncoded(t *testing.T, w *state, e Edit) {
 	t.Helper()
 	_, e, err := DecodeCommand(mustCommand(t, AnyVersion, e))
 	if err != nil {
@@ -25,14 +25,14 @@ func applyEncoded(t *testing.T, w *working, e Edit) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustEqual(t, m, w.published())
+	mustEqual(t, m, w.snapshot())
 }
 
 func TestBootstrappingEndsWithTheLastReplica(t *testing.T) {
 	w := bootstrapping(t)
 	for _, s := range StartableSteps(&w.m, MakePlan(&w.m, ClusterStatus{}), ClusterStatus{}, Limits{}) {
 		applyEncoded(t, w, StartMove{Shard: s.Shard, To: s.To, Next: s.Next})
-		mustEqual(t, MakePlan(&w.m, ClusterStatus{}.with(s.Next)).Cancel, []uint32{s.Shard})
+		mustEqual(t, MakePlan(&w.m, ClusterStatus{}.withDead(s.Next)).Cancel, []uint32{s.Shard})
 		for _, node := range []string{s.To, s.Next} {
 			if !w.m.Bootstrapping {
 				t.Fatalf("bootstrapping ended before shard %d had a replica on %s", s.Shard, node)
@@ -55,7 +55,7 @@ func TestLoweringTheReplicationEndsBootstrapping(t *testing.T) {
 	}
 }
 
-func TestTheFormatOfGrowthIsFrozen(t *testing.T) {
+func TestGoldenGrowthFormat(t *testing.T) {
 	m := sample()
 	m.Bootstrapping = true
 	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}

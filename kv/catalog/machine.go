@@ -14,26 +14,26 @@ import (
 
 // First bytes of the rows; doc.go draws them.
 const (
-	rowSpace = "\xff\xf1"
+	rowPrefix = "\xff\xf1"
 
-	rowHead   = rowSpace + "m"
-	rowNode   = rowSpace + "n"
-	rowShard  = rowSpace + "s"
-	rowSchema = rowSpace + "y"
-	rowKeys   = rowSpace + "k"
+	rowHeader = rowPrefix + "m"
+	rowNode   = rowPrefix + "n"
+	rowShard  = rowPrefix + "s"
+	rowSchema = rowPrefix + "y"
+	rowKeys   = rowPrefix + "k"
 )
 
 // Machine is the catalog's state machine, to be started as shard CatalogShard. Its
 // Board shows the map to readers.
 type Machine struct {
 	store   kv.Reader
-	board   *MapCache
+	maps    *MapCache
 	leading atomic.Bool
 
 	// Of the caller of Apply, Cut, Publish and Restore; see shard.Machine.
-	w       *working
-	unshown bool // w is newer than the board
-	stopped error
+	state       *state
+	unpublished bool // w is newer than the board
+	failure     error
 }
 
 // Result answers a command.
@@ -45,7 +45,7 @@ type Result struct {
 
 // NewMachine returns the machine whose state lies in store, perhaps empty.
 func NewMachine(store kv.Reader) (*Machine, error) {
-	m := &Machine{store: store, board: NewMapCache(nil)}
+	m := &Machine{store: store, maps: NewMapCache(nil)}
 	if err := m.Restore(); err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func NewMachine(store kv.Reader) (*Machine, error) {
 }
 
 // MapCache shows the map as of the last Publish.
-func (m *Machine) MapCache() *MapCache { return m.board }
+func (m *Machine) MapCache() *MapCache { return m.maps }
 
 // IsLeader reports whether this replica leads the catalog, with its term open.
 func (m *Machine) IsLeader() bool { return m.leading.Load() }
@@ -64,37 +64,37 @@ func (m *Machine) SetLeader(leading bool) { m.leading.Store(leading) }
 
 // Apply implements shard.Machine. Each result is a Result.
 func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
-	if m.stopped != nil {
-		return nil, m.stopped
+	if m.failure != nil {
+		return nil, m.failure
 	}
 	results := make([]any, len(e.Commands))
 	for i, cmd := range e.Commands {
 		expected, edit, err := DecodeCommand(cmd)
 		if err != nil {
-			m.stopped = fmt.Errorf("catalog: entry %d, command %d: %w", e.Index, i, err)
-			return nil, m.stopped
+			m.failure = fmt.Errorf("catalog: entry %d, command %d: %w", e.Index, i, err)
+			return nil, m.failure
 		}
-		changed, refusal := m.w.apply(expected, edit)
-		m.unshown = m.unshown || changed
-		results[i] = Result{Version: m.w.m.Version, Changed: changed, Err: refusal}
+		changed, rejection := m.state.apply(expected, edit)
+		m.unpublished = m.unpublished || changed
+		results[i] = Result{Version: m.state.m.Version, Changed: changed, Err: rejection}
 	}
 	return results, nil
 }
 
 // WriteBatch implements shard.Machine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
-	err := m.w.cut(b)
+	err := m.state.writeDirty(b)
 	if err != nil {
-		m.stopped = fmt.Errorf("catalog: cut: %w", err)
+		m.failure = fmt.Errorf("catalog: cut: %w", err)
 	}
-	return m.stopped
+	return m.failure
 }
 
 // Publish implements shard.Machine.
 func (m *Machine) Publish(uint64) {
-	if m.unshown {
-		m.unshown = false
-		m.board.show(m.w.published())
+	if m.unpublished {
+		m.unpublished = false
+		m.maps.publish(m.state.snapshot())
 	}
 }
 
@@ -102,7 +102,7 @@ func (m *Machine) Publish(uint64) {
 func (m *Machine) Parts() kv.SpanSet { return Parts() }
 
 // Parts names the state of the catalog in a store.
-func Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte(rowSpace))} }
+func Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte(rowPrefix))} }
 
 // Restore implements shard.Machine: it reads the map from the store.
 func (m *Machine) Restore() error {
@@ -110,30 +110,30 @@ func (m *Machine) Restore() error {
 	if err != nil {
 		return err
 	}
-	m.w, m.stopped = newWorking(*loaded), nil
-	m.unshown = loaded.Version > m.board.Map().Version
+	m.state, m.failure = newState(*loaded), nil
+	m.unpublished = loaded.Version > m.maps.Map().Version
 	return nil
 }
 
 func nodeKey(id string) []byte  { return []byte(rowNode + id) }
 func shardKey(id uint32) []byte { return binary.BigEndian.AppendUint32([]byte(rowShard), id) }
 
-// cut writes what was changed since the last cut.
-func (w *working) cut(b kv.Batch) error {
-	if !w.head {
+// writeDirty writes what was changed since the last cut.
+func (w *state) writeDirty(b kv.Batch) error {
+	if !w.headerDirty {
 		return nil
 	}
 	e := newEncoder(formatVersion)
-	e.head(&w.m)
-	if err := b.Set([]byte(rowHead), e.b); err != nil {
+	e.header(&w.m)
+	if err := b.Set([]byte(rowHeader), e.b); err != nil {
 		return err
 	}
-	if w.schema {
+	if w.schemaDirty {
 		if err := b.Set([]byte(rowSchema), append([]byte{formatVersion}, w.m.Schema...)); err != nil {
 			return err
 		}
 	}
-	if w.keys {
+	if w.keysDirty {
 		e := newEncoder(formatVersion)
 		e.keys(&w.m)
 		if err := b.Set([]byte(rowKeys), e.b); err != nil {
@@ -141,7 +141,7 @@ func (w *working) cut(b kv.Batch) error {
 		}
 	}
 	for _, n := range w.m.Nodes {
-		if !w.nodes[n.ID] {
+		if !w.dirtyNodes[n.ID] {
 			continue
 		}
 		e := newEncoder(formatVersion)
@@ -150,18 +150,18 @@ func (w *working) cut(b kv.Batch) error {
 			return err
 		}
 	}
-	if err := w.cutShards(b); err != nil {
+	if err := w.writeDirtyShards(b); err != nil {
 		return err
 	}
-	w.head, w.schema, w.keys = false, false, false
-	clear(w.nodes)
-	clear(w.shards)
+	w.headerDirty, w.schemaDirty, w.keysDirty = false, false, false
+	clear(w.dirtyNodes)
+	clear(w.dirtyShards)
 	return nil
 }
 
-func (w *working) cutShards(b kv.Batch) error {
-	ids := make([]uint32, 0, len(w.shards))
-	for id := range w.shards {
+func (w *state) writeDirtyShards(b kv.Batch) error {
+	ids := make([]uint32, 0, len(w.dirtyShards))
+	for id := range w.dirtyShards {
 		ids = append(ids, id)
 	}
 	slices.Sort(ids)
@@ -177,7 +177,7 @@ func (w *working) cutShards(b kv.Batch) error {
 
 // load reads the map from its rows; unfounded where there are none.
 func load(r kv.Reader) (*Map, error) {
-	head, err := r.Get(nil, []byte(rowHead))
+	head, err := r.Get(nil, []byte(rowHeader))
 	if errors.Is(err, kv.ErrNotFound) {
 		return &Map{}, nil
 	}
@@ -185,14 +185,14 @@ func load(r kv.Reader) (*Map, error) {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	d := newDecoder(head)
-	m := d.head()
+	m := d.header()
 	if err := d.finish("header row"); err != nil {
 		return nil, err
 	}
 	if m.Schema, err = loadSchema(r); err != nil {
 		return nil, err
 	}
-	if err := m.loadParts(r); err != nil {
+	if err := m.loadRows(r); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(m.Shards, func(a, b Shard) int { return int(a.First) - int(b.First) })
@@ -213,9 +213,9 @@ func loadSchema(r kv.Reader) ([]byte, error) {
 	return append([]byte(nil), b[1:]...), nil
 }
 
-// loadParts reads the rows of nodes and shards.
-func (m *Map) loadParts(r kv.Reader) error {
-	it, err := r.NewIter(kv.PrefixSpan([]byte(rowSpace)))
+// loadRows reads the rows of nodes and shards.
+func (m *Map) loadRows(r kv.Reader) error {
+	it, err := r.NewIter(kv.PrefixSpan([]byte(rowPrefix)))
 	if err != nil {
 		return fmt.Errorf("catalog: %w", err)
 	}
@@ -250,7 +250,7 @@ func (m *Map) loadRow(it kv.Iterator) error {
 		}
 	case key == rowKeys:
 		d.keys(m, 0)
-	case key == rowHead, key == rowSchema:
+	case key == rowHeader, key == rowSchema:
 		return nil
 	default:
 		return corruptf("row %x: unknown kind", key)

@@ -14,21 +14,21 @@ import (
 
 // history applies random edits through a machine.
 type history struct {
-	t       *testing.T
-	rng     *rand.Rand
-	store   *kv.Mem
-	machine *Machine
-	entry   statemachine.Entry // the last one applied
-	maps    []*Map             // every one published
-	taken   int
-	refused map[string]int
+	t        *testing.T
+	rng      *rand.Rand
+	store    *kv.Mem
+	machine  *Machine
+	entry    statemachine.Entry // the last one applied
+	maps     []*Map             // every one published
+	accepted int
+	rejected map[string]int
 }
 
 func newHistory(t *testing.T, rng *rand.Rand) *history {
-	h := &history{t: t, rng: rng, store: kv.NewMem(nil), refused: map[string]int{}}
+	h := &history{t: t, rng: rng, store: kv.NewMem(nil), rejected: map[string]int{}}
 	t.Cleanup(func() { h.store.Close() })
 	h.machine = mustMachine(t, h.store)
-	h.apply(mustCommand(t, 0, Initialize{Map: firstOf(sample())}))
+	h.apply(mustCommand(t, 0, Initialize{Map: initialMapOf(sample())}))
 	return h
 }
 
@@ -55,7 +55,7 @@ func (h *history) apply(cmds ...[]byte) []Result {
 
 func applyTo(t *testing.T, m *Machine, store kv.Store, e statemachine.Entry) []Result {
 	t.Helper()
-	answers, err := m.Apply(e)
+	raw, err := m.Apply(e)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,8 +65,8 @@ func applyTo(t *testing.T, m *Machine, store kv.Store, e statemachine.Entry) []R
 		t.Fatal(err)
 	}
 	m.Publish(e.Index)
-	results := make([]Result, len(answers))
-	for i, a := range answers {
+	results := make([]Result, len(raw))
+	for i, a := range raw {
 		results[i] = a.(Result)
 	}
 	return results
@@ -86,7 +86,7 @@ func (h *history) step() {
 	}
 	for _, r := range h.apply(cmds...) {
 		if r.Err == nil {
-			h.taken++
+			h.accepted++
 			continue
 		}
 		if r.Changed {
@@ -94,7 +94,7 @@ func (h *history) step() {
 		}
 		for _, reason := range []error{ErrStale, ErrUninitialized, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
 			if errors.Is(r.Err, reason) {
-				h.refused[reason.Error()]++
+				h.rejected[reason.Error()]++
 			}
 		}
 	}
@@ -155,8 +155,8 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 	return FinishSplit{Shard: s.ID, At: uint16(rng.Intn(kv.NumSlots)), New: uint32(rng.Intn(40))}
 }
 
-func TestRandomEditsKeepTheMapSoundAndTheStoreEqual(t *testing.T) {
-	refused := map[string]int{}
+func TestRandomEditsKeepMapValidAndReplicasEqual(t *testing.T) {
+	rejected := map[string]int{}
 	for seed := range int64(20) {
 		h := newHistory(t, rand.New(rand.NewSource(seed)))
 		twinStore := kv.NewMem(nil)
@@ -171,25 +171,25 @@ func TestRandomEditsKeepTheMapSoundAndTheStoreEqual(t *testing.T) {
 		}
 		mustEqual(t, twin.MapCache().Map().Encode(), h.machine.MapCache().Map().Encode())
 		mustEqual(t, dump(t, twinStore), dump(t, h.store))
-		for reason, n := range h.refused {
-			refused[reason] += n
+		for reason, n := range h.rejected {
+			rejected[reason] += n
 		}
 	}
-	t.Log(refused)
+	t.Log(rejected)
 	for _, reason := range []error{ErrStale, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
-		if refused[reason.Error()] == 0 {
+		if rejected[reason.Error()] == 0 {
 			t.Errorf("nothing was refused because: %v", reason)
 		}
 	}
 }
 
 func dump(t *testing.T, r kv.Reader) (rows []string) {
-	each(t, r, func(k, v []byte) { rows = append(rows, fmt.Sprintf("%x=%x", k, v)) })
+	forEachRow(t, r, func(k, v []byte) { rows = append(rows, fmt.Sprintf("%x=%x", k, v)) })
 	return rows
 }
 
 // Maps that readers hold are never changed under them.
-func TestPublishedMapsStayAsTheyWere(t *testing.T) {
+func TestPublishedMapsAreImmutable(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(9)))
 	var want [][]byte
 	for range 200 {
@@ -204,7 +204,7 @@ func TestPublishedMapsStayAsTheyWere(t *testing.T) {
 }
 
 // A cut writes what was changed, not the whole map.
-func TestACutHasTheChangedRowsOnly(t *testing.T) {
+func TestWriteBatchWritesOnlyChangedRows(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
 	for e, want := range map[Edit]int{
 		SetNodeState{ID: "d", State: Draining}:    2,
@@ -270,10 +270,10 @@ func TestAMachineRestoresFromItsStore(t *testing.T) {
 	}
 }
 
-func TestDamagedRowsAreCorruption(t *testing.T) {
+func TestMalformedRowsAreCorruption(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
-	rows := map[string][]byte{rowSpace + "z": nil}
-	each(t, h.store, func(k, v []byte) { rows[string(k)] = slices.Clone(v) })
+	rows := map[string][]byte{rowPrefix + "z": nil}
+	forEachRow(t, h.store, func(k, v []byte) { rows[string(k)] = slices.Clone(v) })
 	for key, value := range rows {
 		for _, bad := range [][]byte{{}, {9}, value[:max(0, len(value)-1)], append(slices.Clone(value), 1)} {
 			if strings.HasPrefix(key, rowSchema) && len(bad) > 1 {
@@ -294,8 +294,8 @@ func TestDamagedRowsAreCorruption(t *testing.T) {
 
 func TestALostRowIsCorruption(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
-	each(t, h.store.AfterKill(), func(k, _ []byte) {
-		if string(k) == rowHead || string(k) == string(nodeKey("d")) || string(k) == string(nodeKey("e")) {
+	forEachRow(t, h.store.AfterKill(), func(k, _ []byte) {
+		if string(k) == rowHeader || string(k) == string(nodeKey("d")) || string(k) == string(nodeKey("e")) {
 			return // without its head the catalog is new; d holds nothing before its move, e nothing at all
 		}
 		store := h.store.AfterKill()
@@ -310,9 +310,9 @@ func TestALostRowIsCorruption(t *testing.T) {
 	})
 }
 
-func TestTheRowsLieInTheirOwnSpace(t *testing.T) {
+func TestRowsUseCatalogPrefix(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
-	each(t, h.store, func(k, _ []byte) {
+	forEachRow(t, h.store, func(k, _ []byte) {
 		if k[0] != 0xff || k[1] != 0xf1 {
 			t.Errorf("row %x", k)
 		}

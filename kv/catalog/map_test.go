@@ -38,8 +38,8 @@ func sample() *Map {
 	}
 }
 
-// firstOf is the map of a cluster founded as m is.
-func firstOf(m *Map) *Map {
+// initialMapOf is the map of a cluster founded as m is.
+func initialMapOf(m *Map) *Map {
 	first, err := InitialMap(*m)
 	if err != nil {
 		panic("bug: " + err.Error())
@@ -54,16 +54,16 @@ func mustEqual[T any](t *testing.T, got, want T) {
 	}
 }
 
-func TestASampleMapIsSound(t *testing.T) {
-	for _, m := range []*Map{sample(), firstOf(sample()), {}} {
+func TestSampleMapIsValid(t *testing.T) {
+	for _, m := range []*Map{sample(), initialMapOf(sample()), {}} {
 		if err := m.Validate(); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-func TestValidateFindsWhatIsWrong(t *testing.T) {
-	for want, spoil := range map[string]func(m *Map){
+func TestValidateErrors(t *testing.T) {
+	for want, mutate := range map[string]func(m *Map){
 		"version 0 has content":      func(m *Map) { m.Version = 0 },
 		"cluster id of 0":            func(m *Map) { m.ClusterID = "" },
 		"cluster id of 65":           func(m *Map) { m.ClusterID = strings.Repeat("x", 65) },
@@ -117,7 +117,7 @@ func TestValidateFindsWhatIsWrong(t *testing.T) {
 		"shard 4294967295 has 0 cop": func(m *Map) { m.Catalog.Replicas = nil },
 	} {
 		m := sample()
-		spoil(m)
+		mutate(m)
 		if err := m.Validate(); err == nil || !strings.Contains(err.Error(), strings.TrimSpace(want)) {
 			t.Errorf("want %q, got %v", want, err)
 		}

@@ -54,138 +54,99 @@ func (r Reason) String() string {
 // MakePlan returns what is to be done about m: copies on dead nodes replaced, missing
 // ones made, draining nodes emptied, copies spread over zones, and nodes balanced. It
 // depends on its arguments alone.
-func MakePlan(m *Map, sit ClusterStatus) Plan {
-	l := newLayout(m, sit)
+func MakePlan(m *Map, status ClusterStatus) Plan {
+	l := newLayout(m, status)
 	l.repair()
-	l.level()
-	return l.plan
-}
-
-// Drain returns the steps that empty a node, whatever its state.
-func Drain(m *Map, node string, sit ClusterStatus) Plan {
-	return planLeaving(m, node, sit, ReasonDrain)
-}
-
-// Replace returns the steps that make the copies of a dead node elsewhere.
-func Replace(m *Map, node string, sit ClusterStatus) Plan {
-	return planLeaving(m, node, sit.with(node), ReasonDeadNode)
-}
-
-// with is the situation in which one more node is dead.
-func (s ClusterStatus) with(dead string) ClusterStatus {
-	all := map[string]bool{dead: true}
-	for node := range s.Dead {
-		all[node] = s.Dead[node]
-	}
-	s.Dead = all
-	return s
-}
-
-func planLeaving(m *Map, node string, sit ClusterStatus, why Reason) Plan {
-	leaving := *m
-	leaving.Nodes = slices.Clone(m.Nodes)
-	if n := leaving.Node(node); n != nil && n.State == Active {
-		n.State = Draining
-	}
-	l := newLayout(&leaving, sit)
-	l.empty(why, func(p *place) bool { return p.node.ID == node })
-	return l.plan
-}
-
-// Rebalance returns the steps that bring every node within its share of copies, and
-// nothing else: what MakePlan does last.
-func Rebalance(m *Map, sit ClusterStatus) Plan {
-	l := newLayout(m, sit)
-	l.level()
+	l.balance()
 	return l.plan
 }
 
 func (l *layout) repair() {
-	l.empty(ReasonDeadNode, func(p *place) bool {
-		return l.sit.Dead[p.node.ID] || !p.node.Storage || p.node.State == Removed || p.node.State == Leaving
+	l.evacuate(ReasonDeadNode, func(p *nodeLoad) bool {
+		return l.status.Dead[p.node.ID] || !p.node.Storage || p.node.State == Removed || p.node.State == Leaving
 	})
-	for _, k := range l.urgent {
+	for _, k := range l.byUrgency {
 		l.grow(k)
 	}
-	l.empty(ReasonDrain, func(p *place) bool { return p.node.IsDraining() })
-	for _, k := range l.urgent {
-		for p := &l.spreads[k]; len(p.at) > l.wanted; {
-			l.step(k, l.superfluous(k), -1, ReasonOverReplicated)
+	l.evacuate(ReasonDrain, func(p *nodeLoad) bool { return p.node.IsDraining() })
+	for _, k := range l.byUrgency {
+		for p := &l.shards[k]; len(p.nodes) > l.replication; {
+			l.addStep(k, l.pickSurplus(k), -1, ReasonOverReplicated)
 		}
 	}
-	for _, k := range l.urgent {
-		l.spreadOut(k)
+	for _, k := range l.byUrgency {
+		l.spreadAcrossZones(k)
 	}
 }
 
 // grow makes the copies that a shard lacks.
 func (l *layout) grow(k int) {
-	p := &l.spreads[k]
-	single, first := len(p.at) == 1, len(l.plan.Steps)
-	for len(p.at) < l.copies(len(p.at)) {
-		if n := len(p.at); n%2 == 1 && n+1 < l.copies(n) && l.room(p) < 2 {
+	p := &l.shards[k]
+	single, first := len(p.nodes) == 1, len(l.plan.Steps)
+	for len(p.nodes) < l.targetReplicas(len(p.nodes)) {
+		if n := len(p.nodes); n%2 == 1 && n+1 < l.targetReplicas(n) && l.countTargets(p) < 2 {
 			l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: p.shard.ID, Message: fmt.Sprintf(
 				"%s stays at %d of %d copies until two more nodes can take one: with a single one more, one more node must not fail",
-				ShardName(p.shard.ID), n, l.copies(n))})
+				ShardName(p.shard.ID), n, l.targetReplicas(n))})
 			return
 		}
-		to := l.pick(k, -1, false)
+		to := l.pickTarget(k, -1, false)
 		if to < 0 {
-			l.noRoom(k)
+			l.reportNoTarget(k)
 			return
 		}
-		l.step(k, -1, to, ReasonUnderReplicated)
-		if single && len(p.at) == 3 {
-			l.plan.Steps[first].Next = l.places[to].node.ID
+		l.addStep(k, -1, to, ReasonUnderReplicated)
+		if single && len(p.nodes) == 3 {
+			l.plan.Steps[first].Next = l.nodes[to].node.ID
 		}
 	}
 }
 
-// room is how many nodes could take a copy of a shard now.
-func (l *layout) room(p *spread) int {
+// countTargets is how many nodes could take a copy of a shard now.
+func (l *layout) countTargets(p *placement) int {
 	n := 0
-	for i := range l.places {
-		if l.places[i].open && !slices.Contains(p.at, i) {
+	for i := range l.nodes {
+		if l.nodes[i].available && !slices.Contains(p.nodes, i) {
 			n++
 		}
 	}
 	return n
 }
 
-// empty moves all copies away from the places that must be left.
-func (l *layout) empty(why Reason, leaves func(p *place) bool) {
-	leaving := make([]bool, len(l.places))
-	for i := range l.places {
-		leaving[i] = leaves(&l.places[i])
+// evacuate moves all copies away from the places that must be left.
+func (l *layout) evacuate(reason Reason, leaves func(p *nodeLoad) bool) {
+	leaving := make([]bool, len(l.nodes))
+	for i := range l.nodes {
+		leaving[i] = leaves(&l.nodes[i])
 	}
-	for _, k := range l.urgent {
-		for _, from := range slices.Clone(l.spreads[k].at) {
-			if leaving[from] && !l.leave(k, from, why) {
+	for _, k := range l.byUrgency {
+		for _, from := range slices.Clone(l.shards[k].nodes) {
+			if leaving[from] && !l.moveOff(k, from, reason) {
 				break
 			}
 		}
 	}
 }
 
-// leave moves one copy of a shard away, or only gives it up where there are enough,
+// moveOff moves one copy of a shard away, or only gives it up where there are enough,
 // and reports whether it could.
-func (l *layout) leave(k, from int, why Reason) bool {
+func (l *layout) moveOff(k, from int, reason Reason) bool {
 	to := -1
-	if n := len(l.spreads[k].at); n <= l.copies(n) {
-		if to = l.pick(k, from, false); to < 0 {
-			l.noRoom(k)
+	if n := len(l.shards[k].nodes); n <= l.targetReplicas(n) {
+		if to = l.pickTarget(k, from, false); to < 0 {
+			l.reportNoTarget(k)
 			return false
 		}
 	}
-	l.step(k, from, to, why)
+	l.addStep(k, from, to, reason)
 	return true
 }
 
-func (l *layout) noRoom(k int) {
-	s := l.spreads[k].shard
+func (l *layout) reportNoTarget(k int) {
+	s := l.shards[k].shard
 	l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: fmt.Sprintf(
 		"%s: no node can take a copy: %d active storage nodes are known and answer or did lately, and each one that answers has a copy. "+
-			"Add a storage node, or lower the replication", ShardName(s.ID), l.homes)})
+			"Add a storage node, or lower the replication", ShardName(s.ID), l.eligibleNodes)})
 }
 
 func ShardName(id uint32) string {
@@ -195,53 +156,53 @@ func ShardName(id uint32) string {
 	return fmt.Sprintf("shard %d", id)
 }
 
-// superfluous returns the copy of a shard that is given up first: on a node that does
+// pickSurplus returns the copy of a shard that is given up first: on a node that does
 // not answer, in the zone with most copies, on the fullest node, not the leader.
-func (l *layout) superfluous(k int) int {
-	p := &l.spreads[k]
+func (l *layout) pickSurplus(k int) int {
+	p := &l.shards[k]
 	rank := func(i int) [4]int {
-		c := &l.places[i]
-		r := [4]int{0, l.inZone(p, c.zone, -1), len(c.held) - c.lo, 0}
-		if !c.open {
+		c := &l.nodes[i]
+		r := [4]int{0, l.countInZone(p, c.zone, -1), len(c.shards) - c.lo, 0}
+		if !c.available {
 			r[0] = 1
 		}
-		if !l.leads(p, i) {
+		if !l.isLeader(p, i) {
 			r[3] = 1
 		}
 		return r
 	}
-	return slices.MaxFunc(p.at, func(a, b int) int {
+	return slices.MaxFunc(p.nodes, func(a, b int) int {
 		ra, rb := rank(a), rank(b)
 		return slices.Compare(ra[:], rb[:])
 	})
 }
 
-// spreadOut moves copies of a shard out of zones that have too many of them. (Copies on
+// spreadAcrossZones moves copies of a shard out of zones that have too many of them. (Copies on
 // places that are no home count as one zone: where they could not leave, nothing can.)
-func (l *layout) spreadOut(k int) {
-	p := &l.spreads[k]
-	for p.whole {
+func (l *layout) spreadAcrossZones(k int) {
+	p := &l.shards[k]
+	for p.allReachable {
 		from := -1
-		for _, i := range p.at {
-			if l.inZone(p, l.places[i].zone, -1) > l.most && (from < 0 || l.better(p, i, from)) {
+		for _, i := range p.nodes {
+			if l.countInZone(p, l.nodes[i].zone, -1) > l.maxPerZone && (from < 0 || l.preferToMove(p, i, from)) {
 				from = i
 			}
 		}
 		if from < 0 {
 			return
 		}
-		to := l.pick(k, from, true)
+		to := l.pickTarget(k, from, true)
 		if to < 0 {
 			return
 		}
-		l.step(k, from, to, ReasonZoneSpread)
+		l.addStep(k, from, to, ReasonZoneSpread)
 	}
 }
 
-// better reports whether the copy of p at place a is moved rather than that at b.
-func (l *layout) better(p *spread, a, b int) bool {
-	if la, lb := l.leads(p, a), l.leads(p, b); la != lb {
+// preferToMove reports whether the copy of p at place a is moved rather than that at b.
+func (l *layout) preferToMove(p *placement, a, b int) bool {
+	if la, lb := l.isLeader(p, a), l.isLeader(p, b); la != lb {
 		return lb
 	}
-	return len(l.places[a].held)-l.places[a].lo > len(l.places[b].held)-l.places[b].lo
+	return len(l.nodes[a].shards)-l.nodes[a].lo > len(l.nodes[b].shards)-l.nodes[b].lo
 }

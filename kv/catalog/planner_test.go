@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// scatter lays copies out at random, with no regard for balance or zones.
-func scatter(rng *rand.Rand, nodes []Node, shards, replication int) *Map {
+// randomPlacement lays copies out at random, with no regard for balance or zones.
+func randomPlacement(rng *rand.Rand, nodes []Node, shards, replication int) *Map {
 	m := Map{ClusterID: "random", Replication: replication, Nodes: nodes}
 	some := func() (rs []Replica) {
 		skew := rng.Intn(3) // 0: all nodes alike, else the first ones more often
@@ -45,9 +45,9 @@ func randomSimulation(t *testing.T, seed int64, zones int) *simulation {
 	nodes := makeNodes(n, func(int) string { return fmt.Sprint("z", rng.Intn(zones)) })
 	s := newSimulation(t, nodes, 1, 1)
 	s.rng = rng
-	s.w = newWorking(*scatter(rng, nodes, 1+rng.Intn(200), replication))
+	s.w = newState(*randomPlacement(rng, nodes, 1+rng.Intn(200), replication))
 	s.limits = Limits{PerNode: 1 + rng.Intn(20), Total: rng.Intn(3) * 20}
-	s.lead()
+	s.electLeaders()
 	return s
 }
 
@@ -59,47 +59,47 @@ func TestBalancingTakesTheFewestMoves(t *testing.T) {
 		s := randomSimulation(t, seed, 1)
 		before := s.counts()
 		lo, hi := band(len(s.w.m.Shards)*s.w.m.Replication, len(before))
-		least := needed(before, 0, lo, hi)
-		steps := Rebalance(&s.w.m, s.sit).Steps
-		if len(steps) != least {
-			t.Errorf("seed %d: %d moves, %d are enough", seed, len(steps), least)
+		optimal := minMoves(before, 0, lo, hi)
+		steps := planRebalance(&s.w.m, s.status).Steps
+		if len(steps) != optimal {
+			t.Errorf("seed %d: %d moves, %d are enough", seed, len(steps), optimal)
 		}
-		if moves := s.settle(); moves != least {
-			t.Errorf("seed %d: %d moves were made, %d are enough", seed, moves, least)
+		if moves := s.converge(); moves != optimal {
+			t.Errorf("seed %d: %d moves were made, %d are enough", seed, moves, optimal)
 		}
-		if f := figuresOf(s.counts()); !f.balanced() {
+		if f := statsOf(s.counts()); !f.balanced() {
 			t.Errorf("seed %d: %v", seed, f)
 		}
-		moved += least
+		moved += optimal
 	}
 	if moved < 1000 {
 		t.Errorf("%d moves were needed in all: nothing was tried", moved)
 	}
 }
 
-// homesAndRoom is, worked out anew, what zones allow: the nodes of each zone, and the
+// zoneLimits is, worked out anew, what zones allow: the nodes of each zone, and the
 // least bound of copies a shard in one zone.
-func homesAndRoom(s *simulation) (homes map[string]int, most int) {
-	homes = map[string]int{}
+func zoneLimits(s *simulation) (eligible map[string]int, maxPerZone int) {
+	eligible = map[string]int{}
 	total := 0
 	for _, n := range s.w.m.Nodes {
-		if n.State == Active && n.Storage && !s.sit.Dead[n.ID] {
-			homes[n.Zone]++
+		if n.State == Active && n.Storage && !s.status.Dead[n.ID] {
+			eligible[n.Zone]++
 			total++
 		}
 	}
-	for most = 1; ; most++ {
-		room := 0
-		for _, n := range homes {
-			room += min(n, most)
+	for maxPerZone = 1; ; maxPerZone++ {
+		capacity := 0
+		for _, n := range eligible {
+			capacity += min(n, maxPerZone)
 		}
-		if room >= min(total, s.w.m.Replication) {
-			return homes, most
+		if capacity >= min(total, s.w.m.Replication) {
+			return eligible, maxPerZone
 		}
 	}
 }
 
-func TestRandomClustersWithZonesSettle(t *testing.T) {
+func TestRandomClustersWithZonesConverge(t *testing.T) {
 	reasons, off := map[Reason]int{}, 0
 	// In these a node below its band can only be filled by way of a third.
 	seeds := []int64{566, 623, 778, 959, 1385, 1475}
@@ -110,12 +110,12 @@ func TestRandomClustersWithZonesSettle(t *testing.T) {
 		s := randomSimulation(t, seed, 1+int(seed%4))
 		for range 3 {
 			s.disturb()
-			s.settle()
+			s.converge()
 			for r, n := range s.moves {
 				reasons[r] += n
 			}
-			s.lead()
-			s.mustBeSound(seed)
+			s.electLeaders()
+			s.checkPlacement(seed)
 			off += s.offBand()
 		}
 	}
@@ -133,7 +133,7 @@ func TestRandomClustersWithZonesSettle(t *testing.T) {
 // disturb adds, drains, kills or revives nodes, or changes the replication, so that no
 // shard loses its quorum and every copy still has a node.
 func (s *simulation) disturb() {
-	homes := len(s.counts())
+	eligible := len(s.counts())
 	switch s.rng.Intn(5) {
 	case 0:
 		for range 1 + s.rng.Intn(3) {
@@ -144,49 +144,49 @@ func (s *simulation) disturb() {
 	case 1, 2:
 		for range 1 + s.rng.Intn(2) {
 			n := s.w.m.Nodes[s.rng.Intn(len(s.w.m.Nodes))]
-			if s.sit.Dead[n.ID] || n.State != Active || homes <= s.w.m.Replication {
+			if s.status.Dead[n.ID] || n.State != Active || eligible <= s.w.m.Replication {
 				continue
 			}
-			homes--
+			eligible--
 			s.edit(SetNodeState{ID: n.ID, State: Draining})
 		}
 	case 3:
 		n := s.w.m.Nodes[s.rng.Intn(len(s.w.m.Nodes))]
-		if n.State == Active && homes > s.w.m.Replication && s.w.m.Replication > 2 {
-			s.sit.Dead[n.ID] = true
-			for id, leader := range s.sit.Leaders {
+		if n.State == Active && eligible > s.w.m.Replication && s.w.m.Replication > 2 {
+			s.status.Dead[n.ID] = true
+			for id, leader := range s.status.Leaders {
 				if leader == n.ID {
-					delete(s.sit.Leaders, id)
+					delete(s.status.Leaders, id)
 				}
 			}
 		}
 	case 4:
-		s.edit(SetReplication{Replicas: 1 + s.rng.Intn(min(MaxReplication, homes))})
+		s.edit(SetReplication{Replicas: 1 + s.rng.Intn(min(MaxReplication, eligible))})
 	}
 }
 
-// mustBeSound checks a settled cluster against what its zones allow.
-func (s *simulation) mustBeSound(seed int64) {
+// checkPlacement checks a settled cluster against what its zones allow.
+func (s *simulation) checkPlacement(seed int64) {
 	s.t.Helper()
-	homes, most := homesAndRoom(s)
+	eligible, maxPerZone := zoneLimits(s)
 	for _, sh := range append(slices.Clone(s.w.m.Shards), s.w.m.Catalog) {
 		here := map[string]int{}
 		for _, r := range sh.Replicas {
 			n := s.w.m.Node(r.Node)
 			here[n.Zone]++
-			if n.State != Active || s.sit.Dead[n.ID] {
+			if n.State != Active || s.status.Dead[n.ID] {
 				s.t.Errorf("seed %d: shard %d still has a copy on %s", seed, sh.ID, n.ID)
 			}
-			if here[n.Zone] > most {
-				s.t.Errorf("seed %d: shard %d has %d copies in zone %s, at most %d are needed", seed, sh.ID, here[n.Zone], n.Zone, most)
+			if here[n.Zone] > maxPerZone {
+				s.t.Errorf("seed %d: shard %d has %d copies in zone %s, at most %d are needed", seed, sh.ID, here[n.Zone], n.Zone, maxPerZone)
 			}
 		}
 		if len(sh.Replicas) != s.w.m.Replication {
 			s.t.Errorf("seed %d: shard %d has %d copies of %d", seed, sh.ID, len(sh.Replicas), s.w.m.Replication)
 		}
 	}
-	s.mustShareFairly(seed, homes, most)
-	if l := s.leaders(); s.sit.Leaders != nil && len(homes) == 1 && !l.balanced() {
+	s.mustShareFairly(seed, eligible, maxPerZone)
+	if l := s.leaders(); s.status.Leaders != nil && len(eligible) == 1 && !l.balanced() {
 		s.t.Errorf("seed %d: leaders %v", seed, l)
 	}
 }
@@ -196,24 +196,24 @@ func (s *simulation) mustBeSound(seed int64) {
 // than those of another is one that could not give: the other's nodes hold what it may,
 // or the difference is within the tolerance. And every node is within the band that the
 // planner wanted for it, or one copy off.
-func (s *simulation) mustShareFairly(seed int64, homes map[string]int, most int) {
+func (s *simulation) mustShareFairly(seed int64, eligible map[string]int, maxPerZone int) {
 	s.t.Helper()
 	zones := s.byZone()
-	for _, p := range newLayout(&s.w.m, s.sit).places {
-		if p.home && (len(p.held) < p.lo-1 || len(p.held) > p.hi+1) {
-			s.t.Errorf("seed %d: node %s in zone %s holds %d, wanted were %d to %d", seed, p.node.ID, p.node.Zone, len(p.held), p.lo, p.hi)
+	for _, p := range newLayout(&s.w.m, s.status).nodes {
+		if p.eligible && (len(p.shards) < p.lo-1 || len(p.shards) > p.hi+1) {
+			s.t.Errorf("seed %d: node %s in zone %s holds %d, wanted were %d to %d", seed, p.node.ID, p.node.Zone, len(p.shards), p.lo, p.hi)
 		}
 	}
 	for a, counts := range zones {
-		f := figuresOf(counts)
-		if float64(f.most-f.least) > max(2, 0.1*f.mean+1) {
+		f := statsOf(counts)
+		if float64(f.max-f.min) > max(2, 0.1*f.mean+1) {
 			s.t.Errorf("seed %d: zone %s: %v", seed, a, f)
 		}
 		for b, others := range zones {
-			g := figuresOf(others)
-			room := float64(len(s.w.m.Shards)*min(most, homes[b])) / float64(homes[b])
-			full := float64(g.least) >= min(math.Floor(room), 0.95*room)
-			if float64(f.most-g.least) > max(2, 0.1*f.mean+1) && !full {
+			g := statsOf(others)
+			capacity := float64(len(s.w.m.Shards)*min(maxPerZone, eligible[b])) / float64(eligible[b])
+			full := float64(g.min) >= min(math.Floor(capacity), 0.95*capacity)
+			if float64(f.max-g.min) > max(2, 0.1*f.mean+1) && !full {
 				s.t.Errorf("seed %d: zone %s has %v, zone %s has %v and room", seed, a, f, b, g)
 			}
 		}
@@ -223,8 +223,8 @@ func (s *simulation) mustShareFairly(seed int64, homes map[string]int, most int)
 // offBand counts the nodes outside of their band: where zones leave only chains of three
 // moves, nothing is moved.
 func (s *simulation) offBand() (n int) {
-	for _, p := range newLayout(&s.w.m, s.sit).places {
-		if p.home && (len(p.held) < p.lo || len(p.held) > p.hi) {
+	for _, p := range newLayout(&s.w.m, s.status).nodes {
+		if p.eligible && (len(p.shards) < p.lo || len(p.shards) > p.hi) {
 			n++
 		}
 	}
@@ -234,18 +234,18 @@ func (s *simulation) offBand() (n int) {
 func TestPlansAreDeterministic(t *testing.T) {
 	for seed := range int64(20) {
 		s := randomSimulation(t, seed, 3)
-		s.sit.Dead[s.w.m.Nodes[0].ID] = true
-		s.sit.Unreachable[s.w.m.Nodes[len(s.w.m.Nodes)-1].ID] = true
-		want, leaders := MakePlan(&s.w.m, s.sit), PreferredLeaders(&s.w.m, s.sit)
-		begin := StartableSteps(&s.w.m, want, s.sit, s.limits)
+		s.status.Dead[s.w.m.Nodes[0].ID] = true
+		s.status.Unreachable[s.w.m.Nodes[len(s.w.m.Nodes)-1].ID] = true
+		want, leaders := MakePlan(&s.w.m, s.status), PreferredLeaders(&s.w.m, s.status)
+		startable := StartableSteps(&s.w.m, want, s.status, s.limits)
 		for range 5 {
-			if got := MakePlan(s.w.published(), s.sit); !reflect.DeepEqual(got, want) {
+			if got := MakePlan(s.w.snapshot(), s.status); !reflect.DeepEqual(got, want) {
 				t.Fatalf("seed %d: another plan", seed)
 			}
-			if got := PreferredLeaders(s.w.published(), s.sit); !reflect.DeepEqual(got, leaders) {
+			if got := PreferredLeaders(s.w.snapshot(), s.status); !reflect.DeepEqual(got, leaders) {
 				t.Fatalf("seed %d: other leaders", seed)
 			}
-			if got := StartableSteps(&s.w.m, want, s.sit, s.limits); !reflect.DeepEqual(got, begin) {
+			if got := StartableSteps(&s.w.m, want, s.status, s.limits); !reflect.DeepEqual(got, startable) {
 				t.Fatalf("seed %d: other steps begin", seed)
 			}
 		}

@@ -13,18 +13,18 @@ import (
 // never be otherwise is checked.
 type simulation struct {
 	t      testing.TB
-	w      *working
-	sit    ClusterStatus
+	w      *state
+	status ClusterStatus
 	limits Limits
 	rng    *rand.Rand
 
-	since  map[uint32]int // round in which a move began
-	rounds int
-	moves  map[Reason]int
-	peak   int // most moves at once on one node
-	number uint64
-	reason map[uint32]Reason
-	slow   time.Duration // longest plan
+	since       map[uint32]int // round in which a move began
+	rounds      int
+	moves       map[Reason]int
+	peak        int // most moves at once on one node
+	number      uint64
+	reason      map[uint32]Reason
+	slowestPlan time.Duration // longest plan
 }
 
 // moveRounds is how many rounds a move takes.
@@ -32,7 +32,7 @@ const moveRounds = 2
 
 func newSimulation(t testing.TB, nodes []Node, shards, replication int) *simulation {
 	t.Helper()
-	spread, own, err := Place(nodes, shards, replication)
+	spread, own, err := placeShards(nodes, shards, replication)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,11 +43,11 @@ func newSimulation(t testing.TB, nodes []Node, shards, replication int) *simulat
 		t.Fatal(err)
 	}
 	s := &simulation{
-		t: t, w: newWorking(*m), limits: Limits{PerNode: 2}, rng: rand.New(rand.NewSource(1)),
-		sit:   ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}},
-		since: map[uint32]int{}, moves: map[Reason]int{}, reason: map[uint32]Reason{},
+		t: t, w: newState(*m), limits: Limits{PerNode: 2}, rng: rand.New(rand.NewSource(1)),
+		status: ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: map[uint32]string{}},
+		since:  map[uint32]int{}, moves: map[Reason]int{}, reason: map[uint32]Reason{},
 	}
-	s.lead()
+	s.electLeaders()
 	return s
 }
 
@@ -76,28 +76,28 @@ func (s *simulation) add(nodes ...Node) {
 	}
 }
 
-// lead gives every shard the leader it should have, as far as the present one is gone
+// electLeaders gives every shard the leader it should have, as far as the present one is gone
 // or another is preferred.
-func (s *simulation) lead() (changed int) {
-	for id, node := range PreferredLeaders(&s.w.m, s.sit) {
-		if old, had := s.sit.Leaders[id]; had && old != node {
+func (s *simulation) electLeaders() (changed int) {
+	for id, node := range PreferredLeaders(&s.w.m, s.status) {
+		if old, had := s.status.Leaders[id]; had && old != node {
 			changed++
 		}
-		s.sit.Leaders[id] = node
+		s.status.Leaders[id] = node
 	}
 	return changed
 }
 
-// settle runs rounds until the planner has nothing to do, and returns the moves.
-func (s *simulation) settle() int {
+// converge runs rounds until the planner has nothing to do, and returns the moves.
+func (s *simulation) converge() int {
 	s.t.Helper()
 	clear(s.moves)
 	s.rounds = 0
 	for {
 		s.finish()
-		began := time.Now()
-		plan := MakePlan(&s.w.m, s.sit)
-		s.slow = max(s.slow, time.Since(began))
+		start := time.Now()
+		plan := MakePlan(&s.w.m, s.status)
+		s.slowestPlan = max(s.slowestPlan, time.Since(start))
 		for _, id := range plan.Cancel {
 			delete(s.since, id)
 			s.edit(CancelMove{Shard: id})
@@ -105,9 +105,9 @@ func (s *simulation) settle() int {
 		if len(plan.Steps) == 0 && len(s.since) == 0 {
 			break
 		}
-		begin := StartableSteps(&s.w.m, plan, s.sit, s.limits)
-		for _, step := range begin {
-			s.begin(step)
+		startable := StartableSteps(&s.w.m, plan, s.status, s.limits)
+		for _, step := range startable {
+			s.startMove(step)
 		}
 		if len(s.since) == 0 {
 			s.t.Fatalf("round %d: %d steps are planned and none can begin, first %+v", s.rounds, len(plan.Steps), plan.Steps[0])
@@ -124,7 +124,7 @@ func (s *simulation) settle() int {
 	return total
 }
 
-func (s *simulation) begin(step Step) {
+func (s *simulation) startMove(step Step) {
 	s.moves[step.Reason]++
 	s.reason[step.Shard] = step.Reason
 	s.since[step.Shard] = s.rounds
@@ -148,11 +148,11 @@ func (s *simulation) finish() {
 		s.edit(FinishMove{Shard: id})
 		delete(s.since, id)
 		if v := s.w.shard(id).Moving; v != nil { // the second replica of a growing shard
-			s.begin(Step{Shard: id, To: v.To, Reason: ReasonUnderReplicated})
+			s.startMove(Step{Shard: id, To: v.To, Reason: ReasonUnderReplicated})
 		}
-		if s.sit.Leaders[id] == gone && gone != "" {
-			delete(s.sit.Leaders, id) // Raft elects another
-			s.sit.Leaders[id] = s.w.shard(id).Replicas[0].Node
+		if s.status.Leaders[id] == gone && gone != "" {
+			delete(s.status.Leaders, id) // Raft elects another
+			s.status.Leaders[id] = s.w.shard(id).Replicas[0].Node
 		}
 	}
 }
@@ -171,7 +171,7 @@ func (s *simulation) check() {
 		voters, live := 0, 0
 		for _, r := range sh.Replicas {
 			voters++
-			if s.sit.answers(r.Node) {
+			if s.status.isReachable(r.Node) {
 				live++
 			}
 		}
@@ -189,7 +189,7 @@ func (s *simulation) check() {
 			}
 			if v.From != "" {
 				voters, live = with-1, liveWith
-				if s.sit.answers(v.From) {
+				if s.status.isReachable(v.From) {
 					live--
 				}
 			}
@@ -211,12 +211,12 @@ func (s *simulation) check() {
 }
 
 // counts returns the copies of shards on each active node that is not dead.
-func (s *simulation) counts() map[string]int { return copyCounts(&s.w.m, s.sit) }
+func (s *simulation) counts() map[string]int { return copyCounts(&s.w.m, s.status) }
 
-func copyCounts(m *Map, sit ClusterStatus) map[string]int {
+func copyCounts(m *Map, status ClusterStatus) map[string]int {
 	c := map[string]int{}
 	for _, n := range m.Nodes {
-		if n.State == Active && n.Storage && !sit.Dead[n.ID] {
+		if n.State == Active && n.Storage && !status.Dead[n.ID] {
 			c[n.ID] = 0
 		}
 	}
@@ -230,54 +230,54 @@ func copyCounts(m *Map, sit ClusterStatus) map[string]int {
 	return c
 }
 
-// figures are the extremes of counts, the mean, and the furthest distance from it.
-type figures struct {
-	least, most int
-	mean        float64
-	off         float64 // as a share of the mean
+// countStats are the extremes of counts, the mean, and the furthest distance from it.
+type countStats struct {
+	min, max  int
+	mean      float64
+	deviation float64 // as a share of the mean
 }
 
-func figuresOf(counts map[string]int) figures {
-	f := figures{least: 1 << 30}
+func statsOf(counts map[string]int) countStats {
+	f := countStats{min: 1 << 30}
 	sum := 0
 	for _, n := range counts {
-		f.least, f.most = min(f.least, n), max(f.most, n)
+		f.min, f.max = min(f.min, n), max(f.max, n)
 		sum += n
 	}
 	f.mean = float64(sum) / float64(len(counts))
-	f.off = max(float64(f.most)-f.mean, f.mean-float64(f.least)) / f.mean
+	f.deviation = max(float64(f.max)-f.mean, f.mean-float64(f.min)) / f.mean
 	return f
 }
 
-func (f figures) String() string {
-	return fmt.Sprintf("%d to %d, mean %.2f, at most %.1f %% off", f.least, f.most, f.mean, 100*f.off)
+func (f countStats) String() string {
+	return fmt.Sprintf("%d to %d, mean %.2f, at most %.1f %% off", f.min, f.max, f.mean, 100*f.deviation)
 }
 
 // balanced reports whether counts are within 5 % of the mean, or the whole numbers
 // around it where 5 % is less than one.
-func (f figures) balanced() bool {
+func (f countStats) balanced() bool {
 	low := min(float64(int(f.mean)), 0.95*f.mean)
 	high := max(float64(int(f.mean)), 1.05*f.mean)
 	if f.mean != float64(int(f.mean)) {
 		high = max(float64(int(f.mean)+1), 1.05*f.mean)
 	}
-	return float64(f.least) >= low-1e-9 && float64(f.most) <= high+1e-9
+	return float64(f.min) >= low-1e-9 && float64(f.max) <= high+1e-9
 }
 
-func (s *simulation) leaders() figures {
+func (s *simulation) leaders() countStats {
 	c := map[string]int{}
 	for node := range s.counts() {
 		c[node] = 0
 	}
 	for _, sh := range s.w.m.Shards {
-		c[s.sit.Leaders[sh.ID]]++
+		c[s.status.Leaders[sh.ID]]++
 	}
-	return figuresOf(c)
+	return statsOf(c)
 }
 
-// needed is the least number of moves that can do it: every copy of a node in gone must
+// minMoves is the least number of moves that can do it: every copy of a node in gone must
 // move, and from the present counts every node must come within lo to hi.
-func needed(counts map[string]int, leaving int, lo, hi int) int {
+func minMoves(counts map[string]int, leaving int, lo, hi int) int {
 	above, missing := leaving, 0
 	for _, n := range counts {
 		above += max(0, n-hi)
@@ -286,11 +286,11 @@ func needed(counts map[string]int, leaving int, lo, hi int) int {
 	return max(above, missing)
 }
 
-func (s *simulation) report(what string, moves, least int) {
+func (s *simulation) report(what string, moves, optimal int) {
 	s.t.Helper()
-	transfers := s.lead()
-	f, l := figuresOf(s.counts()), s.leaders()
-	s.t.Logf("%-34s %5d moves (at least %5d), %3d rounds, copies %v; leaders %v, %d handed over", what, moves, least, s.rounds, f, l, transfers)
+	transfers := s.electLeaders()
+	f, l := statsOf(s.counts()), s.leaders()
+	s.t.Logf("%-34s %5d moves (at least %5d), %3d rounds, copies %v; leaders %v, %d handed over", what, moves, optimal, s.rounds, f, l, transfers)
 }
 
 // The simulator: 1,000 nodes, 4,096 shards of three copies.
@@ -306,7 +306,7 @@ func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {
 	for _, n := range all[nodes:] {
 		before[n.ID] = 0
 	}
-	s.mustSettle("100 nodes added", before, 0)
+	s.mustConverge("100 nodes added", before, 0)
 
 	before, leaving := s.counts(), 0
 	for _, n := range all[200:250] {
@@ -314,7 +314,7 @@ func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {
 		delete(before, n.ID)
 		s.edit(SetNodeState{ID: n.ID, State: Draining})
 	}
-	s.mustSettle("50 nodes drained", before, leaving)
+	s.mustConverge("50 nodes drained", before, leaving)
 	for _, n := range all[200:250] {
 		s.edit(SetNodeState{ID: n.ID, State: Removed})
 	}
@@ -323,13 +323,13 @@ func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {
 	for _, n := range s.disjoint(12) {
 		leaving += before[n]
 		delete(before, n)
-		s.sit.Dead[n] = true
+		s.status.Dead[n] = true
 	}
-	s.mustSettle("12 nodes dead", before, leaving)
+	s.mustConverge("12 nodes dead", before, leaving)
 	if s.peak != s.limits.PerNode {
 		t.Errorf("a node took part in %d moves at most, the limit was %d: was it tried?", s.peak, s.limits.PerNode)
 	}
-	t.Logf("longest plan: %v", s.slow)
+	t.Logf("longest plan: %v", s.slowestPlan)
 }
 
 // disjoint chooses nodes of which no shard has two copies.
@@ -338,7 +338,7 @@ func (s *simulation) disjoint(n int) []string {
 	used := map[uint32]bool{}
 	for _, i := range s.rng.Perm(len(s.w.m.Nodes)) {
 		node := s.w.m.Nodes[i]
-		held := copiesOn(&s.w.m, node.ID)
+		held := shardsOn(&s.w.m, node.ID)
 		if node.State != Active || slices.ContainsFunc(held, func(sh *Shard) bool { return used[sh.ID] }) {
 			continue
 		}
@@ -352,22 +352,22 @@ func (s *simulation) disjoint(n int) []string {
 	return chosen
 }
 
-// mustSettle settles and holds the number of moves against the least possible.
-func (s *simulation) mustSettle(what string, before map[string]int, leaving int) {
+// mustConverge settles and holds the number of moves against the least possible.
+func (s *simulation) mustConverge(what string, before map[string]int, leaving int) {
 	s.t.Helper()
 	lo, hi := band(len(s.w.m.Shards)*s.w.m.Replication, len(before))
-	least := needed(before, leaving, lo, hi)
-	moves := s.settle()
-	s.report(what, moves, least)
-	s.mustBeBalanced(moves, least)
+	optimal := minMoves(before, leaving, lo, hi)
+	moves := s.converge()
+	s.report(what, moves, optimal)
+	s.mustBeBalanced(moves, optimal)
 }
 
-func (s *simulation) mustBeBalanced(moves, least int) {
+func (s *simulation) mustBeBalanced(moves, optimal int) {
 	s.t.Helper()
-	if float64(moves) > 1.02*float64(least)+2 { // the catalog's own copies are not counted
-		s.t.Errorf("%d moves, %d are enough", moves, least)
+	if float64(moves) > 1.02*float64(optimal)+2 { // the catalog's own copies are not counted
+		s.t.Errorf("%d moves, %d are enough", moves, optimal)
 	}
-	if f := figuresOf(s.counts()); !f.balanced() {
+	if f := statsOf(s.counts()); !f.balanced() {
 		s.t.Errorf("copies a node: %v", f)
 	}
 	if l := s.leaders(); !l.balanced() {
@@ -386,16 +386,16 @@ func TestAHundredNodesStayWithinFivePercent(t *testing.T) {
 	for _, n := range all[100:] {
 		before[n.ID] = 0
 	}
-	s.mustSettle("20 nodes added to 100", before, 0)
+	s.mustConverge("20 nodes added to 100", before, 0)
 	before, leaving := s.counts(), 0
 	for _, n := range all[:30] {
 		leaving += before[n.ID]
 		delete(before, n.ID)
 		s.edit(SetNodeState{ID: n.ID, State: Draining})
 	}
-	s.mustSettle("30 nodes drained", before, leaving)
-	for _, f := range []figures{figuresOf(s.counts()), s.leaders()} {
-		if f.off > 0.05 {
+	s.mustConverge("30 nodes drained", before, leaving)
+	for _, f := range []countStats{statsOf(s.counts()), s.leaders()} {
+		if f.deviation > 0.05 {
 			t.Errorf("%v", f)
 		}
 	}
@@ -403,7 +403,7 @@ func TestAHundredNodesStayWithinFivePercent(t *testing.T) {
 
 // zoneCounts returns the greatest number of copies of one shard in one zone, and the
 // copies in each zone.
-func (s *simulation) zoneCounts() (most int, zones map[string]int) {
+func (s *simulation) zoneCounts() (maxPerZone int, zones map[string]int) {
 	zones = map[string]int{}
 	for _, sh := range s.w.m.Shards {
 		here := map[string]int{}
@@ -411,13 +411,13 @@ func (s *simulation) zoneCounts() (most int, zones map[string]int) {
 			z := s.w.m.Node(r.Node).Zone
 			zones[z]++
 			here[z]++
-			most = max(most, here[z])
+			maxPerZone = max(maxPerZone, here[z])
 		}
 	}
-	return most, zones
+	return maxPerZone, zones
 }
 
-func TestZonesHoldOneCopyOfEachShard(t *testing.T) {
+func TestZonesHoldOneReplicaOfEachShard(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		zone func(i int) string
@@ -433,20 +433,20 @@ func TestZonesHoldOneCopyOfEachShard(t *testing.T) {
 			check := func(what string, moves int) {
 				t.Helper()
 				s.report(what, moves, 0)
-				if most, zones := s.zoneCounts(); most > 1 {
-					t.Errorf("%s: a zone has %d copies of a shard; zones: %v", what, most, zones)
+				if maxPerZone, zones := s.zoneCounts(); maxPerZone > 1 {
+					t.Errorf("%s: a zone has %d copies of a shard; zones: %v", what, maxPerZone, zones)
 				}
 				s.mustBeBalancedInZones()
-				homes, most := homesAndRoom(s)
-				s.mustShareFairly(0, homes, most)
+				eligible, maxPerZone := zoneLimits(s)
+				s.mustShareFairly(0, eligible, maxPerZone)
 			}
 			check("founded", 0)
 			s.add(all[1000:]...)
-			check("100 nodes added", s.settle())
+			check("100 nodes added", s.converge())
 			for _, n := range all[300:350] {
 				s.edit(SetNodeState{ID: n.ID, State: Draining})
 			}
-			check("50 nodes drained", s.settle())
+			check("50 nodes drained", s.converge())
 		})
 	}
 }
@@ -468,37 +468,37 @@ func (s *simulation) byZone() map[string]map[string]int {
 func (s *simulation) mustBeBalancedInZones() {
 	s.t.Helper()
 	for z, counts := range s.byZone() {
-		if f := figuresOf(counts); !f.balanced() {
+		if f := statsOf(counts); !f.balanced() {
 			s.t.Errorf("zone %s: %v", z, f)
 		}
 	}
-	if l := s.leaders(); float64(l.most) > l.mean+1.0001 {
+	if l := s.leaders(); float64(l.max) > l.mean+1.0001 {
 		s.t.Errorf("leaders: %v", l)
 	}
 }
 
-func TestALostZoneIsReplacedAndTakenBack(t *testing.T) {
+func TestZoneLossAndReturn(t *testing.T) {
 	all := makeNodes(30, zonesOf(3))
 	s := newSimulation(t, all, 512, 3)
 	s.limits.PerNode = 16
 	for _, n := range all {
 		if n.Zone == "z1" {
-			s.sit.Dead[n.ID] = true
+			s.status.Dead[n.ID] = true
 		}
 	}
-	moves := s.settle()
+	moves := s.converge()
 	s.report("a zone of three is lost", moves, 512)
 	if moves < 512 || moves > 520 {
 		t.Errorf("%d moves; each of 512 shards, and perhaps the catalog, lost a copy", moves)
 	}
-	if most, _ := s.zoneCounts(); most != 2 {
-		t.Errorf("a zone has %d copies of a shard; three in two zones are two and one", most)
+	if maxPerZone, _ := s.zoneCounts(); maxPerZone != 2 {
+		t.Errorf("a zone has %d copies of a shard; three in two zones are two and one", maxPerZone)
 	}
-	clear(s.sit.Dead)
-	moves = s.settle()
+	clear(s.status.Dead)
+	moves = s.converge()
 	s.report("it is back", moves, 512)
-	if most, _ := s.zoneCounts(); most != 1 || moves > 520 {
-		t.Errorf("a zone has %d copies of a shard, after %d moves", most, moves)
+	if maxPerZone, _ := s.zoneCounts(); maxPerZone != 1 || moves > 520 {
+		t.Errorf("a zone has %d copies of a shard, after %d moves", maxPerZone, moves)
 	}
 	s.mustBeBalancedInZones()
 }
@@ -507,7 +507,7 @@ func TestReplicationIsRaisedAndLowered(t *testing.T) {
 	s := newSimulation(t, makeNodes(50, zonesOf(5)), 256, 3)
 	for _, c := range []struct{ copies, moves int }{{5, 2 * 257}, {1, 4 * 257}, {3, 2 * 257}} {
 		s.edit(SetReplication{Replicas: c.copies})
-		moves := s.settle()
+		moves := s.converge()
 		s.report(fmt.Sprint(c.copies, " copies"), moves, c.moves)
 		if moves > c.moves+c.moves/20 {
 			t.Errorf("%d copies: %d moves, expected about %d", c.copies, moves, c.moves)

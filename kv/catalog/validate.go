@@ -12,9 +12,9 @@ import (
 // all zero, is sound.
 func (m *Map) Validate() error {
 	if m.Version == 0 {
-		return m.validateUnfounded()
+		return m.validateUninitialized()
 	}
-	if err := m.validateHead(); err != nil {
+	if err := m.validateHeader(); err != nil {
 		return err
 	}
 	for i := range m.Nodes {
@@ -28,13 +28,13 @@ func (m *Map) Validate() error {
 	if m.Catalog.ID != CatalogShard || m.Catalog.First != 1 || m.Catalog.Last != 0 {
 		return fmt.Errorf("the catalog's group is shard %d with slots %d to %d", m.Catalog.ID, m.Catalog.First, m.Catalog.Last)
 	}
-	if err := m.validateCopies(&m.Catalog); err != nil {
+	if err := m.validatePlacement(&m.Catalog); err != nil {
 		return err
 	}
 	return m.validateShards()
 }
 
-func (m *Map) validateUnfounded() error {
+func (m *Map) validateUninitialized() error {
 	if m.ClusterID != "" || m.Timeline != 0 || len(m.PageKey) != 0 || m.Level != 0 || m.SettingsVersion != 0 || m.Replication != 0 || m.Bootstrapping ||
 		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
 		m.Catalog.ID != 0 || m.Catalog.Changed != 0 || m.Catalog.Replicas != nil || m.Catalog.Moving != nil {
@@ -43,7 +43,7 @@ func (m *Map) validateUnfounded() error {
 	return nil
 }
 
-func (m *Map) validateHead() error {
+func (m *Map) validateHeader() error {
 	switch {
 	case m.ClusterID == "" || len(m.ClusterID) > MaxClusterID:
 		return fmt.Errorf("cluster id of %d bytes, may be 1 to %d", len(m.ClusterID), MaxClusterID)
@@ -115,7 +115,7 @@ func (m *Map) validateShards() error {
 		if v := s.Splitting; v != nil && (v.At <= s.First || v.At > s.Last || v.New >= kv.NumSlots || s.Moving != nil) {
 			return fmt.Errorf("shard %d is to be split at %d into %d", s.ID, v.At, v.New)
 		}
-		if err := m.validateCopies(s); err != nil {
+		if err := m.validatePlacement(s); err != nil {
 			return err
 		}
 		seen[s.ID], next = true, int(s.Last)+1
@@ -126,7 +126,7 @@ func (m *Map) validateShards() error {
 	return nil
 }
 
-func (m *Map) validateCopies(s *Shard) error {
+func (m *Map) validatePlacement(s *Shard) error {
 	if s.Changed == 0 || s.Changed > m.Version {
 		return fmt.Errorf("shard %d is of version %d in a map of version %d", s.ID, s.Changed, m.Version)
 	}
@@ -144,7 +144,7 @@ func (m *Map) validateReplicas(shard uint32, replicas []Replica) error {
 		return fmt.Errorf("shard %d has %d copies, may have 1 to %d", shard, len(replicas), MaxReplication)
 	}
 	for i, r := range replicas {
-		if err := m.validateHolder(shard, r.Node, r.ID); err != nil {
+		if err := m.validateReplicaNode(shard, r.Node, r.ID); err != nil {
 			return err
 		}
 		for _, other := range replicas[:i] {
@@ -156,8 +156,8 @@ func (m *Map) validateReplicas(shard uint32, replicas []Replica) error {
 	return nil
 }
 
-// validateHolder checks that a node may hold a copy of a shard, under this replica id.
-func (m *Map) validateHolder(shard uint32, node, id string) error {
+// validateReplicaNode checks that a node may hold a copy of a shard, under this replica id.
+func (m *Map) validateReplicaNode(shard uint32, node, id string) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
@@ -181,7 +181,7 @@ func (m *Map) validateMove(s *Shard) error {
 		if len(s.Replicas) != 1 || v.From != "" || v.Next == v.To || s.ReplicaIndex(v.Next) >= 0 {
 			return fmt.Errorf("shard %d: a move to two nodes must grow the shard from one replica to three", s.ID)
 		}
-		if err := m.validateHolder(s.ID, v.Next, ""); err != nil {
+		if err := m.validateReplicaNode(s.ID, v.Next, ""); err != nil {
 			return err
 		}
 	}
@@ -201,5 +201,5 @@ func (m *Map) validateMove(s *Shard) error {
 	case s.ReplicaIndex(v.To) >= 0:
 		return fmt.Errorf("shard %d moves to node %s, where it has a copy already", s.ID, v.To)
 	}
-	return m.validateHolder(s.ID, v.To, v.ID)
+	return m.validateReplicaNode(s.ID, v.To, v.ID)
 }

@@ -5,21 +5,21 @@ import (
 	"slices"
 )
 
-// working is the map that commands are applied to, with what was changed since the
+// state is the map that commands are applied to, with what was changed since the
 // last cut. Its slices are its own; what lies in a Node or Shard is replaced, never
 // changed, since published maps share it.
-type working struct {
-	m  Map
-	at map[uint32]int // place in m.Shards of each shard
+type state struct {
+	m          Map
+	shardIndex map[uint32]int // place in m.Shards of each shard
 
-	head, schema, keys bool // to be cut
-	nodes              map[string]bool
-	shards             map[uint32]bool
+	headerDirty, schemaDirty, keysDirty bool // to be cut
+	dirtyNodes                          map[string]bool
+	dirtyShards                         map[uint32]bool
 }
 
 // change is what an edit makes of a map: new values of the things it edits.
 type change struct {
-	founding *Map
+	newMap   *Map
 	settings *settings
 	keys     *SetKeys
 	node     *Node
@@ -32,26 +32,26 @@ type settings struct {
 	schema      []byte
 }
 
-func newWorking(m Map) *working {
+func newState(m Map) *state {
 	m.Nodes, m.Shards = slices.Clone(m.Nodes), slices.Clone(m.Shards)
-	w := &working{m: m, nodes: make(map[string]bool), shards: make(map[uint32]bool)}
-	w.index()
+	w := &state{m: m, dirtyNodes: make(map[string]bool), dirtyShards: make(map[uint32]bool)}
+	w.rebuildIndex()
 	return w
 }
 
-func (w *working) index() {
-	w.at = make(map[uint32]int, len(w.m.Shards))
+func (w *state) rebuildIndex() {
+	w.shardIndex = make(map[uint32]int, len(w.m.Shards))
 	for i := range w.m.Shards {
-		w.at[w.m.Shards[i].ID] = i
+		w.shardIndex[w.m.Shards[i].ID] = i
 	}
 }
 
 // shard returns a shard, or nil.
-func (w *working) shard(id uint32) *Shard {
+func (w *state) shard(id uint32) *Shard {
 	if id == CatalogShard && w.m.Version > 0 {
 		return &w.m.Catalog
 	}
-	i, ok := w.at[id]
+	i, ok := w.shardIndex[id]
 	if !ok {
 		return nil
 	}
@@ -59,27 +59,27 @@ func (w *working) shard(id uint32) *Shard {
 }
 
 // apply makes one edit. An error is a refusal, and w is as it was.
-func (w *working) apply(expected uint64, edit Edit) (changed bool, err error) {
-	if k := edit.kind(); w.m.Version == 0 && k != kindFound && k != kindFastForward {
+func (w *state) apply(expected uint64, edit Edit) (changed bool, err error) {
+	if k := edit.kind(); w.m.Version == 0 && k != kindInitialize && k != kindFastForward {
 		return false, ErrUninitialized
 	}
-	c, err := edit.propose(w)
-	if err == nil && w.has(c) {
+	c, err := edit.evaluate(w)
+	if err == nil && w.isNoOp(c) {
 		return false, nil // made before: the answer was lost, or two had the same thought
 	}
-	if seen := edit.seen(w); seen > expected {
+	if seen := edit.targetVersion(w); seen > expected {
 		return false, fmt.Errorf("%w: it is of version %d, the editor has seen %d", ErrStale, seen, expected)
 	}
 	if err != nil {
 		return false, err
 	}
-	w.make(c)
+	w.commit(c)
 	return true, nil
 }
 
-// has reports whether w is already what c makes of it.
-func (w *working) has(c change) bool {
-	if c.founding != nil {
+// isNoOp reports whether w is already what c makes of it.
+func (w *state) isNoOp(c change) bool {
+	if c.newMap != nil {
 		return false
 	}
 	if s := c.settings; s != nil && (s.replication != w.m.Replication || string(s.schema) != string(w.m.Schema)) {
@@ -115,29 +115,29 @@ func sameShard(a, b *Shard) bool {
 		(a.Splitting == nil) == (b.Splitting == nil) && (a.Splitting == nil || *a.Splitting == *b.Splitting) && a.Gen == b.Gen
 }
 
-// make puts the new values in, as a new version.
-func (w *working) make(c change) {
-	w.head = true
-	if c.founding != nil {
-		*w = *newWorking(*c.founding)
-		w.all()
+// commit puts the new values in, as a new version.
+func (w *state) commit(c change) {
+	w.headerDirty = true
+	if c.newMap != nil {
+		*w = *newState(*c.newMap)
+		w.markAllDirty()
 		return
 	}
 	w.m.Version++
 	if c.settings != nil {
 		w.m.SettingsVersion = w.m.Version
 		w.m.Replication, w.m.Schema = c.settings.replication, c.settings.schema
-		w.schema = true
+		w.schemaDirty = true
 	}
 	if c.keys != nil {
 		w.m.KeysVersion, w.m.Keys = w.m.Version, c.keys.Text
-		w.keys = true
+		w.keysDirty = true
 	}
 	w.m.Level = max(w.m.Level, c.level)
 	if c.node != nil {
 		c.node.Changed = w.m.Version
 		w.m.Nodes = putNode(w.m.Nodes, *c.node)
-		w.nodes[c.node.ID] = true
+		w.dirtyNodes[c.node.ID] = true
 	}
 	for _, s := range c.shards {
 		s.Changed = w.m.Version
@@ -146,31 +146,31 @@ func (w *working) make(c change) {
 	w.m.Bootstrapping = w.m.Bootstrapping && !w.m.fullyReplicated()
 }
 
-func (w *working) putShard(s Shard) {
-	w.shards[s.ID] = true
+func (w *state) putShard(s Shard) {
+	w.dirtyShards[s.ID] = true
 	if old := w.shard(s.ID); old != nil {
 		*old = s
 		return
 	}
 	i, _ := slices.BinarySearchFunc(w.m.Shards, s.First, func(o Shard, first uint16) int { return int(o.First) - int(first) })
 	w.m.Shards = slices.Insert(w.m.Shards, i, s)
-	w.index()
+	w.rebuildIndex()
 }
 
-// all marks everything to be cut.
-func (w *working) all() {
-	w.head, w.schema, w.keys = true, true, w.m.KeysVersion > 0
+// markAllDirty marks everything to be cut.
+func (w *state) markAllDirty() {
+	w.headerDirty, w.schemaDirty, w.keysDirty = true, true, w.m.KeysVersion > 0
 	for _, n := range w.m.Nodes {
-		w.nodes[n.ID] = true
+		w.dirtyNodes[n.ID] = true
 	}
-	w.shards[CatalogShard] = true
+	w.dirtyShards[CatalogShard] = true
 	for _, s := range w.m.Shards {
-		w.shards[s.ID] = true
+		w.dirtyShards[s.ID] = true
 	}
 }
 
-// published returns the map as it is now, for readers.
-func (w *working) published() *Map {
+// snapshot returns the map as it is now, for readers.
+func (w *state) snapshot() *Map {
 	m := w.m
 	m.Nodes, m.Shards = slices.Clone(m.Nodes), slices.Clone(m.Shards)
 	return &m

@@ -11,14 +11,14 @@ import (
 // of the replicated state: a change of what it decides is switched by a logged version
 // (RULES B7), or replicas of the catalog come to differ.
 
-func (c Initialize) seen(*working) uint64 { return 0 }
+func (c Initialize) targetVersion(*state) uint64 { return 0 }
 
-func (c Initialize) propose(w *working) (change, error) {
+func (c Initialize) evaluate(w *state) (change, error) {
 	switch {
 	case w.m.Version == 0 && c.Map.Version != 1:
 		return change{}, fmt.Errorf("%w: the first map has version %d, not 1", ErrRejected, c.Map.Version)
 	case w.m.Version == 0:
-		return change{founding: c.Map}, nil
+		return change{newMap: c.Map}, nil
 	case c.Map.ClusterID != w.m.ClusterID:
 		return change{}, fmt.Errorf("%w: cluster %s was founded here already, cluster %s is not founded beside it",
 			ErrRejected, w.m.ClusterID, c.Map.ClusterID)
@@ -26,29 +26,29 @@ func (c Initialize) propose(w *working) (change, error) {
 	return change{}, nil
 }
 
-func (c FastForward) seen(*working) uint64 { return 0 }
+func (c FastForward) targetVersion(*state) uint64 { return 0 }
 
-func (c FastForward) propose(w *working) (change, error) {
+func (c FastForward) evaluate(w *state) (change, error) {
 	switch {
 	case c.Map.Version <= w.m.Version:
 		return change{}, nil
 	case w.m.Version > 0 && c.Map.ClusterID != w.m.ClusterID:
 		return change{}, fmt.Errorf("%w: the map belongs to cluster %s, not %s", ErrRejected, c.Map.ClusterID, w.m.ClusterID)
 	}
-	return change{founding: c.Map}, nil
+	return change{newMap: c.Map}, nil
 }
 
-func (c RegisterNode) seen(w *working) uint64 { return nodeChanged(w, c.ID) }
-func (c SetNodeState) seen(w *working) uint64 { return nodeChanged(w, c.ID) }
+func (c RegisterNode) targetVersion(w *state) uint64 { return nodeChanged(w, c.ID) }
+func (c SetNodeState) targetVersion(w *state) uint64 { return nodeChanged(w, c.ID) }
 
-func nodeChanged(w *working, id string) uint64 {
+func nodeChanged(w *state, id string) uint64 {
 	if n := w.m.Node(id); n != nil {
 		return n.Changed
 	}
 	return 0
 }
 
-func (c RegisterNode) propose(w *working) (change, error) {
+func (c RegisterNode) evaluate(w *state) (change, error) {
 	n := Node{
 		ID: c.ID, Incarnation: c.Incarnation, PeerAddr: c.PeerAddr, GRPCAddr: c.GRPCAddr,
 		Gateway: c.Gateway, Storage: c.Storage, Zone: c.Zone, State: Active, Level: c.Level, Changed: w.m.Version,
@@ -75,9 +75,9 @@ func (c RegisterNode) propose(w *working) (change, error) {
 		return change{}, fmt.Errorf("%w: node %s was known with data %016x and comes with %016x: its data was wiped, or another "+
 			"node has its id. Start it under a new id, and remove the old one with `liana cluster remove-node %s`",
 			ErrWiped, c.ID, old.Incarnation, c.Incarnation, c.ID)
-	case old.Storage && !c.Storage && w.holds(c.ID) > 0:
+	case old.Storage && !c.Storage && len(shardsOn(&w.m, c.ID)) > 0:
 		return change{}, fmt.Errorf("%w: node %s holds copies of %d shards and cannot stop to be a storage node: "+
-			"drain it first with `liana cluster drain %s`", ErrRejected, c.ID, w.holds(c.ID), c.ID)
+			"drain it first with `liana cluster drain %s`", ErrRejected, c.ID, len(shardsOn(&w.m, c.ID)), c.ID)
 	}
 	n.State = old.State
 	if n.Incarnation == 0 {
@@ -86,18 +86,7 @@ func (c RegisterNode) propose(w *working) (change, error) {
 	return change{node: &n}, nil
 }
 
-// holds counts the shards that have a copy on a node, or are about to.
-func (w *working) holds(node string) int {
-	count := 0
-	for _, s := range append([]Shard{w.m.Catalog}, w.m.Shards...) {
-		if s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
-			count++
-		}
-	}
-	return count
-}
-
-func (c SetNodeState) propose(w *working) (change, error) {
+func (c SetNodeState) evaluate(w *state) (change, error) {
 	old := w.m.Node(c.ID)
 	if old == nil {
 		return change{}, fmt.Errorf("%w: node %q", ErrNotFound, c.ID)
@@ -111,30 +100,30 @@ func (c SetNodeState) propose(w *working) (change, error) {
 		return change{}, fmt.Errorf("%w: node %s, and cannot be %v again", ErrRemoved, c.ID, c.State)
 	case n.validate(w.m.Version) != nil:
 		return change{}, fmt.Errorf("%w: %w", ErrRejected, n.validate(w.m.Version))
-	case c.State == Removed && w.holds(c.ID) > 0:
+	case c.State == Removed && len(shardsOn(&w.m, c.ID)) > 0:
 		return change{}, fmt.Errorf("%w: node %s still holds copies of %d shards: drain it with `liana cluster drain %s` and wait "+
-			"until it is empty", ErrRejected, c.ID, w.holds(c.ID), c.ID)
+			"until it is empty", ErrRejected, c.ID, len(shardsOn(&w.m, c.ID)), c.ID)
 	}
 	return change{node: &n}, nil
 }
 
-func (c SetReplicas) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
-func (c SetReplicaID) seen(w *working) uint64 { return shardChanged(w, c.Shard) }
-func (c StartMove) seen(w *working) uint64    { return shardChanged(w, c.Shard) }
-func (c FinishMove) seen(w *working) uint64   { return shardChanged(w, c.Shard) }
-func (c CancelMove) seen(w *working) uint64   { return shardChanged(w, c.Shard) }
-func (c FinishSplit) seen(w *working) uint64  { return shardChanged(w, c.Shard) }
-func (c StartSplit) seen(w *working) uint64   { return shardChanged(w, c.Shard) }
+func (c SetReplicas) targetVersion(w *state) uint64  { return shardChanged(w, c.Shard) }
+func (c SetReplicaID) targetVersion(w *state) uint64 { return shardChanged(w, c.Shard) }
+func (c StartMove) targetVersion(w *state) uint64    { return shardChanged(w, c.Shard) }
+func (c FinishMove) targetVersion(w *state) uint64   { return shardChanged(w, c.Shard) }
+func (c CancelMove) targetVersion(w *state) uint64   { return shardChanged(w, c.Shard) }
+func (c FinishSplit) targetVersion(w *state) uint64  { return shardChanged(w, c.Shard) }
+func (c StartSplit) targetVersion(w *state) uint64   { return shardChanged(w, c.Shard) }
 
-func shardChanged(w *working, id uint32) uint64 {
+func shardChanged(w *state, id uint32) uint64 {
 	if s := w.shard(id); s != nil {
 		return s.Changed
 	}
 	return 0
 }
 
-// copyOf returns a shard to be changed; its Replicas may be, too.
-func (w *working) copyOf(id uint32) (Shard, error) {
+// cloneShard returns a shard to be changed; its Replicas may be, too.
+func (w *state) cloneShard(id uint32) (Shard, error) {
 	s := w.shard(id)
 	if s == nil {
 		return Shard{}, fmt.Errorf("%w: shard %d", ErrNotFound, id)
@@ -144,33 +133,33 @@ func (w *working) copyOf(id uint32) (Shard, error) {
 	return out, nil
 }
 
-// to is the change of one shard, if the map takes it.
-func (w *working) to(s Shard) (change, error) {
+// shardChange is the change of one shard, if the map takes it.
+func (w *state) shardChange(s Shard) (change, error) {
 	s.Changed = w.m.Version
-	if err := w.m.validateCopies(&s); err != nil {
+	if err := w.m.validatePlacement(&s); err != nil {
 		return change{}, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return change{shards: []Shard{s}}, nil
 }
 
-func (c SetReplicas) propose(w *working) (change, error) {
-	s, err := w.copyOf(c.Shard)
+func (c SetReplicas) evaluate(w *state) (change, error) {
+	s, err := w.cloneShard(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
 	if s.Moving != nil {
-		return change{}, moves(&s)
+		return change{}, moveInProgressError(&s)
 	}
 	s.Replicas = c.Replicas
-	return w.to(s)
+	return w.shardChange(s)
 }
 
-func moves(s *Shard) error {
+func moveInProgressError(s *Shard) error {
 	return fmt.Errorf("%w: shard %d moves from %q to %q: finish or cancel that first", ErrRejected, s.ID, s.Moving.From, s.Moving.To)
 }
 
-func (c SetReplicaID) propose(w *working) (change, error) {
-	s, err := w.copyOf(c.Shard)
+func (c SetReplicaID) evaluate(w *state) (change, error) {
+	s, err := w.cloneShard(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
@@ -193,17 +182,17 @@ func (c SetReplicaID) propose(w *working) (change, error) {
 	if err != nil {
 		return change{}, err
 	}
-	return w.to(s)
+	return w.shardChange(s)
 }
 
-func (c StartMove) propose(w *working) (change, error) {
-	s, err := w.copyOf(c.Shard)
+func (c StartMove) evaluate(w *state) (change, error) {
+	s, err := w.cloneShard(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
 	if s.Moving != nil {
 		if s.Moving.From != c.From || s.Moving.To != c.To || s.Moving.Next != c.Next {
-			return change{}, moves(&s)
+			return change{}, moveInProgressError(&s)
 		}
 		return change{shards: []Shard{s}}, nil // under way already
 	}
@@ -216,11 +205,11 @@ func (c StartMove) propose(w *working) (change, error) {
 			return change{}, fmt.Errorf("%w: shard %d cannot move to node %s, which is %v", ErrRejected, c.Shard, to, n.State)
 		}
 	}
-	return w.to(s)
+	return w.shardChange(s)
 }
 
-func (c FinishMove) propose(w *working) (change, error) {
-	s, err := w.copyOf(c.Shard)
+func (c FinishMove) evaluate(w *state) (change, error) {
+	s, err := w.cloneShard(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
@@ -244,47 +233,47 @@ func (c FinishMove) propose(w *working) (change, error) {
 	if v.Next != "" {
 		s.Moving = &Move{To: v.Next}
 	}
-	return w.to(s)
+	return w.shardChange(s)
 }
 
-func (c CancelMove) propose(w *working) (change, error) {
-	s, err := w.copyOf(c.Shard)
+func (c CancelMove) evaluate(w *state) (change, error) {
+	s, err := w.cloneShard(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
 	s.Moving = nil
-	return w.to(s)
+	return w.shardChange(s)
 }
 
-func (c SetSchema) seen(w *working) uint64      { return w.m.SettingsVersion }
-func (c SetReplication) seen(w *working) uint64 { return w.m.SettingsVersion }
+func (c SetSchema) targetVersion(w *state) uint64      { return w.m.SettingsVersion }
+func (c SetReplication) targetVersion(w *state) uint64 { return w.m.SettingsVersion }
 
-func (c SetSchema) propose(w *working) (change, error) {
+func (c SetSchema) evaluate(w *state) (change, error) {
 	return change{settings: &settings{replication: w.m.Replication, schema: c.Text}}, nil
 }
 
-func (c SetReplication) propose(w *working) (change, error) {
+func (c SetReplication) evaluate(w *state) (change, error) {
 	if err := validateReplication(c.Replicas); err != nil {
 		return change{}, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	return change{settings: &settings{replication: c.Replicas, schema: w.m.Schema}}, nil
 }
 
-func (c SetKeys) seen(w *working) uint64 { return w.m.KeysVersion }
+func (c SetKeys) targetVersion(w *state) uint64 { return w.m.KeysVersion }
 
-func (c SetKeys) propose(*working) (change, error) { return change{keys: &c}, nil }
+func (c SetKeys) evaluate(*state) (change, error) { return change{keys: &c}, nil }
 
-func (c RaiseLevel) seen(*working) uint64 { return 0 }
+func (c RaiseLevel) targetVersion(*state) uint64 { return 0 }
 
-func (c RaiseLevel) propose(w *working) (change, error) {
+func (c RaiseLevel) evaluate(w *state) (change, error) {
 	if lowest := w.m.LowestLevel(); c.Level > lowest {
 		return change{}, fmt.Errorf("%w: the cluster cannot go to level %d: a node is of level %d", ErrRejected, c.Level, lowest)
 	}
 	return change{level: max(c.Level, w.m.Level)}, nil
 }
 
-func (c StartSplit) propose(w *working) (change, error) {
-	s, err := w.copyOf(c.Shard)
+func (c StartSplit) evaluate(w *state) (change, error) {
+	s, err := w.cloneShard(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
@@ -295,27 +284,27 @@ func (c StartSplit) propose(w *working) (change, error) {
 		}
 		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d already", ErrRejected, c.Shard, s.Splitting.At, s.Splitting.New)
 	}
-	if w.splitInto(c.Shard, want) {
+	if w.isSplitDone(c.Shard, want) {
 		return change{}, nil // done already
 	}
-	if err := w.splittable(&s, want); err != nil {
+	if err := w.checkSplit(&s, want); err != nil {
 		return change{}, err
 	}
 	s.Splitting = &want
-	return w.to(s)
+	return w.shardChange(s)
 }
 
-// splitInto reports whether a shard was split so.
-func (w *working) splitInto(id uint32, v Split) bool {
+// isSplitDone reports whether a shard was split so.
+func (w *state) isSplitDone(id uint32, v Split) bool {
 	s, child := w.shard(id), w.shard(v.New)
 	return child != nil && child.First == v.At && int(s.Last) == int(v.At)-1
 }
 
-// splittable says why a shard cannot be split so.
-func (w *working) splittable(s *Shard, v Split) error {
+// checkSplit says why a shard cannot be split so.
+func (w *state) checkSplit(s *Shard, v Split) error {
 	switch {
 	case s.Moving != nil:
-		return moves(s)
+		return moveInProgressError(s)
 	case s.ID == CatalogShard || v.New == CatalogShard:
 		return fmt.Errorf("%w: the catalog's own group has no slots", ErrRejected)
 	case w.shard(v.New) != nil || v.New >= kv.NumSlots:
@@ -332,19 +321,19 @@ func (w *working) splittable(s *Shard, v Split) error {
 	return nil
 }
 
-func (c FinishSplit) propose(w *working) (change, error) {
-	s, err := w.copyOf(c.Shard)
+func (c FinishSplit) evaluate(w *state) (change, error) {
+	s, err := w.cloneShard(c.Shard)
 	if err != nil {
 		return change{}, err
 	}
 	v := Split{At: c.At, New: c.New}
-	if w.splitInto(c.Shard, v) {
+	if w.isSplitDone(c.Shard, v) {
 		return change{}, nil // split already
 	}
 	if s.Splitting != nil && *s.Splitting != v {
 		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d", ErrRejected, c.Shard, s.Splitting.At, s.Splitting.New)
 	}
-	if err := w.splittable(&s, v); err != nil {
+	if err := w.checkSplit(&s, v); err != nil {
 		return change{}, err
 	}
 	child := Shard{ID: c.New, First: c.At, Last: s.Last, Gen: s.Gen + 1}

@@ -55,8 +55,8 @@ func (b *MapCache) Apply(d Delta) error {
 	return nil
 }
 
-// show replaces the map, unless it is not newer.
-func (b *MapCache) show(m *Map) {
+// publish replaces the map, unless it is not newer.
+func (b *MapCache) publish(m *Map) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.set(m)

@@ -20,7 +20,7 @@ type Limits struct {
 // StartableSteps returns the steps of a plan that may begin now: one a shard, within the
 // limits, and none that would leave a shard without a quorum of answering copies at
 // any moment, while it has one copy more or after.
-func StartableSteps(m *Map, plan Plan, sit ClusterStatus, limits Limits) []Step {
+func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []Step {
 	shards := make(map[uint32]*Shard, len(m.Shards)+1)
 	shards[CatalogShard] = &m.Catalog
 	for i := range m.Shards {
@@ -29,7 +29,7 @@ func StartableSteps(m *Map, plan Plan, sit ClusterStatus, limits Limits) []Step 
 	total, load := 0, make(map[string]int)
 	take := func(s *Shard, to, next string) {
 		total++
-		for _, node := range parties(s, to, next, sit) {
+		for _, node := range participants(s, to, next, status) {
 			load[node]++
 		}
 	}
@@ -38,35 +38,35 @@ func StartableSteps(m *Map, plan Plan, sit ClusterStatus, limits Limits) []Step 
 			take(s, s.Moving.To, s.Moving.Next)
 		}
 	}
-	var begin []Step
-	begun := make(map[uint32]bool)
+	var startable []Step
+	considered := make(map[uint32]bool)
 	for _, step := range plan.Steps {
 		s := shards[step.Shard]
-		if s == nil || s.Moving != nil || begun[s.ID] || !keepsQuorum(s, step, sit) {
+		if s == nil || s.Moving != nil || considered[s.ID] || !keepsQuorum(s, step, status) {
 			continue
 		}
 		full := limits.Total > 0 && total >= limits.Total
-		for _, node := range parties(s, step.To, step.Next, sit) {
+		for _, node := range participants(s, step.To, step.Next, status) {
 			full = full || limits.PerNode > 0 && load[node] >= limits.PerNode
 		}
 		// A step that must wait keeps its shard: a later one was planned on top of it.
-		begun[s.ID] = true
+		considered[s.ID] = true
 		if !full {
 			take(s, step.To, step.Next)
-			begin = append(begin, step)
+			startable = append(startable, step)
 		}
 	}
-	return begin
+	return startable
 }
 
-// parties are the nodes that a move costs something: those that gain a copy, and the leader
+// participants are the nodes that a move costs something: those that gain a copy, and the leader
 // who sends the copy. Where the leader is not known, the first copy stands for it. A move
 // that only gives up a copy costs nothing.
-func parties(s *Shard, to, next string, sit ClusterStatus) []string {
+func participants(s *Shard, to, next string, status ClusterStatus) []string {
 	if to == "" {
 		return nil
 	}
-	leader, known := sit.Leaders[s.ID]
+	leader, known := status.Leaders[s.ID]
 	if !known && len(s.Replicas) > 0 {
 		leader = s.Replicas[0].Node
 	}
@@ -78,30 +78,30 @@ func parties(s *Shard, to, next string, sit ClusterStatus) []string {
 
 // keepsQuorum reports whether a shard has a quorum throughout a move: now, with the
 // new copy beside the old ones, and without the one that goes.
-func keepsQuorum(s *Shard, step Step, sit ClusterStatus) bool {
-	n, live := len(s.Replicas), answering(s, sit)
+func keepsQuorum(s *Shard, step Step, status ClusterStatus) bool {
+	n, live := len(s.Replicas), reachableReplicas(s, status)
 	if live < quorum(n) {
 		return false
 	}
 	if step.To != "" {
-		if !sit.answers(step.To) {
+		if !status.isReachable(step.To) {
 			return false
 		}
 		n, live = n+1, live+1 // a quorum again: it grows by one at most
 	}
 	if step.From != "" {
 		n--
-		if sit.answers(step.From) {
+		if status.isReachable(step.From) {
 			live--
 		}
 	}
 	return n > 0 && live >= quorum(n)
 }
 
-func answering(s *Shard, sit ClusterStatus) int {
+func reachableReplicas(s *Shard, status ClusterStatus) int {
 	n := 0
 	for _, r := range s.Replicas {
-		if sit.answers(r.Node) {
+		if status.isReachable(r.Node) {
 			n++
 		}
 	}
@@ -111,7 +111,7 @@ func answering(s *Shard, sit ClusterStatus) int {
 // CheckDrain returns nil where a node can be emptied, else an error (ErrRejected,
 // ErrNotFound or ErrRemoved) that says why not and what to do. Draining never costs a
 // shard copies: who wants fewer says so first.
-func CheckDrain(m *Map, node string, sit ClusterStatus) error {
+func CheckDrain(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
@@ -119,17 +119,17 @@ func CheckDrain(m *Map, node string, sit ClusterStatus) error {
 	case n.State == Removed:
 		return fmt.Errorf("%w: %s: there is nothing to drain", ErrRemoved, node)
 	}
-	if err := checkRoom(m, node, sit, "drained"); err != nil {
+	if err := checkCapacity(m, node, status, "drained"); err != nil {
 		return err
 	}
-	return checkQuorums(m, node, sit, false)
+	return checkQuorums(m, node, status, false)
 }
 
 // CheckRemoval returns nil where a node may be given up: it holds nothing, or it does
 // not answer and every shard has its quorum without it, and another node for its copy.
 // Else it returns an error as CheckDrain does. Nodes that answer are drained first:
 // they can hand over what they hold.
-func CheckRemoval(m *Map, node string, sit ClusterStatus) error {
+func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
@@ -137,61 +137,61 @@ func CheckRemoval(m *Map, node string, sit ClusterStatus) error {
 	case n.State == Removed:
 		return fmt.Errorf("%w: %s was removed before", ErrRemoved, node)
 	}
-	held := copiesOn(m, node)
-	if len(held) == 0 {
+	shards := shardsOn(m, node)
+	if len(shards) == 0 {
 		return nil
 	}
-	if sit.answers(node) {
+	if status.isReachable(node) {
 		return fmt.Errorf("%w: node %s answers and holds copies of %s. Drain it first: `liana cluster drain %s`, wait until "+
-			"`liana cluster status` shows no copies on it, then `liana cluster remove-node %s`", ErrRejected, node, namesOf(held), node, node)
+			"`liana cluster status` shows no copies on it, then `liana cluster remove-node %s`", ErrRejected, node, shardNames(shards), node, node)
 	}
-	if err := checkQuorums(m, node, sit, true); err != nil {
+	if err := checkQuorums(m, node, status, true); err != nil {
 		return err
 	}
-	return checkRoom(m, node, sit, "removed")
+	return checkCapacity(m, node, status, "removed")
 }
 
-// copiesOn returns the shards that have a copy on a node, or are about to.
-func copiesOn(m *Map, node string) []*Shard {
-	var held []*Shard
+// shardsOn returns the shards that have a copy on a node, or are about to.
+func shardsOn(m *Map, node string) []*Shard {
+	var shards []*Shard
 	for i := range m.Shards {
 		if s := &m.Shards[i]; s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
-			held = append(held, s)
+			shards = append(shards, s)
 		}
 	}
 	if s := &m.Catalog; s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) {
-		held = append(held, s)
+		shards = append(shards, s)
 	}
-	return held
+	return shards
 }
 
-// checkRoom refuses what would leave too few nodes for the copies that shards have.
-func checkRoom(m *Map, node string, sit ClusterStatus, what string) error {
-	homes := 0
+// checkCapacity refuses what would leave too few nodes for the copies that shards have.
+func checkCapacity(m *Map, node string, status ClusterStatus, action string) error {
+	eligible := 0
 	for _, n := range m.Nodes {
-		if n.ID != node && n.Storage && n.State == Active && !sit.Dead[n.ID] {
-			homes++
+		if n.ID != node && n.Storage && n.State == Active && !status.Dead[n.ID] {
+			eligible++
 		}
 	}
-	copies := 0
-	for _, s := range copiesOn(m, node) {
-		copies = max(copies, min(len(s.Replicas), m.Replication))
+	replicas := 0
+	for _, s := range shardsOn(m, node) {
+		replicas = max(replicas, min(len(s.Replicas), m.Replication))
 	}
-	if homes >= copies {
+	if eligible >= replicas {
 		return nil
 	}
 	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d copies, each on a node of its own, and %d other active storage "+
 		"nodes would be left. Add a storage node first, or lower the replication to %d",
-		ErrRejected, node, what, copies, homes, max(1, homes-(homes+1)%2))
+		ErrRejected, node, action, replicas, eligible, max(1, eligible-(eligible+1)%2))
 }
 
 // checkQuorums refuses what needs a quorum that a shard on the node has not, or, where
 // the node is given up, would not have without it.
-func checkQuorums(m *Map, node string, sit ClusterStatus, givenUp bool) error {
+func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) error {
 	var lost []*Shard
-	for _, s := range copiesOn(m, node) {
-		live := answering(s, sit)
-		if givenUp && s.ReplicaIndex(node) >= 0 && sit.answers(node) {
+	for _, s := range shardsOn(m, node) {
+		live := reachableReplicas(s, status)
+		if removing && s.ReplicaIndex(node) >= 0 && status.isReachable(node) {
 			live--
 		}
 		if live < quorum(len(s.Replicas)) {
@@ -201,49 +201,49 @@ func checkQuorums(m *Map, node string, sit ClusterStatus, givenUp bool) error {
 	if len(lost) == 0 {
 		return nil
 	}
-	what := "drained"
-	if givenUp {
-		what = "removed"
+	action := "drained"
+	if removing {
+		action = "removed"
 	}
-	return fmt.Errorf("%w: node %s cannot be %s: %s", ErrRejected, node, what, lostQuorum(lost[0], sit)+others(len(lost)-1))
+	return fmt.Errorf("%w: node %s cannot be %s: %s", ErrRejected, node, action, lostQuorumMessage(lost[0], status)+moreShardsSuffix(len(lost)-1))
 }
 
-func others(n int) string {
+func moreShardsSuffix(n int) string {
 	if n == 0 {
 		return ""
 	}
 	return fmt.Sprintf(" (and so for %d more)", n)
 }
 
-// lostQuorum says that a shard has lost its quorum and how it comes back.
-func lostQuorum(s *Shard, sit ClusterStatus) string {
-	var away []string
+// lostQuorumMessage says that a shard has lost its quorum and how it comes back.
+func lostQuorumMessage(s *Shard, status ClusterStatus) string {
+	var unreachable []string
 	for _, r := range s.Replicas {
-		if !sit.answers(r.Node) {
-			away = append(away, r.Node)
+		if !status.isReachable(r.Node) {
+			unreachable = append(unreachable, r.Node)
 		}
 	}
-	slices.Sort(away)
-	n, live := len(s.Replicas), answering(s, sit)
-	back := "it"
-	if need := quorum(n) - live; len(away) > 1 {
-		back = fmt.Sprintf("%d of them", need)
+	slices.Sort(unreachable)
+	n, live := len(s.Replicas), reachableReplicas(s, status)
+	which := "it"
+	if need := quorum(n) - live; len(unreachable) > 1 {
+		which = fmt.Sprintf("%d of them", need)
 	}
 	return fmt.Sprintf("%s has %d of its %d copies on nodes that answer and needs %d to elect a leader, so nothing can move. "+
 		"Nodes that do not answer: %s. Bring %s back with the data directory as it was (the address may change); the shard then "+
 		"goes on by itself. Where the data directories are lost for good, the shard's data must come from a backup",
-		ShardName(s.ID), live, n, quorum(n), strings.Join(away, ", "), back)
+		ShardName(s.ID), live, n, quorum(n), strings.Join(unreachable, ", "), which)
 }
 
-// namesOf names a few shards.
-func namesOf(shards []*Shard) string {
-	const most = 3
+// shardNames names a few shards.
+func shardNames(shards []*Shard) string {
+	const limit = 3
 	var names []string
-	for _, s := range shards[:min(most, len(shards))] {
+	for _, s := range shards[:min(limit, len(shards))] {
 		names = append(names, ShardName(s.ID))
 	}
 	text := strings.Join(names, ", ")
-	if more := len(shards) - most; more > 0 {
+	if more := len(shards) - limit; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text

@@ -27,7 +27,7 @@ func TestASnapshotReplacesTheMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer rep.Close()
-	each(t, h.store, func(k, v []byte) {
+	forEachRow(t, h.store, func(k, v []byte) {
 		if bytes.Compare(k, parts.Data.Lower) < 0 || bytes.Compare(k, parts.Data.Upper) >= 0 {
 			t.Errorf("row %x lies outside of the parts", k)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-func TestABoardTellsOfNewMaps(t *testing.T) {
+func TestMapCacheSignalsNewerMaps(t *testing.T) {
 	b := NewMapCache(nil)
 	newer := b.NewerThan(0)
 	if err := b.Apply(sample().Since(0)); err != nil {
@@ -38,7 +38,7 @@ func TestABoardTellsOfNewMaps(t *testing.T) {
 	}
 	shown, newer := b.Map(), b.NewerThan(901)
 	for _, m := range []*Map{sample(), &next} {
-		b.show(m)
+		b.publish(m)
 		if err := b.Apply(m.Since(0)); err != nil || b.Map() != shown {
 			t.Error("the board shows another map", err)
 		}
@@ -50,7 +50,7 @@ func TestABoardTellsOfNewMaps(t *testing.T) {
 	}
 }
 
-func TestTheLastMapSurvivesOnDisk(t *testing.T) {
+func TestFileSaveAndLoad(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "MAP")
 	f := NewFile(path)
 	if m, err := f.Load(); err != nil || m.Version != 0 {
@@ -62,13 +62,13 @@ func TestTheLastMapSurvivesOnDisk(t *testing.T) {
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Error("an unfounded map was written")
 	}
-	if err := f.Save(firstOf(sample())); err != nil {
+	if err := f.Save(initialMapOf(sample())); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Error("others may read the page key", err)
 	}
-	if err := os.WriteFile(path+fileDraft, []byte("half a"), 0o600); err != nil { // of a save that was cut short
+	if err := os.WriteFile(path+tempSuffix, []byte("half a"), 0o600); err != nil { // of a save that was cut short
 		t.Fatal(err)
 	}
 	if err := f.Save(sample()); err != nil {
@@ -103,7 +103,7 @@ func loaded(t *testing.T, path string) *File {
 	return f
 }
 
-func TestADamagedFileIsNotTaken(t *testing.T) {
+func TestCorruptFileIsRejected(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "MAP")
 	if err := NewFile(path).Save(sample()); err != nil {
 		t.Fatal(err)
@@ -128,14 +128,14 @@ func TestADamagedFileIsNotTaken(t *testing.T) {
 	}
 }
 
-func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
+func TestSaveUpdates(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "MAP")
-	board := NewMapCache(nil)
+	maps := NewMapCache(nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		NewFile(path).SaveUpdates(ctx, board, time.Millisecond, func(err error) { t.Error(err) })
+		NewFile(path).SaveUpdates(ctx, maps, time.Millisecond, func(err error) { t.Error(err) })
 	}()
 	load := func() uint64 {
 		m, err := NewFile(path).Load()
@@ -145,7 +145,7 @@ func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
 		return m.Version
 	}
 	first := sample()
-	if err := board.Apply(first.Since(0)); err != nil {
+	if err := maps.Apply(first.Since(0)); err != nil {
 		t.Fatal(err)
 	}
 	for load() != 900 {
@@ -153,7 +153,7 @@ func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
 	}
 	next := *first
 	next.Version = 901
-	if err := board.Apply(next.Since(900)); err != nil {
+	if err := maps.Apply(next.Since(900)); err != nil {
 		t.Fatal(err)
 	}
 	cancel()
@@ -163,11 +163,11 @@ func TestAFollowerSavesWhatTheBoardShows(t *testing.T) {
 	}
 }
 
-func TestAFollowerReportsErrorsAndTriesAgain(t *testing.T) {
+func TestSaveUpdatesRetriesAfterError(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
-	board := NewMapCache(sample())
+	maps := NewMapCache(sample())
 	ctx, cancel := context.WithCancel(context.Background())
-	NewFile(filepath.Join(dir, "MAP")).SaveUpdates(ctx, board, 0, func(err error) {
+	NewFile(filepath.Join(dir, "MAP")).SaveUpdates(ctx, maps, 0, func(err error) {
 		if !errors.Is(err, os.ErrNotExist) {
 			t.Error(err)
 		}

@@ -20,7 +20,7 @@ func set(nodes ...string) map[string]bool {
 // cluster is a map of n nodes n0000, n0001, … with shards of three copies, or fewer.
 func cluster(t *testing.T, n, shards, replication int) *Map {
 	t.Helper()
-	return newSimulation(t, makeNodes(n, oneZone), shards, replication).w.published()
+	return newSimulation(t, makeNodes(n, oneZone), shards, replication).w.snapshot()
 }
 
 func (p Plan) reasons() map[Reason]int {
@@ -31,7 +31,7 @@ func (p Plan) reasons() map[Reason]int {
 	return n
 }
 
-func TestASmallClusterKeepsAnOddNumberOfCopies(t *testing.T) {
+func TestSmallClusterKeepsOddReplicaCount(t *testing.T) {
 	for nodes, want := range map[int][]int{1: {1, 1, 1, 1}, 2: {1, 2, 1, 1}, 3: {1, 2, 3, 3}, 4: {1, 2, 3, 3}, 5: {1, 2, 3, 5}} {
 		for i, replication := range []int{1, 2, 3, 5} {
 			m := cluster(t, nodes, 8, replication)
@@ -45,16 +45,16 @@ func TestASmallClusterKeepsAnOddNumberOfCopies(t *testing.T) {
 }
 
 // The cluster of a newcomer grows from one node to three.
-func TestCopiesAreMadeOnceThereIsRoom(t *testing.T) {
+func TestReplicasAreAddedWhenNodesJoin(t *testing.T) {
 	s := newSimulation(t, makeNodes(1, oneZone), 4, 3)
 	more := makeNodes(3, oneZone)
 	s.add(more[1])
-	s.settle()
+	s.converge()
 	if n := s.moves[ReasonUnderReplicated]; n != 0 {
 		t.Errorf("a second node: %d copies are made; two voters need both nodes", n)
 	}
 	s.add(more[2])
-	if n := s.settle(); n != 10 && s.moves[ReasonUnderReplicated] != 10 {
+	if n := s.converge(); n != 10 && s.moves[ReasonUnderReplicated] != 10 {
 		t.Errorf("a third node: %d moves, %v", n, s.moves)
 	}
 	for _, sh := range append(s.w.m.Shards, s.w.m.Catalog) {
@@ -65,7 +65,7 @@ func TestCopiesAreMadeOnceThereIsRoom(t *testing.T) {
 }
 
 // A second voter that no third follows is one more node that must not fail.
-func TestAnEvenNumberOfCopiesIsNotBegun(t *testing.T) {
+func TestGrowthDoesNotStopAtEvenReplicaCount(t *testing.T) {
 	m := cluster(t, 1, 4, 3)
 	m.Nodes = append(m.Nodes, makeNodes(3, oneZone)[1:]...)
 	plan := MakePlan(m, ClusterStatus{Unreachable: set("n0002")})
@@ -78,7 +78,7 @@ func TestAnEvenNumberOfCopiesIsNotBegun(t *testing.T) {
 }
 
 // The catalog takes no time, and all other shards wait for it where it is lost.
-func TestTheCatalogComesFirstAmongEquals(t *testing.T) {
+func TestCatalogIsRepairedFirst(t *testing.T) {
 	m := cluster(t, 9, 60, 3)
 	plan := MakePlan(m, ClusterStatus{Dead: set(m.Catalog.Replicas[1].Node)})
 	if len(plan.Steps) < 2 || plan.Steps[0].Shard != CatalogShard {
@@ -87,16 +87,16 @@ func TestTheCatalogComesFirstAmongEquals(t *testing.T) {
 }
 
 // A shard whose copies cannot be made does not take up the moves that others wait for.
-func TestAShardThatIsHeldIsLeftAlone(t *testing.T) {
+func TestBlockedShardIsSkipped(t *testing.T) {
 	s := newSimulation(t, makeNodes(5, oneZone), 16, 3)
 	dead := s.w.m.Shards[3].Replicas[1].Node
-	sit := ClusterStatus{Dead: set(dead), Blocked: map[uint32]string{3: "its state is damaged"}}
+	status := ClusterStatus{Dead: set(dead), Blocked: map[uint32]string{3: "its state is damaged"}}
 	to := slices.IndexFunc(s.w.m.Nodes, func(n Node) bool { return s.w.m.Shards[3].ReplicaIndex(n.ID) < 0 })
 	for _, moving := range []bool{false, true} {
 		if moving {
-			s.begin(Step{Shard: 3, From: dead, To: s.w.m.Nodes[to].ID, Reason: ReasonDeadNode})
+			s.startMove(Step{Shard: 3, From: dead, To: s.w.m.Nodes[to].ID, Reason: ReasonDeadNode})
 		}
-		plan := MakePlan(&s.w.m, sit)
+		plan := MakePlan(&s.w.m, status)
 		if slices.ContainsFunc(plan.Steps, func(st Step) bool { return st.Shard == 3 }) || len(plan.Steps) == 0 ||
 			(len(plan.Cancel) == 1) != moving || fmt.Sprint(plan.Stuck) != "[{3 shard 3: its state is damaged}]" {
 			t.Errorf("moving %v: %+v", moving, plan)
@@ -105,7 +105,7 @@ func TestAShardThatIsHeldIsLeftAlone(t *testing.T) {
 }
 
 // A node that fails is no reason to keep fewer copies.
-func TestACopyThatHasNoOtherPlaceStays(t *testing.T) {
+func TestDeadReplicaStaysWithoutTarget(t *testing.T) {
 	m := cluster(t, 3, 8, 3)
 	plan := MakePlan(m, ClusterStatus{Dead: set("n0001")})
 	if len(plan.Steps) != 0 || len(plan.Stuck) != 9 || !strings.Contains(plan.Stuck[0].Message, "Add a storage node") {
@@ -113,21 +113,21 @@ func TestACopyThatHasNoOtherPlaceStays(t *testing.T) {
 	}
 }
 
-func TestAwayIsNotDead(t *testing.T) {
+func TestUnreachableNodeIsNotReplaced(t *testing.T) {
 	m := cluster(t, 5, 64, 3)
 	if plan := MakePlan(m, ClusterStatus{Unreachable: set("n0001")}); len(plan.Steps) != 0 || len(plan.Stuck) != 0 {
 		t.Errorf("%+v", plan)
 	}
 	// Nothing goes to it, and shards with a copy there are not moved for balance.
-	skewed := scatter(rand.New(rand.NewSource(5)), makeNodes(8, oneZone), 100, 3)
-	for _, away := range []string{"n0000", "n0003", "n0007"} {
-		all, some := Rebalance(skewed, ClusterStatus{}), Rebalance(skewed, ClusterStatus{Unreachable: set(away)})
+	skewed := randomPlacement(rand.New(rand.NewSource(5)), makeNodes(8, oneZone), 100, 3)
+	for _, unreachable := range []string{"n0000", "n0003", "n0007"} {
+		all, some := planRebalance(skewed, ClusterStatus{}), planRebalance(skewed, ClusterStatus{Unreachable: set(unreachable)})
 		for _, s := range some.Steps {
-			if s.To == away || s.From == away || skewed.Shard(s.Shard).ReplicaIndex(away) >= 0 {
+			if s.To == unreachable || s.From == unreachable || skewed.Shard(s.Shard).ReplicaIndex(unreachable) >= 0 {
 				t.Errorf("%+v", s)
 			}
 		}
-		if len(copiesOn(skewed, away)) < 5 || len(all.Steps) == 0 || len(some.Steps) == 0 {
+		if len(shardsOn(skewed, unreachable)) < 5 || len(all.Steps) == 0 || len(some.Steps) == 0 {
 			t.Error("nothing was tried")
 		}
 	}
@@ -138,12 +138,12 @@ func TestAwayIsNotDead(t *testing.T) {
 func zoned(t *testing.T) *Map {
 	t.Helper()
 	nodes := makeNodes(6, func(i int) string { return "aaaabc"[i : i+1] })
-	m := scatter(rand.New(rand.NewSource(7)), nodes[:4], 30, 3)
+	m := randomPlacement(rand.New(rand.NewSource(7)), nodes[:4], 30, 3)
 	m.Nodes = nodes
 	return m
 }
 
-func TestZonesWaitForNodesThatDoNotAnswer(t *testing.T) {
+func TestZoneSpreadingSkipsUnreachableNodes(t *testing.T) {
 	m := zoned(t)
 	if n := MakePlan(m, ClusterStatus{}).reasons()[ReasonZoneSpread]; n != 2*31 {
 		t.Errorf("%d moves to spread two copies of 31 shards over zones", n)
@@ -162,19 +162,19 @@ func TestZonesWaitForNodesThatDoNotAnswer(t *testing.T) {
 	}
 }
 
-func TestTheCopyThatDoesNotAnswerIsGivenUpFirst(t *testing.T) {
+func TestUnreachableReplicaIsRemovedFirst(t *testing.T) {
 	m := *cluster(t, 5, 64, 5)
 	m.Replication = 4
-	for _, away := range []string{"n0000", "n0001", "n0002", "n0003", "n0004"} {
-		sit := ClusterStatus{Unreachable: set(away)}
-		plan := MakePlan(&m, sit)
+	for _, unreachable := range []string{"n0000", "n0001", "n0002", "n0003", "n0004"} {
+		status := ClusterStatus{Unreachable: set(unreachable)}
+		plan := MakePlan(&m, status)
 		steps := plan.Steps
-		if n := len(StartableSteps(&m, plan, sit, Limits{PerNode: 1})); n != len(steps) {
+		if n := len(StartableSteps(&m, plan, status, Limits{PerNode: 1})); n != len(steps) {
 			t.Errorf("%d of %d begin: to give up a copy costs no node anything", n, len(steps))
 		}
 		for _, s := range steps {
-			if s.Reason != ReasonOverReplicated || s.From != away {
-				t.Errorf("%s is away: %+v", away, s)
+			if s.Reason != ReasonOverReplicated || s.From != unreachable {
+				t.Errorf("%s is away: %+v", unreachable, s)
 			}
 		}
 		if len(steps) != 65 {
@@ -183,16 +183,16 @@ func TestTheCopyThatDoesNotAnswerIsGivenUpFirst(t *testing.T) {
 	}
 }
 
-func TestALostQuorumIsSaidAndLeftAlone(t *testing.T) {
+func TestShardWithoutQuorumIsReportedAsStuck(t *testing.T) {
 	m := cluster(t, 9, 60, 3)
-	sit := ClusterStatus{Dead: set("n0001", "n0002"), Unreachable: set()}
+	status := ClusterStatus{Dead: set("n0001", "n0002"), Unreachable: set()}
 	lost := map[uint32]bool{}
 	for _, s := range m.Shards {
 		if s.ReplicaIndex("n0001") >= 0 && s.ReplicaIndex("n0002") >= 0 {
 			lost[s.ID] = true
 		}
 	}
-	plan := MakePlan(m, sit)
+	plan := MakePlan(m, status)
 	if len(lost) == 0 || len(plan.Stuck) != len(lost) || len(plan.Steps) == 0 {
 		t.Fatalf("%d lost, %d stuck, %d steps", len(lost), len(plan.Stuck), len(plan.Steps))
 	}
@@ -212,8 +212,8 @@ func TestALostQuorumIsSaidAndLeftAlone(t *testing.T) {
 // Shards that have fewer answering copies come first.
 func TestTheMostEndangeredShardsComeFirst(t *testing.T) {
 	s := newSimulation(t, makeNodes(20, oneZone), 200, 5)
-	sit := ClusterStatus{Dead: set("n0003", "n0007")}
-	steps := MakePlan(&s.w.m, sit).Steps
+	status := ClusterStatus{Dead: set("n0003", "n0007")}
+	steps := MakePlan(&s.w.m, status).Steps
 	last := 0
 	for i, step := range steps {
 		if step.Reason != ReasonDeadNode {
@@ -222,42 +222,42 @@ func TestTheMostEndangeredShardsComeFirst(t *testing.T) {
 		}
 	}
 	for _, step := range steps {
-		live := answering(s.w.shard(step.Shard), sit)
+		live := reachableReplicas(s.w.shard(step.Shard), status)
 		if live < last {
 			t.Fatalf("a shard with %d copies comes after one with %d", live, last)
 		}
 		last = live
 	}
-	if last != 4 || answering(s.w.shard(steps[0].Shard), sit) != 3 {
+	if last != 4 || reachableReplicas(s.w.shard(steps[0].Shard), status) != 3 {
 		t.Error("no difference was tried")
 	}
 }
 
-func TestAMoveToALostNodeIsCancelled(t *testing.T) {
+func TestMoveToLostNodeIsCanceled(t *testing.T) {
 	for name, lose := range map[string]func(s *simulation, node string){
-		"dead":     func(s *simulation, node string) { s.sit.Dead[node] = true },
+		"dead":     func(s *simulation, node string) { s.status.Dead[node] = true },
 		"draining": func(s *simulation, node string) { s.edit(SetNodeState{ID: node, State: Draining}) },
 	} {
 		s := newSimulation(t, makeNodes(5, oneZone), 16, 3)
 		sh := s.w.m.Shards[3]
 		to := slices.IndexFunc(s.w.m.Nodes, func(n Node) bool { return sh.ReplicaIndex(n.ID) < 0 })
-		s.begin(Step{Shard: 3, From: sh.Replicas[1].Node, To: s.w.m.Nodes[to].ID, Reason: ReasonBalance})
-		if plan := MakePlan(&s.w.m, s.sit); len(plan.Cancel) != 0 {
+		s.startMove(Step{Shard: 3, From: sh.Replicas[1].Node, To: s.w.m.Nodes[to].ID, Reason: ReasonBalance})
+		if plan := MakePlan(&s.w.m, s.status); len(plan.Cancel) != 0 {
 			t.Errorf("%s: %+v", name, plan.Cancel)
 		}
 		lose(s, s.w.m.Nodes[to].ID)
-		plan := MakePlan(&s.w.m, s.sit)
+		plan := MakePlan(&s.w.m, s.status)
 		if !slices.Equal(plan.Cancel, []uint32{3}) || slices.ContainsFunc(plan.Steps, func(st Step) bool { return st.Shard == 3 }) {
 			t.Errorf("%s: %+v", name, plan)
 		}
-		s.settle()
+		s.converge()
 	}
 }
 
 func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 	m := cluster(t, 10, 128, 3)
-	held := len(copiesOn(m, "n0004"))
-	drain, replace := Drain(m, "n0004", ClusterStatus{}), Replace(m, "n0004", ClusterStatus{})
+	held := len(shardsOn(m, "n0004"))
+	drain, replace := planDrain(m, "n0004", ClusterStatus{}), planReplace(m, "n0004", ClusterStatus{})
 	for _, plan := range []Plan{drain, replace} {
 		if len(plan.Steps) != held {
 			t.Errorf("%d steps for %d copies", len(plan.Steps), held)
@@ -271,51 +271,51 @@ func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 	if drain.Steps[0].Reason != ReasonDrain || replace.Steps[0].Reason != ReasonDeadNode || m.Node("n0004").State != Active {
 		t.Error("reasons, or the map was changed")
 	}
-	if Drain(m, "nobody", ClusterStatus{}).Steps != nil {
+	if planDrain(m, "nobody", ClusterStatus{}).Steps != nil {
 		t.Error("steps for nobody")
 	}
 }
 
 // Draining a node that does not answer is how its copies are made elsewhere at once,
 // before the delay after which it counts as dead.
-func TestANodeThatDoesNotAnswerCanBeDrained(t *testing.T) {
+func TestUnreachableNodeCanBeDrained(t *testing.T) {
 	s := newSimulation(t, makeNodes(5, oneZone), 32, 3)
-	s.sit.Unreachable["n0002"] = true
-	s.lead()
-	if err := CheckDrain(&s.w.m, "n0002", s.sit); err != nil {
+	s.status.Unreachable["n0002"] = true
+	s.electLeaders()
+	if err := CheckDrain(&s.w.m, "n0002", s.status); err != nil {
 		t.Error(err)
 	}
-	held := len(copiesOn(&s.w.m, "n0002"))
+	held := len(shardsOn(&s.w.m, "n0002"))
 	s.edit(SetNodeState{ID: "n0002", State: Draining})
-	if n := s.settle(); n < held || len(copiesOn(&s.w.m, "n0002")) != 0 {
-		t.Errorf("%d moves of %d copies, %d are left", n, held, len(copiesOn(&s.w.m, "n0002")))
+	if n := s.converge(); n < held || len(shardsOn(&s.w.m, "n0002")) != 0 {
+		t.Errorf("%d moves of %d copies, %d are left", n, held, len(shardsOn(&s.w.m, "n0002")))
 	}
 	s.edit(SetNodeState{ID: "n0002", State: Removed})
 }
 
-func TestADrainedCopyTooManyIsJustGivenUp(t *testing.T) {
+func TestDrainDropsSurplusReplicas(t *testing.T) {
 	m := *cluster(t, 10, 128, 5)
 	m.Replication = 3
-	for _, s := range Drain(&m, "n0004", ClusterStatus{}).Steps {
+	for _, s := range planDrain(&m, "n0004", ClusterStatus{}).Steps {
 		if s.To != "" {
 			t.Errorf("%+v", s)
 		}
 	}
 }
 
-func TestStepsBeginWithinTheLimits(t *testing.T) {
+func TestStartableStepsRespectLimits(t *testing.T) {
 	m := cluster(t, 10, 100, 3)
-	sit := ClusterStatus{Leaders: PreferredLeaders(m, ClusterStatus{})}
-	plan := Drain(m, "n0004", sit)
+	status := ClusterStatus{Leaders: PreferredLeaders(m, ClusterStatus{})}
+	plan := planDrain(m, "n0004", status)
 	for _, s := range plan.Steps { // it leads what it is to lose
-		sit.Leaders[s.Shard] = "n0004"
+		status.Leaders[s.Shard] = "n0004"
 	}
 	for _, limits := range []Limits{{PerNode: 1}, {PerNode: 3}, {PerNode: 3, Total: 2}, {}} {
-		begin := StartableSteps(m, plan, sit, limits)
+		startable := StartableSteps(m, plan, status, limits)
 		load := map[string]int{}
-		for _, s := range begin {
+		for _, s := range startable {
 			load[s.To]++
-			load[sit.Leaders[s.Shard]]++
+			load[status.Leaders[s.Shard]]++
 		}
 		for node, n := range load {
 			if limits.PerNode > 0 && n > limits.PerNode {
@@ -329,24 +329,24 @@ func TestStepsBeginWithinTheLimits(t *testing.T) {
 		if limits.Total > 0 {
 			want = min(want, limits.Total)
 		}
-		if len(begin) != want {
-			t.Errorf("%+v: %d begin, want %d", limits, len(begin), want)
+		if len(startable) != want {
+			t.Errorf("%+v: %d begin, want %d", limits, len(startable), want)
 		}
 	}
 	// Moves under way count.
-	w := newWorking(*m)
-	for _, s := range StartableSteps(m, plan, sit, Limits{PerNode: 1}) {
+	w := newState(*m)
+	for _, s := range StartableSteps(m, plan, status, Limits{PerNode: 1}) {
 		if _, err := w.apply(AnyVersion, StartMove{Shard: s.Shard, From: s.From, To: s.To}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if more := StartableSteps(&w.m, plan, sit, Limits{PerNode: 1}); len(more) != 0 {
+	if more := StartableSteps(&w.m, plan, status, Limits{PerNode: 1}); len(more) != 0 {
 		t.Errorf("%+v", more)
 	}
-	if more := StartableSteps(&w.m, plan, sit, Limits{Total: 1}); len(more) != 0 {
+	if more := StartableSteps(&w.m, plan, status, Limits{Total: 1}); len(more) != 0 {
 		t.Errorf("%+v", more)
 	}
-	if more := StartableSteps(&w.m, plan, sit, Limits{}); len(more) != len(plan.Steps)-1 {
+	if more := StartableSteps(&w.m, plan, status, Limits{}); len(more) != len(plan.Steps)-1 {
 		t.Errorf("%d begin beside the one under way, %d steps", len(more), len(plan.Steps))
 	}
 	// The plan is older than the news that two nodes do not answer.
@@ -357,7 +357,7 @@ func TestStepsBeginWithinTheLimits(t *testing.T) {
 	}
 }
 
-func TestNoStepThatCostsTheQuorumBegins(t *testing.T) {
+func TestKeepsQuorum(t *testing.T) {
 	three := &Shard{ID: 1, Replicas: []Replica{{Node: "a"}, {Node: "b"}, {Node: "c"}}}
 	two := &Shard{ID: 1, Replicas: []Replica{{Node: "a"}, {Node: "b"}}}
 	for i, c := range []struct {
@@ -386,7 +386,7 @@ func TestNoStepThatCostsTheQuorumBegins(t *testing.T) {
 	}
 }
 
-func TestDrainIsRefusedWhereItCannotEnd(t *testing.T) {
+func TestCheckDrain(t *testing.T) {
 	three, four := cluster(t, 3, 8, 3), cluster(t, 4, 8, 3)
 	removed := *four
 	removed.Nodes = slices.Clone(four.Nodes)
@@ -406,11 +406,11 @@ func TestDrainIsRefusedWhereItCannotEnd(t *testing.T) {
 		{four, "n0001", ClusterStatus{Dead: set("n0002")}, ErrRejected, []string{"2 other active"}},
 		{four, "n0001", ClusterStatus{Unreachable: set("n0002", "n0003")}, ErrRejected, []string{"needs 2 to elect", "n0002, n0003", "back"}},
 	} {
-		mustRefuse(t, i, CheckDrain(c.m, c.node, c.sit), c.is, c.want)
+		wantError(t, i, CheckDrain(c.m, c.node, c.sit), c.is, c.want)
 	}
 }
 
-func mustRefuse(t *testing.T, i int, err, is error, words []string) {
+func wantError(t *testing.T, i int, err, is error, words []string) {
 	t.Helper()
 	if is == nil && err != nil || is != nil && !errors.Is(err, is) {
 		t.Errorf("%d: %v, want %v", i, err, is)
@@ -423,7 +423,7 @@ func mustRefuse(t *testing.T, i int, err, is error, words []string) {
 	}
 }
 
-func TestRemovalIsRefusedWhereItCostsAQuorum(t *testing.T) {
+func TestCheckRemoval(t *testing.T) {
 	three, four := cluster(t, 3, 8, 3), cluster(t, 4, 8, 3)
 	one := cluster(t, 2, 8, 1)
 	empty := *four
@@ -444,22 +444,22 @@ func TestRemovalIsRefusedWhereItCostsAQuorum(t *testing.T) {
 		{four, "n0001", ClusterStatus{Dead: set("n0001"), Unreachable: set("n0002")}, ErrRejected, []string{"needs 2 to elect", "n0001, n0002", "1 of them back"}},
 		{one, "n0001", ClusterStatus{Dead: set("n0001")}, ErrRejected, []string{"0 of its 1 copies", "Bring it back", "backup"}},
 	} {
-		mustRefuse(t, i, CheckRemoval(c.m, c.node, c.sit), c.is, c.want)
+		wantError(t, i, CheckRemoval(c.m, c.node, c.sit), c.is, c.want)
 	}
 }
 
-func TestLeadersAreSpreadWithFewHandovers(t *testing.T) {
+func TestLeadersAreBalancedWithFewTransfers(t *testing.T) {
 	for seed := range int64(60) {
 		rng := rand.New(rand.NewSource(seed))
 		m := cluster(t, 3+rng.Intn(20), 1+rng.Intn(300), 3)
-		sit := ClusterStatus{Leaders: map[uint32]string{}}
+		status := ClusterStatus{Leaders: map[uint32]string{}}
 		now := map[string]int{}
 		for _, s := range m.Shards {
-			sit.Leaders[s.ID] = s.Replicas[rng.Intn(3)].Node
-			now[sit.Leaders[s.ID]]++
+			status.Leaders[s.ID] = s.Replicas[rng.Intn(3)].Node
+			now[status.Leaders[s.ID]]++
 		}
-		sit.Leaders[1<<20] = "n0001" // of a shard that is not there
-		chosen := PreferredLeaders(m, sit)
+		status.Leaders[1<<20] = "n0001" // of a shard that is not there
+		chosen := PreferredLeaders(m, status)
 		lo, hi := band(len(m.Shards), len(m.Nodes))
 		load, changed := map[string]int{}, 0
 		for _, s := range m.Shards {
@@ -467,7 +467,7 @@ func TestLeadersAreSpreadWithFewHandovers(t *testing.T) {
 				t.Fatalf("seed %d: shard %d is to be led by %q", seed, s.ID, chosen[s.ID])
 			}
 			load[chosen[s.ID]]++
-			if chosen[s.ID] != sit.Leaders[s.ID] {
+			if chosen[s.ID] != status.Leaders[s.ID] {
 				changed++
 			}
 		}
@@ -480,13 +480,13 @@ func TestLeadersAreSpreadWithFewHandovers(t *testing.T) {
 				t.Errorf("seed %d: node %s leads %d, should %d to %d", seed, n.ID, load[n.ID], lo, hi)
 			}
 		}
-		if least := max(above, missing); changed > 2*least {
-			t.Errorf("seed %d: %d handovers, %d at least", seed, changed, least)
+		if optimal := max(above, missing); changed > 2*optimal {
+			t.Errorf("seed %d: %d handovers, %d at least", seed, changed, optimal)
 		}
 	}
 }
 
-func TestLeadersAreWhereTheyCanStay(t *testing.T) {
+func TestLeadersAvoidUnavailableNodes(t *testing.T) {
 	m := cluster(t, 6, 60, 3)
 	draining := *m
 	draining.Nodes = slices.Clone(m.Nodes)
@@ -506,7 +506,7 @@ func TestLeadersAreWhereTheyCanStay(t *testing.T) {
 	gone := PreferredLeaders(m, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")})
 	for _, s := range m.Shards {
 		_, has := gone[s.ID]
-		if live := answering(&s, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")}); has != (live > 0) {
+		if live := reachableReplicas(&s, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")}); has != (live > 0) {
 			t.Errorf("shard %d has %d answering copies, and a leader: %v", s.ID, live, has)
 		}
 	}
@@ -516,7 +516,7 @@ func TestLeadersAreWhereTheyCanStay(t *testing.T) {
 }
 
 // The first copy of a shard founds its group and so leads it at first.
-func TestFoundersAreSpread(t *testing.T) {
+func TestInitialLeadersAreBalanced(t *testing.T) {
 	for _, nodes := range []int{3, 7, 100} {
 		m := cluster(t, nodes, 500, 3)
 		load := map[string]int{}
@@ -532,25 +532,25 @@ func TestFoundersAreSpread(t *testing.T) {
 	}
 }
 
-func TestPlaceRefusesNonsense(t *testing.T) {
+func TestPlaceShardsRejectsInvalidInput(t *testing.T) {
 	nodes := makeNodes(3, oneZone)
 	for _, c := range []struct{ shards, replication int }{{0, 3}, {4097, 3}, {1, 0}, {1, 8}} {
-		if _, _, err := Place(nodes, c.shards, c.replication); err == nil {
+		if _, _, err := placeShards(nodes, c.shards, c.replication); err == nil {
 			t.Errorf("%+v", c)
 		}
 	}
 	nodes[0].Storage, nodes[1].State, nodes[2].State = false, Draining, Removed
-	if _, _, err := Place(nodes, 4, 3); err == nil {
+	if _, _, err := placeShards(nodes, 4, 3); err == nil {
 		t.Error("placed on nothing")
 	}
 }
 
 // The copies of a node's shards lie on many nodes, so that many help to replace it.
-func TestCopiesAreScattered(t *testing.T) {
+func TestReplicasAreScattered(t *testing.T) {
 	m := cluster(t, 100, 4096, 3)
 	for _, n := range m.Nodes {
 		others := map[string]bool{}
-		for _, s := range copiesOn(m, n.ID) {
+		for _, s := range shardsOn(m, n.ID) {
 			for _, r := range s.Replicas {
 				others[r.Node] = true
 			}
