@@ -5,21 +5,17 @@ import (
 	"slices"
 )
 
-// balance moves copies from places above their band to places below the top of theirs,
-// then from any place above the bottom of its band to those below theirs. Each move
-// brings one place nearer to its band and takes none out of it, and as long as there
-// is a place below its band the first kind goes there: the moves are as few as
-// max(copies above the bands, copies missing below them), unless zones forbid the
-// direct ones. Within a zone a direct move always exists: of two places the one with
-// more copies has a shard that the other has not.
+// balance first unloads nodes above their band and then fills nodes below it. No move takes a node
+// out of its band, so the number of moves is the minimum, max(total excess, total deficit), unless
+// zone limits forbid direct moves. Within a zone a direct move always exists, because the fuller
+// node has a shard that the other lacks.
 func (l *layout) balance() {
 	l.setBands()
 	for l.unload() || l.fill() {
 	}
 }
 
-// unload relieves the places above their band, fullest first, as far as it can, and
-// reports whether it moved anything.
+// unload moves replicas off nodes above their band, fullest first. It reports whether any moved.
 func (l *layout) unload() bool {
 	return l.fixWorstFirst(
 		func(c *nodeLoad) int { return len(c.shards) - c.hi },
@@ -28,7 +24,7 @@ func (l *layout) unload() bool {
 		})
 }
 
-// fill brings copies to the places below their band, emptiest first.
+// fill moves replicas to nodes below their band, emptiest first. It reports whether any moved.
 func (l *layout) fill() bool {
 	return l.fixWorstFirst(
 		func(c *nodeLoad) int { return c.lo - len(c.shards) },
@@ -42,8 +38,8 @@ func fullestFirst(c *nodeLoad) int  { return c.lo - len(c.shards) }
 func hasRoom(c *nodeLoad) bool      { return len(c.shards) < c.hi }
 func hasSpare(c *nodeLoad) bool     { return len(c.shards) > c.lo }
 
-// unloadIndirectly relieves a place by way of a third one, where zones forbid the direct move:
-// the place between gives one copy to a place that has room, and takes another.
+// unloadIndirectly unloads a node through an intermediate node when zone limits forbid a direct
+// move. Longer chains are not tried, so a node can occasionally remain outside its band.
 func (l *layout) unloadIndirectly(from int) bool {
 	targets := l.bestPerZone(emptiestFirst, hasRoom)
 	for via := range l.nodes {
@@ -59,7 +55,7 @@ func (l *layout) unloadIndirectly(from int) bool {
 	return false
 }
 
-// fillIndirectly is unloadIndirectly for a place that needs copies.
+// fillIndirectly is the counterpart of unloadIndirectly for a node that needs replicas.
 func (l *layout) fillIndirectly(to int) bool {
 	sources := l.bestPerZone(fullestFirst, hasSpare)
 	for via := range l.nodes {
@@ -75,8 +71,8 @@ func (l *layout) fillIndirectly(to int) bool {
 	return false
 }
 
-// bestPerZone returns the open places of the lowest rank that fit, two of each zone:
-// the first may already have the copy that would come.
+// bestPerZone returns the two lowest-ranked available nodes of each zone that satisfy fits. The
+// second is a fallback if the first already has the shard.
 func (l *layout) bestPerZone(rank func(*nodeLoad) int, fits func(*nodeLoad) bool) []int {
 	var all, best []int
 	for i := range l.nodes {
@@ -95,8 +91,8 @@ func (l *layout) bestPerZone(rank func(*nodeLoad) int, fits func(*nodeLoad) bool
 	return best
 }
 
-// fixWorstFirst calls move for the open place with the greatest need until no place has any
-// or move fails for all that do.
+// fixWorstFirst repeatedly calls move for the available node with the greatest need, until no need
+// remains or move has failed for every such node.
 func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) (moved bool) {
 	failed := make(map[int]bool)
 	for {
@@ -118,8 +114,8 @@ func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) 
 	}
 }
 
-// tryNodes tries the open places that fit, by rank, until one succeeds. The first one
-// nearly always does.
+// tryNodes calls try on the available nodes that satisfy fits, in rank order, until it succeeds.
+// The first node almost always works, so the rest are sorted only if necessary.
 func (l *layout) tryNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool, try func(i int) bool) bool {
 	first := -1
 	for i := range l.nodes {
@@ -141,7 +137,7 @@ func (l *layout) tryNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool, t
 	return slices.ContainsFunc(rest, try)
 }
 
-// moveOne moves one copy between two places, if there is one that may.
+// moveOne plans the move of one replica between two nodes, if possible.
 func (l *layout) moveOne(from, to int) bool {
 	k := l.findMovable(from, to)
 	if k < 0 {
@@ -151,8 +147,8 @@ func (l *layout) moveOne(from, to int) bool {
 	return true
 }
 
-// findMovable returns the spread whose copy best moves between two places, or -1: one that
-// does not lead, since a leader costs a handover too.
+// findMovable returns a shard that can move between two nodes, or -1. It prefers followers, because
+// moving a leader also requires a leadership transfer.
 func (l *layout) findMovable(from, to int) int {
 	shards := l.nodes[from].shards
 	if from == to || len(shards) == 0 || !l.nodes[from].available || !l.nodes[to].available {

@@ -8,18 +8,18 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// maxVersion bounds the versions in a document, so that none can run over.
+// maxVersion limits decoded versions, so that incrementing one cannot overflow.
 const maxVersion = 1<<62 - 1
 
-// maxGen bounds generations: each split halves a range of slots at best by one.
+// maxGen limits generations. Each split removes at least one slot from a shard.
 const maxGen = kv.NumSlots
 
-// encoder writes a document. Node ids are written in full where they come first and
-// by their number after that: a map of many shards names each node often.
+// encoder writes one message. A node ID is written in full once and by index afterward, because a
+// large map repeats each ID many times.
 type encoder struct {
 	b       []byte
-	ids     map[string]uint64 // number of each id, from 1
-	invalid bool              // a replica id cannot be one
+	ids     map[string]uint64 // index of each node ID, starting at 1
+	invalid bool              // a replica ID was malformed
 }
 
 func newEncoder(head ...byte) *encoder {
@@ -58,7 +58,7 @@ func (e *encoder) optionalNodeID(id string) {
 	e.nodeID(id)
 }
 
-// replicaID writes the replica id of a copy on node.
+// replicaID writes the numeric suffix of an optional replica ID.
 func (e *encoder) replicaID(node, id string) {
 	n, ok := replicaNumber(node, id)
 	if !ok {
@@ -130,7 +130,7 @@ func (e *encoder) shard(s *Shard) {
 	}
 }
 
-// These flags mark the optional parts of an encoded shard. Splits and generations need SplitLevel.
+// These flags mark the optional parts of an encoded shard.
 const (
 	flagMove     = 1
 	flagSplit    = 2

@@ -16,8 +16,8 @@ import (
 
 var writeGolden = flag.Bool("write-golden", false, "write missing golden files; existing ones are never changed")
 
-// The bytes of format 2. If this test fails, nodes cannot read what others or they
-// themselves wrote before: raise the format instead of changing the golden file.
+// A failure means that existing data can no longer be read. Increase formatVersion instead of
+// changing a golden file.
 func TestGoldenFormat(t *testing.T) {
 	for name, got := range map[string][]byte{
 		"map.v2": sample().Encode(), "delta.v2": sample().Since(850).Encode(), "commands.v2": goldenCommands(t), "rows.v2": goldenRows(t),
@@ -42,8 +42,7 @@ func mustBeGolden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// The part of the API keys came later: it is there where there are keys, and what has none
-// is as it was.
+// API keys are encoded only if they changed after the delta's base.
 func TestGoldenKeysFormat(t *testing.T) {
 	m := withKeys()
 	var all []byte
@@ -52,7 +51,7 @@ func TestGoldenKeysFormat(t *testing.T) {
 	}
 	mustBeGolden(t, "keys.v2", all)
 	if same := m.Since(m.KeysVersion).Encode(); len(same) >= len(m.Since(850).Encode()) || strings.Contains(string(same), string(m.Keys)) {
-		t.Errorf("a delta from after the keys has them: %q", same)
+		t.Errorf("the delta contains unchanged keys: %q", same)
 	}
 }
 
@@ -171,13 +170,13 @@ func TestEncodeCommandRejectsInvalidEdits(t *testing.T) {
 	}
 }
 
-// One document has one encoding, so that equal maps have equal bytes.
+// Each message has exactly one encoding, so equal maps have equal bytes.
 func TestNonCanonicalEncodingsAreRejected(t *testing.T) {
 	for name, b := range map[string][]byte{
-		"a number of two bytes that needs one": {formatVersion, byte(kindSetReplication), 0, 0x85, 0x00},
-		"an id in full that was met before":    {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'a'},
-		"an id by a number not given yet":      {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 2},
-		"a flag that is neither 0 nor 1":       {formatVersion, byte(kindStartMove), 0, 5, 2, 0, 1, 'a', 0},
+		"overlong varint":                {formatVersion, byte(kindSetReplication), 0, 0x85, 0x00},
+		"node ID repeated in full":       {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 0, 1, 'a'},
+		"undefined node ID index":        {formatVersion, byte(kindStartMove), 0, 5, 1, 0, 1, 'a', 1, 2},
+		"a flag that is neither 0 nor 1": {formatVersion, byte(kindStartMove), 0, 5, 2, 0, 1, 'a', 0},
 	} {
 		if _, e, err := DecodeCommand(b); !errors.Is(err, kv.ErrCorruption) {
 			t.Errorf("%s: %+v, %v", name, e, err)
@@ -202,7 +201,7 @@ func TestDeltasAddUpToTheMap(t *testing.T) {
 	for range 300 {
 		i := rng.Intn(len(h.maps))
 		j := i + rng.Intn(len(h.maps)-i)
-		base := h.maps[rng.Intn(i+1)].Version // older than what it is added to
+		base := h.maps[rng.Intn(i+1)].Version // no newer than the map that the delta is applied to
 		d, err := DecodeDelta(h.maps[j].Since(base).Encode())
 		if err != nil {
 			t.Fatal(err)
@@ -242,10 +241,10 @@ func TestMismatchedDeltasAreRejected(t *testing.T) {
 	broken := later
 	broken.Shards = broken.Shards[1:]
 	if _, err := m.Advance(broken.Since(0)); err == nil {
-		t.Error("a map with a hole was taken")
+		t.Error("a map with unassigned slots was accepted")
 	}
 	if _, err := DecodeMap(m.Since(850).Encode()); !errors.Is(err, kv.ErrCorruption) {
-		t.Errorf("a delta was taken for a map: %v", err)
+		t.Errorf("DecodeMap(delta) = %v, want a corruption error", err)
 	}
 }
 
@@ -267,7 +266,7 @@ func fuzzDecoder(f *testing.F, seeds [][]byte, decode func(b []byte) (encoded []
 	})
 }
 
-// What a decoder takes has one encoding, and is a sound map.
+// Any accepted input must be the canonical encoding of a valid map.
 func FuzzDecodeMap(f *testing.F) {
 	fuzzDecoder(f, [][]byte{sample().Encode(), withKeys().Encode(), initialMapOf(sample()).Encode(), (&Map{}).Encode()}, func(b []byte) ([]byte, error) {
 		m, err := DecodeMap(b)
@@ -291,7 +290,7 @@ func FuzzDecodeDelta(f *testing.F) {
 	})
 }
 
-// Whatever commands parse, they are answered, leave a sound map, and have one encoding.
+// Any accepted command must be canonical and must leave the map valid.
 func FuzzParseCommand(f *testing.F) {
 	var seeds [][]byte
 	for _, e := range append(goldenEdits(), SetKeys{Text: []byte("hashes")}) {
@@ -311,8 +310,7 @@ func FuzzParseCommand(f *testing.F) {
 	})
 }
 
-// What nodes are sent and keep, at the size of the simulator: 1,000 nodes, 4,096
-// shards of three copies.
+// The cluster has 1,000 nodes and 4,096 shards with three replicas each.
 func TestEncodedSizeOfLargeCluster(t *testing.T) {
 	nodes := makeNodes(1000, zonesOf(3))
 	for i := range nodes {
@@ -332,9 +330,9 @@ func TestEncodedSizeOfLargeCluster(t *testing.T) {
 	m := s.w.snapshot()
 	b := whole.Encode()
 	one := m.Since(whole.Version).Encode()
-	t.Logf("map: %d bytes; delta of a move begun and named: %d bytes", len(b), len(one))
+	t.Logf("map: %d bytes; delta for one move: %d bytes", len(b), len(one))
 	if len(b) > 256<<10 || len(one) > 400 {
-		t.Errorf("%d and %d bytes", len(b), len(one))
+		t.Errorf("map has %d bytes and delta has %d, want at most 256 KiB and 400", len(b), len(one))
 	}
 	got, err := DecodeMap(b)
 	if err != nil {
@@ -358,7 +356,7 @@ func BenchmarkMap(b *testing.B) {
 			}
 		}
 	})
-	b.Run("Edit", func(b *testing.B) { // and publish
+	b.Run("Edit", func(b *testing.B) { // includes the snapshot
 		w := newState(*m)
 		for i := 0; b.Loop(); i++ {
 			if _, err := w.apply(AnyVersion, SetReplication{Replicas: 1 + i%7}); err != nil {

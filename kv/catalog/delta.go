@@ -8,27 +8,25 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Errors of maps that come from elsewhere. They are wrapped; test with errors.Is.
+// Errors returned by Map.Advance. Test for them with errors.Is.
 var (
-	// ErrWrongCluster: the map is of another cluster, or of data that was restored since.
-	ErrWrongCluster = errors.New("map of another cluster")
-	// ErrGap: the delta begins after the map that it is to be added to. Ask for what
-	// changed since the version of that map.
-	ErrGap = errors.New("map lacks what lies before the delta")
+	// ErrWrongCluster means that the delta has a different cluster ID or timeline.
+	ErrWrongCluster = errors.New("the map belongs to another cluster")
+	// ErrGap means that the delta's base is newer than the map. Request a delta from the map's
+	// version.
+	ErrGap = errors.New("the delta skips map versions")
 )
 
 // formatVersion is the first byte of every row, command and delta.
 const formatVersion = 2
 
-// Delta is what changed in a map since one of its versions. A whole map is what
-// changed since version 0. It is what followers of the catalog are sent: a cluster of
-// 1,000 nodes would otherwise send a whole map a thousand times for each edit.
+// Delta holds the changes to a map since an earlier version, so that an edit does not require
+// sending the whole map to every node. A delta since version 0 is a complete map.
 type Delta struct {
-	// Base is the version since which these parts changed.
+	// Base is the version that the changes are relative to.
 	Base uint64
-	// Part has the head of the map and, of the rest, what changed: Schema only where
-	// SettingsVersion > Base, Keys only where KeysVersion > Base, Catalog only where its Changed > Base (else zero), and
-	// the nodes and shards whose Changed > Base. None ever vanishes from a map.
+	// Part has the map's header fields, plus the schema, keys, nodes and shards that changed after
+	// Base. Nodes and shards are never deleted from a map.
 	Part Map
 }
 
@@ -61,20 +59,20 @@ func (m *Map) Since(base uint64) Delta {
 	return d
 }
 
-// Advance returns the map that m becomes with d: m itself where that is not older,
-// else a new map, validated. m may be nil.
+// Advance applies d and returns the validated result, or m itself if d is not newer. m may be nil
+// and is not modified.
 func (m *Map) Advance(d Delta) (*Map, error) {
 	if m == nil {
 		m = &Map{}
 	}
 	switch {
 	case m.Version != 0 && (m.ClusterID != d.Part.ClusterID || m.Timeline != d.Part.Timeline):
-		return nil, fmt.Errorf("%w: %q, timeline %016x; this one is of %q, timeline %016x",
+		return nil, fmt.Errorf("%w: got cluster %q, timeline %016x; want cluster %q, timeline %016x",
 			ErrWrongCluster, d.Part.ClusterID, d.Part.Timeline, m.ClusterID, m.Timeline)
 	case d.Part.Version <= m.Version:
 		return m, nil
 	case d.Base > m.Version:
-		return nil, fmt.Errorf("%w: it is of version %d, the delta begins after %d", ErrGap, m.Version, d.Base)
+		return nil, fmt.Errorf("%w: the map has version %d, but the delta starts after version %d", ErrGap, m.Version, d.Base)
 	}
 	next := d.Part
 	if d.Base > 0 {
@@ -114,8 +112,7 @@ func putNode(nodes []Node, n Node) []Node {
 	return slices.Insert(nodes, i, n)
 }
 
-// mergeShards replaces shards by number: a split changes where the parent ends and
-// adds a shard.
+// mergeShards replaces or adds shards by ID, and sorts the result by slot.
 func mergeShards(old, changed []Shard) []Shard {
 	replaced := make(map[uint32]bool, len(changed))
 	for _, s := range changed {
@@ -131,18 +128,17 @@ func mergeShards(old, changed []Shard) []Shard {
 	return shards
 }
 
-// Encode returns the bytes of a whole map.
+// Encode returns the encoding of the complete map.
 func (m *Map) Encode() []byte { return m.Since(0).Encode() }
 
-// DecodeMap reads what Map.Encode wrote, and validates it. Anything else is an error
-// marked kv.ErrCorruption.
+// DecodeMap decodes and validates the output of Map.Encode. Errors match kv.ErrCorruption.
 func DecodeMap(b []byte) (*Map, error) {
 	d, err := DecodeDelta(b)
 	if err != nil {
 		return nil, err
 	}
 	if d.Base != 0 {
-		return nil, corruptf("map of %d bytes: what changed since version %d only", len(b), d.Base)
+		return nil, corruptf("expected a complete map, got a %d-byte delta since version %d", len(b), d.Base)
 	}
 	if err := d.Part.Validate(); err != nil {
 		return nil, corrupt(err)
@@ -150,7 +146,7 @@ func DecodeMap(b []byte) (*Map, error) {
 	return &d.Part, nil
 }
 
-// Encode returns the bytes of d; doc.go draws them.
+// Encode returns the encoding of d, which the package documentation describes.
 func (d Delta) Encode() []byte {
 	p, e := &d.Part, newEncoder(formatVersion)
 	e.uvarint(d.Base)
@@ -182,7 +178,6 @@ func (d Delta) Encode() []byte {
 // bootstrappingFlag is the bit of the encoded replication that stores Map.Bootstrapping.
 const bootstrappingFlag = 8
 
-// header writes all of a map that is no list, but the schema.
 func (e *encoder) header(m *Map) {
 	e.uvarint(m.Version)
 	e.string(m.ClusterID)
@@ -197,8 +192,6 @@ func (e *encoder) header(m *Map) {
 	e.bytes(m.PageKey)
 }
 
-// keys are the last part of a document, and only there where they were changed: programs
-// from before they existed read the maps of clusters without keys.
 func (e *encoder) keys(m *Map) {
 	e.uvarint(m.KeysVersion)
 	e.bytes(m.Keys)
@@ -219,8 +212,8 @@ func (d *decoder) header() Map {
 	return m
 }
 
-// DecodeDelta reads what Delta.Encode wrote. Anything else is an error marked
-// kv.ErrCorruption. That its parts fit together is known once Advance has taken it.
+// DecodeDelta decodes the output of Delta.Encode. Errors match kv.ErrCorruption. Consistency
+// between the parts is checked later, by Advance.
 func DecodeDelta(b []byte) (Delta, error) {
 	d := newDecoder(b)
 	out := Delta{Base: d.uvarint(maxVersion)}
@@ -247,8 +240,8 @@ func (d *decoder) nodes(out *Delta) {
 	}
 }
 
-// shards reads the shards of a delta: first perhaps the catalog's own group, then by
-// their slots.
+// shards reads the shards of a delta. The catalog comes first if present, and the rest are in slot
+// order.
 func (d *decoder) shards(out *Delta) {
 	for n := d.uvarint(kv.NumSlots + 1); n > 0 && d.in.Err == nil; n-- {
 		s := d.shard()

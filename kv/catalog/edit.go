@@ -8,39 +8,38 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Reasons why the catalog refuses an edit. They are wrapped with the words for
-// people; test with errors.Is. Nothing was changed.
+// Errors with which the catalog rejects an edit, leaving the map unchanged. Test for them with
+// errors.Is.
 var (
-	// ErrStale: what the edit is about was changed since the version that the editor
-	// has seen. Look again, and decide anew.
-	ErrStale = errors.New("changed meanwhile")
-	// ErrUninitialized: the cluster is not founded yet.
-	ErrUninitialized = errors.New("the cluster is not founded")
-	// ErrNotFound: there is no such node or shard.
-	ErrNotFound = errors.New("not in the map")
-	// ErrRejected: the edit is not possible now, or never.
-	ErrRejected = errors.New("refused")
-	// ErrWiped: a node's data is not what the catalog knows under its id.
-	ErrWiped = errors.New("another node's data")
-	// ErrRemoved: the node was removed from the cluster.
+	// ErrStale means that the edit's target changed after the expected version. Retry with a newer
+	// map.
+	ErrStale = errors.New("concurrent modification")
+	// ErrUninitialized means that the catalog has no map yet.
+	ErrUninitialized = errors.New("the cluster is not initialized")
+	// ErrNotFound means that a node, shard or replica does not exist.
+	ErrNotFound = errors.New("not in the cluster map")
+	// ErrRejected means that the edit is invalid or not allowed in the current state.
+	ErrRejected = errors.New("rejected")
+	// ErrWiped means that a node registered a known ID with a different data directory.
+	ErrWiped = errors.New("data directory does not match the node ID")
+	// ErrRemoved means that the node was removed from the cluster.
 	ErrRemoved = errors.New("the node was removed")
 )
 
-// AnyVersion as the version expected makes an edit whatever was changed meanwhile.
+// AnyVersion is an expected version that disables conflict detection.
 const AnyVersion = math.MaxUint64
 
-// Edit is a change of the map: one of the types of this file. Each edits one thing,
-// a node, a shard or the settings.
+// Edit is a change to one node, one shard or the cluster settings.
 type Edit interface {
 	kind() editKind
 	encode(e *encoder)
-	// evaluate returns what the edit makes of w. It changes nothing.
+	// evaluate returns the effect of the edit without modifying w.
 	evaluate(w *state) (change, error)
-	// targetVersion is the version that changed last what the edit is about; 0 where that is new.
+	// targetVersion returns the version that last changed the edit's target, or 0 for a new target.
 	targetVersion(w *state) uint64
 }
 
-// editKind numbers the edits in commands. The numbers are stored in logs.
+// editKind identifies an edit in the Raft log. The values must not change.
 type editKind byte
 
 const (
@@ -73,11 +72,10 @@ func EditName(e Edit) string {
 	}[e.kind()]
 }
 
-// Initialize founds the cluster: it is the first edit of a catalog, and the only one that
-// an unfounded catalog takes. Founding the same cluster again changes nothing, another
-// one is refused: a founder that was wiped, or a flag left over, makes no second cluster.
+// Initialize installs the first map of a new cluster. Repeating it has no effect, and it is
+// rejected if the catalog already belongs to a different cluster.
 type Initialize struct {
-	// Map is the whole of the first map, of version 1.
+	// Map must have version 1.
 	Map *Map
 }
 
@@ -85,82 +83,79 @@ type Initialize struct {
 // of its log after nodes had seen those versions. A map that is not newer changes nothing.
 type FastForward struct{ Map *Map }
 
-// RegisterNode makes a node known, or its new addresses, roles, zone and level. A node
-// proposes it for itself at each start. The node's state stays as it is. A node whose
-// level is below the cluster's is refused: it could not read what the others write.
+// RegisterNode adds a node or updates its addresses, roles, zone and feature level. It does not
+// change the node's state. A node below the cluster's feature level is rejected. Addresses need not
+// be unique, because restarted nodes can swap them.
 type RegisterNode struct {
 	ID                 string
-	Incarnation        uint64 // 0: not known, and then not compared
+	Incarnation        uint64 // 0 if unknown, which skips the comparison
 	PeerAddr, GRPCAddr string
 	Gateway, Storage   bool
 	Zone               string
 	Level              uint32
 }
 
-// SetNodeState begins or ends the draining of a node, or removes it for good. A node
-// that holds copies of shards, or is about to, cannot be removed; it can be Leaving.
+// SetNodeState drains, activates or permanently removes a node. A node that has replicas or is the
+// target of a move can become Leaving, but not Removed.
 type SetNodeState struct {
 	ID    string
 	State NodeState
 }
 
-// SetReplicas says where the copies of a shard are, whatever the catalog thought: it
-// is for Raft's configuration, the truth, when the two differ. It is refused while
-// the shard moves.
+// SetReplicas overwrites a shard's replicas to match its Raft configuration. It is rejected during
+// a move.
 type SetReplicas struct {
 	Shard    uint32
 	Replicas []Replica
 }
 
-// SetReplicaID records the id of the copy of a shard on a node, once it was made.
+// SetReplicaID records the ID of a newly created replica.
 type SetReplicaID struct {
 	Shard    uint32
 	Node, ID string
 }
 
-// StartMove records that a copy of a shard is to move; see Move. The node it moves to
-// must be an active storage node.
+// StartMove records a Move. Its targets must be active storage nodes.
 type StartMove struct {
 	Shard          uint32
 	From, To, Next string
 }
 
-// FinishMove records that the move of a shard has been made. Its copy on To takes the
-// place of the one on From.
+// FinishMove completes a shard's move by replacing the replica on From with the one on To.
 type FinishMove struct{ Shard uint32 }
 
-// CancelMove records that the move of a shard was given up.
+// CancelMove abandons a shard's move.
 type CancelMove struct{ Shard uint32 }
 
-// SetSchema sets the schema. That the new one only adds to the old is the caller's to
-// check, and the version expected makes the check safe.
+// SetSchema replaces the schema. The caller must check that it extends the schema of the expected
+// version.
 type SetSchema struct{ Text []byte }
 
-// SetKeys sets the API keys of clients, all of them.
+// SetKeys replaces all API keys.
 type SetKeys struct{ Text []byte }
 
-// SetReplication sets how many copies of each shard are wanted. More than there are
-// storage nodes is no error: what is missing is made when nodes join.
+// SetReplication sets the desired number of replicas per shard. If there are too few storage nodes,
+// the missing replicas are added when nodes join.
 type SetReplication struct{ Replicas int }
 
-// StartSplit notes that the slots of a shard from At on are to become shard New. It is
-// refused while the shard moves, and no move begins before FinishSplit.
+// StartSplit records that the slots starting at At will become shard New. A shard cannot move and
+// split at the same time.
 type StartSplit struct {
 	Shard uint32
 	At    uint16
 	New   uint32
 }
 
-// FinishSplit gives the slots from At on to a new shard New, whose copies lie where
-// those of Shard do. It is refused while the shard moves.
+// FinishSplit assigns the slots starting at At to shard New, whose replicas are on the same nodes
+// as its parent's. It is rejected during a move.
 type FinishSplit struct {
 	Shard uint32
 	At    uint16
 	New   uint32
 }
 
-// RaiseLevel makes Level the level of the cluster, if no node of it is below. A level is
-// never lowered: raising it to a lower one changes nothing.
+// RaiseLevel raises the cluster's feature level. It is rejected if a node is below Level, and has
+// no effect if the cluster is already at or above it.
 type RaiseLevel struct{ Level uint32 }
 
 func (Initialize) kind() editKind     { return kindInitialize }
@@ -228,21 +223,18 @@ func (c StartSplit) encode(e *encoder) { FinishSplit(c).encode(e) }
 
 func (c RaiseLevel) encode(e *encoder) { e.uvarint(uint64(c.Level)) }
 
-// EncodeCommand returns the bytes of an edit, to be proposed to the catalog's group. It is
-// refused there (ErrStale) when what it edits was changed after the version expected,
-// commonly that of the map which the editor has looked at.
-//
-// An edit that no catalog would take is an error here: ids of nodes and replicas that
-// cannot be ones, figures out of bounds.
+// EncodeCommand encodes an edit for the catalog's log. The catalog rejects the command with
+// ErrStale if its target changed after the expected version. EncodeCommand returns ErrRejected for
+// malformed IDs and out-of-range values.
 func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 	e := newEncoder(formatVersion, byte(edit.kind()))
 	e.uvarint(expected)
 	if f, ok := edit.(Initialize); ok {
 		if f.Map == nil {
-			return nil, fmt.Errorf("%w: the first map is missing", ErrRejected)
+			return nil, fmt.Errorf("%w: the initial map is missing", ErrRejected)
 		}
 		if err := f.Map.Validate(); err != nil {
-			return nil, fmt.Errorf("%w: the first map: %w", ErrRejected, err)
+			return nil, fmt.Errorf("%w: invalid initial map: %w", ErrRejected, err)
 		}
 	}
 	edit.encode(e)
@@ -252,9 +244,8 @@ func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 	return e.b, nil
 }
 
-// DecodeCommand reads what Command made. Anything else is an error marked
-// kv.ErrCorruption. Whoever takes commands from another node parses them before
-// proposing them: bytes that cannot be applied stop the catalog on every node.
+// DecodeCommand decodes the output of EncodeCommand. Errors match kv.ErrCorruption. Decode commands
+// from other nodes before proposing them, because a malformed command stops every catalog replica.
 func DecodeCommand(b []byte) (expected uint64, edit Edit, err error) {
 	d := newDecoder(b)
 	kind := editKind(d.byte(math.MaxUint8))

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// editCase is a row of a table of edits: the edit, and the words of its refusal; "" where
-// it is taken, "=" where it changes nothing.
+// editCase is an edit and its expected result. want is a substring of the error, "" for success, or
+// "=" for no change.
 type editCase struct {
 	edit Edit
 	want string
@@ -47,16 +47,16 @@ func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
 		{edit: RegisterNode{ID: "f", Incarnation: 7, Storage: true, Level: 2}, want: "its data was wiped", is: ErrWiped},
 		{edit: RegisterNode{ID: "f", Incarnation: 6, Level: 2}, want: "neither a gateway", is: ErrRejected},
 		{edit: RegisterNode{ID: "b", PeerAddr: "b:2", Storage: true, Level: 2}}, // a draining node keeps draining
-		{edit: RegisterNode{ID: "a", Gateway: true, Level: 2}, want: "holds copies of 4 shards", is: ErrRejected},
+		{edit: RegisterNode{ID: "a", Gateway: true, Level: 2}, want: "holds replicas of 4 shards", is: ErrRejected},
 		{edit: RegisterNode{ID: "e", Storage: true, Level: 2}, want: "empty data directory", is: ErrRemoved},
 		{edit: RegisterNode{ID: "f", Storage: true, Level: 1}, want: "upgrade the node", is: ErrRejected},
 		{edit: RegisterNode{ID: "e e", Storage: true, Level: 2}, want: "letters, digits", is: ErrRejected},
 		{edit: SetNodeState{ID: "zz", State: Draining}, is: ErrNotFound},
 		{edit: SetNodeState{ID: "a", State: Removed}, want: "drain it with", is: ErrRejected},
-		{edit: SetNodeState{ID: "d", State: Removed}, want: "holds copies of 1 shards", is: ErrRejected}, // a move goes there
+		{edit: SetNodeState{ID: "d", State: Removed}, want: "holds replicas of 1 shards", is: ErrRejected}, // the target of a move
 		{edit: SetNodeState{ID: "e", State: Active}, is: ErrRemoved},
 		{edit: SetNodeState{ID: "a", State: Leaving}},
-		{edit: RegisterNode{ID: "a", PeerAddr: "a:9", Storage: true, Level: 2}}, // and stays so where it comes back
+		{edit: RegisterNode{ID: "a", PeerAddr: "a:9", Storage: true, Level: 2}}, // the node stays Leaving
 		{edit: SetNodeState{ID: "a", State: Removed}, want: "drain it with", is: ErrRejected},
 		{edit: StartMove{Shard: 0, From: "b", To: "a"}, is: ErrRejected},
 		{edit: SetNodeState{ID: "a", State: Active}},
@@ -77,12 +77,12 @@ func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
 
 func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 	w := runEdits(t, sample(), []editCase{
-		{edit: RaiseLevel{Level: 3}, want: "a node is of level 2", is: ErrRejected},
+		{edit: RaiseLevel{Level: 3}, want: "a node is at level 2", is: ErrRejected},
 		{edit: RaiseLevel{Level: 2}, want: "="},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 3}},
-		{edit: RaiseLevel{Level: 3}, want: "a node is of level 2", is: ErrRejected}, // c
+		{edit: RaiseLevel{Level: 3}, want: "a node is at level 2", is: ErrRejected}, // c
 		{edit: RegisterNode{ID: "c", Storage: true, Level: 5}},
-		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}}, // gone back: the level was not reached yet
+		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}}, // a downgrade is allowed until the level is raised
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 4}},
 		{edit: RaiseLevel{Level: 3}}, // d has 3; the removed e, with 1, does not count
 		{edit: RaiseLevel{Level: 1}, want: "="},
@@ -91,7 +91,7 @@ func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 		{edit: RegisterNode{ID: "new", Storage: true, Level: 3}},
 	})
 	if w.m.Level != 3 {
-		t.Errorf("level %d", w.m.Level)
+		t.Errorf("level = %d, want 3", w.m.Level)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestNodeLimit(t *testing.T) {
 		m.Nodes = putNode(m.Nodes, n)
 	}
 	runEdits(t, m, []editCase{
-		{edit: RegisterNode{ID: "one-more", Storage: true, Level: 2}, is: ErrRejected, want: "takes no more"},
+		{edit: RegisterNode{ID: "one-more", Storage: true, Level: 2}, is: ErrRejected, want: "reached the limit"},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}},
 	})
 }
@@ -132,15 +132,15 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 77)}, want: "="},
 		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 78)}, want: "already", is: ErrRejected},
 		{edit: SetReplicaID{Shard: 0, Node: "e", ID: ReplicaID("e", 78)}, is: ErrNotFound},
-		{edit: StartMove{Shard: 0, From: "b", To: "d"}, want: "="}, // its copy was named meanwhile
+		{edit: StartMove{Shard: 0, From: "b", To: "d"}, want: "="}, // the replica ID does not matter
 		{edit: FinishMove{Shard: 0}},
-		{edit: FinishMove{Shard: 0}, want: "does not move", is: ErrRejected},
+		{edit: FinishMove{Shard: 0}, want: "is not moving", is: ErrRejected},
 		{edit: CancelMove{Shard: 0}, want: "="},
-		{edit: StartMove{Shard: 0, From: "b", To: "a"}, is: ErrRejected, want: "where it has no copy"},
+		{edit: StartMove{Shard: 0, From: "b", To: "a"}, is: ErrRejected, want: "where it has no replica"},
 		{edit: StartMove{Shard: 0, From: "a", To: "b"}, is: ErrRejected, want: "which is draining"},
 		{edit: StartMove{Shard: 0, From: "a", To: "e"}, is: ErrRejected, want: "which is removed"},
-		{edit: StartMove{Shard: 0, From: "a", To: "c"}, is: ErrRejected, want: "has a copy already"},
-		{edit: StartMove{Shard: 0}, is: ErrRejected, want: "nowhere"},
+		{edit: StartMove{Shard: 0, From: "a", To: "c"}, is: ErrRejected, want: "has a replica already"},
+		{edit: StartMove{Shard: 0}, is: ErrRejected, want: "without a source or target"},
 		{edit: StartMove{Shard: 5, From: "a", To: "c"}, is: ErrNotFound},
 		{edit: StartMove{Shard: 0, From: "a"}},
 		{edit: CancelMove{Shard: 0}},
@@ -149,12 +149,12 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: StartMove{Shard: 0, To: "a"}},
 		{edit: SetReplicaID{Shard: 0, Node: "a", ID: ReplicaID("a", 79)}},
 		{edit: FinishMove{Shard: 0}},
-		{edit: FinishMove{Shard: 1}}, // the one of the sample
+		{edit: FinishMove{Shard: 1}}, // the move in the sample map
 		{edit: StartMove{Shard: CatalogShard, From: "b", To: "d"}},
 		{edit: SetReplicaID{Shard: CatalogShard, Node: "c", ID: ReplicaID("c", 80)}},
 		{edit: SetReplicas{Shard: 9, Replicas: []Replica{{Node: "c"}}}},
-		{edit: SetReplicas{Shard: 9, Replicas: []Replica{{Node: "c"}, {Node: "c"}}}, is: ErrRejected, want: "two copies"},
-		{edit: SetReplicas{Shard: 9}, is: ErrRejected, want: "0 copies"},
+		{edit: SetReplicas{Shard: 9, Replicas: []Replica{{Node: "c"}, {Node: "c"}}}, is: ErrRejected, want: "two replicas"},
+		{edit: SetReplicas{Shard: 9}, is: ErrRejected, want: "0 replicas"},
 	})
 	mustEqual(t, w.shard(0).Replicas, []Replica{{"d", ReplicaID("d", 77)}, {"c", ReplicaID("c", 12)}, {"a", ReplicaID("a", 79)}})
 	mustEqual(t, w.shard(1).Replicas[1], Replica{"d", ReplicaID("d", 23)})
@@ -165,9 +165,9 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 	w := runEdits(t, sample(), []editCase{
 		{edit: FinishSplit{Shard: 9, At: 1500, New: 100}},
 		{edit: FinishSplit{Shard: 9, At: 1500, New: 100}, want: "="},
-		{edit: FinishSplit{Shard: 9, At: 1500, New: 101}, is: ErrRejected, want: "both parts need one"},
-		{edit: FinishSplit{Shard: 9, At: 1024, New: 101}, is: ErrRejected, want: "both parts need one"},
-		{edit: FinishSplit{Shard: 9, At: 1499, New: 100}, is: ErrRejected, want: "there is a shard 100"},
+		{edit: FinishSplit{Shard: 9, At: 1500, New: 101}, is: ErrRejected, want: "both parts need at least one slot"},
+		{edit: FinishSplit{Shard: 9, At: 1024, New: 101}, is: ErrRejected, want: "both parts need at least one slot"},
+		{edit: FinishSplit{Shard: 9, At: 1499, New: 100}, is: ErrRejected, want: "shard ID 100 is in use"},
 		{edit: FinishSplit{Shard: CatalogShard, At: 1, New: 101}, is: ErrRejected, want: "no slots"},
 		{edit: FinishSplit{Shard: 9, At: 1100, New: CatalogShard}, is: ErrRejected, want: "no slots"},
 		{edit: FinishSplit{Shard: 77, At: 1, New: 101}, is: ErrNotFound},
@@ -186,17 +186,16 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 	}
 }
 
-// A left-over founding makes no second cluster.
 func TestInitializeRejectsSecondCluster(t *testing.T) {
 	other := initialMapOf(sample())
 	other.ClusterID = "another"
-	runEdits(t, sample(), []editCase{{edit: Initialize{Map: other}, is: ErrRejected, want: "founded here already"}})
+	runEdits(t, sample(), []editCase{{edit: Initialize{Map: other}, is: ErrRejected, want: "already belongs to cluster"}})
 	w := newState(Map{})
 	if _, err := w.apply(AnyVersion, SetReplication{Replicas: 1}); !errors.Is(err, ErrUninitialized) {
 		t.Error(err)
 	}
 	if _, err := w.apply(AnyVersion, Initialize{Map: sample()}); !errors.Is(err, ErrRejected) {
-		t.Errorf("a first map of version %d: %v", sample().Version, err)
+		t.Errorf("initial map of version %d: got %v, want ErrRejected", sample().Version, err)
 	}
 }
 
@@ -223,7 +222,7 @@ func TestConflictingEditsAreStale(t *testing.T) {
 		if changed, err := w.apply(c.since, c.edit); err != nil || !changed || w.m.Version != 901 {
 			t.Errorf("%T, seen %d: %v", c.edit, c.since, err)
 		}
-		// The answer was lost, and the editor tries again with what it had seen.
+		// A retry after a lost response succeeds without a change.
 		if _, finish := c.edit.(FinishMove); !finish {
 			if changed, err := w.apply(c.since, c.edit); err != nil || changed {
 				t.Errorf("%T again: %v", c.edit, err)

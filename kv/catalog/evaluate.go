@@ -7,9 +7,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// This file decides what each edit makes of the map, or why it is refused. It is part
-// of the replicated state: a change of what it decides is switched by a logged version
-// (RULES B7), or replicas of the catalog come to differ.
+// This file defines the effect of each edit. It is part of the replicated state machine, so any
+// change in behavior must be gated on a feature level. Otherwise catalog replicas diverge.
 
 func (c Initialize) targetVersion(*state) uint64 { return 0 }
 
@@ -20,7 +19,7 @@ func (c Initialize) evaluate(w *state) (change, error) {
 	case w.m.Version == 0:
 		return change{newMap: c.Map}, nil
 	case c.Map.ClusterID != w.m.ClusterID:
-		return change{}, fmt.Errorf("%w: cluster %s was founded here already, cluster %s is not founded beside it",
+		return change{}, fmt.Errorf("%w: the catalog already belongs to cluster %s and cannot be initialized for cluster %s",
 			ErrRejected, w.m.ClusterID, c.Map.ClusterID)
 	}
 	return change{}, nil
@@ -63,20 +62,21 @@ func (c RegisterNode) evaluate(w *state) (change, error) {
 	old := w.m.Node(c.ID)
 	if old == nil {
 		if len(w.m.Nodes) >= MaxNodes {
-			return change{}, fmt.Errorf("%w: the map has %d nodes, removed ones included, and takes no more", ErrRejected, MaxNodes)
+			return change{}, fmt.Errorf("%w: the cluster has reached the limit of %d nodes, including removed ones",
+				ErrRejected, MaxNodes)
 		}
 		return change{node: &n}, nil
 	}
 	switch {
 	case old.State == Removed:
-		return change{}, fmt.Errorf("%w: node %s does not come back under its id: start it with an empty data directory, "+
-			"and it joins under a new one", ErrRemoved, c.ID)
+		return change{}, fmt.Errorf("%w: node ID %s cannot be reused: start the node with an empty data directory "+
+			"to join with a new ID", ErrRemoved, c.ID)
 	case old.Incarnation != 0 && c.Incarnation != 0 && old.Incarnation != c.Incarnation:
-		return change{}, fmt.Errorf("%w: node %s was known with data %016x and comes with %016x: its data was wiped, or another "+
-			"node has its id. Start it under a new id, and remove the old one with `liana cluster remove-node %s`",
+		return change{}, fmt.Errorf("%w: node %s was registered with incarnation %016x but now has %016x: its data was wiped, or another "+
+			"node uses its ID. Start it with a new ID, and remove the old one with `liana cluster remove-node %s`",
 			ErrWiped, c.ID, old.Incarnation, c.Incarnation, c.ID)
 	case old.Storage && !c.Storage && len(shardsOn(&w.m, c.ID)) > 0:
-		return change{}, fmt.Errorf("%w: node %s holds copies of %d shards and cannot stop to be a storage node: "+
+		return change{}, fmt.Errorf("%w: node %s holds replicas of %d shards and cannot drop the storage role: "+
 			"drain it first with `liana cluster drain %s`", ErrRejected, c.ID, len(shardsOn(&w.m, c.ID)), c.ID)
 	}
 	n.State = old.State
@@ -97,11 +97,11 @@ func (c SetNodeState) evaluate(w *state) (change, error) {
 	case n.State == old.State:
 		return change{node: &n}, nil
 	case old.State == Removed:
-		return change{}, fmt.Errorf("%w: node %s, and cannot be %v again", ErrRemoved, c.ID, c.State)
+		return change{}, fmt.Errorf("%w: node %s cannot become %v again", ErrRemoved, c.ID, c.State)
 	case n.validate(w.m.Version) != nil:
 		return change{}, fmt.Errorf("%w: %w", ErrRejected, n.validate(w.m.Version))
 	case c.State == Removed && len(shardsOn(&w.m, c.ID)) > 0:
-		return change{}, fmt.Errorf("%w: node %s still holds copies of %d shards: drain it with `liana cluster drain %s` and wait "+
+		return change{}, fmt.Errorf("%w: node %s still holds replicas of %d shards: drain it with `liana cluster drain %s` and wait "+
 			"until it is empty", ErrRejected, c.ID, len(shardsOn(&w.m, c.ID)), c.ID)
 	}
 	return change{node: &n}, nil
@@ -122,7 +122,7 @@ func shardChanged(w *state, id uint32) uint64 {
 	return 0
 }
 
-// cloneShard returns a shard to be changed; its Replicas may be, too.
+// cloneShard returns a copy of a shard whose Replicas can be modified.
 func (w *state) cloneShard(id uint32) (Shard, error) {
 	s := w.shard(id)
 	if s == nil {
@@ -133,7 +133,7 @@ func (w *state) cloneShard(id uint32) (Shard, error) {
 	return out, nil
 }
 
-// shardChange is the change of one shard, if the map takes it.
+// shardChange validates a modified shard and returns it as a change.
 func (w *state) shardChange(s Shard) (change, error) {
 	s.Changed = w.m.Version
 	if err := w.m.validatePlacement(&s); err != nil {
@@ -155,7 +155,8 @@ func (c SetReplicas) evaluate(w *state) (change, error) {
 }
 
 func moveInProgressError(s *Shard) error {
-	return fmt.Errorf("%w: shard %d moves from %q to %q: finish or cancel that first", ErrRejected, s.ID, s.Moving.From, s.Moving.To)
+	return fmt.Errorf("%w: %s is moving from %q to %q: finish or cancel that move first",
+		ErrRejected, ShardName(s.ID), s.Moving.From, s.Moving.To)
 }
 
 func (c SetReplicaID) evaluate(w *state) (change, error) {
@@ -165,7 +166,8 @@ func (c SetReplicaID) evaluate(w *state) (change, error) {
 	}
 	name := func(old string) error {
 		if old != "" && old != c.ID {
-			return fmt.Errorf("%w: the copy of shard %d on node %s is %s already, not %q", ErrRejected, c.Shard, c.Node, old, c.ID)
+			return fmt.Errorf("%w: the replica of %s on node %s already has ID %s, not %q",
+				ErrRejected, ShardName(c.Shard), c.Node, old, c.ID)
 		}
 		return nil
 	}
@@ -177,7 +179,7 @@ func (c SetReplicaID) evaluate(w *state) (change, error) {
 		err = name(s.Moving.ID)
 		s.Moving = &Move{From: s.Moving.From, To: s.Moving.To, ID: c.ID, Next: s.Moving.Next}
 	default:
-		err = fmt.Errorf("%w: a copy of shard %d on node %q", ErrNotFound, c.Shard, c.Node)
+		err = fmt.Errorf("%w: a replica of %s on node %q", ErrNotFound, ShardName(c.Shard), c.Node)
 	}
 	if err != nil {
 		return change{}, err
@@ -194,15 +196,16 @@ func (c StartMove) evaluate(w *state) (change, error) {
 		if s.Moving.From != c.From || s.Moving.To != c.To || s.Moving.Next != c.Next {
 			return change{}, moveInProgressError(&s)
 		}
-		return change{shards: []Shard{s}}, nil // under way already
+		return change{shards: []Shard{s}}, nil // already in progress
 	}
 	if s.Splitting != nil {
-		return change{}, fmt.Errorf("%w: shard %d is being split into %d: it moves when that is done", ErrRejected, s.ID, s.Splitting.New)
+		return change{}, fmt.Errorf("%w: %s cannot move until shard %d has been split off",
+			ErrRejected, ShardName(s.ID), s.Splitting.New)
 	}
 	s.Moving = &Move{From: c.From, To: c.To, Next: c.Next}
 	for _, to := range []string{c.To, c.Next} {
 		if n := w.m.Node(to); n != nil && n.State != Active {
-			return change{}, fmt.Errorf("%w: shard %d cannot move to node %s, which is %v", ErrRejected, c.Shard, to, n.State)
+			return change{}, fmt.Errorf("%w: %s cannot move to node %s, which is %v", ErrRejected, ShardName(c.Shard), to, n.State)
 		}
 	}
 	return w.shardChange(s)
@@ -216,9 +219,9 @@ func (c FinishMove) evaluate(w *state) (change, error) {
 	v := s.Moving
 	switch {
 	case v == nil:
-		return change{}, fmt.Errorf("%w: shard %d does not move", ErrRejected, c.Shard)
+		return change{}, fmt.Errorf("%w: %s is not moving", ErrRejected, ShardName(c.Shard))
 	case v.To != "" && v.ID == "":
-		return change{}, fmt.Errorf("%w: the copy of shard %d on node %s has no id yet", ErrRejected, c.Shard, v.To)
+		return change{}, fmt.Errorf("%w: the replica of %s on node %s has no id yet", ErrRejected, ShardName(c.Shard), v.To)
 	}
 	arrived := Replica{Node: v.To, ID: v.ID}
 	switch i := s.ReplicaIndex(v.From); {
@@ -267,7 +270,7 @@ func (c RaiseLevel) targetVersion(*state) uint64 { return 0 }
 
 func (c RaiseLevel) evaluate(w *state) (change, error) {
 	if lowest := w.m.LowestLevel(); c.Level > lowest {
-		return change{}, fmt.Errorf("%w: the cluster cannot go to level %d: a node is of level %d", ErrRejected, c.Level, lowest)
+		return change{}, fmt.Errorf("%w: cannot raise the feature level to %d: a node is at level %d", ErrRejected, c.Level, lowest)
 	}
 	return change{level: max(c.Level, w.m.Level)}, nil
 }
@@ -280,12 +283,13 @@ func (c StartSplit) evaluate(w *state) (change, error) {
 	want := Split{At: c.At, New: c.New}
 	if s.Splitting != nil {
 		if *s.Splitting == want {
-			return change{shards: []Shard{s}}, nil // under way already
+			return change{shards: []Shard{s}}, nil // already in progress
 		}
-		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d already", ErrRejected, c.Shard, s.Splitting.At, s.Splitting.New)
+		return change{}, fmt.Errorf("%w: %s is already being split at slot %d into shard %d",
+			ErrRejected, ShardName(c.Shard), s.Splitting.At, s.Splitting.New)
 	}
 	if w.isSplitDone(c.Shard, want) {
-		return change{}, nil // done already
+		return change{}, nil
 	}
 	if err := w.checkSplit(&s, want); err != nil {
 		return change{}, err
@@ -294,28 +298,26 @@ func (c StartSplit) evaluate(w *state) (change, error) {
 	return w.shardChange(s)
 }
 
-// isSplitDone reports whether a shard was split so.
 func (w *state) isSplitDone(id uint32, v Split) bool {
 	s, child := w.shard(id), w.shard(v.New)
 	return child != nil && child.First == v.At && int(s.Last) == int(v.At)-1
 }
 
-// checkSplit says why a shard cannot be split so.
 func (w *state) checkSplit(s *Shard, v Split) error {
 	switch {
 	case s.Moving != nil:
 		return moveInProgressError(s)
 	case s.ID == CatalogShard || v.New == CatalogShard:
-		return fmt.Errorf("%w: the catalog's own group has no slots", ErrRejected)
+		return fmt.Errorf("%w: the catalog has no slots and cannot be split", ErrRejected)
 	case w.shard(v.New) != nil || v.New >= kv.NumSlots:
-		return fmt.Errorf("%w: there is a shard %d already, or it is past %d", ErrRejected, v.New, kv.NumSlots-1)
+		return fmt.Errorf("%w: shard ID %d is in use or exceeds the maximum of %d", ErrRejected, v.New, kv.NumSlots-1)
 	case v.At <= s.First || v.At > s.Last:
-		return fmt.Errorf("%w: shard %d has slots %d to %d and cannot be split at %d: both parts need one",
+		return fmt.Errorf("%w: shard %d has slots %d to %d and cannot be split at slot %d: both parts need at least one slot",
 			ErrRejected, s.ID, s.First, s.Last, v.At)
 	}
 	for i := range w.m.Shards {
 		if o := w.m.Shards[i].Splitting; o != nil && o.New == v.New && w.m.Shards[i].ID != s.ID {
-			return fmt.Errorf("%w: shard %d is to become %d", ErrRejected, w.m.Shards[i].ID, v.New)
+			return fmt.Errorf("%w: the split of shard %d has already reserved shard ID %d", ErrRejected, w.m.Shards[i].ID, v.New)
 		}
 	}
 	return nil
@@ -328,10 +330,11 @@ func (c FinishSplit) evaluate(w *state) (change, error) {
 	}
 	v := Split{At: c.At, New: c.New}
 	if w.isSplitDone(c.Shard, v) {
-		return change{}, nil // split already
+		return change{}, nil
 	}
 	if s.Splitting != nil && *s.Splitting != v {
-		return change{}, fmt.Errorf("%w: shard %d is being split at %d into %d", ErrRejected, c.Shard, s.Splitting.At, s.Splitting.New)
+		return change{}, fmt.Errorf("%w: %s is already being split at slot %d into shard %d",
+			ErrRejected, ShardName(c.Shard), s.Splitting.At, s.Splitting.New)
 	}
 	if err := w.checkSplit(&s, v); err != nil {
 		return change{}, err

@@ -16,40 +16,40 @@ const (
 	fileMagic      = "LIANAMAP"
 	fileVersion    = 1
 	fileHeaderSize = len(fileMagic) + 1 + 4
-	tempSuffix     = ".new" // added to the name while the file is written
+	tempSuffix     = ".new"
 	maxFileSize    = 64 << 20
 )
 
-// File keeps the last map that a node knew, so that the node can run when the catalog
-// has no leader (RULES F4). It holds a secret, the page key, and nobody else may read
-// it. A File is used by one goroutine.
+// File stores a node's last known map, so that the node can start while the catalog has no leader.
+// Only its owner can read it, because it contains the page key. A File is not safe for concurrent
+// use.
 type File struct {
 	path    string
-	version uint64 // of the map in the file, 0 if not known
+	version uint64 // version of the stored map, or 0 if unknown
 }
 
-// NewFile returns the file at path, which need not exist; its folder must.
+// NewFile returns a File for path. The parent directory must exist.
 func NewFile(path string) *File { return &File{path: path} }
 
-// Load returns the map, of version 0 where there is no file. A damaged file is an
-// error marked kv.ErrCorruption: the node may go on without it and ask the catalog.
+// Load returns the stored map, or a map of version 0 if the file does not exist. If the error
+// matches kv.ErrCorruption, the node can fetch the map from the catalog instead.
 func (f *File) Load() (*Map, error) {
 	b, err := readBounded(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &Map{}, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("catalog: last map: %w", err)
+		return nil, fmt.Errorf("catalog: map file: %w", err)
 	}
 	if len(b) < fileHeaderSize || string(b[:len(fileMagic)]) != fileMagic {
-		return nil, corruptf("%s is no map", f.path)
+		return nil, corruptf("%s is not a cluster map file", f.path)
 	}
 	if v := b[len(fileMagic)]; v != fileVersion {
-		return nil, corruptf("%s has format %d, this program reads %d", f.path, v, fileVersion)
+		return nil, corruptf("%s has format version %d, but this binary reads version %d", f.path, v, fileVersion)
 	}
 	body := b[fileHeaderSize:]
 	if binary.BigEndian.Uint32(b[fileHeaderSize-4:]) != checksum(body) {
-		return nil, corruptf("%s: the checksum differs", f.path)
+		return nil, corruptf("%s: checksum mismatch", f.path)
 	}
 	m, err := DecodeMap(body)
 	if err != nil {
@@ -67,13 +67,12 @@ func readBounded(path string) ([]byte, error) {
 		return nil, err
 	}
 	if info.Size() > maxFileSize {
-		return nil, corruptf("%s has %d bytes", path, info.Size())
+		return nil, corruptf("%s is too large for a cluster map: %d bytes", path, info.Size())
 	}
 	return os.ReadFile(path)
 }
 
-// Save writes m, durably and as a whole or not at all. A map that is not newer than
-// the one loaded or saved last is not written.
+// Save writes m atomically and durably, unless it is no newer than the last map loaded or saved.
 func (f *File) Save(m *Map) error {
 	if m.Version <= f.version {
 		return nil
@@ -83,14 +82,13 @@ func (f *File) Save(m *Map) error {
 	b = append(b, fileVersion)
 	b = binary.BigEndian.AppendUint32(b, checksum(body))
 	if err := writeAtomically(f.path, append(b, body...)); err != nil {
-		return fmt.Errorf("catalog: last map: %w", err)
+		return fmt.Errorf("catalog: map file: %w", err)
 	}
 	f.version = m.Version
 	return nil
 }
 
-// writeAtomically puts a new content under a name: a draft, synced, renamed, and the rename
-// synced.
+// writeAtomically syncs b to a temporary file, renames it to path and syncs the directory.
 func writeAtomically(path string, b []byte) error {
 	tmp, err := os.OpenFile(path+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -110,12 +108,11 @@ func writeAtomically(path string, b []byte) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// SaveUpdates saves what board shows, at most once every pause, until ctx ends; then it
-// saves once more and returns. report is called with each error; the map is saved at
-// the next change again.
+// SaveUpdates saves each new map, at most once per interval, and a final time when ctx ends. It
+// passes errors to report and retries at the next update.
 func (f *File) SaveUpdates(ctx context.Context, maps *MapCache, interval time.Duration, report func(error)) {
 	for {
-		last := ctx.Err() != nil // asked first: what was shown before the end is saved
+		last := ctx.Err() != nil // Check this first, so that the final save sees the final map.
 		m := maps.Map()
 		if err := f.Save(m); err != nil {
 			report(err)

@@ -31,7 +31,7 @@ func startGroup(t *testing.T, state, log kv.Store, stable string) group {
 	return g
 }
 
-// propose proposes an edit, again while the replica does not lead yet.
+// propose proposes an edit, retrying until the replica is the leader.
 func (g group) propose(t *testing.T, expected uint64, e Edit) Result {
 	t.Helper()
 	for {
@@ -67,7 +67,7 @@ func TestTheCatalogRunsAsAGroup(t *testing.T) {
 	if want.Shard(0).Moving == nil || !g.machine.IsLeader() {
 		t.Errorf("%+v", want.Shard(0))
 	}
-	// Loss of power: what was not flushed comes back from the log.
+	// After a power loss, unflushed state is replayed from the log.
 	state2, log2 := state.AfterPowerLoss(), log.AfterPowerLoss()
 	for _, err := range []error{g.node.Close(), state.Close(), log.Close()} {
 		if err != nil {

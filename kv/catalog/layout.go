@@ -4,56 +4,55 @@ import (
 	"slices"
 )
 
-// balancePercent is how far the copies on a node may be from the mean, in per cent.
-// Where that is less than one copy, the next whole numbers are allowed. Within it
-// nothing is moved: a copy that moves costs its whole size in disk and network.
+// balancePercent is how far a node's replica count may deviate from the mean before replicas are
+// moved. The tolerated range is called the node's band. It always includes the integers next to the
+// mean.
 const balancePercent = 5
 
-// ClusterStatus is what is known about nodes and shards beside the map.
+// ClusterStatus is the runtime information that the planner needs in addition to the map.
 type ClusterStatus struct {
-	// Unreachable are the nodes that do not answer now. They are given nothing, and shards
-	// with a copy there are not moved for balance.
+	// Unreachable nodes receive no replicas, and their shards are not moved for balance.
 	Unreachable map[string]bool
-	// Dead are the nodes that have not answered for longer than the delay after which
-	// their copies are made elsewhere. They need not be in Away too.
+	// Dead nodes have been unreachable for so long that their replicas must be replaced. They need
+	// not be in Unreachable too. The caller must limit how many nodes it declares dead.
 	Dead map[string]bool
 	// LowDisk are the nodes that are below their disk reserve. They reject writes to the shards
 	// that they lead.
 	LowDisk map[string]bool
-	// Leaders are the nodes that lead shards, as far as known.
+	// Leaders maps shard IDs to their leader nodes, if known.
 	Leaders map[uint32]string
-	// Blocked are the shards of which no copy can be begun for now, and why. Nothing is planned for
-	// them, and a move to a new copy is given up, so that others have their turn.
+	// Blocked maps shards that currently cannot add a replica to an explanation. The planner skips
+	// them and cancels their pending additions, so that other shards can move.
 	Blocked map[uint32]string
 }
 
 func (s ClusterStatus) isReachable(node string) bool { return !s.Unreachable[node] && !s.Dead[node] }
 
-// layout is a map being rearranged: where the copies will be when all moves under way
-// and all steps planned so far are made.
+// layout is the placement that will result from all moves in progress and all steps planned so far.
+// It refers to nodes and shards by index.
 type layout struct {
 	status        ClusterStatus
-	replication   int // copies of a shard
-	eligibleNodes int // nodes where copies may stay
+	replication   int
+	eligibleNodes int
 	nodes         []nodeLoad
 	zones         []zone
-	maxPerZone    int         // copies of a shard that one zone may hold
-	shards        []placement // the shards in the order of the map, then the catalog's group
-	// Those that steps can help, with the fewest answering copies first, and among equals the
-	// catalog: it is small, and all others wait for it if it is lost.
+	maxPerZone    int         // replicas of one shard allowed in one zone
+	shards        []placement // in map order, followed by the catalog
+	// byUrgency lists the shards that are not busy, those with the fewest reachable replicas first.
+	// The catalog wins ties, because it is small and all moves depend on it.
 	byUrgency []int
 
 	plan Plan
 }
 
-// nodeLoad is a node, as a place for copies.
+// nodeLoad is a node and the replicas assigned to it.
 type nodeLoad struct {
 	node      *Node
-	zone      int   // -1 unless home
-	eligible  bool  // an active storage node that is not dead: copies may stay
-	available bool  // a home that answers: copies may come
-	shards    []int // places in spreads of the copies here, without the catalog's
-	lo        int   // copies that it should have at least, and at most
+	zone      int   // -1 unless eligible
+	eligible  bool  // an active storage node that is not dead, so it can keep replicas
+	available bool  // eligible and reachable, so it can receive replicas
+	shards    []int // indexes into layout.shards, excluding the catalog
+	lo        int   // lo and hi are the inclusive bounds of the node's band
 	hi        int
 }
 
@@ -62,14 +61,14 @@ type zone struct {
 	nodes int
 }
 
-// placement is a shard, as the set of its copies.
+// placement is a shard and the nodes assigned to it.
 type placement struct {
 	shard        *Shard
-	nodes        []int // places
-	isCatalog    bool  // the catalog's group: too small to count
-	live         int   // copies on nodes that answer, before any move
-	busy         bool  // a move is under way, or the quorum is lost: no step helps now
-	allReachable bool  // every copy is on a node that answers
+	nodes        []int // indexes into layout.nodes
+	isCatalog    bool  // the catalog is too small to count as load
+	live         int   // reachable replicas before any move
+	busy         bool  // moving, blocked or without quorum
+	allReachable bool
 }
 
 func newLayout(m *Map, status ClusterStatus) *layout {
@@ -127,8 +126,8 @@ func (l *layout) addNodes(m *Map) {
 	}
 }
 
-// limitZones finds the smallest number of copies a zone with which all copies of a
-// shard have room: the loss of a zone then takes as few as can be.
+// limitZones finds the smallest maxPerZone that fits all replicas of a shard, which minimizes the
+// effect of losing a zone.
 func (l *layout) limitZones() {
 	replicas := min(l.replication, l.eligibleNodes)
 	for l.maxPerZone = 1; ; l.maxPerZone++ {
@@ -167,7 +166,7 @@ func (l *layout) addShard(s *Shard, index map[string]int) {
 	}
 }
 
-// addMove counts the move of a shard as made, unless its target is lost or takes no copy.
+// addMove treats a move in progress as finished, or cancels it if a target is unusable.
 func (l *layout) addMove(p *placement, index map[string]int, blocked bool) {
 	v := p.shard.Moving
 	unusable := func(node string) bool { return node != "" && (blocked || !l.nodes[index[node]].eligible) }
@@ -188,14 +187,14 @@ func (l *layout) addMove(p *placement, index map[string]int, blocked bool) {
 
 func quorum(voters int) int { return voters/2 + 1 }
 
-// addReplica notes that place i has a copy of spread k.
+// addReplica counts shard k toward the load of node i.
 func (l *layout) addReplica(i, k int) {
 	if !l.shards[k].isCatalog {
 		l.nodes[i].shards = append(l.nodes[i].shards, k)
 	}
 }
 
-// addStep plans a move of spread k and makes it in the layout; a place of -1 is none.
+// addStep plans a move of shard k and applies it to the layout. from or to may be -1.
 func (l *layout) addStep(k, from, to int, reason Reason) {
 	p := &l.shards[k]
 	s := Step{Shard: p.shard.ID, Reason: reason}
@@ -213,9 +212,9 @@ func (l *layout) addStep(k, from, to int, reason Reason) {
 	l.plan.Steps = append(l.plan.Steps, s)
 }
 
-// targetReplicas is how many copies a shard that has n should have. Where nodes are too few it
-// stays odd: a second voter adds a second node that must not fail. A node that fails
-// is no reason to want fewer.
+// targetReplicas returns the desired replica count of a shard that has n replicas. With too few
+// nodes the count stays odd, because an even count tolerates no additional failure. Losing a node
+// never lowers the count.
 func (l *layout) targetReplicas(n int) int {
 	target := l.replication
 	if target > l.eligibleNodes {
@@ -224,7 +223,7 @@ func (l *layout) targetReplicas(n int) int {
 	return max(target, min(n, l.replication))
 }
 
-// countInZone counts the copies of p in a zone, without the one at place skip.
+// countInZone counts the replicas of p in a zone, ignoring node skip.
 func (l *layout) countInZone(p *placement, zone, skip int) int {
 	n := 0
 	for _, i := range p.nodes {
@@ -235,7 +234,7 @@ func (l *layout) countInZone(p *placement, zone, skip int) int {
 	return n
 }
 
-// isLeader reports whether the copy of p at place i leads, or would by the map alone.
+// isLeader reports whether node i leads p. If the leader is unknown, the first replica is assumed.
 func (l *layout) isLeader(p *placement, i int) bool {
 	if leader, known := l.status.Leaders[p.shard.ID]; known {
 		return leader == l.nodes[i].node.ID
@@ -243,8 +242,7 @@ func (l *layout) isLeader(p *placement, i int) bool {
 	return len(p.nodes) > 0 && p.nodes[0] == i
 }
 
-// setBands says how many copies each home should have: its share of all, where a zone
-// has no more than it may hold of each shard.
+// setBands computes the band of each eligible node from its zone's share of the replicas.
 func (l *layout) setBands() {
 	total, shards := 0, 0
 	for i := range l.shards {
@@ -261,11 +259,11 @@ func (l *layout) setBands() {
 	}
 }
 
-// share is the copies that belong on a number of homes.
+// share is a number of replicas to divide among a number of nodes.
 type share struct{ replicas, nodes int }
 
-// shares divides copies over the zones by their homes. A zone that would hold more
-// than it may is given that, and the others share the rest.
+// shares divides replicas among zones in proportion to their nodes. If a zone reaches its capacity,
+// the other zones share the excess.
 func (l *layout) shares(total, shards int) []share {
 	shares := make([]share, len(l.zones))
 	eligible := l.eligibleNodes
@@ -287,7 +285,7 @@ func (l *layout) shares(total, shards int) []share {
 	return shares
 }
 
-// band is the range in which a count of total over n is balanced.
+// band returns the range of counts that is considered balanced when total is divided among n nodes.
 func band(total, n int) (lo, hi int) {
 	down := func(a, b int) int { return a / b }
 	up := func(a, b int) int { return (a + b - 1) / b }
@@ -296,9 +294,8 @@ func band(total, n int) (lo, hi int) {
 	return lo, hi
 }
 
-// pickTarget returns the best place for one more copy of spread k, not counting the copy at
-// place skip; -1 where there is none. A place in a zone that has enough copies of the
-// shard is taken only where strict is false and nothing else is left.
+// pickTarget returns the best node for another replica of shard k, or -1. It ignores the replica on
+// node skip. Unless strict is true, it exceeds maxPerZone as a last resort.
 func (l *layout) pickTarget(k, skip int, strict bool) int {
 	p := &l.shards[k]
 	best, bestLegal, bestLoad, bestMix := -1, false, 0, uint64(0)
@@ -321,9 +318,8 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 	return best
 }
 
-// mix scatters its argument (the finalizer of splitmix64): equal places are taken in
-// another order for each shard, so that the copies of one node's shards lie on many
-// nodes, and many help to replace it.
+// mix is the SplitMix64 finalizer. It breaks ties differently for each shard, so that a node shares
+// shards with many others and they can all help to replace it.
 func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb

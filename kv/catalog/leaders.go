@@ -1,17 +1,12 @@
 package catalog
 
-// PreferredLeaders returns the node that should lead each shard, so that every node
-// leads about as many (within the tolerance for copies): the present leader, or the
-// first copy where none is known, with as few changes as that takes. A node that is
-// dead, does not answer or is being drained should lead nothing; a shard with copies
-// on such nodes only is left out.
+// PreferredLeaders returns the node that should lead each shard. It starts from the current leaders
+// and balances their number per node with few transfers. Only active, reachable nodes are chosen,
+// and shards without such a replica are omitted. The result is deterministic.
 //
 // A node that is low on disk space leads a shard only if the shard has no quorum without such
 // nodes. One of them then must lead it and reject writes: under another leader they would keep
 // replicating until their disks are full, and the shard would lose its quorum.
-//
-// It depends on its arguments alone; who transfers leadership compares the result
-// with the present leaders.
 func PreferredLeaders(m *Map, status ClusterStatus) map[uint32]string {
 	b := newLeaderBalancer(m, status)
 	b.balance()
@@ -22,26 +17,26 @@ func PreferredLeaders(m *Map, status ClusterStatus) map[uint32]string {
 	return chosen
 }
 
-// leaderBalancer spreads leaders over nodes. A leader that moves makes its node one lighter
-// and another heavier; a chain of such moves, each within the copies of one shard,
-// goes from a node that leads too many to one that can take more.
+// leaderBalancer evens out the number of leaders per node. Leadership can move only between
+// replicas of one shard, so it searches for chains of transfers from overloaded to underloaded
+// nodes.
 type leaderBalancer struct {
 	nodes  []candidate
 	shards []leadership
-	lo     int // a node should lead at least and at most
+	lo     int // lo and hi bound the leaders per node
 	hi     int
 }
 
 type candidate struct {
 	id          string
 	shards      []int // shards that it could lead
-	leaderCount int   // how many it does
+	leaderCount int
 }
 
 type leadership struct {
 	shard      uint32
-	candidates []int // nodes
-	leader     int   // node
+	candidates []int // node indexes
+	leader     int   // node index
 }
 
 func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
@@ -87,7 +82,7 @@ func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatu
 	t := leadership{shard: s.ID, leader: -1}
 	low := needsLowDisk(s, status)
 	for _, r := range s.Replicas {
-		// The copy that is about to go is the last choice, and no choice if there is another.
+		// A replica that is moving away is a candidate only if it is the sole replica.
 		leaves := s.Moving != nil && s.Moving.From == r.Node && len(s.Replicas) > 1
 		if i, ok := index[r.Node]; ok && !leaves && status.LowDisk[r.Node] == low {
 			t.candidates = append(t.candidates, i)
@@ -106,7 +101,7 @@ func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatu
 	b.shards = append(b.shards, t)
 }
 
-// balance brings every node within the band, as far as the copies allow.
+// balance brings each node into the band, as far as the placement allows.
 func (b *leaderBalancer) balance() {
 	for i := range b.nodes {
 		for b.nodes[i].leaderCount > b.hi && b.shed(i) {
@@ -118,12 +113,11 @@ func (b *leaderBalancer) balance() {
 	}
 }
 
-// transfer is how a search came to a node: by handing over a seat, from or to the node
-// before.
+// transfer is one step of a search path: the previous node and the shard whose leader changes.
 type transfer struct{ prev, shard int }
 
-// shed hands one leadership of node i on to the nearest node that leads less than
-// it may at most, if there is one: to one that leads too few, where one is as near.
+// shed moves one leadership from node i to the nearest node with spare capacity. It reports
+// success.
 func (b *leaderBalancer) shed(i int) bool {
 	next := func(n int, visit func(node, shard int)) {
 		for _, k := range b.nodes[n].shards {
@@ -146,8 +140,8 @@ func (b *leaderBalancer) shed(i int) bool {
 	return true
 }
 
-// acquire hands one leadership to node i from the nearest node that leads more than it
-// must at least, if there is one.
+// acquire moves one leadership to node i from the nearest node that can spare one. It reports
+// success.
 func (b *leaderBalancer) acquire(i int) bool {
 	next := func(n int, visit func(node, shard int)) {
 		for _, k := range b.nodes[n].shards {
@@ -168,8 +162,8 @@ func (b *leaderBalancer) acquire(i int) bool {
 	return true
 }
 
-// search goes breadth first from node i to the first node that is wanted; -1 where
-// there is none.
+// search runs a breadth-first search from node i. It returns the path and the first wanted node, or
+// -1.
 func (b *leaderBalancer) search(i int, next func(n int, visit func(node, shard int)), wanted func(n int) bool) (map[int]transfer, int) {
 	path := map[int]transfer{i: {prev: -1, shard: -1}}
 	for queue := []int{i}; len(queue) > 0; queue = queue[1:] {

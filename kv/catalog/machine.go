@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// First bytes of the rows; doc.go draws them.
+// Row key prefixes. The package documentation describes the layout.
 const (
 	rowPrefix = "\xff\xf1"
 
@@ -23,27 +23,27 @@ const (
 	rowKeys   = rowPrefix + "k"
 )
 
-// Machine is the catalog's state machine, to be started as shard CatalogShard. Its
-// Board shows the map to readers.
+// Machine is the catalog's state machine. It runs as shard CatalogShard.
 type Machine struct {
 	store   kv.Reader
 	maps    *MapCache
 	leading atomic.Bool
 
-	// Of the caller of Apply, Cut, Publish and Restore; see shard.Machine.
+	// Only Apply, WriteBatch, Publish and Restore use these fields, and they never run
+	// concurrently.
 	state       *state
-	unpublished bool // w is newer than the board
+	unpublished bool // state is newer than maps
 	failure     error
 }
 
-// Result answers a command.
+// Result is the outcome of a command.
 type Result struct {
-	Version uint64 // of the map after the command
-	Changed bool   // false: the map was so already, or the edit was refused
-	Err     error  // why it was refused: one of the Err… of this package, with words
+	Version uint64 // map version after the command
+	Changed bool   // false if the edit was rejected or had no effect
+	Err     error  // the reason for a rejection
 }
 
-// NewMachine returns the machine whose state lies in store, perhaps empty.
+// NewMachine loads the catalog from store, which may be empty.
 func NewMachine(store kv.Reader) (*Machine, error) {
 	m := &Machine{store: store, maps: NewMapCache(nil)}
 	if err := m.Restore(); err != nil {
@@ -53,16 +53,16 @@ func NewMachine(store kv.Reader) (*Machine, error) {
 	return m, nil
 }
 
-// MapCache shows the map as of the last Publish.
+// MapCache returns the cache that holds the last published map.
 func (m *Machine) MapCache() *MapCache { return m.maps }
 
-// IsLeader reports whether this replica leads the catalog, with its term open.
+// IsLeader reports whether this replica is the leader and has applied an entry of its own term.
 func (m *Machine) IsLeader() bool { return m.leading.Load() }
 
-// SetLeader implements shard.Machine.
+// SetLeader implements statemachine.Machine.
 func (m *Machine) SetLeader(leading bool) { m.leading.Store(leading) }
 
-// Apply implements shard.Machine. Each result is a Result.
+// Apply implements statemachine.Machine. Each result is a Result.
 func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	if m.failure != nil {
 		return nil, m.failure
@@ -81,16 +81,16 @@ func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	return results, nil
 }
 
-// WriteBatch implements shard.Machine.
+// WriteBatch implements statemachine.Machine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
 	err := m.state.writeDirty(b)
 	if err != nil {
-		m.failure = fmt.Errorf("catalog: cut: %w", err)
+		m.failure = fmt.Errorf("catalog: write batch: %w", err)
 	}
 	return m.failure
 }
 
-// Publish implements shard.Machine.
+// Publish implements statemachine.Machine.
 func (m *Machine) Publish(uint64) {
 	if m.unpublished {
 		m.unpublished = false
@@ -98,13 +98,13 @@ func (m *Machine) Publish(uint64) {
 	}
 }
 
-// Parts implements shard.Machine.
+// Parts implements statemachine.Machine.
 func (m *Machine) Parts() kv.SpanSet { return Parts() }
 
-// Parts names the state of the catalog in a store.
+// Parts returns the key spans that hold the catalog's state.
 func Parts() kv.SpanSet { return kv.SpanSet{Data: kv.PrefixSpan([]byte(rowPrefix))} }
 
-// Restore implements shard.Machine: it reads the map from the store.
+// Restore implements statemachine.Machine: it reads the map from the store.
 func (m *Machine) Restore() error {
 	loaded, err := load(m.store)
 	if err != nil {
@@ -118,7 +118,7 @@ func (m *Machine) Restore() error {
 func nodeKey(id string) []byte  { return []byte(rowNode + id) }
 func shardKey(id uint32) []byte { return binary.BigEndian.AppendUint32([]byte(rowShard), id) }
 
-// writeDirty writes what was changed since the last cut.
+// writeDirty writes the rows that changed since the last call.
 func (w *state) writeDirty(b kv.Batch) error {
 	if !w.headerDirty {
 		return nil
@@ -175,7 +175,7 @@ func (w *state) writeDirtyShards(b kv.Batch) error {
 	return nil
 }
 
-// load reads the map from its rows; unfounded where there are none.
+// load reads the map from its rows. It returns an uninitialized map if there is no header row.
 func load(r kv.Reader) (*Map, error) {
 	head, err := r.Get(nil, []byte(rowHeader))
 	if errors.Is(err, kv.ErrNotFound) {
@@ -208,7 +208,7 @@ func loadSchema(r kv.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("catalog: schema: %w", err)
 	}
 	if len(b) == 0 || b[0] != formatVersion {
-		return nil, corruptf("schema of %d bytes: unknown form", len(b))
+		return nil, corruptf("schema row of %d bytes has an unsupported format version", len(b))
 	}
 	return append([]byte(nil), b[1:]...), nil
 }

@@ -19,7 +19,7 @@ type history struct {
 	store    *kv.Mem
 	machine  *Machine
 	entry    statemachine.Entry // the last one applied
-	maps     []*Map             // every one published
+	maps     []*Map             // all published maps
 	accepted int
 	rejected map[string]int
 }
@@ -41,7 +41,7 @@ func mustMachine(t *testing.T, store kv.Reader) *Machine {
 	return m
 }
 
-// apply applies commands as one entry, cuts and publishes, as kv/shard does.
+// apply applies commands as one entry, writes the batch and publishes, as kv/shard does.
 func (h *history) apply(cmds ...[]byte) []Result {
 	h.t.Helper()
 	h.entry.Index++
@@ -90,7 +90,7 @@ func (h *history) step() {
 			continue
 		}
 		if r.Changed {
-			h.t.Fatalf("refused and changed: %+v", r)
+			h.t.Fatalf("a rejected edit changed the map: %+v", r)
 		}
 		for _, reason := range []error{ErrStale, ErrUninitialized, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
 			if errors.Is(r.Err, reason) {
@@ -178,7 +178,7 @@ func TestRandomEditsKeepMapValidAndReplicasEqual(t *testing.T) {
 	t.Log(rejected)
 	for _, reason := range []error{ErrStale, ErrNotFound, ErrRejected, ErrWiped, ErrRemoved} {
 		if rejected[reason.Error()] == 0 {
-			t.Errorf("nothing was refused because: %v", reason)
+			t.Errorf("no edit was rejected with %v", reason)
 		}
 	}
 }
@@ -188,7 +188,6 @@ func dump(t *testing.T, r kv.Reader) (rows []string) {
 	return rows
 }
 
-// Maps that readers hold are never changed under them.
 func TestPublishedMapsAreImmutable(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(9)))
 	var want [][]byte
@@ -203,7 +202,6 @@ func TestPublishedMapsAreImmutable(t *testing.T) {
 	}
 }
 
-// A cut writes what was changed, not the whole map.
 func TestWriteBatchWritesOnlyChangedRows(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
 	for e, want := range map[Edit]int{
@@ -211,7 +209,7 @@ func TestWriteBatchWritesOnlyChangedRows(t *testing.T) {
 		SetReplication{Replicas: 2}:               2,
 		CancelMove{Shard: 1}:                      2,
 		FinishSplit{Shard: 9, At: 1500, New: 100}: 3,
-		SetReplication{Replicas: 0}:               0, // refused
+		SetReplication{Replicas: 0}:               0, // rejected
 	} {
 		if _, err := h.machine.Apply(statemachine.Entry{Commands: [][]byte{mustCommand(t, AnyVersion, e)}}); err != nil {
 			t.Fatal(err)
@@ -235,11 +233,11 @@ func TestUnknownCommandsStopTheMachine(t *testing.T) {
 			t.Errorf("%x: %v", bad, err)
 		}
 		if _, err := m.Apply(statemachine.Entry{Index: 6, Commands: [][]byte{good}}); err == nil {
-			t.Errorf("%x: the machine went on", bad)
+			t.Errorf("%x: Apply succeeded after a malformed command", bad)
 		}
 		b := h.store.NewBatch()
 		if m.WriteBatch(b) == nil {
-			t.Errorf("%x: half an entry was cut", bad)
+			t.Errorf("%x: a partially applied entry was written", bad)
 		}
 		b.Close()
 	}
@@ -296,7 +294,7 @@ func TestALostRowIsCorruption(t *testing.T) {
 	h := newHistory(t, rand.New(rand.NewSource(1)))
 	forEachRow(t, h.store.AfterKill(), func(k, _ []byte) {
 		if string(k) == rowHeader || string(k) == string(nodeKey("d")) || string(k) == string(nodeKey("e")) {
-			return // without its head the catalog is new; d holds nothing before its move, e nothing at all
+			return // A missing header looks like a new catalog, and nodes d and e have no replicas.
 		}
 		store := h.store.AfterKill()
 		defer store.Close()

@@ -9,54 +9,51 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// CatalogShard is the shard number of the catalog's own group.
+// CatalogShard is the shard ID of the catalog's Raft group.
 const CatalogShard = 0xFFFFFFFF
 
-// Limits of a map. They are part of the format: a decoder refuses more.
+// These limits are part of the format. The decoder rejects larger values.
 const (
-	// MaxNodes bounds the nodes, removed ones included: these are kept so that they
-	// cannot come back. It is four times the largest cluster that the planner was
-	// measured with.
+	// MaxNodes includes removed nodes, which stay in the map so that their IDs cannot be reused.
 	MaxNodes = 4096
-	// MaxReplication bounds the copies of a shard. More than seven voters slow every
-	// write and make no cluster safer.
+	// MaxReplication limits the replicas per shard. More voters would slow writes for little
+	// benefit.
 	MaxReplication = 7
-	// MaxSchema bounds the text of the schema, in bytes: half of what fits a log entry
-	// beside other commands.
+	// MaxSchema limits the schema text, in bytes, so that it fits in a log entry.
 	MaxSchema = 512 << 10
-	// MaxKeys bounds the text of the API keys, in bytes: a thousand take half of it.
+	// MaxKeys limits the encoded API keys, in bytes. It allows about 2,000 keys.
 	MaxKeys = 512 << 10
-	// MaxNodeID, MaxAddress and MaxZone bound texts of a node, in bytes.
+	// MaxNodeID, MaxAddress and MaxZone are lengths in bytes.
 	MaxNodeID, MaxAddress, MaxZone = 64, 255, 64
-	// MaxClusterID and MaxPageKey bound those of a map, in bytes.
+	// MaxClusterID and MaxPageKey are lengths in bytes.
 	MaxClusterID, MaxPageKey = 64, 64
 )
 
-// Map says what a cluster consists of. A map that others can see is never changed:
-// an edit makes a new one.
+// Map describes a cluster's nodes, shards and settings. A published Map is immutable.
 type Map struct {
-	// Version counts the edits that changed the map. 0: the cluster is not founded, and
-	// everything else is zero.
+	// Version increases with each change. If it is 0, the cluster is uninitialized and all fields
+	// are zero.
 	Version   uint64
 	ClusterID string
-	Timeline  uint64 // of the data; a restore draws a new one
+	Timeline  uint64 // identifies the history of the data
 	PageKey   []byte // signs page tokens; a secret
 
-	// SettingsVersion is the version that changed Replication or Schema last.
+	// SettingsVersion is the version that last changed Replication or Schema.
 	SettingsVersion uint64
-	Replication     int    // copies wanted of each shard, 1 to MaxReplication
-	Schema          []byte // text; what it means is the caller's affair
+	Replication     int    // desired replicas per shard, 1 to MaxReplication
+	Schema          []byte // opaque to this package
 
-	// Bootstrapping is set in the first map of a replicated cluster. It is cleared for good
-	// by the edit after which every shard and the catalog have Replication replicas.
+	// Bootstrapping is set in the first map of a replicated cluster, and is cleared permanently
+	// once every shard and the catalog have Replication replicas. It cannot be derived from the
+	// replica counts, because a recovered cluster has the same counts but must accept writes.
 	Bootstrapping bool
 
-	// KeysVersion is the version that changed Keys last. 0: there never were any.
+	// KeysVersion is the version that last changed Keys, or 0 if they were never set.
 	KeysVersion uint64
-	Keys        []byte // the API keys of clients, hashed; text of the caller's, as Schema
+	Keys        []byte // hashed API keys; opaque to this package
 
-	// Level is the feature level of the cluster: no log has an entry, and no message a
-	// part, that a node of this level cannot read. It is never lowered.
+	// Level is the cluster's feature level. A binary of this level can decode all log entries and
+	// messages. It never decreases.
 	Level uint32
 
 	Nodes   []Node  // ascending by ID
@@ -67,28 +64,28 @@ type Map struct {
 // Node is a process with a data directory.
 type Node struct {
 	ID string
-	// Incarnation was drawn when the node's stores were made. Another one under the
-	// same ID is a node whose data was wiped. 0: not known.
+	// Incarnation is a random number that identifies the data directory, or 0 if unknown. It
+	// detects a wiped node that reuses its ID.
 	Incarnation uint64
-	PeerAddr    string // of the peer port
+	PeerAddr    string // for other nodes
 	GRPCAddr    string // for clients
 	Gateway     bool
 	Storage     bool
 	State       NodeState
-	Zone        string // rack, room or data centre; "" where nobody said
-	Level       uint32 // the highest feature level that the node can read
-	Changed     uint64 // version of the map that changed the node last
+	Zone        string // optional failure domain, such as a rack
+	Level       uint32 // feature level of the node's binary
+	Changed     uint64 // map version of the last change
 }
 
-// NodeState says what is wanted of a node. Whether it is up is no part of a map.
+// NodeState is the administrative state of a node. The map does not record liveness.
 type NodeState byte
 
-// The states of a node. They are stored.
+// The values are stored and must not change.
 const (
 	Active   NodeState = 1
-	Draining NodeState = 2 // its copies of shards are to be moved elsewhere
-	Removed  NodeState = 3 // for good: its id never comes back
-	Leaving  NodeState = 4 // draining, and to be removed once it holds nothing
+	Draining NodeState = 2 // replicas are being moved off the node
+	Removed  NodeState = 3 // permanent; the ID cannot be reused
+	Leaving  NodeState = 4 // draining, and removed automatically once empty
 )
 
 func (s NodeState) String() string {
@@ -105,11 +102,10 @@ func (s NodeState) String() string {
 	return "node state " + strconv.Itoa(int(s))
 }
 
-// IsDraining reports whether the node's copies are to be moved elsewhere.
+// IsDraining reports whether replicas must be moved off the node.
 func (n *Node) IsDraining() bool { return n.State == Draining || n.State == Leaving }
 
-// LowestLevel is the lowest level of the nodes that are not removed: what the cluster's
-// can be raised to.
+// LowestLevel returns the lowest feature level among the nodes that are not removed.
 func (m *Map) LowestLevel() uint32 {
 	lowest := uint32(MaxLevel)
 	for i := range m.Nodes {
@@ -124,30 +120,29 @@ func (m *Map) LowestLevel() uint32 {
 type Shard struct {
 	ID          uint32
 	First, Last uint16
-	// Replicas are where copies are wanted, once Moving has ended. The first one founds
-	// the group and is the first choice for its leader.
+	// Replicas is the placement before Moving takes effect. The first replica is the default
+	// leader.
 	Replicas []Replica
 	Moving   *Move
-	// Splitting: the slots from At on are to become shard New. They are still this one's.
+	// Splitting is the split in progress, if any. The shard keeps all its slots until it finishes.
 	Splitting *Split
-	// Gen counts the splits that led to these slots. Of two maps that disagree about the
-	// owner of a slot the one with the higher generation is the newer.
+	// Gen counts the splits that produced this slot range. If two descriptors disagree about a
+	// slot's owner, the higher generation wins.
 	Gen     uint32
-	Changed uint64 // version of the map that changed the shard last
+	Changed uint64 // map version of the last change
 }
 
 // Replica is one copy of a shard.
 type Replica struct {
 	Node string
-	ID   string // "<node id>-<16 hexadecimal digits>" (RULES A8) of the first one made here; "" before
+	ID   string // "<node ID>-<16 hex digits>" of the first replica created here, or empty
 }
 
-// Move is a change of one copy of a shard that is under way: To joins without a vote,
-// catches up and is promoted; then From is removed. From is empty where the shard
-// gains a copy, To where it loses one.
+// Move is a replica move in progress. To joins as a learner, catches up and is promoted, and then
+// From is removed. From is empty for a pure addition, and To for a pure removal.
 type Move struct {
 	From, To string // node ids
-	ID       string // replica id of the copy on To; "" until made
+	ID       string // ID of the replica on To; empty until it is created
 	// Next, if not empty, is a second node that gains a replica. A shard grows from one
 	// replica to three this way: both learners catch up before either is promoted, because
 	// a group of two voters tolerates no failure. FinishMove turns Next into the next To.
@@ -165,13 +160,13 @@ func (m *Map) fullyReplicated() bool {
 	return !short(m.Catalog) && !slices.ContainsFunc(m.Shards, short)
 }
 
-// Split is what a shard is to be split into.
+// Split is a split in progress. The slots starting at At become shard New.
 type Split struct {
 	At  uint16
 	New uint32
 }
 
-// NextShardID returns the least number that no shard has, or is to have.
+// NextShardID returns an ID above those of all shards and all children of pending splits.
 func (m *Map) NextShardID() uint32 {
 	next := uint32(0)
 	for i := range m.Shards {
@@ -184,8 +179,8 @@ func (m *Map) NextShardID() uint32 {
 	return next
 }
 
-// InitialMap returns m as the map of a cluster that is being founded: of version 1, with
-// all lists in order. Of m.Catalog only the copies count.
+// InitialMap returns a sorted and validated copy of m with version 1. Of m.Catalog, only the
+// replicas are used.
 func InitialMap(m Map) (*Map, error) {
 	m.Version, m.SettingsVersion = 1, 1
 	m.KeysVersion = min(m.KeysVersion, 1)
@@ -206,7 +201,7 @@ func InitialMap(m Map) (*Map, error) {
 	return &m, nil
 }
 
-// Node returns the node with an id, or nil. It belongs to the map.
+// Node returns the node with the given ID, or nil. The result points into the map.
 func (m *Map) Node(id string) *Node {
 	i, ok := findNode(m.Nodes, id)
 	if !ok {
@@ -219,9 +214,8 @@ func findNode(nodes []Node, id string) (int, bool) {
 	return slices.BinarySearchFunc(nodes, id, func(n Node, id string) int { return strings.Compare(n.ID, id) })
 }
 
-// Shard returns the shard with a number, or nil; for CatalogShard the catalog's own
-// group. It belongs to the map. It looks at one shard after the other: who asks
-// often keeps an index, and routes by ShardOf.
+// Shard returns the shard with the given ID, which may be CatalogShard, or nil. The result points
+// into the map. The search is linear.
 func (m *Map) Shard(id uint32) *Shard {
 	if id == CatalogShard {
 		return &m.Catalog
@@ -233,8 +227,8 @@ func (m *Map) Shard(id uint32) *Shard {
 	return &m.Shards[i]
 }
 
-// ShardOf returns the shard that owns a slot; nil in a map that is not founded. It
-// belongs to the map.
+// ShardOf returns the shard that owns a slot, or nil if there is none. The result points into the
+// map.
 func (m *Map) ShardOf(slot uint16) *Shard {
 	i, found := slices.BinarySearchFunc(m.Shards, slot, func(s Shard, slot uint16) int { return int(s.First) - int(slot) })
 	if !found {
@@ -246,20 +240,20 @@ func (m *Map) ShardOf(slot uint16) *Shard {
 	return &m.Shards[i]
 }
 
-// ReplicaIndex returns the place in s.Replicas of the copy on a node, or -1.
+// ReplicaIndex returns the index of a node in s.Replicas, or -1.
 func (s *Shard) ReplicaIndex(node string) int {
 	return slices.IndexFunc(s.Replicas, func(r Replica) bool { return r.Node == node })
 }
 
-// SlotRange returns the slots of shard i of n of a cluster that is being founded.
+// SlotRange returns the inclusive slot range of shard i in a new cluster of n shards.
 func SlotRange(i, n int) (first, last uint16) {
 	return uint16((i*kv.NumSlots + n - 1) / n), uint16(((i+1)*kv.NumSlots+n-1)/n - 1)
 }
 
-// ReplicaID is the id of the copy of a shard with a number, on a node.
+// ReplicaID formats the ID of a replica on a node.
 func ReplicaID(node string, number uint64) string { return fmt.Sprintf("%s-%016x", node, number) }
 
-// replicaNumber is the number in a replica's id on node.
+// replicaNumber is the inverse of ReplicaID.
 func replicaNumber(node, id string) (uint64, bool) {
 	digits, ok := strings.CutPrefix(id, node+"-")
 	if !ok || len(digits) != 16 || strings.ToLower(digits) != digits {

@@ -4,16 +4,15 @@ import (
 	"sync"
 )
 
-// MapCache shows the newest map that a node knows. On a node with a replica of the
-// catalog it is the Machine's; on others whoever follows the catalog posts to it. All
-// methods may be called concurrently; the maps are shared, not to be changed.
+// MapCache holds the latest cluster map known to a node. It is safe for concurrent use. The maps
+// that it returns are shared and must not be modified.
 type MapCache struct {
 	mu    sync.Mutex
 	m     *Map          // never nil
 	newer chan struct{} // closed and replaced at each new map
 }
 
-// NewMapCache returns a board that shows m; nil stands for an unfounded map.
+// NewMapCache returns a cache that holds m, or an uninitialized map if m is nil.
 func NewMapCache(m *Map) *MapCache {
 	if m == nil {
 		m = &Map{}
@@ -21,15 +20,15 @@ func NewMapCache(m *Map) *MapCache {
 	return &MapCache{m: m, newer: make(chan struct{})}
 }
 
-// Map returns the newest map, never nil: a node that knows none has one of version 0.
+// Map returns the latest map. It is never nil, but has version 0 if no map is known.
 func (b *MapCache) Map() *Map {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.m
 }
 
-// NewerThan returns a channel that is closed once the board shows a map newer than
-// version; it may be closed already.
+// NewerThan returns a channel that is closed if the map is newer than version, or else at the next
+// update.
 func (b *MapCache) NewerThan(version uint64) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,9 +40,8 @@ func (b *MapCache) NewerThan(version uint64) <-chan struct{} {
 	return b.newer
 }
 
-// Apply adds what a node was sent. A delta that is not newer changes nothing;
-// ErrWrongCluster, ErrGap and maps that do not validate are errors, and change nothing
-// either.
+// Apply updates the map with a delta, unless the delta is not newer. On error (ErrWrongCluster,
+// ErrGap or an invalid result) the map is unchanged.
 func (b *MapCache) Apply(d Delta) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -55,7 +53,7 @@ func (b *MapCache) Apply(d Delta) error {
 	return nil
 }
 
-// publish replaces the map, unless it is not newer.
+// publish replaces the map if m is newer.
 func (b *MapCache) publish(m *Map) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -23,7 +23,7 @@ func TestMapCacheSignalsNewerMaps(t *testing.T) {
 	<-b.NewerThan(899)
 	select {
 	case <-b.NewerThan(900):
-		t.Error("900 is newer than 900")
+		t.Error("NewerThan(900) fired for version 900")
 	default:
 	}
 	other := *sample()
@@ -40,12 +40,12 @@ func TestMapCacheSignalsNewerMaps(t *testing.T) {
 	for _, m := range []*Map{sample(), &next} {
 		b.publish(m)
 		if err := b.Apply(m.Since(0)); err != nil || b.Map() != shown {
-			t.Error("the board shows another map", err)
+			t.Error("a map that is not newer replaced the cached map:", err)
 		}
 	}
 	select {
 	case <-newer:
-		t.Error("the board told of a map that is not newer")
+		t.Error("NewerThan fired for a map that is not newer")
 	default:
 	}
 }
@@ -60,15 +60,15 @@ func TestFileSaveAndLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-		t.Error("an unfounded map was written")
+		t.Error("an uninitialized map was written")
 	}
 	if err := f.Save(initialMapOf(sample())); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Error("others may read the page key", err)
+		t.Error("the map file does not have mode 0600:", err)
 	}
-	if err := os.WriteFile(path+tempSuffix, []byte("half a"), 0o600); err != nil { // of a save that was cut short
+	if err := os.WriteFile(path+tempSuffix, []byte("partial"), 0o600); err != nil { // left by an interrupted save
 		t.Fatal(err)
 	}
 	if err := f.Save(sample()); err != nil {
@@ -90,7 +90,7 @@ func TestFileSaveAndLoad(t *testing.T) {
 		t.Error("an older map replaced a newer one")
 	}
 	if err := NewFile(filepath.Join(path, "x", "y")).Save(sample()); err == nil {
-		t.Error("saved where there is no folder")
+		t.Error("Save succeeded without a parent directory")
 	}
 }
 
@@ -122,7 +122,7 @@ func TestCorruptFileIsRejected(t *testing.T) {
 				t.Fatalf("byte %d, %d bytes: %v", i, len(bad), err)
 			}
 			if strings.Contains(err.Error(), "0123456789abcdef") {
-				t.Fatalf("the error tells the page key: %v", err)
+				t.Fatalf("the error leaks the page key: %v", err)
 			}
 		}
 	}

@@ -38,7 +38,6 @@ func sample() *Map {
 	}
 }
 
-// initialMapOf is the map of a cluster founded as m is.
 func initialMapOf(m *Map) *Map {
 	first, err := InitialMap(*m)
 	if err != nil {
@@ -64,57 +63,57 @@ func TestSampleMapIsValid(t *testing.T) {
 
 func TestValidateErrors(t *testing.T) {
 	for want, mutate := range map[string]func(m *Map){
-		"version 0 has content":      func(m *Map) { m.Version = 0 },
-		"cluster id of 0":            func(m *Map) { m.ClusterID = "" },
-		"cluster id of 65":           func(m *Map) { m.ClusterID = strings.Repeat("x", 65) },
-		"page key":                   func(m *Map) { m.PageKey = make([]byte, MaxPageKey+1) },
-		"schema of":                  func(m *Map) { m.Schema = make([]byte, MaxSchema+1) },
-		"replication is 0":           func(m *Map) { m.Replication = 0 },
-		"replication is 8":           func(m *Map) { m.Replication = 8 },
-		"settings of version 901":    func(m *Map) { m.SettingsVersion = 901 },
-		"settings of version 0":      func(m *Map) { m.SettingsVersion = 0 },
-		"4097 nodes":                 func(m *Map) { m.Nodes = make([]Node, MaxNodes+1) },
-		"not in ascending order":     func(m *Map) { m.Nodes[1].ID = "a" },
-		`node id "a b"`:              func(m *Map) { m.Nodes[0].ID = "a b" },
-		`node id ""`:                 func(m *Map) { m.Nodes[0].ID = "" },
-		"address of 256":             func(m *Map) { m.Nodes[0].GRPCAddr = strings.Repeat("x", 256) },
-		"zone of 65":                 func(m *Map) { m.Nodes[0].Zone = strings.Repeat("x", 65) },
-		"neither a gateway":          func(m *Map) { m.Nodes[4].Gateway = false },
-		"node state 0":               func(m *Map) { m.Nodes[0].State = 0 },
-		"node state 5":               func(m *Map) { m.Nodes[0].State = 5 },
-		"level 3, and the lowest":    func(m *Map) { m.Level = 3 },
-		"level 0, and the lowest":    func(m *Map) { m.Level = 0 },
-		"node e is of level 0":       func(m *Map) { m.Nodes[4].Level = 0 },
-		"node a is of version 901":   func(m *Map) { m.Nodes[0].Changed = 901 },
-		"node a is of version 0":     func(m *Map) { m.Nodes[0].Changed = 0 },
-		"the catalog's group":        func(m *Map) { m.Catalog.Last = 5 },
-		"the catalog's own":          func(m *Map) { m.Shards[1].ID = CatalogShard },
-		"shard 0 is there twice":     func(m *Map) { m.Shards[1].ID = 0 },
-		"begins at slot 1023":        func(m *Map) { m.Shards[1].First = 1023 },
-		"begins at slot 1025":        func(m *Map) { m.Shards[1].First = 1025 },
-		"begins at slot 1,":          func(m *Map) { m.Shards[0].First = 1 },
-		"slots 2048 to 4096":         func(m *Map) { m.Shards[2].Last = 4096 },
-		"slots 1024 to 1023":         func(m *Map) { m.Shards[1].Last = 1023 },
-		"slots from 4095 on":         func(m *Map) { m.Shards[2].Last = 4094 },
-		"slots from 0 on":            func(m *Map) { m.Shards = nil },
-		"shard 9 is of version 901":  func(m *Map) { m.Shards[1].Changed = 901 },
-		"shard 9 is of version 0":    func(m *Map) { m.Shards[1].Changed = 0 },
-		"shard 0 has 0 copies":       func(m *Map) { m.Shards[0].Replicas = nil },
-		"shard 0 has 8 copies":       func(m *Map) { m.Shards[0].Replicas = make([]Replica, 8) },
-		"two copies on node a":       func(m *Map) { m.Shards[0].Replicas[2] = m.Shards[0].Replicas[0] },
-		`"x", which is not`:          func(m *Map) { m.Shards[0].Replicas[0].Node = "x" },
-		"e, which is no storage":     func(m *Map) { m.Shards[0].Replicas[0] = Replica{Node: "e"} },
-		"c, which was removed":       func(m *Map) { m.Nodes[2].State = Removed },
-		"not an id of a replica":     func(m *Map) { m.Shards[0].Replicas[0].ID = "b-000000000000000a" },
-		"not an id of a replica ":    func(m *Map) { m.Shards[0].Replicas[0].ID = "a-000000000000000A" },
-		"from nowhere to nowhere":    func(m *Map) { m.Shards[2].Moving = &Move{} },
-		`from node "d", where`:       func(m *Map) { m.Shards[2].Moving = &Move{From: "d", To: "b"} },
-		"to node a, where it has":    func(m *Map) { m.Shards[2].Moving = &Move{From: "b", To: "a"} },
-		"may not lose its only":      func(m *Map) { m.Shards[2].Replicas = m.Shards[2].Replicas[1:2]; m.Shards[2].Moving = &Move{From: "b"} },
-		"and names \"b-00":           func(m *Map) { m.Shards[2].Moving = &Move{From: "b", ID: ReplicaID("b", 1)} },
-		"copy on node e, which is":   func(m *Map) { m.Shards[2].Moving = &Move{To: "e"} },
-		"on node \"x\", which is":    func(m *Map) { m.Shards[2].Moving = &Move{To: "x"} },
-		"shard 4294967295 has 0 cop": func(m *Map) { m.Catalog.Replicas = nil },
+		"version 0 has content":           func(m *Map) { m.Version = 0 },
+		"cluster id of 0":                 func(m *Map) { m.ClusterID = "" },
+		"cluster id of 65":                func(m *Map) { m.ClusterID = strings.Repeat("x", 65) },
+		"page key":                        func(m *Map) { m.PageKey = make([]byte, MaxPageKey+1) },
+		"schema of":                       func(m *Map) { m.Schema = make([]byte, MaxSchema+1) },
+		"replication is 0":                func(m *Map) { m.Replication = 0 },
+		"replication is 8":                func(m *Map) { m.Replication = 8 },
+		"settings version 901":            func(m *Map) { m.SettingsVersion = 901 },
+		"settings version 0":              func(m *Map) { m.SettingsVersion = 0 },
+		"4097 nodes":                      func(m *Map) { m.Nodes = make([]Node, MaxNodes+1) },
+		"not in ascending order":          func(m *Map) { m.Nodes[1].ID = "a" },
+		`node id "a b"`:                   func(m *Map) { m.Nodes[0].ID = "a b" },
+		`node id ""`:                      func(m *Map) { m.Nodes[0].ID = "" },
+		"address of 256":                  func(m *Map) { m.Nodes[0].GRPCAddr = strings.Repeat("x", 256) },
+		"zone of 65":                      func(m *Map) { m.Nodes[0].Zone = strings.Repeat("x", 65) },
+		"neither a gateway":               func(m *Map) { m.Nodes[4].Gateway = false },
+		"node state 0":                    func(m *Map) { m.Nodes[0].State = 0 },
+		"node state 5":                    func(m *Map) { m.Nodes[0].State = 5 },
+		"level 3 must be between":         func(m *Map) { m.Level = 3 },
+		"level 0 must be between":         func(m *Map) { m.Level = 0 },
+		"node e has invalid level 0":      func(m *Map) { m.Nodes[4].Level = 0 },
+		"node a has invalid version 901":  func(m *Map) { m.Nodes[0].Changed = 901 },
+		"node a has invalid version 0":    func(m *Map) { m.Nodes[0].Changed = 0 },
+		"the catalog's group":             func(m *Map) { m.Catalog.Last = 5 },
+		"reserved for the catalog":        func(m *Map) { m.Shards[1].ID = CatalogShard },
+		"shard 0 is listed twice":         func(m *Map) { m.Shards[1].ID = 0 },
+		"begins at slot 1023":             func(m *Map) { m.Shards[1].First = 1023 },
+		"begins at slot 1025":             func(m *Map) { m.Shards[1].First = 1025 },
+		"begins at slot 1,":               func(m *Map) { m.Shards[0].First = 1 },
+		"slots 2048 to 4096":              func(m *Map) { m.Shards[2].Last = 4096 },
+		"slots 1024 to 1023":              func(m *Map) { m.Shards[1].Last = 1023 },
+		"slots from 4095 on":              func(m *Map) { m.Shards[2].Last = 4094 },
+		"slots from 0 on":                 func(m *Map) { m.Shards = nil },
+		"shard 9 has invalid version 901": func(m *Map) { m.Shards[1].Changed = 901 },
+		"shard 9 has invalid version 0":   func(m *Map) { m.Shards[1].Changed = 0 },
+		"shard 0 has 0 replicas":          func(m *Map) { m.Shards[0].Replicas = nil },
+		"shard 0 has 8 replicas":          func(m *Map) { m.Shards[0].Replicas = make([]Replica, 8) },
+		"two replicas on node a":          func(m *Map) { m.Shards[0].Replicas[2] = m.Shards[0].Replicas[0] },
+		`"x", which is not`:               func(m *Map) { m.Shards[0].Replicas[0].Node = "x" },
+		"e, which is not a storage":       func(m *Map) { m.Shards[0].Replicas[0] = Replica{Node: "e"} },
+		"c, which was removed":            func(m *Map) { m.Nodes[2].State = Removed },
+		"is not valid for node":           func(m *Map) { m.Shards[0].Replicas[0].ID = "b-000000000000000a" },
+		"is not valid for node ":          func(m *Map) { m.Shards[0].Replicas[0].ID = "a-000000000000000A" },
+		"without a source or target":      func(m *Map) { m.Shards[2].Moving = &Move{} },
+		`from node "d", where`:            func(m *Map) { m.Shards[2].Moving = &Move{From: "d", To: "b"} },
+		"to node a, where it has":         func(m *Map) { m.Shards[2].Moving = &Move{From: "b", To: "a"} },
+		"may not lose its only":           func(m *Map) { m.Shards[2].Replicas = m.Shards[2].Replicas[1:2]; m.Shards[2].Moving = &Move{From: "b"} },
+		"with replica ID \"b-00":          func(m *Map) { m.Shards[2].Moving = &Move{From: "b", ID: ReplicaID("b", 1)} },
+		"replica on node e, which is":     func(m *Map) { m.Shards[2].Moving = &Move{To: "e"} },
+		"on node \"x\", which is":         func(m *Map) { m.Shards[2].Moving = &Move{To: "x"} },
+		"the catalog has 0 replicas":      func(m *Map) { m.Catalog.Replicas = nil },
 	} {
 		m := sample()
 		mutate(m)
@@ -142,8 +141,7 @@ func TestLookups(t *testing.T) {
 	}
 }
 
-// Shards of a founded cluster have the slots that a data directory of that many
-// shards gave them.
+// The ranges must agree with the formula slot*n/NumSlots for the initial owner of a slot.
 func TestSlotRangesCoverAllSlots(t *testing.T) {
 	for n := 1; n <= kv.NumSlots; n++ {
 		next := 0

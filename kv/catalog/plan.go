@@ -5,17 +5,14 @@ import (
 	"slices"
 )
 
-// Plan is what to do about the copies of a cluster, worked out from a map and what is
-// known about its nodes. It is made anew whenever one of these changes: moves under
-// way count as made, so a plan made in the middle of another is the rest of it.
+// Plan lists the moves that a cluster needs. Moves in progress are treated as finished, so
+// replanning during a plan yields its remaining steps.
 type Plan struct {
-	// Cancel are the shards whose move under way cannot end well: its target is dead,
-	// draining or gone.
+	// Cancel lists the shards whose move cannot finish, for example because its target is dead.
 	Cancel []uint32
-	// Steps are the moves to make, the most urgent first. A shard that occurs twice
-	// takes its steps one after the other.
+	// Steps lists the moves, most urgent first. Steps for the same shard must run in order.
 	Steps []Step
-	// Stuck are the shards that no step can help.
+	// Stuck lists the shards that need operator action.
 	Stuck []StuckShard
 }
 
@@ -27,33 +24,32 @@ type Step struct {
 	Reason         Reason
 }
 
-// StuckShard says why a shard cannot be helped and what people can do.
+// StuckShard explains why the planner cannot fix a shard, and what an operator can do.
 type StuckShard struct {
 	Shard   uint32
 	Message string
 }
 
-// Reason says why a copy moves. Smaller is more urgent.
+// Reason is the purpose of a step. Lower values are more urgent.
 type Reason int
 
-// The reasons of steps.
+// Reasons for a step.
 const (
 	ReasonDeadNode        Reason = iota + 1 // its node is dead
-	ReasonUnderReplicated                   // the shard has too few copies
-	ReasonDrain                             // its node is to be emptied
-	ReasonOverReplicated                    // the shard has too many copies
-	ReasonZoneSpread                        // one zone has too many of the shard's copies
-	ReasonBalance                           // its node has too many copies, or another too few
+	ReasonUnderReplicated                   // the shard has too few replicas
+	ReasonDrain                             // its node is draining
+	ReasonOverReplicated                    // the shard has too many replicas
+	ReasonZoneSpread                        // one zone has too many of the shard's replicas
+	ReasonBalance                           // its node has too many replicas, or another too few
 )
 
 func (r Reason) String() string {
-	return [...]string{"?", "replace the copy of a dead node", "more copies", "drain", "fewer copies", "spread over zones",
+	return [...]string{"?", "replace a dead node", "under-replicated", "drain", "over-replicated", "spread over zones",
 		"balance"}[max(0, min(int(r), int(ReasonBalance)))]
 }
 
-// MakePlan returns what is to be done about m: copies on dead nodes replaced, missing
-// ones made, draining nodes emptied, copies spread over zones, and nodes balanced. It
-// depends on its arguments alone.
+// MakePlan returns the steps that replace dead nodes, fix replica counts, empty draining nodes,
+// spread replicas across zones and balance the nodes. It is deterministic.
 func MakePlan(m *Map, status ClusterStatus) Plan {
 	l := newLayout(m, status)
 	l.repair()
@@ -79,14 +75,14 @@ func (l *layout) repair() {
 	}
 }
 
-// grow makes the copies that a shard lacks.
+// grow adds the missing replicas of shard k.
 func (l *layout) grow(k int) {
 	p := &l.shards[k]
 	single, first := len(p.nodes) == 1, len(l.plan.Steps)
 	for len(p.nodes) < l.targetReplicas(len(p.nodes)) {
 		if n := len(p.nodes); n%2 == 1 && n+1 < l.targetReplicas(n) && l.countTargets(p) < 2 {
 			l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: p.shard.ID, Message: fmt.Sprintf(
-				"%s stays at %d of %d copies until two more nodes can take one: with a single one more, one more node must not fail",
+				"%s stays at %d of %d replicas until two more nodes are available, because adding one would not improve fault tolerance",
 				ShardName(p.shard.ID), n, l.targetReplicas(n))})
 			return
 		}
@@ -102,7 +98,7 @@ func (l *layout) grow(k int) {
 	}
 }
 
-// countTargets is how many nodes could take a copy of a shard now.
+// countTargets returns how many nodes could receive a replica of p.
 func (l *layout) countTargets(p *placement) int {
 	n := 0
 	for i := range l.nodes {
@@ -113,7 +109,7 @@ func (l *layout) countTargets(p *placement) int {
 	return n
 }
 
-// evacuate moves all copies away from the places that must be left.
+// evacuate moves all replicas off the nodes for which leaves returns true.
 func (l *layout) evacuate(reason Reason, leaves func(p *nodeLoad) bool) {
 	leaving := make([]bool, len(l.nodes))
 	for i := range l.nodes {
@@ -128,8 +124,8 @@ func (l *layout) evacuate(reason Reason, leaves func(p *nodeLoad) bool) {
 	}
 }
 
-// moveOff moves one copy of a shard away, or only gives it up where there are enough,
-// and reports whether it could.
+// moveOff moves a replica of shard k off a node, or removes it if it is surplus. It reports
+// success.
 func (l *layout) moveOff(k, from int, reason Reason) bool {
 	to := -1
 	if n := len(l.shards[k].nodes); n <= l.targetReplicas(n) {
@@ -145,10 +141,11 @@ func (l *layout) moveOff(k, from int, reason Reason) bool {
 func (l *layout) reportNoTarget(k int) {
 	s := l.shards[k].shard
 	l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: fmt.Sprintf(
-		"%s: no node can take a copy: %d active storage nodes are known and answer or did lately, and each one that answers has a copy. "+
+		"%s: no node can take a replica: each of the %d active storage nodes already has one or is unreachable. "+
 			"Add a storage node, or lower the replication", ShardName(s.ID), l.eligibleNodes)})
 }
 
+// ShardName returns "shard N" or "the catalog", for use in messages.
 func ShardName(id uint32) string {
 	if id == CatalogShard {
 		return "the catalog"
@@ -156,8 +153,8 @@ func ShardName(id uint32) string {
 	return fmt.Sprintf("shard %d", id)
 }
 
-// pickSurplus returns the copy of a shard that is given up first: on a node that does
-// not answer, in the zone with most copies, on the fullest node, not the leader.
+// pickSurplus chooses the replica to remove. In order, it prefers an unavailable node, the most
+// crowded zone, the fullest node and a follower.
 func (l *layout) pickSurplus(k int) int {
 	p := &l.shards[k]
 	rank := func(i int) [4]int {
@@ -177,8 +174,8 @@ func (l *layout) pickSurplus(k int) int {
 	})
 }
 
-// spreadAcrossZones moves copies of a shard out of zones that have too many of them. (Copies on
-// places that are no home count as one zone: where they could not leave, nothing can.)
+// spreadAcrossZones moves replicas of shard k out of zones that exceed maxPerZone. Ineligible nodes
+// count as one zone, which is harmless because they have replicas only if no target exists.
 func (l *layout) spreadAcrossZones(k int) {
 	p := &l.shards[k]
 	for p.allReachable {
@@ -199,7 +196,7 @@ func (l *layout) spreadAcrossZones(k int) {
 	}
 }
 
-// preferToMove reports whether the copy of p at place a is moved rather than that at b.
+// preferToMove reports whether the replica on node a is a better one to move than that on node b.
 func (l *layout) preferToMove(p *placement, a, b int) bool {
 	if la, lb := l.isLeader(p, a), l.isLeader(p, b); la != lb {
 		return lb

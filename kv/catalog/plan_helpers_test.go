@@ -7,14 +7,10 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// placeShards lays out the shards of a cluster that is being founded over its nodes: shards
-// 0 to shards-1, each with replication copies, and the catalog's own copies. Of the
-// nodes the active storage nodes count. Where these are too few for the replication,
-// shards get as many copies as there is an odd number of nodes. The first copy of each
-// shard founds its group.
+// placeShards uses the planner to place new shards and the catalog on the active storage nodes.
 func placeShards(nodes []Node, shards, replication int) ([]Shard, []Replica, error) {
 	if shards < 1 || shards > kv.NumSlots {
-		return nil, nil, fmt.Errorf("catalog: %d shards, may be 1 to %d", shards, kv.NumSlots)
+		return nil, nil, fmt.Errorf("catalog: %d shards, must be 1 to %d", shards, kv.NumSlots)
 	}
 	if err := validateReplication(replication); err != nil {
 		return nil, nil, fmt.Errorf("catalog: %w", err)
@@ -46,12 +42,12 @@ func planDrain(m *Map, node string, status ClusterStatus) Plan {
 	return planLeaving(m, node, status, ReasonDrain)
 }
 
-// planReplace returns the steps that make the copies of a dead node elsewhere.
+// planReplace returns the steps that replace a dead node.
 func planReplace(m *Map, node string, status ClusterStatus) Plan {
 	return planLeaving(m, node, status.withDead(node), ReasonDeadNode)
 }
 
-// withDead is the situation in which one more node is dead.
+// withDead returns a copy of s in which one more node is dead.
 func (s ClusterStatus) withDead(dead string) ClusterStatus {
 	all := map[string]bool{dead: true}
 	for node := range s.Dead {
@@ -72,15 +68,14 @@ func planLeaving(m *Map, node string, status ClusterStatus, reason Reason) Plan 
 	return l.plan
 }
 
-// planRebalance returns the steps that bring every node within its share of copies, and
-// nothing else: what MakePlan does last.
+// planRebalance runs only the balancing phase of MakePlan.
 func planRebalance(m *Map, status ClusterStatus) Plan {
 	l := newLayout(m, status)
 	l.balance()
 	return l.plan
 }
 
-// moveLeadersFirst puts the copy that should lead first into the list of each shard.
+// moveLeadersFirst makes each shard's leader its first replica.
 func moveLeadersFirst(shards []Shard, leaders map[uint32]string) {
 	for i := range shards {
 		s := &shards[i]

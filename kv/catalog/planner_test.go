@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-// randomPlacement lays copies out at random, with no regard for balance or zones.
+// randomPlacement places replicas at random, ignoring balance and zones.
 func randomPlacement(rng *rand.Rand, nodes []Node, shards, replication int) *Map {
 	m := Map{ClusterID: "random", Replication: replication, Nodes: nodes}
 	some := func() (rs []Replica) {
-		skew := rng.Intn(3) // 0: all nodes alike, else the first ones more often
+		skew := rng.Intn(3) // 0 is uniform; higher values favor the first nodes
 		for len(rs) < min(replication, len(nodes)) {
 			i := rng.Intn(len(nodes))
 			for range skew {
@@ -51,8 +51,7 @@ func randomSimulation(t *testing.T, seed int64, zones int) *simulation {
 	return s
 }
 
-// Whatever the layout is, the moves to balance are the least possible, when there are
-// no zones.
+// Without zones, balancing any layout takes the minimum number of moves.
 func TestBalancingTakesTheFewestMoves(t *testing.T) {
 	moved := 0
 	for seed := range int64(300) {
@@ -73,12 +72,12 @@ func TestBalancingTakesTheFewestMoves(t *testing.T) {
 		moved += optimal
 	}
 	if moved < 1000 {
-		t.Errorf("%d moves were needed in all: nothing was tried", moved)
+		t.Errorf("the scenarios needed only %d moves, want at least 1000", moved)
 	}
 }
 
-// zoneLimits is, worked out anew, what zones allow: the nodes of each zone, and the
-// least bound of copies a shard in one zone.
+// zoneLimits computes the eligible nodes per zone and the per-zone replica limit independently of
+// the planner.
 func zoneLimits(s *simulation) (eligible map[string]int, maxPerZone int) {
 	eligible = map[string]int{}
 	total := 0
@@ -101,7 +100,7 @@ func zoneLimits(s *simulation) (eligible map[string]int, maxPerZone int) {
 
 func TestRandomClustersWithZonesConverge(t *testing.T) {
 	reasons, off := map[Reason]int{}, 0
-	// In these a node below its band can only be filled by way of a third.
+	// With these seeds, a node can be filled only through an intermediate node.
 	seeds := []int64{566, 623, 778, 959, 1385, 1475}
 	for seed := range int64(90) {
 		seeds = append(seeds, seed)
@@ -120,18 +119,18 @@ func TestRandomClustersWithZonesConverge(t *testing.T) {
 		}
 	}
 	if off > 2 {
-		t.Errorf("%d nodes ended one copy outside of their band", off)
+		t.Errorf("%d nodes ended one replica outside of their band", off)
 	}
 	for r := ReasonDeadNode; r <= ReasonBalance; r++ {
 		if reasons[r] < 50 {
-			t.Errorf("%d moves were made to %v: it was not tried", reasons[r], r)
+			t.Errorf("got %d moves with reason %q, want at least 50", reasons[r], r)
 		}
 	}
 	t.Logf("moves: %v", reasons)
 }
 
 // disturb adds, drains, kills or revives nodes, or changes the replication, so that no
-// shard loses its quorum and every copy still has a node.
+// shard loses its quorum and every replica still has a node.
 func (s *simulation) disturb() {
 	eligible := len(s.counts())
 	switch s.rng.Intn(5) {
@@ -165,7 +164,7 @@ func (s *simulation) disturb() {
 	}
 }
 
-// checkPlacement checks a settled cluster against what its zones allow.
+// checkPlacement checks a converged cluster against its zone limits.
 func (s *simulation) checkPlacement(seed int64) {
 	s.t.Helper()
 	eligible, maxPerZone := zoneLimits(s)
@@ -175,14 +174,14 @@ func (s *simulation) checkPlacement(seed int64) {
 			n := s.w.m.Node(r.Node)
 			here[n.Zone]++
 			if n.State != Active || s.status.Dead[n.ID] {
-				s.t.Errorf("seed %d: shard %d still has a copy on %s", seed, sh.ID, n.ID)
+				s.t.Errorf("seed %d: shard %d still has a replica on %s", seed, sh.ID, n.ID)
 			}
 			if here[n.Zone] > maxPerZone {
-				s.t.Errorf("seed %d: shard %d has %d copies in zone %s, at most %d are needed", seed, sh.ID, here[n.Zone], n.Zone, maxPerZone)
+				s.t.Errorf("seed %d: shard %d has %d replicas in zone %s, at most %d are needed", seed, sh.ID, here[n.Zone], n.Zone, maxPerZone)
 			}
 		}
 		if len(sh.Replicas) != s.w.m.Replication {
-			s.t.Errorf("seed %d: shard %d has %d copies of %d", seed, sh.ID, len(sh.Replicas), s.w.m.Replication)
+			s.t.Errorf("seed %d: shard %d has %d replicas of %d", seed, sh.ID, len(sh.Replicas), s.w.m.Replication)
 		}
 	}
 	s.mustShareFairly(seed, eligible, maxPerZone)
@@ -191,17 +190,14 @@ func (s *simulation) checkPlacement(seed int64) {
 	}
 }
 
-// mustShareFairly checks that no move from any node to one with less could be wanted:
-// within a zone the counts are within the tolerance, and a zone whose nodes have more
-// than those of another is one that could not give: the other's nodes hold what it may,
-// or the difference is within the tolerance. And every node is within the band that the
-// planner wanted for it, or one copy off.
+// mustShareFairly checks that replica counts are within the tolerance inside each zone, and between
+// zones unless the emptier zone is at capacity. Each node must be within one replica of its band.
 func (s *simulation) mustShareFairly(seed int64, eligible map[string]int, maxPerZone int) {
 	s.t.Helper()
 	zones := s.byZone()
 	for _, p := range newLayout(&s.w.m, s.status).nodes {
 		if p.eligible && (len(p.shards) < p.lo-1 || len(p.shards) > p.hi+1) {
-			s.t.Errorf("seed %d: node %s in zone %s holds %d, wanted were %d to %d", seed, p.node.ID, p.node.Zone, len(p.shards), p.lo, p.hi)
+			s.t.Errorf("seed %d: node %s in zone %s has %d replicas, want %d to %d", seed, p.node.ID, p.node.Zone, len(p.shards), p.lo, p.hi)
 		}
 	}
 	for a, counts := range zones {
@@ -214,14 +210,13 @@ func (s *simulation) mustShareFairly(seed int64, eligible map[string]int, maxPer
 			capacity := float64(len(s.w.m.Shards)*min(maxPerZone, eligible[b])) / float64(eligible[b])
 			full := float64(g.min) >= min(math.Floor(capacity), 0.95*capacity)
 			if float64(f.max-g.min) > max(2, 0.1*f.mean+1) && !full {
-				s.t.Errorf("seed %d: zone %s has %v, zone %s has %v and room", seed, a, f, b, g)
+				s.t.Errorf("seed %d: zone %s has %v, but zone %s has %v and spare capacity", seed, a, f, b, g)
 			}
 		}
 	}
 }
 
-// offBand counts the nodes outside of their band: where zones leave only chains of three
-// moves, nothing is moved.
+// offBand counts the nodes outside their band. The planner does not try chains of three moves.
 func (s *simulation) offBand() (n int) {
 	for _, p := range newLayout(&s.w.m, s.status).nodes {
 		if p.eligible && (len(p.shards) < p.lo || len(p.shards) > p.hi) {
@@ -240,13 +235,13 @@ func TestPlansAreDeterministic(t *testing.T) {
 		startable := StartableSteps(&s.w.m, want, s.status, s.limits)
 		for range 5 {
 			if got := MakePlan(s.w.snapshot(), s.status); !reflect.DeepEqual(got, want) {
-				t.Fatalf("seed %d: another plan", seed)
+				t.Fatalf("seed %d: the plan differs between runs", seed)
 			}
 			if got := PreferredLeaders(s.w.snapshot(), s.status); !reflect.DeepEqual(got, leaders) {
-				t.Fatalf("seed %d: other leaders", seed)
+				t.Fatalf("seed %d: the leaders differ between runs", seed)
 			}
 			if got := StartableSteps(&s.w.m, want, s.status, s.limits); !reflect.DeepEqual(got, startable) {
-				t.Fatalf("seed %d: other steps begin", seed)
+				t.Fatalf("seed %d: the startable steps differ between runs", seed)
 			}
 		}
 	}
@@ -259,10 +254,10 @@ func TestLowDiskNodesLeadOnlyIfTheQuorumNeedsThem(t *testing.T) {
 		sit  ClusterStatus
 		want []string
 	}{
-		"one low":           {ClusterStatus{LowDisk: set(a)}, []string{b, c}},
-		"two low":           {ClusterStatus{LowDisk: set(a, b)}, []string{a, b}},
-		"all low":           {ClusterStatus{LowDisk: set(a, b, c)}, []string{a, b, c}},
-		"one low, one away": {ClusterStatus{LowDisk: set(a), Unreachable: set(b)}, []string{a}},
+		"one low":                  {ClusterStatus{LowDisk: set(a)}, []string{b, c}},
+		"two low":                  {ClusterStatus{LowDisk: set(a, b)}, []string{a, b}},
+		"all low":                  {ClusterStatus{LowDisk: set(a, b, c)}, []string{a, b, c}},
+		"one low, one unreachable": {ClusterStatus{LowDisk: set(a), Unreachable: set(b)}, []string{a}},
 	} {
 		test.sit.Leaders = PreferredLeaders(m, ClusterStatus{})
 		load := map[string]int{}

@@ -6,20 +6,18 @@ import (
 	"strings"
 )
 
-// Limits bounds the moves that are under way at once. Zero means no bound.
+// Limits caps the number of concurrent moves. Zero means no limit.
 type Limits struct {
-	// PerNode bounds the moves that one node takes part in: as the one that gains a
-	// copy, or leads the shard and so sends it. To lose a copy costs nothing, so a dead
-	// or draining node does not hold up its own replacement. 2 keeps one copying while
-	// another is being promoted.
+	// PerNode limits the moves in which a node receives a replica or, as the leader, sends one.
+	// Losing a replica does not count, so a dead or draining node does not delay its own
+	// replacement.
 	PerNode int
-	// Total bounds those of the cluster.
+	// Total limits the moves in the whole cluster.
 	Total int
 }
 
-// StartableSteps returns the steps of a plan that may begin now: one a shard, within the
-// limits, and none that would leave a shard without a quorum of answering copies at
-// any moment, while it has one copy more or after.
+// StartableSteps returns the steps of a plan that can start now. It returns at most one per shard,
+// respects the limits, and omits steps that would lose quorum at any point.
 func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []Step {
 	shards := make(map[uint32]*Shard, len(m.Shards)+1)
 	shards[CatalogShard] = &m.Catalog
@@ -49,7 +47,7 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 		for _, node := range participants(s, step.To, step.Next, status) {
 			full = full || limits.PerNode > 0 && load[node] >= limits.PerNode
 		}
-		// A step that must wait keeps its shard: a later one was planned on top of it.
+		// Later steps for this shard depend on this one, even if it has to wait.
 		considered[s.ID] = true
 		if !full {
 			take(s, step.To, step.Next)
@@ -59,9 +57,8 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 	return startable
 }
 
-// participants are the nodes that a move costs something: those that gain a copy, and the leader
-// who sends the copy. Where the leader is not known, the first copy stands for it. A move
-// that only gives up a copy costs nothing.
+// participants returns the nodes that do work for a move: the targets and the leader. If the leader
+// is unknown, the first replica is assumed. A removal has no participants.
 func participants(s *Shard, to, next string, status ClusterStatus) []string {
 	if to == "" {
 		return nil
@@ -73,11 +70,10 @@ func participants(s *Shard, to, next string, status ClusterStatus) []string {
 	if next != "" {
 		return []string{to, next, leader}
 	}
-	return []string{to, leader} // never the same: to has no copy yet
+	return []string{to, leader}
 }
 
-// keepsQuorum reports whether a shard has a quorum throughout a move: now, with the
-// new copy beside the old ones, and without the one that goes.
+// keepsQuorum reports whether a shard has quorum before, during and after a move.
 func keepsQuorum(s *Shard, step Step, status ClusterStatus) bool {
 	n, live := len(s.Replicas), reachableReplicas(s, status)
 	if live < quorum(n) {
@@ -87,7 +83,7 @@ func keepsQuorum(s *Shard, step Step, status ClusterStatus) bool {
 		if !status.isReachable(step.To) {
 			return false
 		}
-		n, live = n+1, live+1 // a quorum again: it grows by one at most
+		n, live = n+1, live+1 // The quorum size grows by at most one.
 	}
 	if step.From != "" {
 		n--
@@ -108,9 +104,8 @@ func reachableReplicas(s *Shard, status ClusterStatus) int {
 	return n
 }
 
-// CheckDrain returns nil where a node can be emptied, else an error (ErrRejected,
-// ErrNotFound or ErrRemoved) that says why not and what to do. Draining never costs a
-// shard copies: who wants fewer says so first.
+// CheckDrain returns nil if a node can be drained without reducing any shard's replica count.
+// Otherwise it returns ErrRejected, ErrNotFound or ErrRemoved with a remedy.
 func CheckDrain(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
@@ -125,25 +120,24 @@ func CheckDrain(m *Map, node string, status ClusterStatus) error {
 	return checkQuorums(m, node, status, false)
 }
 
-// CheckRemoval returns nil where a node may be given up: it holds nothing, or it does
-// not answer and every shard has its quorum without it, and another node for its copy.
-// Else it returns an error as CheckDrain does. Nodes that answer are drained first:
-// they can hand over what they hold.
+// CheckRemoval returns nil if a node can be removed. Either it has no replicas, or it is
+// unreachable and each of its shards has quorum and a replacement node. A reachable node must be
+// drained first. The errors are those of CheckDrain.
 func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
 		return fmt.Errorf("%w: node %q: `liana cluster status` lists the nodes", ErrNotFound, node)
 	case n.State == Removed:
-		return fmt.Errorf("%w: %s was removed before", ErrRemoved, node)
+		return fmt.Errorf("%w: %s is no longer a member", ErrRemoved, node)
 	}
 	shards := shardsOn(m, node)
 	if len(shards) == 0 {
 		return nil
 	}
 	if status.isReachable(node) {
-		return fmt.Errorf("%w: node %s answers and holds copies of %s. Drain it first: `liana cluster drain %s`, wait until "+
-			"`liana cluster status` shows no copies on it, then `liana cluster remove-node %s`", ErrRejected, node, shardNames(shards), node, node)
+		return fmt.Errorf("%w: node %s is reachable and has replicas of %s. Drain it first: `liana cluster drain %s`, wait until "+
+			"`liana cluster status` shows no replicas on it, then run `liana cluster remove-node %s`", ErrRejected, node, shardNames(shards), node, node)
 	}
 	if err := checkQuorums(m, node, status, true); err != nil {
 		return err
@@ -151,7 +145,7 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 	return checkCapacity(m, node, status, "removed")
 }
 
-// shardsOn returns the shards that have a copy on a node, or are about to.
+// shardsOn returns the shards that have a replica on a node or are moving one there.
 func shardsOn(m *Map, node string) []*Shard {
 	var shards []*Shard
 	for i := range m.Shards {
@@ -165,7 +159,7 @@ func shardsOn(m *Map, node string) []*Shard {
 	return shards
 }
 
-// checkCapacity refuses what would leave too few nodes for the copies that shards have.
+// checkCapacity returns an error if too few storage nodes would remain without node.
 func checkCapacity(m *Map, node string, status ClusterStatus, action string) error {
 	eligible := 0
 	for _, n := range m.Nodes {
@@ -180,13 +174,13 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 	if eligible >= replicas {
 		return nil
 	}
-	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d copies, each on a node of its own, and %d other active storage "+
+	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d replicas on separate nodes, and only %d other active storage "+
 		"nodes would be left. Add a storage node first, or lower the replication to %d",
 		ErrRejected, node, action, replicas, eligible, max(1, eligible-(eligible+1)%2))
 }
 
-// checkQuorums refuses what needs a quorum that a shard on the node has not, or, where
-// the node is given up, would not have without it.
+// checkQuorums returns an error if a shard on the node lacks quorum. If removing is true, the
+// node's own vote does not count.
 func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) error {
 	var lost []*Shard
 	for _, s := range shardsOn(m, node) {
@@ -205,17 +199,17 @@ func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) erro
 	if removing {
 		action = "removed"
 	}
-	return fmt.Errorf("%w: node %s cannot be %s: %s", ErrRejected, node, action, lostQuorumMessage(lost[0], status)+moreShardsSuffix(len(lost)-1))
+	return fmt.Errorf("%w: node %s cannot be %s: %s",
+		ErrRejected, node, action, lostQuorumMessage(lost[0], status)+moreShardsSuffix(len(lost)-1))
 }
 
 func moreShardsSuffix(n int) string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (and so for %d more)", n)
+	return fmt.Sprintf(" (%d more shards are affected)", n)
 }
 
-// lostQuorumMessage says that a shard has lost its quorum and how it comes back.
 func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 	var unreachable []string
 	for _, r := range s.Replicas {
@@ -229,13 +223,13 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 	if need := quorum(n) - live; len(unreachable) > 1 {
 		which = fmt.Sprintf("%d of them", need)
 	}
-	return fmt.Sprintf("%s has %d of its %d copies on nodes that answer and needs %d to elect a leader, so nothing can move. "+
-		"Nodes that do not answer: %s. Bring %s back with the data directory as it was (the address may change); the shard then "+
-		"goes on by itself. Where the data directories are lost for good, the shard's data must come from a backup",
+	return fmt.Sprintf("%s has lost quorum: %d of its %d replicas are reachable, and it needs %d to elect a leader. "+
+		"Unreachable nodes: %s. Bring %s back with the original data directory (the address may change), and the shard "+
+		"recovers automatically. If the data directories are lost, use `lianad recover` or restore a backup",
 		ShardName(s.ID), live, n, quorum(n), strings.Join(unreachable, ", "), which)
 }
 
-// shardNames names a few shards.
+// shardNames lists the first few shards and counts the rest.
 func shardNames(shards []*Shard) string {
 	const limit = 3
 	var names []string

@@ -17,7 +17,7 @@ func set(nodes ...string) map[string]bool {
 	return s
 }
 
-// cluster is a map of n nodes n0000, n0001, … with shards of three copies, or fewer.
+// cluster returns a balanced map with n nodes named n0000, n0001 and so on.
 func cluster(t *testing.T, n, shards, replication int) *Map {
 	t.Helper()
 	return newSimulation(t, makeNodes(n, oneZone), shards, replication).w.snapshot()
@@ -37,47 +37,46 @@ func TestSmallClusterKeepsOddReplicaCount(t *testing.T) {
 			m := cluster(t, nodes, 8, replication)
 			for _, s := range append(m.Shards, m.Catalog) {
 				if len(s.Replicas) != want[i] {
-					t.Errorf("%d nodes, replication %d: %d copies, want %d", nodes, replication, len(s.Replicas), want[i])
+					t.Errorf("%d nodes, replication %d: %d replicas, want %d", nodes, replication, len(s.Replicas), want[i])
 				}
 			}
 		}
 	}
 }
 
-// The cluster of a newcomer grows from one node to three.
 func TestReplicasAreAddedWhenNodesJoin(t *testing.T) {
 	s := newSimulation(t, makeNodes(1, oneZone), 4, 3)
 	more := makeNodes(3, oneZone)
 	s.add(more[1])
 	s.converge()
 	if n := s.moves[ReasonUnderReplicated]; n != 0 {
-		t.Errorf("a second node: %d copies are made; two voters need both nodes", n)
+		t.Errorf("with two nodes, %d replicas were added, want 0", n)
 	}
 	s.add(more[2])
 	if n := s.converge(); n != 10 && s.moves[ReasonUnderReplicated] != 10 {
-		t.Errorf("a third node: %d moves, %v", n, s.moves)
+		t.Errorf("with three nodes, got %d moves (%v), want 10", n, s.moves)
 	}
 	for _, sh := range append(s.w.m.Shards, s.w.m.Catalog) {
 		if len(sh.Replicas) != 3 {
-			t.Errorf("shard %d has %d copies", sh.ID, len(sh.Replicas))
+			t.Errorf("shard %d has %d replicas", sh.ID, len(sh.Replicas))
 		}
 	}
 }
 
-// A second voter that no third follows is one more node that must not fail.
+// Two voters are less available than one, because both must be up.
 func TestGrowthDoesNotStopAtEvenReplicaCount(t *testing.T) {
 	m := cluster(t, 1, 4, 3)
 	m.Nodes = append(m.Nodes, makeNodes(3, oneZone)[1:]...)
 	plan := MakePlan(m, ClusterStatus{Unreachable: set("n0002")})
-	if len(plan.Steps) != 0 || len(plan.Stuck) != 5 || !strings.Contains(plan.Stuck[0].Message, "stays at 1 of 3 copies until two more nodes") {
+	if len(plan.Steps) != 0 || len(plan.Stuck) != 5 || !strings.Contains(plan.Stuck[0].Message, "stays at 1 of 3 replicas until two more nodes") {
 		t.Errorf("%+v", plan)
 	}
 	if plan = MakePlan(m, ClusterStatus{}); len(plan.Steps) != 10 || len(plan.Stuck) != 0 {
-		t.Errorf("with room: %+v", plan)
+		t.Errorf("with three reachable nodes, got %+v, want 10 steps", plan)
 	}
 }
 
-// The catalog takes no time, and all other shards wait for it where it is lost.
+// The catalog is small, and all other moves depend on it.
 func TestCatalogIsRepairedFirst(t *testing.T) {
 	m := cluster(t, 9, 60, 3)
 	plan := MakePlan(m, ClusterStatus{Dead: set(m.Catalog.Replicas[1].Node)})
@@ -86,11 +85,11 @@ func TestCatalogIsRepairedFirst(t *testing.T) {
 	}
 }
 
-// A shard whose copies cannot be made does not take up the moves that others wait for.
+// A blocked shard must not use up the limit on concurrent moves.
 func TestBlockedShardIsSkipped(t *testing.T) {
 	s := newSimulation(t, makeNodes(5, oneZone), 16, 3)
 	dead := s.w.m.Shards[3].Replicas[1].Node
-	status := ClusterStatus{Dead: set(dead), Blocked: map[uint32]string{3: "its state is damaged"}}
+	status := ClusterStatus{Dead: set(dead), Blocked: map[uint32]string{3: "its state is corrupt"}}
 	to := slices.IndexFunc(s.w.m.Nodes, func(n Node) bool { return s.w.m.Shards[3].ReplicaIndex(n.ID) < 0 })
 	for _, moving := range []bool{false, true} {
 		if moving {
@@ -98,13 +97,13 @@ func TestBlockedShardIsSkipped(t *testing.T) {
 		}
 		plan := MakePlan(&s.w.m, status)
 		if slices.ContainsFunc(plan.Steps, func(st Step) bool { return st.Shard == 3 }) || len(plan.Steps) == 0 ||
-			(len(plan.Cancel) == 1) != moving || fmt.Sprint(plan.Stuck) != "[{3 shard 3: its state is damaged}]" {
+			(len(plan.Cancel) == 1) != moving || fmt.Sprint(plan.Stuck) != "[{3 shard 3: its state is corrupt}]" {
 			t.Errorf("moving %v: %+v", moving, plan)
 		}
 	}
 }
 
-// A node that fails is no reason to keep fewer copies.
+// A node failure must not lower the replica count.
 func TestDeadReplicaStaysWithoutTarget(t *testing.T) {
 	m := cluster(t, 3, 8, 3)
 	plan := MakePlan(m, ClusterStatus{Dead: set("n0001")})
@@ -118,7 +117,7 @@ func TestUnreachableNodeIsNotReplaced(t *testing.T) {
 	if plan := MakePlan(m, ClusterStatus{Unreachable: set("n0001")}); len(plan.Steps) != 0 || len(plan.Stuck) != 0 {
 		t.Errorf("%+v", plan)
 	}
-	// Nothing goes to it, and shards with a copy there are not moved for balance.
+	// An unreachable node receives no replicas, and its shards are not moved for balance.
 	skewed := randomPlacement(rand.New(rand.NewSource(5)), makeNodes(8, oneZone), 100, 3)
 	for _, unreachable := range []string{"n0000", "n0003", "n0007"} {
 		all, some := planRebalance(skewed, ClusterStatus{}), planRebalance(skewed, ClusterStatus{Unreachable: set(unreachable)})
@@ -128,13 +127,13 @@ func TestUnreachableNodeIsNotReplaced(t *testing.T) {
 			}
 		}
 		if len(shardsOn(skewed, unreachable)) < 5 || len(all.Steps) == 0 || len(some.Steps) == 0 {
-			t.Error("nothing was tried")
+			t.Error("the scenario produced too few moves to test anything")
 		}
 	}
 }
 
 // zoned is a map of four nodes in zone a, one in b and one in c, with shards of three
-// copies, all of them in a.
+// replicas, all of them in a.
 func zoned(t *testing.T) *Map {
 	t.Helper()
 	nodes := makeNodes(6, func(i int) string { return "aaaabc"[i : i+1] })
@@ -146,18 +145,18 @@ func zoned(t *testing.T) *Map {
 func TestZoneSpreadingSkipsUnreachableNodes(t *testing.T) {
 	m := zoned(t)
 	if n := MakePlan(m, ClusterStatus{}).reasons()[ReasonZoneSpread]; n != 2*31 {
-		t.Errorf("%d moves to spread two copies of 31 shards over zones", n)
+		t.Errorf("%d moves to spread two replicas of 31 shards over zones", n)
 	}
 	if n := MakePlan(m, ClusterStatus{Unreachable: set("n0004")}).reasons()[ReasonZoneSpread]; n != 31 {
-		t.Errorf("%d moves to spread one copy of 31 shards over zones", n)
+		t.Errorf("%d moves to spread one replica of 31 shards over zones", n)
 	}
 	steps := MakePlan(m, ClusterStatus{Unreachable: set("n0001")}).Steps
 	if len(steps) == 0 {
-		t.Error("nothing was tried")
+		t.Error("the scenario produced too few moves to test anything")
 	}
 	for _, s := range steps {
 		if m.Shard(s.Shard).ReplicaIndex("n0001") >= 0 {
-			t.Errorf("a shard with a copy on a node that does not answer moves: %+v", s)
+			t.Errorf("a shard with an unreachable replica was moved: %+v", s)
 		}
 	}
 }
@@ -170,15 +169,15 @@ func TestUnreachableReplicaIsRemovedFirst(t *testing.T) {
 		plan := MakePlan(&m, status)
 		steps := plan.Steps
 		if n := len(StartableSteps(&m, plan, status, Limits{PerNode: 1})); n != len(steps) {
-			t.Errorf("%d of %d begin: to give up a copy costs no node anything", n, len(steps))
+			t.Errorf("%d of %d removals can start, want all", n, len(steps))
 		}
 		for _, s := range steps {
 			if s.Reason != ReasonOverReplicated || s.From != unreachable {
-				t.Errorf("%s is away: %+v", unreachable, s)
+				t.Errorf("with %s unreachable, got step %+v, want the removal of its replica", unreachable, s)
 			}
 		}
 		if len(steps) != 65 {
-			t.Errorf("%d steps", len(steps))
+			t.Errorf("got %d steps, want 65", len(steps))
 		}
 	}
 }
@@ -197,7 +196,7 @@ func TestShardWithoutQuorumIsReportedAsStuck(t *testing.T) {
 		t.Fatalf("%d lost, %d stuck, %d steps", len(lost), len(plan.Stuck), len(plan.Steps))
 	}
 	for _, s := range plan.Stuck {
-		if !lost[s.Shard] || !strings.Contains(s.Message, "1 of its 3 copies") || !strings.Contains(s.Message, "n0001, n0002") ||
+		if !lost[s.Shard] || !strings.Contains(s.Message, "1 of its 3 replicas") || !strings.Contains(s.Message, "n0001, n0002") ||
 			!strings.Contains(s.Message, "1 of them back") {
 			t.Errorf("%+v", s)
 		}
@@ -209,7 +208,7 @@ func TestShardWithoutQuorumIsReportedAsStuck(t *testing.T) {
 	}
 }
 
-// Shards that have fewer answering copies come first.
+// Shards with fewer reachable replicas come first.
 func TestTheMostEndangeredShardsComeFirst(t *testing.T) {
 	s := newSimulation(t, makeNodes(20, oneZone), 200, 5)
 	status := ClusterStatus{Dead: set("n0003", "n0007")}
@@ -224,12 +223,12 @@ func TestTheMostEndangeredShardsComeFirst(t *testing.T) {
 	for _, step := range steps {
 		live := reachableReplicas(s.w.shard(step.Shard), status)
 		if live < last {
-			t.Fatalf("a shard with %d copies comes after one with %d", live, last)
+			t.Fatalf("a shard with %d replicas comes after one with %d", live, last)
 		}
 		last = live
 	}
 	if last != 4 || reachableReplicas(s.w.shard(steps[0].Shard), status) != 3 {
-		t.Error("no difference was tried")
+		t.Error("the scenario needs shards with both 3 and 4 reachable replicas")
 	}
 }
 
@@ -260,7 +259,7 @@ func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 	drain, replace := planDrain(m, "n0004", ClusterStatus{}), planReplace(m, "n0004", ClusterStatus{})
 	for _, plan := range []Plan{drain, replace} {
 		if len(plan.Steps) != held {
-			t.Errorf("%d steps for %d copies", len(plan.Steps), held)
+			t.Errorf("%d steps for %d replicas", len(plan.Steps), held)
 		}
 		for _, s := range plan.Steps {
 			if s.From != "n0004" || s.To == "" || s.To == "n0004" {
@@ -269,15 +268,14 @@ func TestDrainAndReplaceConcernOneNode(t *testing.T) {
 		}
 	}
 	if drain.Steps[0].Reason != ReasonDrain || replace.Steps[0].Reason != ReasonDeadNode || m.Node("n0004").State != Active {
-		t.Error("reasons, or the map was changed")
+		t.Error("a step has the wrong reason, or planning modified the map")
 	}
 	if planDrain(m, "nobody", ClusterStatus{}).Steps != nil {
-		t.Error("steps for nobody")
+		t.Error("draining an unknown node produced steps")
 	}
 }
 
-// Draining a node that does not answer is how its copies are made elsewhere at once,
-// before the delay after which it counts as dead.
+// Draining an unreachable node replaces its replicas without waiting for it to be declared dead.
 func TestUnreachableNodeCanBeDrained(t *testing.T) {
 	s := newSimulation(t, makeNodes(5, oneZone), 32, 3)
 	s.status.Unreachable["n0002"] = true
@@ -288,7 +286,7 @@ func TestUnreachableNodeCanBeDrained(t *testing.T) {
 	held := len(shardsOn(&s.w.m, "n0002"))
 	s.edit(SetNodeState{ID: "n0002", State: Draining})
 	if n := s.converge(); n < held || len(shardsOn(&s.w.m, "n0002")) != 0 {
-		t.Errorf("%d moves of %d copies, %d are left", n, held, len(shardsOn(&s.w.m, "n0002")))
+		t.Errorf("%d moves of %d replicas, %d are left", n, held, len(shardsOn(&s.w.m, "n0002")))
 	}
 	s.edit(SetNodeState{ID: "n0002", State: Removed})
 }
@@ -307,7 +305,7 @@ func TestStartableStepsRespectLimits(t *testing.T) {
 	m := cluster(t, 10, 100, 3)
 	status := ClusterStatus{Leaders: PreferredLeaders(m, ClusterStatus{})}
 	plan := planDrain(m, "n0004", status)
-	for _, s := range plan.Steps { // it leads what it is to lose
+	for _, s := range plan.Steps { // Make the draining node the leader of its shards.
 		status.Leaders[s.Shard] = "n0004"
 	}
 	for _, limits := range []Limits{{PerNode: 1}, {PerNode: 3}, {PerNode: 3, Total: 2}, {}} {
@@ -330,10 +328,10 @@ func TestStartableStepsRespectLimits(t *testing.T) {
 			want = min(want, limits.Total)
 		}
 		if len(startable) != want {
-			t.Errorf("%+v: %d begin, want %d", limits, len(startable), want)
+			t.Errorf("%+v: %d steps can start, want %d", limits, len(startable), want)
 		}
 	}
-	// Moves under way count.
+	// Moves in progress count toward the limits.
 	w := newState(*m)
 	for _, s := range StartableSteps(m, plan, status, Limits{PerNode: 1}) {
 		if _, err := w.apply(AnyVersion, StartMove{Shard: s.Shard, From: s.From, To: s.To}); err != nil {
@@ -347,12 +345,12 @@ func TestStartableStepsRespectLimits(t *testing.T) {
 		t.Errorf("%+v", more)
 	}
 	if more := StartableSteps(&w.m, plan, status, Limits{}); len(more) != len(plan.Steps)-1 {
-		t.Errorf("%d begin beside the one under way, %d steps", len(more), len(plan.Steps))
+		t.Errorf("%d of %d steps can start, want all but the one in progress", len(more), len(plan.Steps))
 	}
-	// The plan is older than the news that two nodes do not answer.
+	// Two nodes become unreachable after the plan was made.
 	for _, s := range StartableSteps(m, plan, ClusterStatus{Unreachable: set("n0001", "n0002")}, Limits{}) {
 		if sh := m.Shard(s.Shard); sh.ReplicaIndex("n0001") >= 0 && sh.ReplicaIndex("n0002") >= 0 || s.To == "n0001" || s.To == "n0002" {
-			t.Errorf("%+v begins", s)
+			t.Errorf("unsafe step %+v can start", s)
 		}
 	}
 }
@@ -402,7 +400,7 @@ func TestCheckDrain(t *testing.T) {
 		{m: four, node: "n0001", sit: ClusterStatus{Unreachable: set("n0002")}},
 		{four, "nobody", ClusterStatus{}, ErrNotFound, []string{"liana cluster status"}},
 		{&removed, "n0000", ClusterStatus{}, ErrRemoved, nil},
-		{three, "n0001", ClusterStatus{}, ErrRejected, []string{"3 copies", "2 other active storage nodes", "Add a storage node first", "replication to 1"}},
+		{three, "n0001", ClusterStatus{}, ErrRejected, []string{"3 replicas", "2 other active storage nodes", "Add a storage node first", "replication to 1"}},
 		{four, "n0001", ClusterStatus{Dead: set("n0002")}, ErrRejected, []string{"2 other active"}},
 		{four, "n0001", ClusterStatus{Unreachable: set("n0002", "n0003")}, ErrRejected, []string{"needs 2 to elect", "n0002, n0003", "back"}},
 	} {
@@ -442,7 +440,7 @@ func TestCheckRemoval(t *testing.T) {
 		{four, "n0001", ClusterStatus{}, ErrRejected, []string{"Drain it first: `liana cluster drain n0001`", "and"}},
 		{three, "n0001", ClusterStatus{Unreachable: set("n0001")}, ErrRejected, []string{"Add a storage node first"}},
 		{four, "n0001", ClusterStatus{Dead: set("n0001"), Unreachable: set("n0002")}, ErrRejected, []string{"needs 2 to elect", "n0001, n0002", "1 of them back"}},
-		{one, "n0001", ClusterStatus{Dead: set("n0001")}, ErrRejected, []string{"0 of its 1 copies", "Bring it back", "backup"}},
+		{one, "n0001", ClusterStatus{Dead: set("n0001")}, ErrRejected, []string{"0 of its 1 replicas", "Bring it back", "backup"}},
 	} {
 		wantError(t, i, CheckRemoval(c.m, c.node, c.sit), c.is, c.want)
 	}
@@ -458,13 +456,13 @@ func TestLeadersAreBalancedWithFewTransfers(t *testing.T) {
 			status.Leaders[s.ID] = s.Replicas[rng.Intn(3)].Node
 			now[status.Leaders[s.ID]]++
 		}
-		status.Leaders[1<<20] = "n0001" // of a shard that is not there
+		status.Leaders[1<<20] = "n0001" // an unknown shard
 		chosen := PreferredLeaders(m, status)
 		lo, hi := band(len(m.Shards), len(m.Nodes))
 		load, changed := map[string]int{}, 0
 		for _, s := range m.Shards {
 			if s.ReplicaIndex(chosen[s.ID]) < 0 {
-				t.Fatalf("seed %d: shard %d is to be led by %q", seed, s.ID, chosen[s.ID])
+				t.Fatalf("seed %d: shard %d has no replica on its preferred leader %q", seed, s.ID, chosen[s.ID])
 			}
 			load[chosen[s.ID]]++
 			if chosen[s.ID] != status.Leaders[s.ID] {
@@ -477,11 +475,11 @@ func TestLeadersAreBalancedWithFewTransfers(t *testing.T) {
 		}
 		for _, n := range m.Nodes {
 			if load[n.ID] > hi || load[n.ID] < lo {
-				t.Errorf("seed %d: node %s leads %d, should %d to %d", seed, n.ID, load[n.ID], lo, hi)
+				t.Errorf("seed %d: node %s leads %d shards, want %d to %d", seed, n.ID, load[n.ID], lo, hi)
 			}
 		}
 		if optimal := max(above, missing); changed > 2*optimal {
-			t.Errorf("seed %d: %d handovers, %d at least", seed, changed, optimal)
+			t.Errorf("seed %d: %d transfers, want at most twice %d", seed, changed, optimal)
 		}
 	}
 }
@@ -497,25 +495,25 @@ func TestLeadersAvoidUnavailableNodes(t *testing.T) {
 	chosen := PreferredLeaders(&draining, ClusterStatus{Unreachable: set("n0001"), Dead: set("n0002")})
 	for id, node := range chosen {
 		if node == "n0001" || node == "n0002" || node == "n0003" {
-			t.Errorf("shard %d is to be led by %s", id, node)
+			t.Errorf("shard %d prefers the unavailable node %s", id, node)
 		}
 	}
 	if chosen[7] == leaving {
-		t.Errorf("shard 7 is to be led by the copy that goes")
+		t.Errorf("shard 7 prefers the replica that is moving away")
 	}
 	gone := PreferredLeaders(m, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")})
 	for _, s := range m.Shards {
 		_, has := gone[s.ID]
 		if live := reachableReplicas(&s, ClusterStatus{Unreachable: set("n0000", "n0001", "n0002")}); has != (live > 0) {
-			t.Errorf("shard %d has %d answering copies, and a leader: %v", s.ID, live, has)
+			t.Errorf("shard %d has %d reachable replicas, but has a preferred leader = %v", s.ID, live, has)
 		}
 	}
 	if len(PreferredLeaders(&Map{}, ClusterStatus{})) != 0 {
-		t.Error("leaders of nothing")
+		t.Error("an empty map has preferred leaders")
 	}
 }
 
-// The first copy of a shard founds its group and so leads it at first.
+// The first replica of a shard is its initial leader.
 func TestInitialLeadersAreBalanced(t *testing.T) {
 	for _, nodes := range []int{3, 7, 100} {
 		m := cluster(t, nodes, 500, 3)
@@ -526,7 +524,7 @@ func TestInitialLeadersAreBalanced(t *testing.T) {
 		lo, hi := band(500, nodes)
 		for _, n := range m.Nodes {
 			if load[n.ID] < lo || load[n.ID] > hi {
-				t.Errorf("node %s founds %d shards, should %d to %d", n.ID, load[n.ID], lo, hi)
+				t.Errorf("node %s is first in %d shards, want %d to %d", n.ID, load[n.ID], lo, hi)
 			}
 		}
 	}
@@ -541,11 +539,11 @@ func TestPlaceShardsRejectsInvalidInput(t *testing.T) {
 	}
 	nodes[0].Storage, nodes[1].State, nodes[2].State = false, Draining, Removed
 	if _, _, err := placeShards(nodes, 4, 3); err == nil {
-		t.Error("placed on nothing")
+		t.Error("placement succeeded without an active storage node")
 	}
 }
 
-// The copies of a node's shards lie on many nodes, so that many help to replace it.
+// Each node shares shards with many others, so that they can rebuild its replicas in parallel.
 func TestReplicasAreScattered(t *testing.T) {
 	m := cluster(t, 100, 4096, 3)
 	for _, n := range m.Nodes {

@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// simulation is a cluster without data: its map is edited by the commands that a
-// cluster would propose, moves take some rounds, and after every round what must
-// never be otherwise is checked.
+// simulation models a cluster without data. It applies the planner's edits, completes each move
+// after a few rounds, and checks invariants after every round.
 type simulation struct {
 	t      testing.TB
 	w      *state
@@ -24,7 +23,7 @@ type simulation struct {
 	peak        int // most moves at once on one node
 	number      uint64
 	reason      map[uint32]Reason
-	slowestPlan time.Duration // longest plan
+	slowestPlan time.Duration
 }
 
 // moveRounds is how many rounds a move takes.
@@ -76,8 +75,7 @@ func (s *simulation) add(nodes ...Node) {
 	}
 }
 
-// electLeaders gives every shard the leader it should have, as far as the present one is gone
-// or another is preferred.
+// electLeaders gives each shard its preferred leader and returns the number of transfers.
 func (s *simulation) electLeaders() (changed int) {
 	for id, node := range PreferredLeaders(&s.w.m, s.status) {
 		if old, had := s.status.Leaders[id]; had && old != node {
@@ -157,11 +155,11 @@ func (s *simulation) finish() {
 	}
 }
 
-// check is what holds at every moment.
+// check verifies the invariants that must hold in every round.
 func (s *simulation) check() {
 	s.t.Helper()
 	m := &s.w.m
-	if s.rounds%8 == 0 { // it takes as long as a plan
+	if s.rounds%8 == 0 { // Validation is slow.
 		if err := m.Validate(); err != nil {
 			s.t.Fatalf("round %d: %v", s.rounds, err)
 		}
@@ -179,13 +177,13 @@ func (s *simulation) check() {
 			if v.To != "" {
 				busy[v.To]++
 			}
-			// With the new copy beside the old ones, and without the old one.
+			// Check quorum after the addition and after the removal.
 			with, liveWith := voters, live
 			if v.To != "" {
 				with, liveWith = with+1, liveWith+1
 			}
 			if liveWith*2 <= with {
-				s.t.Fatalf("round %d: shard %d has no quorum with the new copy: %d of %d", s.rounds, sh.ID, liveWith, with)
+				s.t.Fatalf("round %d: shard %d has no quorum with the new replica: %d of %d", s.rounds, sh.ID, liveWith, with)
 			}
 			if v.From != "" {
 				voters, live = with-1, liveWith
@@ -210,7 +208,7 @@ func (s *simulation) check() {
 	}
 }
 
-// counts returns the copies of shards on each active node that is not dead.
+// counts returns the replicas of shards on each active node that is not dead.
 func (s *simulation) counts() map[string]int { return copyCounts(&s.w.m, s.status) }
 
 func copyCounts(m *Map, status ClusterStatus) map[string]int {
@@ -230,11 +228,11 @@ func copyCounts(m *Map, status ClusterStatus) map[string]int {
 	return c
 }
 
-// countStats are the extremes of counts, the mean, and the furthest distance from it.
+// countStats summarizes per-node counts.
 type countStats struct {
 	min, max  int
 	mean      float64
-	deviation float64 // as a share of the mean
+	deviation float64 // largest distance from the mean, as a fraction of it
 }
 
 func statsOf(counts map[string]int) countStats {
@@ -275,8 +273,8 @@ func (s *simulation) leaders() countStats {
 	return statsOf(c)
 }
 
-// minMoves is the least number of moves that can do it: every copy of a node in gone must
-// move, and from the present counts every node must come within lo to hi.
+// minMoves returns a lower bound on the moves needed to relocate the leaving replicas and bring
+// every count into [lo, hi].
 func minMoves(counts map[string]int, leaving int, lo, hi int) int {
 	above, missing := leaving, 0
 	for _, n := range counts {
@@ -290,15 +288,14 @@ func (s *simulation) report(what string, moves, optimal int) {
 	s.t.Helper()
 	transfers := s.electLeaders()
 	f, l := statsOf(s.counts()), s.leaders()
-	s.t.Logf("%-34s %5d moves (at least %5d), %3d rounds, copies %v; leaders %v, %d handed over", what, moves, optimal, s.rounds, f, l, transfers)
+	s.t.Logf("%-34s %5d moves (at least %5d), %3d rounds, replicas %v; leaders %v, %d handed over", what, moves, optimal, s.rounds, f, l, transfers)
 }
 
-// The simulator: 1,000 nodes, 4,096 shards of three copies.
 func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {
 	const nodes, shards, replication = 1000, 4096, 3
 	all := makeNodes(nodes+100, oneZone)
 	s := newSimulation(t, all[:nodes], shards, replication)
-	s.report("founded", 0, 0)
+	s.report("initial", 0, 0)
 	s.mustBeBalanced(0, 0)
 
 	before := s.counts()
@@ -327,12 +324,12 @@ func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {
 	}
 	s.mustConverge("12 nodes dead", before, leaving)
 	if s.peak != s.limits.PerNode {
-		t.Errorf("a node took part in %d moves at most, the limit was %d: was it tried?", s.peak, s.limits.PerNode)
+		t.Errorf("peak moves per node = %d, want the limit %d", s.peak, s.limits.PerNode)
 	}
 	t.Logf("longest plan: %v", s.slowestPlan)
 }
 
-// disjoint chooses nodes of which no shard has two copies.
+// disjoint chooses n nodes that have no shard in common.
 func (s *simulation) disjoint(n int) []string {
 	var chosen []string
 	used := map[uint32]bool{}
@@ -352,7 +349,7 @@ func (s *simulation) disjoint(n int) []string {
 	return chosen
 }
 
-// mustConverge settles and holds the number of moves against the least possible.
+// mustConverge runs the planner to completion and compares the number of moves with the minimum.
 func (s *simulation) mustConverge(what string, before map[string]int, leaving int) {
 	s.t.Helper()
 	lo, hi := band(len(s.w.m.Shards)*s.w.m.Replication, len(before))
@@ -364,18 +361,18 @@ func (s *simulation) mustConverge(what string, before map[string]int, leaving in
 
 func (s *simulation) mustBeBalanced(moves, optimal int) {
 	s.t.Helper()
-	if float64(moves) > 1.02*float64(optimal)+2 { // the catalog's own copies are not counted
+	if float64(moves) > 1.02*float64(optimal)+2 { // the catalog's own replicas are not counted
 		s.t.Errorf("%d moves, %d are enough", moves, optimal)
 	}
 	if f := statsOf(s.counts()); !f.balanced() {
-		s.t.Errorf("copies a node: %v", f)
+		s.t.Errorf("unbalanced replicas per node: %v", f)
 	}
 	if l := s.leaders(); !l.balanced() {
-		s.t.Errorf("leaders a node: %v", l)
+		s.t.Errorf("unbalanced leaders per node: %v", l)
 	}
 }
 
-// Where a node has more copies than twenty, five per cent is more than one of them.
+// With more than 20 replicas per node, the 5% tolerance is wider than one replica.
 func TestAHundredNodesStayWithinFivePercent(t *testing.T) {
 	all := makeNodes(120, oneZone)
 	s := newSimulation(t, all[:100], 4096, 3)
@@ -401,8 +398,8 @@ func TestAHundredNodesStayWithinFivePercent(t *testing.T) {
 	}
 }
 
-// zoneCounts returns the greatest number of copies of one shard in one zone, and the
-// copies in each zone.
+// zoneCounts returns the greatest number of replicas of one shard in one zone, and the
+// replicas in each zone.
 func (s *simulation) zoneCounts() (maxPerZone int, zones map[string]int) {
 	zones = map[string]int{}
 	for _, sh := range s.w.m.Shards {
@@ -434,13 +431,13 @@ func TestZonesHoldOneReplicaOfEachShard(t *testing.T) {
 				t.Helper()
 				s.report(what, moves, 0)
 				if maxPerZone, zones := s.zoneCounts(); maxPerZone > 1 {
-					t.Errorf("%s: a zone has %d copies of a shard; zones: %v", what, maxPerZone, zones)
+					t.Errorf("%s: a zone has %d replicas of a shard; zones: %v", what, maxPerZone, zones)
 				}
 				s.mustBeBalancedInZones()
 				eligible, maxPerZone := zoneLimits(s)
 				s.mustShareFairly(0, eligible, maxPerZone)
 			}
-			check("founded", 0)
+			check("initial", 0)
 			s.add(all[1000:]...)
 			check("100 nodes added", s.converge())
 			for _, n := range all[300:350] {
@@ -451,7 +448,7 @@ func TestZonesHoldOneReplicaOfEachShard(t *testing.T) {
 	}
 }
 
-// byZone returns the copies on each node of each zone.
+// byZone returns the replicas on each node of each zone.
 func (s *simulation) byZone() map[string]map[string]int {
 	zones := map[string]map[string]int{}
 	for node, n := range s.counts() {
@@ -464,7 +461,7 @@ func (s *simulation) byZone() map[string]map[string]int {
 	return zones
 }
 
-// mustBeBalancedInZones holds the nodes of each zone against the mean of their zone.
+// mustBeBalancedInZones compares each node with the mean of its zone.
 func (s *simulation) mustBeBalancedInZones() {
 	s.t.Helper()
 	for z, counts := range s.byZone() {
@@ -489,32 +486,32 @@ func TestZoneLossAndReturn(t *testing.T) {
 	moves := s.converge()
 	s.report("a zone of three is lost", moves, 512)
 	if moves < 512 || moves > 520 {
-		t.Errorf("%d moves; each of 512 shards, and perhaps the catalog, lost a copy", moves)
+		t.Errorf("%d moves; each of 512 shards, and perhaps the catalog, lost a replica", moves)
 	}
 	if maxPerZone, _ := s.zoneCounts(); maxPerZone != 2 {
-		t.Errorf("a zone has %d copies of a shard; three in two zones are two and one", maxPerZone)
+		t.Errorf("the fullest zone has %d replicas of a shard, want 2", maxPerZone)
 	}
 	clear(s.status.Dead)
 	moves = s.converge()
-	s.report("it is back", moves, 512)
+	s.report("the zone returns", moves, 512)
 	if maxPerZone, _ := s.zoneCounts(); maxPerZone != 1 || moves > 520 {
-		t.Errorf("a zone has %d copies of a shard, after %d moves", maxPerZone, moves)
+		t.Errorf("a zone has %d replicas of a shard, after %d moves", maxPerZone, moves)
 	}
 	s.mustBeBalancedInZones()
 }
 
 func TestReplicationIsRaisedAndLowered(t *testing.T) {
 	s := newSimulation(t, makeNodes(50, zonesOf(5)), 256, 3)
-	for _, c := range []struct{ copies, moves int }{{5, 2 * 257}, {1, 4 * 257}, {3, 2 * 257}} {
-		s.edit(SetReplication{Replicas: c.copies})
+	for _, c := range []struct{ replicas, moves int }{{5, 2 * 257}, {1, 4 * 257}, {3, 2 * 257}} {
+		s.edit(SetReplication{Replicas: c.replicas})
 		moves := s.converge()
-		s.report(fmt.Sprint(c.copies, " copies"), moves, c.moves)
+		s.report(fmt.Sprint(c.replicas, " replicas"), moves, c.moves)
 		if moves > c.moves+c.moves/20 {
-			t.Errorf("%d copies: %d moves, expected about %d", c.copies, moves, c.moves)
+			t.Errorf("%d replicas: %d moves, expected about %d", c.replicas, moves, c.moves)
 		}
 		for _, sh := range append(s.w.m.Shards, s.w.m.Catalog) {
-			if len(sh.Replicas) != c.copies {
-				t.Fatalf("shard %d has %d copies", sh.ID, len(sh.Replicas))
+			if len(sh.Replicas) != c.replicas {
+				t.Fatalf("shard %d has %d replicas", sh.ID, len(sh.Replicas))
 			}
 		}
 		s.mustBeBalancedInZones()

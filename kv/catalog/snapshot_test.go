@@ -11,7 +11,7 @@ import (
 
 var _ statemachine.Machine = (*Machine)(nil)
 
-// A replica that is sent a snapshot of another has that one's map, and none of its own rows.
+// Installing a snapshot replaces all of the replica's own rows.
 func TestASnapshotReplacesTheMap(t *testing.T) {
 	h, own := newHistory(t, rand.New(rand.NewSource(1))), newHistory(t, rand.New(rand.NewSource(2)))
 	for range 50 {
@@ -29,7 +29,7 @@ func TestASnapshotReplacesTheMap(t *testing.T) {
 	defer rep.Close()
 	forEachRow(t, h.store, func(k, v []byte) {
 		if bytes.Compare(k, parts.Data.Lower) < 0 || bytes.Compare(k, parts.Data.Upper) >= 0 {
-			t.Errorf("row %x lies outside of the parts", k)
+			t.Errorf("row %x is outside the catalog's span", k)
 		}
 		if err := rep.Set(k, v); err != nil {
 			t.Fatal(err)
@@ -43,5 +43,5 @@ func TestASnapshotReplacesTheMap(t *testing.T) {
 	}
 	own.machine.Publish(1)
 	mustEqual(t, own.machine.MapCache().Map().Encode(), h.machine.MapCache().Map().Encode())
-	own.step() // and goes on
+	own.step() // The replica must still accept edits.
 }

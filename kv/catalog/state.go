@@ -5,26 +5,25 @@ import (
 	"slices"
 )
 
-// state is the map that commands are applied to, with what was changed since the
-// last cut. Its slices are its own; what lies in a Node or Shard is replaced, never
-// changed, since published maps share it.
+// state is the mutable map that commands are applied to. It owns the Nodes and Shards slices. Data
+// that their elements point to is shared with published maps and must be replaced, not modified.
 type state struct {
 	m          Map
-	shardIndex map[uint32]int // place in m.Shards of each shard
+	shardIndex map[uint32]int // shard ID to index in m.Shards
 
-	headerDirty, schemaDirty, keysDirty bool // to be cut
+	headerDirty, schemaDirty, keysDirty bool // changed since the last writeDirty
 	dirtyNodes                          map[string]bool
 	dirtyShards                         map[uint32]bool
 }
 
-// change is what an edit makes of a map: new values of the things it edits.
+// change holds the new values that an edit produces.
 type change struct {
 	newMap   *Map
 	settings *settings
 	keys     *SetKeys
 	node     *Node
 	shards   []Shard
-	level    uint32 // 0: as it was
+	level    uint32 // 0 if unchanged
 }
 
 type settings struct {
@@ -58,17 +57,18 @@ func (w *state) shard(id uint32) *Shard {
 	return &w.m.Shards[i]
 }
 
-// apply makes one edit. An error is a refusal, and w is as it was.
+// apply applies one edit. If it returns an error, the state is unchanged.
 func (w *state) apply(expected uint64, edit Edit) (changed bool, err error) {
 	if k := edit.kind(); w.m.Version == 0 && k != kindInitialize && k != kindFastForward {
 		return false, ErrUninitialized
 	}
 	c, err := edit.evaluate(w)
 	if err == nil && w.isNoOp(c) {
-		return false, nil // made before: the answer was lost, or two had the same thought
+		return false, nil // A retried or duplicate edit is not a conflict.
 	}
 	if seen := edit.targetVersion(w); seen > expected {
-		return false, fmt.Errorf("%w: it is of version %d, the editor has seen %d", ErrStale, seen, expected)
+		return false, fmt.Errorf("%w: the target changed in map version %d, but the edit is based on version %d",
+			ErrStale, seen, expected)
 	}
 	if err != nil {
 		return false, err
@@ -77,7 +77,7 @@ func (w *state) apply(expected uint64, edit Edit) (changed bool, err error) {
 	return true, nil
 }
 
-// isNoOp reports whether w is already what c makes of it.
+// isNoOp reports whether the map already has the values in c.
 func (w *state) isNoOp(c change) bool {
 	if c.newMap != nil {
 		return false
@@ -108,14 +108,14 @@ func (w *state) isNoOp(c change) bool {
 	})
 }
 
-// sameShard compares all but Changed.
+// sameShard compares all fields except Changed.
 func sameShard(a, b *Shard) bool {
 	return a.ID == b.ID && a.First == b.First && a.Last == b.Last && slices.Equal(a.Replicas, b.Replicas) &&
 		(a.Moving == nil) == (b.Moving == nil) && (a.Moving == nil || *a.Moving == *b.Moving) &&
 		(a.Splitting == nil) == (b.Splitting == nil) && (a.Splitting == nil || *a.Splitting == *b.Splitting) && a.Gen == b.Gen
 }
 
-// commit puts the new values in, as a new version.
+// commit applies c as a new map version.
 func (w *state) commit(c change) {
 	w.headerDirty = true
 	if c.newMap != nil {
@@ -157,7 +157,6 @@ func (w *state) putShard(s Shard) {
 	w.rebuildIndex()
 }
 
-// markAllDirty marks everything to be cut.
 func (w *state) markAllDirty() {
 	w.headerDirty, w.schemaDirty, w.keysDirty = true, true, w.m.KeysVersion > 0
 	for _, n := range w.m.Nodes {
@@ -169,7 +168,7 @@ func (w *state) markAllDirty() {
 	}
 }
 
-// snapshot returns the map as it is now, for readers.
+// snapshot returns an immutable copy of the map.
 func (w *state) snapshot() *Map {
 	m := w.m
 	m.Nodes, m.Shards = slices.Clone(m.Nodes), slices.Clone(m.Shards)
