@@ -209,7 +209,7 @@ func (sn *secureNode) testForgedPeers(t *testing.T) {
 	}
 	waitFor(t, "the node logs the rejected peer", func() bool {
 		log := sn.stderr.String()
-		return strings.Contains(log, "a connection was refused") && strings.Contains(log, "from=127.0.0.1:")
+		return strings.Contains(log, "rejected a peer connection") && strings.Contains(log, "from=127.0.0.1:")
 	})
 	// With a valid node certificate, garbage must only close the connection.
 	conf := sn.ca.clientConfig("node")

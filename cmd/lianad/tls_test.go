@@ -148,7 +148,7 @@ func TestClusterWithMutualTLS(t *testing.T) {
 		t.Errorf("the cluster has %d nodes, want 3", n)
 	}
 	waitFor(t, "the seed node logs the rejected connection", func() bool {
-		return strings.Contains(tc.node(0).stderr.String(), "a connection was refused")
+		return strings.Contains(tc.node(0).stderr.String(), "rejected a peer connection")
 	})
 	if _, err := tc.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{}); err != nil {
 		t.Error(err)
