@@ -1,5 +1,7 @@
 package graph
 
+import "github.com/lianadb/liana/kv"
+
 // MaxShards is the largest number of shards: one a slot. Their numbers are below it.
 const MaxShards = NumSlots
 
@@ -35,7 +37,7 @@ const MaxShards = NumSlots
 // shard are one span. Vertex type numbers end at 0xFEFF.
 
 // NumSlots is the number of hash slots. It is part of every data key.
-const NumSlots = 4096
+const NumSlots = kv.NumSlots
 
 // Slot is a hash slot: 0 to NumSlots-1.
 type Slot uint16

@@ -201,7 +201,7 @@ func TestCertificateErrorsNameTheProblem(t *testing.T) {
 		"absent.pem":                 {Cert: filepath.Join(a.dir, "absent.pem"), Key: good.Key, CA: good.CA},
 		"private key does not":       {Cert: good.Cert, Key: client.Key, CA: good.CA},
 		"would be rejected by peers": client,
-		"good.key holds no":          {Cert: good.Cert, Key: good.Key, CA: good.Key},
+		"good.key contains no":       {Cert: good.Cert, Key: good.Key, CA: good.Key},
 		"nothing: no such file":      {Cert: good.Cert, Key: good.Key, CA: "nothing"},
 	} {
 		if _, err := auth.LoadCertificates(f, CertificateName, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), want) {
