@@ -122,7 +122,8 @@ func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 	return fl, true
 }
 
-// loadOwned loads the requests at the indexes in own and completes their non-nil flights.
+// loadOwned loads the requests whose indexes are in own and wakes the callers that wait for them.
+// flights is parallel to own; a nil element marks a load that is not shared.
 func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entry, own []int, flights []*flight) error {
 	defer func() { // Release the waiters even if the source panics.
 		for j, i := range own {

@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// envBound is long enough that polls do not expire during a test, even on a slow machine.
+// envBound is the cache's staleness bound. It outlasts any test, even on a slow machine.
 const envBound = time.Hour
 
 // redisEnv connects a tier and a feeder to a real Redis and a storage model.

@@ -148,7 +148,8 @@ func caughtUp(prev, cur map[uint32]*Observation, from, to uint32) bool {
 	return cur[to].Received[from] >= prev[from].Sent[to] && cur[from].Sent[to] >= prev[to].Received[from]
 }
 
-// observe updates the states of the edges with one request per shard and returns the responses.
+// observe reads the forward and inverse entry of each edge into edges[i].states,
+// with one request per shard and returns the responses.
 func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*Observation, error) {
 	requests, targets := map[uint32][]Entry{}, map[uint32][]*EntryState{}
 	for i := range edges {

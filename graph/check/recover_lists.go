@@ -263,7 +263,7 @@ func DumpRows(w io.Writer, store kv.Store, lost []LostList) error {
 }
 
 // RecoverLists atomically replaces the lost lists with their reconstructed edges. It does not
-// update edge totals, so a repair must follow.
+// update edge totals, so `liana check --repair` must follow.
 func RecoverLists(store kv.Store, logs StoppedLogs, lost []LostList) (err error) {
 	byShard := map[uint32][]LostList{}
 	for _, l := range lost {

@@ -159,7 +159,7 @@ func testDurable(t *testing.T, open New) {
 			})
 			must(t, s.Flush())
 			if a, b := durable(t, s, "a"), durable(t, s, "b"); a != "v12" || b != absent {
-				t.Errorf("durable a = %q, b = %q", a, b)
+				t.Errorf("GetDurable after flush: a = %q, b = %q; want v12 and absent", a, b)
 			}
 		},
 		"EmptyFlush": func(t *testing.T, s kv.Store) {

@@ -78,7 +78,7 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 		return marks, err
 	}
 	if err != nil && desc.Exists {
-		log.Warn("no sync marks; corruption of the latest writes cannot be distinguished from a torn write", "err", err)
+		log.Warn("the record of synced file lengths is missing or invalid; corruption of the latest writes cannot be distinguished from a torn write", "err", err)
 	}
 	if _, current, _ := parseRecordFile(fs.PathBase(desc.ManifestFilename)); current != marks[manifestFile].FileNumber {
 		marks[manifestFile] = syncMark{} // a crash interrupted the switch to a new MANIFEST

@@ -113,7 +113,7 @@ func TestOpenLogsAndAcceptsTornWrites(t *testing.T) {
 		{"partial record", "*.log", "bytes=60", func(b []byte, end int) []byte { copy(b[end:], b[:60]); return b }},
 		{"blocks out of order", "*.log", "truncating", func(b []byte, end int) []byte { copy(b[8192:], b[:end]); return b }},
 		{"manifest", "MANIFEST-*", "truncating", func(b []byte, _ int) []byte { return append(b, b[:12]...) }},
-		{"marks", syncMarksFile, "no sync marks", func(b []byte, _ int) []byte { b[12] ^= 1; return b }},
+		{"marks", syncMarksFile, "synced file lengths is missing", func(b []byte, _ int) []byte { b[12] ^= 1; return b }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := copyDir(t, image)

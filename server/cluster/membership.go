@@ -29,7 +29,8 @@ func isRegistered(mp *catalog.Map, s catalog.RegisterNode) bool {
 		n.Storage == s.Storage && n.Zone == s.Zone && n.Level == s.Level
 }
 
-// watchForExpulsion calls onExpelled once if a map fails CheckMembership.
+// watchForExpulsion calls onExpelled once if the cluster map shows that this node was removed or
+// has an incompatible feature level.
 func watchForExpulsion(ctx context.Context, client *catalogClient, self catalog.RegisterNode, onExpelled func(error)) {
 	_, _ = client.waitFor(ctx, func(mp *catalog.Map) bool {
 		err := CheckMembership(mp, self.ID, self.Level)

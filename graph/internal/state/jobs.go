@@ -29,7 +29,8 @@ type jobRunner struct {
 	edges    *edgeWriter
 }
 
-// applyMark starts a job, unless the vertex is already in the requested state or on the way to it.
+// applyMark starts a job that deletes, hides or restores the edges of a vertex. It does nothing if
+// the vertex is already in the requested state or a running job leads to it.
 func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
 	cmd, err := codec.DecodeMarkCommand(body)
 	if err != nil {

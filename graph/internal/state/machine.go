@@ -32,7 +32,8 @@ type Config struct {
 	OnTimeline func(timeline uint64)
 	// OnCorrupt is called when the replica finds a fault. It reports whether it stopped the replica.
 	OnCorrupt func(error) (stopped bool)
-	// OnMismatch is called for each delivered record that did not match its inverse list.
+	// OnMismatch is called when a change conflicts with an inverse list, such as an add of an edge
+	// that is already there, or when a corrupt inverse list is skipped.
 	OnMismatch func(error)
 	// OtherReplicas returns the slot ranges of the node's replicas, except for the given shard.
 	OtherReplicas func(except uint32) []graph.ShardDescriptor

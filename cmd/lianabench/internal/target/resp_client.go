@@ -48,8 +48,10 @@ func (p *RESPClient) IncrBy(ctx context.Context, keys []uint64) error {
 		return err
 	}
 	for range keys {
-		if v, err := p.conn.readInt(); err != nil || v < 1 {
-			return fmt.Errorf("INCRBY returned %d: %w", v, err)
+		if v, err := p.conn.readInt(); err != nil {
+			return fmt.Errorf("read INCRBY reply: %w", err)
+		} else if v < 1 {
+			return fmt.Errorf("INCRBY returned %d, want at least 1", v)
 		}
 	}
 	return nil

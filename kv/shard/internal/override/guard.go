@@ -99,7 +99,8 @@ func (l guardedLog) GetLog(index uint64, entry *raft.Log) error {
 	if err := l.Log.GetLog(index, entry); err != nil {
 		return l.guard.filter(err)
 	}
-	// Return even if the replica has failed. A replication goroutine that exited here would leak
+	// Skip guard.filter, which would end the goroutine if the replica has failed.
+	// A replication goroutine that exited here would leak
 	// the goroutine that reads its responses.
 	return nil
 }
