@@ -15,6 +15,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
+const defaultListBudget = 15 * time.Minute
+
 // listConfig holds the flags of the celebrity and curve commands.
 type listConfig struct {
 	harness.Config
@@ -64,7 +66,7 @@ func (c *listConfig) addListFlags(cmd *cobra.Command, edges []int, side string) 
 	f.StringVar(&c.side, "side", side, "list to grow: out (a user's likes), in (a note's likers) or both")
 	f.IntVar(&c.small, "small", 100, "length of the small reference list")
 	f.IntVar(&c.probes, "probes", 2000, "calls per operation and list, limited to two seconds")
-	f.DurationVar(&c.budget, "budget", 15*time.Minute,
+	f.DurationVar(&c.budget, "budget", defaultListBudget,
 		"time limit for growing a list; the measurement uses the length reached by then")
 }
 

@@ -57,8 +57,7 @@ from the scheduled time (open loop).`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if c.mix == "celebrity" {
-				star := listConfig{Config: c.Config, edges: []int{1_000_000}, side: "both", small: 100, probes: 500}
-				return runListScenario(cmd, &star)
+				return runListScenario(cmd, c.celebrityConfig())
 			}
 			return c.run(cmd)
 		},
@@ -77,6 +76,11 @@ from the scheduled time (open loop).`,
 	f.Float64Var(&c.rate, "rate", 0, "calls per second in an open loop (0: closed loop)")
 	f.StringVar(&c.arrivals, "arrivals", "even", "arrival distribution in an open loop: even or poisson")
 	return cmd
+}
+
+// celebrityConfig returns the settings of "run --mix celebrity".
+func (c *runConfig) celebrityConfig() *listConfig {
+	return &listConfig{Config: c.Config, edges: []int{1_000_000}, side: "both", small: 100, probes: 500, budget: defaultListBudget}
 }
 
 func (c *runConfig) check() error {

@@ -113,6 +113,13 @@ func TestCelebrityChecksAndCompares(t *testing.T) {
 	}
 }
 
+// Without a time budget the list stays empty, and there is nothing to probe.
+func TestCelebrityMixHasTimeToGrowList(t *testing.T) {
+	if got := new(runConfig).celebrityConfig().budget; got <= 0 {
+		t.Errorf("budget = %v, want > 0", got)
+	}
+}
+
 func TestSizeAndRestart(t *testing.T) {
 	requireRedis(t)
 	r := runCommand(t, "size", "--likes", "3000", "--restart", "4000", "--targets", "redis-fsync")
