@@ -65,7 +65,7 @@ func requireRedis(t *testing.T) {
 func TestRunComparesSystems(t *testing.T) {
 	requireRedis(t)
 	r := runCommand(t, "run", "--mix", "write", "--targets", "redis-fsync,redis", "--callers", "4", "--rounds", "2",
-		"--duration", "500ms", "--warmup", "20ms", "--users", "1000", "--notes", "1000")
+		"--duration", "1m", "--count", "100", "--warmup", "20ms", "--users", "1000", "--notes", "1000")
 	if len(r.Loads) != 1 || len(r.Loads[0].Cells) != 2 || len(r.Systems) != 2 {
 		t.Fatalf("%+v", r)
 	}
