@@ -47,7 +47,7 @@ without fsync. The result is an upper bound for one writer on this engine.`,
 				return err
 			}
 			return harness.Run(&c.Config, "Liana benchmark: raw storage engine", cmd.OutOrStdout(), func(h *harness.Harness) error {
-				return measureRawEngine(cmd.Context(), h, ids, c.rounds, c.duration)
+				return measureRawEngine(cmd.Context(), h, ids, c.rounds, measure.Load{Duration: c.duration})
 			})
 		},
 	}
@@ -57,8 +57,8 @@ without fsync. The result is an upper bound for one writer on this engine.`,
 	return cmd
 }
 
-// measureRawEngine measures unsynced writes to an in-process Pebble store.
-func measureRawEngine(ctx context.Context, h *harness.Harness, ids workload.IDs, rounds int, duration time.Duration) error {
+// measureRawEngine measures unsynced writes to an in-process Pebble store, without a warm-up.
+func measureRawEngine(ctx context.Context, h *harness.Harness, ids workload.IDs, rounds int, load measure.Load) error {
 	var rates []float64
 	all := measure.NewHistogram()
 	for round := range rounds {
@@ -70,7 +70,7 @@ func measureRawEngine(ctx context.Context, h *harness.Harness, ids workload.IDs,
 		var live atomic.Int64
 		stop := h.Progress.Track(fmt.Sprintf("raw engine · round %d/%d", round+1, rounds), &live, 0)
 		w := &rawWriter{store: store, likes: workload.NewLikes(h.Config.Seed, 5_000_000, 0.9, ids)}
-		r, err := measure.Run(ctx, measure.Load{Duration: duration, Progress: &live}, []measure.Worker{w})
+		r, err := measure.Run(ctx, measure.Load{Duration: load.Duration, Count: load.Count, Progress: &live}, []measure.Worker{w})
 		stop()
 		if err := errors.Join(err, store.Close(), os.RemoveAll(dir)); err != nil {
 			return fmt.Errorf("raw engine: %w", err)

@@ -273,7 +273,7 @@ func TestSuiteRunsAllSteps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tiny := suitePlan{scale: "tiny", rounds: 1, load: measure.Load{Warmup: 50 * time.Millisecond, Duration: time.Second},
+	tiny := suitePlan{scale: "tiny", rounds: 1, load: measure.Load{Duration: time.Minute, Count: 16},
 		hasUsers: 20, graphUsers: 200, openRate: 100, curve: []int{100, 500, 1000}, celebrity: 1000,
 		likes: 2000, restartLikes: 3000, baselineLikes: 1000, budget: 20 * time.Second}
 	var out bytes.Buffer

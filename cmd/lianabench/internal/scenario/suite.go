@@ -110,7 +110,7 @@ func (s *suite) run(ctx context.Context) error {
 }
 
 func (s *suite) rawEngine(ctx context.Context) error {
-	return measureRawEngine(ctx, s.h, s.ids, min(s.plan.rounds, 3), s.plan.load.Duration)
+	return measureRawEngine(ctx, s.h, s.ids, min(s.plan.rounds, 3), s.plan.load)
 }
 
 // startAll starts systems with empty stores.
