@@ -8,26 +8,28 @@ import (
 	"github.com/lianadb/liana/edgelist"
 )
 
-// ChangesRequest asks for changes of a shard.
+// ChangesRequest selects a part of a shard's change log.
 type ChangesRequest struct {
 	Shard uint32
-	After uint64        // a position; ChangesNow: none, but how far the log is
-	Wait  time.Duration // for a change, where there is none yet
+	After uint64        // exclusive start position, or ChangesNow
+	Wait  time.Duration // how long to wait if there is no change yet
 }
 
-// ChangesNow as Past asks where the log ends, as a linearizable read finds it.
+// ChangesNow, as ChangesRequest.After, requests a linearizable read of the log's bounds without
+// rows.
 const ChangesNow = math.MaxUint64
 
-// ChangeRows are changes as the log holds them, and what the shard was in that view.
+// ChangeRows holds encoded change log rows and the shard's metadata, all from one view.
 type ChangeRows struct {
 	Timeline uint64
-	Owners   []ShardDescriptor // to all slots
-	Origin   *SplitOrigin      // nil: it was not split off
-	// The log begins past Floor. Where that is past what was asked for, nothing is told.
+	Owners   []ShardDescriptor // covers all slots
+	Origin   *SplitOrigin      // nil unless a split created the shard
+	// Floor is the position up to which the log is trimmed. Rows is empty if the request starts
+	// before it.
 	Floor uint64
-	// Through is the position up to which all is told.
+	// Through is the position up to which Rows is complete.
 	Through uint64
-	Rows    [][]byte // they may begin with changes that were not asked for
+	Rows    [][]byte // the first row may include changes before the requested position
 }
 
 func (r *ChangeRows) Size() (n int) {
@@ -37,50 +39,49 @@ func (r *ChangeRows) Size() (n int) {
 	return n
 }
 
-// More reports whether the log may have had more than is told.
+// More reports whether the response reached its size limit, so that more rows may be available.
 func (r *ChangeRows) More() bool { return r.Size() >= MaxChangeBytes }
 
-// MaxChangeBytes bounds the rows of a ChangeRows: one more row fits in any case.
+// MaxChangeBytes limits the size of ChangeRows. The last row may exceed the limit.
 const MaxChangeBytes = 128 << 10
 
-// ChangeKind is what a change did.
+// ChangeKind is the type of a Change.
 type ChangeKind uint8
 
-// The kinds of changes.
+// Change kinds.
 const (
 	EdgeAdded ChangeKind = iota + 1
 	EdgeDeleted
-	EdgeUpdated // a new time, or new properties
+	EdgeUpdated // the time or the properties changed
 	CounterChanged
-	// SlotsMoved: a split gave slots to another shard. Their changes past this position are in
-	// the log of that one.
+	// SlotsMoved records a split. Later changes of the moved slots are in the child shard's log.
 	SlotsMoved
-	// ListRepaired: a list had an edge, or lacked one, against its fact, and says now what that
-	// is. What was read of the slot before may be wrong.
+	// ListRepaired records that an inverse list was corrected to match a forward edge. Earlier
+	// reads of the slot may have been wrong.
 	ListRepaired
 )
 
-// Change is one change of an edge list or a counter, as the change log tells it. An edge
-// between two vertices changes two lists, each in the log of its own shard.
+// Change is a decoded change log record. Writing an edge changes two lists, and each change is
+// logged by the shard that stores the list.
 type Change struct {
-	// Position rises within the log of a shard, with gaps.
+	// Position increases within a shard's log and may have gaps.
 	Position uint64
 	Kind     ChangeKind
 
-	List    ListKey       // of a counter only the vertex
-	Edge    edgelist.Edge // EdgeDeleted: with the time that it had, without properties
-	OldTime int64         // EdgeUpdated
+	List    ListKey       // only Vertex is set for a counter
+	Edge    edgelist.Edge // a deleted edge has its former time and no properties
+	OldTime int64         // set for EdgeUpdated
 
 	Counter CounterRef
 	Value   int64
 	Deleted bool // the counter was removed
-	Expires bool // the counter has an expiry; that it came is told by no change
+	Expires bool // the counter has an expiry time; expiration itself is not logged
 
-	Child     uint32 // SlotsMoved: to whom
-	ChildSlot Slot   // SlotsMoved: the first of them, up to the shard's last
+	Child     uint32 // for SlotsMoved, the new shard
+	ChildSlot Slot   // for SlotsMoved, the first slot of the new shard
 }
 
-// Slot is the slot of what changed.
+// Slot returns the slot that the change affects.
 func (c *Change) Slot() Slot {
 	switch c.Kind {
 	case CounterChanged:
@@ -91,16 +92,15 @@ func (c *Change) Slot() Slot {
 	return SlotOf(c.List.Vertex)
 }
 
-// ChangeBounds are the positions that the change log of a shard tells of: past Floor,
-// up to Last.
+// ChangeBounds is the range of positions (Floor, Last] that a shard's change log retains.
 type ChangeBounds struct {
 	Timeline    uint64
-	Descriptor  *ShardDescriptor // of the shard, nil: none. Slots that it has lost are told of no more.
+	Descriptor  *ShardDescriptor // the slots that the shard currently owns, or nil
 	Floor, Last uint64
 }
 
-// Covers returns ErrNotFresh for a change of a type or metric that s does not have: shards may
-// have a newer schema than a node, which hears of it soon.
+// Covers returns ErrNotFresh if c refers to an edge type or metric that s does not declare. A shard
+// can receive a new schema shortly before this node does.
 func (s *Schema) Covers(c *Change) error {
 	known := true
 	switch c.Kind {
@@ -113,22 +113,22 @@ func (s *Schema) Covers(c *Change) error {
 		_, known = s.EdgeTypeByID(c.List.Type)
 	}
 	if !known {
-		return fmt.Errorf("change %d is of a schema that is not known here yet: %w", c.Position, ErrNotFresh)
+		return fmt.Errorf("change %d uses a schema that this node has not received yet: %w", c.Position, ErrNotFresh)
 	}
 	return nil
 }
 
-// Retention is how much of its change log a shard keeps: what lies beyond one of the bounds
-// is trimmed. A bound of 0 is none.
+// Retention limits the size of a shard's change log. The oldest changes are trimmed once any limit
+// is exceeded. Zero means no limit.
 type Retention struct {
-	Entries uint64        // changes
-	Bytes   uint64        // of their rows
-	Age     time.Duration // since they were made, in log time
+	Entries uint64        // number of changes
+	Bytes   uint64        // encoded size
+	Age     time.Duration // measured by the timestamps of Raft log entries
 }
 
-// ChangeLogSize is how far the change log of a replica reaches back.
+// ChangeLogSize describes how much history a replica's change log holds.
 type ChangeLogSize struct {
 	Entries, Bytes uint64
-	// Since is when the oldest change was made at the earliest; zero where it has none.
+	// Since is a lower bound on the time of the oldest change. It is zero if the log is empty.
 	Since time.Time
 }

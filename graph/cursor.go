@@ -7,12 +7,11 @@ import (
 	"encoding/binary"
 )
 
-// PageCursor is what a page token says. It continues a listing after the last edge
-// that was shown. It holds that edge's place, which need not exist any more, and the
-// read token of the first page, so that later pages are never older. Its text is bound
-// to its query and signed with the cluster's key:
+// PageCursor is a decoded page token. It holds the sort key of the last edge returned, which need
+// not exist anymore, and the consistency token of the first page, so that later pages are at least
+// as fresh. The encoding is bound to the query and signed with the cluster's key:
 //
-//	base64url( version [1] | query [8] | time [8] | id [8] | read token | MAC [12] )
+//	base64url( version [1] | query hash [8] | time [8] | ID [8] | consistency token | MAC [12] )
 type PageCursor struct {
 	Time  int64
 	ID    uint64
@@ -25,8 +24,7 @@ const (
 	cursorHeaderSize = 1 + 8 + 8 + 8
 )
 
-// queryFingerprint binds a page token to the query that made it: everything but the
-// page size.
+// queryFingerprint hashes the fields of a query that must not change between pages.
 func queryFingerprint(q *ListQuery) uint64 {
 	var b [48]byte
 	out := binary.BigEndian.AppendUint16(b[:0], uint16(q.List.Vertex.Type))
@@ -56,22 +54,22 @@ func SignPageToken(key, b []byte) []byte {
 }
 
 func InvalidPageToken(reason string) error {
-	return Invalidf("page_token", "next_page_token of the same listing", "%s", reason)
+	return Invalidf("page_token", "the next_page_token from the previous page of the same query", "%s", reason)
 }
 
-// VerifyPageToken proves that a page token is of this cluster, of a version, and has a head; it
-// returns what it says.
+// VerifyPageToken checks the signature and version byte of a page token and returns its body, which
+// is at least headerSize bytes long.
 func VerifyPageToken(key []byte, text string, version byte, headerSize int) ([]byte, error) {
 	if len(text) > 2*maxTokenTextBytes {
 		return nil, InvalidPageToken("too long")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) < headerSize+PageTokenMACSize || b[0] != version {
-		return nil, InvalidPageToken("not a page token, or cut short")
+		return nil, InvalidPageToken("malformed or truncated")
 	}
 	body, mac := b[:len(b)-PageTokenMACSize], b[len(b)-PageTokenMACSize:]
 	if !hmac.Equal(mac, SignPageToken(key, body)) {
-		return nil, InvalidPageToken("altered, cut, or from another cluster")
+		return nil, InvalidPageToken("modified, truncated or issued by another cluster")
 	}
 	return body, nil
 }
@@ -85,7 +83,7 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
-		return nil, InvalidPageToken("belongs to another vertex, edge type, direction, order or window")
+		return nil, InvalidPageToken("issued for a different vertex, edge type, direction, order or window")
 	}
 	return &PageCursor{
 		Time:  int64(binary.BigEndian.Uint64(body[9:])),
@@ -94,8 +92,7 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	}, nil
 }
 
-// PageStart checks a query for a page, fills in what it leaves out, and returns where its
-// page begins; nil: at the beginning of the list.
+// PageStart validates and normalizes q and returns its cursor, which is nil for the first page.
 func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 	var err error
 	if q.List, err = md.Schema().Resolve(q.List); err != nil {
@@ -107,5 +104,5 @@ func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 	return ParsePageCursor(md.PageKey(), q)
 }
 
-// PageToken is the token of the page of q that begins at c.
+// PageToken returns the token for the page of q that starts after c.
 func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Encode(md.PageKey(), q) }

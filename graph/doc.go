@@ -1,27 +1,23 @@
-// Package graph decides what edges and counters mean: the schema, the state
-// machine of a shard, the way of an edge to its inverse, and the reads and
-// writes that the server offers.
+// Package graph defines Liana's data model: vertices, edges, counters, the schema, slots and their
+// owners, consistency tokens, request validation and errors. It does no I/O.
 //
-// # The way of a write
+// # Edges
 //
-//	Graph.Mutate (write.go)        check, stamp, admit; one command a source shard
-//	  → kv/shard                   gathered into a log entry, replicated, synced
-//	  → Machine.Apply              (machine.go, apply_*.go) lists, change log, outbox: the working set
-//	  → Machine.Cut, Publish       one batch; caches, then the new view
-//	  → outbox (outbox.go)         rows to the shard of the other end, in order, as deliver commands
-//	  → Machine.applyDeliver       the inverse, derived counters, the cursor
-//	  → awaitInverses              the answer, with a token for both ends
+// An edge is stored twice. The forward edge, in the source's Out list, is authoritative. The
+// inverse edge, in the destination's In list, follows through an outbox. A symmetric edge has its
+// forward edge at the smaller ID, and both endpoints keep it in their Out lists.
 //
-// # The way of a read
+// # Slots and positions
 //
-//	Graph.HasEdges, CountEdges, ListEdges, GetCounters (read.go, counters.go)
-//	  → reading.at                 a view of the shard, as fresh as level and token ask
-//	  → view.list → pageSource     pages from the cache, else from the view's snapshot
-//	  → edgelist.List
+// A vertex hashes to a [Slot], and each shard owns a range of slots. A shard numbers its changes
+// with increasing positions. The child of a split continues from its parent's position, so the
+// positions of a slot never decrease. A [Token] holds the positions that a client has seen.
+// Positions are comparable only within a timeline, and restoring a backup starts a new one.
 //
-// # Lock order
+// # Packages
 //
-//	Apply, Cut, Publish and Lead of a machine run one at a time (kv/shard) and take
-//	outbox.mu -> sender.mu, and the locks of cache parts and notifiers, which are
-//	leaves. A sender calls into kv/shard without holding its lock.
+// Package router sends each request to a node that can serve it. There, package store proposes
+// writes to the shard's Raft group and serves reads from immutable views. Packages query and watch
+// build traversals, set operations and change streams on those reads. Packages check and archive
+// verify replicas and backups.
 package graph

@@ -8,67 +8,64 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Errors of the domain. They are wrapped; test them with errors.Is. The server
-// turns them, and those of kv and kv/shard, into status codes in one table.
+// Sentinel errors. They are usually wrapped, so test for them with errors.Is.
 var (
-	// ErrInversePending: the edge is durable, its inverse follows by itself. Occurs when
-	// the deadline comes while a BOTH write waits for the other shard.
-	ErrInversePending = errors.New("forward durable, inverse pending")
-	// ErrBacklogged: the shard of the other end is behind; nothing was changed.
-	ErrBacklogged = errors.New("the destination shard is behind, nothing was changed")
-	// ErrOldTimeline: a token from before a restore.
+	// ErrInversePending means that a WaitBoth write stopped waiting for the destination shard. The
+	// write does not need to be retried.
+	ErrInversePending = errors.New("the edge is durable, but its inverse is still pending")
+	// ErrBacklogged means that too many inverse edges are waiting for delivery to the destination
+	// shard.
+	ErrBacklogged = errors.New("the destination shard is falling behind; nothing was changed")
+	// ErrOldTimeline means that a token was issued before a restore or by another cluster.
 	ErrOldTimeline = errors.New("token is from before a restore")
-	// ErrNotFresh: the shard did not reach the token's position in time.
+	// ErrNotFresh means that a replica or node did not catch up in time. The request can be
+	// retried.
 	ErrNotFresh = errors.New("the shard has not reached the token's position")
-	// ErrNoEdge: an update or get of an edge that is not there.
+	// ErrNoEdge means that the edge to get or update does not exist.
 	ErrNoEdge = errors.New("no such edge")
-	// ErrOverflow: the sum does not fit 64 bits; nothing was changed.
-	ErrOverflow = errors.New("counter would overflow, nothing was changed")
-	// ErrDerived: a client write to a derived metric.
+	// ErrOverflow means that the result of an increment does not fit in an int64.
+	ErrOverflow = errors.New("counter would overflow; nothing was changed")
+	// ErrDerived means that a client tried to write a derived counter.
 	ErrDerived = errors.New("metric is derived and cannot be written")
-	// ErrDedupeFull: no room to remember another request id; nothing was changed.
-	ErrDedupeFull = errors.New("too many request ids within the window, nothing was changed")
-	// ErrRequestIDReused: the request id was used with other arguments.
-	ErrRequestIDReused = errors.New("request_id was used with other arguments")
-	// ErrDiskFull: too little space is left; nothing was changed.
-	ErrDiskFull = errors.New("disk space is below the reserve, nothing was changed")
-	// ErrTrimmed: the change log does not reach back to what was asked for.
-	ErrTrimmed = errors.New("the change log does not reach back so far")
-	// ErrDeleting: an edge to or from a vertex that is being deleted, or another
-	// operation on it; nothing was changed.
-	ErrDeleting = errors.New("the vertex is being deleted, nothing was changed")
-	// ErrHidden: a new edge to or from a vertex that is hidden; nothing was changed.
-	ErrHidden = errors.New("the vertex is hidden, nothing was changed")
-	// ErrTooManyJobs: a shard has as many jobs at work as it may; nothing was changed.
+	// ErrDedupeFull means that a shard cannot remember another request ID.
+	ErrDedupeFull = errors.New("too many request IDs in the deduplication window; nothing was changed")
+	// ErrRequestIDReused means that a request differs from an earlier one with the same ID.
+	ErrRequestIDReused = errors.New("request_id was already used with different arguments")
+	// ErrDiskFull means that free disk space is below the configured reserve.
+	ErrDiskFull = errors.New("free disk space is below the reserve; nothing was changed")
+	// ErrTrimmed means that changes were removed by retention. See TrimmedError.
+	ErrTrimmed = errors.New("the requested changes are no longer in the change log")
+	// ErrDeleting means that a write involves a vertex whose deletion is in progress.
+	ErrDeleting = errors.New("the vertex is being deleted; nothing was changed")
+	// ErrHidden means that an endpoint of a new edge is hidden.
+	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
+	// ErrTooManyJobs means that a shard already runs the maximum number of vertex jobs.
 	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden or restored")
-	// ErrTooManyReads: a node answers as many reads of others as it may.
-	ErrTooManyReads = errors.New("too many reads at the node that has the data")
-	// ErrReplicaBehind: what was read of a whole shard is not its state: the replica has not
-	// come so far, or was sent the state of another meanwhile. Read again.
-	ErrReplicaBehind = errors.New("the replica is catching up; ask again")
-	// ErrSplitRejected: the shard cannot be split there; nothing was changed.
-	ErrSplitRejected = errors.New("cannot be split there, nothing was changed")
+	// ErrTooManyReads means that a node has reached its limit of reads forwarded by other nodes.
+	ErrTooManyReads = errors.New("too many concurrent reads on the node that stores the data")
+	// ErrReplicaBehind means that a replica lags, or that it installed a snapshot during the read.
+	ErrReplicaBehind = errors.New("the replica is catching up; try again")
+	// ErrSplitRejected means that a shard cannot be split as requested.
+	ErrSplitRejected = errors.New("the split was rejected; nothing was changed")
 )
 
-// TrimmedError says that the change log of a shard begins past what was asked for. It
-// is an ErrTrimmed.
+// TrimmedError reports that a read starts before the oldest change that a shard retains.
 type TrimmedError struct {
 	Shard             uint32
-	Requested, Oldest uint64 // positions: changes past Oldest are there
+	Requested, Oldest uint64 // positions; changes after Oldest are available
 }
 
 func (e *TrimmedError) Error() string {
-	return fmt.Sprintf("shard %d: changes past %d are gone, the log begins past %d", e.Shard, e.Requested, e.Oldest)
+	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log is trimmed up to position %d", e.Shard, e.Requested, e.Oldest)
 }
 
-// Unwrap makes it an ErrTrimmed.
+// Unwrap returns ErrTrimmed.
 func (e *TrimmedError) Unwrap() error { return ErrTrimmed }
 
-// InvalidError is a mistake in a request: which field, what is wrong and what
-// is allowed. Nothing was changed.
+// InvalidError reports an invalid request field. The request had no effect.
 type InvalidError struct {
 	Field string // e.g. "edge.time", "mutations[17].src_id"
-	Limit string // what is allowed, e.g. "1 to 18446744073709551614"
+	Limit string // the allowed values, e.g. "1 to 10000"
 	Msg   string
 }
 
@@ -83,12 +80,11 @@ func Invalidf(field, limit, format string, args ...any) error {
 	return &InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
 }
 
-// ErrIDTooOld: the request id tells its own time, which lies before the dedupe
-// window; nothing was changed.
-var ErrIDTooOld = errors.New("request_id is older than the window of 10 minutes, nothing was changed")
+// ErrIDTooOld means that the timestamp inside a request ID precedes the deduplication window.
+var ErrIDTooOld = errors.New("request_id is older than the 10-minute deduplication window; nothing was changed")
 
-// IsWrongReplica reports whether an error of the replica here says that nothing was
-// proposed and another node may lead the shard.
+// IsWrongReplica reports whether err means that the replica proposed nothing and that another node
+// may lead the shard.
 func IsWrongReplica(err error) bool {
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		return false
@@ -100,31 +96,29 @@ func IsWrongReplica(err error) bool {
 // that a call would make.
 var ErrUpgradeRequired = errors.New("a node of the cluster runs an older program that does not know this yet, nothing was changed")
 
-// ErrSnapshotExpired: the state that was kept for a backup is gone: nobody asked for it in time,
-// or the node was started anew.
-var ErrSnapshotExpired = errors.New("the state that was kept for this backup is gone: begin it anew")
+// ErrSnapshotExpired means that a backup snapshot was released after a timeout or a restart.
+var ErrSnapshotExpired = errors.New("the snapshot for this backup or export has expired; start again")
 
-// ErrSnapshotUnavailable: no state can be kept now.
-var ErrSnapshotUnavailable = errors.New("the state of the cluster cannot be fixed at one point now")
+// ErrSnapshotUnavailable means that no backup snapshot can be taken at the moment.
+var ErrSnapshotUnavailable = errors.New("cannot take a consistent snapshot of the cluster right now")
 
-// ErrRestore: a restore cannot be begun, or not go on. What the cluster has stays.
-var ErrRestore = errors.New("the restore was refused, nothing was changed")
+// ErrRestore means that a restore cannot start or continue. The cluster keeps its data.
+var ErrRestore = errors.New("the restore was rejected; nothing was changed")
 
-// Errors of another node, beside those that it passes on.
+// Errors of connections between nodes.
 var (
-	// ErrUnreachable: the call did not reach the node. Nothing was changed.
-	ErrUnreachable = errors.New("node is unreachable, nothing was changed")
-	// ErrConnectionLost: the connection was lost while the node was at work.
+	// ErrUnreachable means that a request was never sent.
+	ErrUnreachable = errors.New("node is unreachable; nothing was changed")
+	// ErrConnectionLost means that a request was sent but no response arrived.
 	ErrConnectionLost = errors.New("connection to the node was lost")
 )
 
-// MovedError says that a node does not lead a shard, and who does as far as it
-// knows ("": it does not know). It is a shard.ErrNotLeader.
+// MovedError reports that a request went to the wrong node or shard.
 type MovedError struct {
 	Shard  uint32
-	Leader string // node id
-	// Owners are those of the shard to all slots, where it does not own (any more) what it
-	// was asked for. Their generations stand for the version of the map (RULES F1).
+	Leader string // ID of the leader's node, or "" if it is unknown
+	// Owners is set if the shard does not own the requested slot. It holds the shard's descriptors
+	// for all slots, from which the caller learns the new owner.
 	Owners []ShardDescriptor
 }
 
@@ -133,12 +127,12 @@ func (e *MovedError) Error() string {
 		return fmt.Sprintf("shard %d does not own the slot", e.Shard)
 	}
 	if e.Leader == "" {
-		return fmt.Sprintf("shard %d has no leader now", e.Shard)
+		return fmt.Sprintf("shard %d currently has no leader", e.Shard)
 	}
 	return fmt.Sprintf("shard %d is led by node %s", e.Shard, e.Leader)
 }
 
-// Unwrap makes it a shard.ErrNotLeader.
+// Unwrap returns kv.ErrNotLeader.
 func (e *MovedError) Unwrap() error { return kv.ErrNotLeader }
 
 // LeaderTimeout is how long a request waits for a shard to have a reachable leader, however distant
@@ -157,7 +151,7 @@ func CanRetryRead(err error) bool {
 		errors.Is(err, ErrNotFresh) || errors.Is(err, ErrReplicaBehind))
 }
 
-// IsOutcomeUnknown reports whether nobody knows what became of a write.
+// IsOutcomeUnknown reports whether a write that failed with err may still have been applied.
 func IsOutcomeUnknown(err error) bool {
 	return errors.Is(err, kv.ErrOutcomeUnknown) || errors.Is(err, ErrConnectionLost)
 }

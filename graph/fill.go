@@ -6,48 +6,48 @@ import (
 	"github.com/lianadb/liana/edgelist"
 )
 
-// FillKind is what an excerpt holds.
+// FillKind selects the contents of a cache fill.
 type FillKind uint8
 
-// The kinds of excerpts.
+// Fill kinds.
 const (
 	FillCounts FillKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
 	FillNewest                     // the newest edges of a list
-	FillPeers                      // which peers of a range a list has
+	FillPeers                      // a membership bitmap for a range of peer IDs
 )
 
-// Limits of excerpts.
+// Limits on cache fills.
 const (
-	MaxFills     = 1000    // of a call
-	maxFillEdges = 1000    // FillNewest
-	MaxFillSpan  = 1 << 15 // peers of FillPeers
+	MaxFills     = 1000    // fills per request
+	maxFillEdges = 1000    // edges per FillNewest
+	MaxFillSpan  = 1 << 15 // peer IDs per FillPeers
 )
 
-// FillRequest asks for a part of the state as it is at Min or later.
+// FillRequest requests the data for one cache entry.
 type FillRequest struct {
 	Kind        FillKind
-	List        ListKey // FillCounts: only the vertex
-	MinPosition uint64  // a position of its shard
-	// First is the first of Span peers, a multiple of 8; the excerpt is left out where
-	// fewer than Least of them are there.
+	List        ListKey // FillCounts uses only the vertex
+	MinPosition uint64  // the shard must have reached this position
+	// FillPeers covers Span IDs from First. Span is a multiple of 8. The fill is omitted if the
+	// list contains fewer than MinPeers of these IDs.
 	First          uint64
 	Span, MinPeers uint64
-	Edges          int // FillNewest: how many
+	Edges          int // number of edges for FillNewest
 }
 
-// Fill is a part of the state as one view of its shard showed it.
+// Fill is the data for one cache entry, read from a single view of a shard.
 type Fill struct {
-	Timeline uint64 // 0: left out
-	Position uint64 // of the shard's last change in that view
+	Timeline uint64 // 0 if the fill was omitted
+	Position uint64 // position of the view
 
-	Metrics []CounterValue // FillCounts
-	Counts  []ListCount    // FillCounts
+	Metrics []CounterValue // for FillCounts
+	Counts  []ListCount    // for FillCounts
 
-	Total uint64          // FillNewest: edges of the whole list
-	Edges []edgelist.Edge // FillNewest: newest first, without properties
-	Props bool            // one of Edges has properties
+	Total uint64          // for FillNewest, the length of the whole list
+	Edges []edgelist.Edge // for FillNewest, newest first and without properties
+	Props bool            // at least one of Edges has properties in storage
 
-	Bits []byte // FillPeers: bit i from the highest of the first byte on is peer First + i
+	Bits []byte // for FillPeers; bit i, most significant first, is peer First+i
 }
 
 func ValidateFills(reqs []FillRequest) error {
@@ -56,7 +56,7 @@ func ValidateFills(reqs []FillRequest) error {
 	}
 	for i := range reqs {
 		if req := &reqs[i]; req.Span > MaxFillSpan || req.Span%8 != 0 || req.First+req.Span < req.First && req.First+req.Span != 0 || req.Edges < 0 || req.Edges > maxFillEdges {
-			return Invalidf(fmt.Sprintf("wants[%d]", i), "what fits an excerpt", "%d peers from %d on, %d edges", req.Span, req.First, req.Edges)
+			return Invalidf(fmt.Sprintf("wants[%d]", i), "a span that is a multiple of 8 up to 32768, and up to 1000 edges", "%d peers starting at %d, and %d edges", req.Span, req.First, req.Edges)
 		}
 	}
 	return nil

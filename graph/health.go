@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// ReplicaHealth holds the facts about a local replica that health checks need.
+// ReplicaHealth describes a local replica for health checks.
 type ReplicaHealth struct {
 	Shard uint32
 	// NotServing, if non-nil, says why the replica does not serve. It is nil for a new replica that

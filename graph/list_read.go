@@ -8,35 +8,34 @@ type ListCount struct {
 	Count uint64
 }
 
-// ListRead asks for a run of edges of one list, without properties.
+// ListRead requests consecutive edges of one list, without properties.
 type ListRead struct {
 	List   ListKey
 	Order  Order
 	Window Window
-	From   *edgelist.Key // it begins behind this one; nil: at the beginning
-	Limit  int           // edges, 1 to MaxRunEdges
+	From   *edgelist.Key // exclusive start; nil is the start of the list
+	Limit  int           // number of edges, 1 to MaxRunEdges
 }
 
-// ListRun is the answer to a ListRead.
+// ListRun is the result of a ListRead. Peers and Times are parallel.
 type ListRun struct {
 	Peers []uint64
 	Times []int64
-	// More: the list goes on behind the run, which ended at the read's limit or at
-	// that of the call.
+	// More is true if a limit ended the read before the end of the list.
 	More bool
-	// Done is false where the call ended before it came to this read.
+	// Done is false if the request used up MaxRunEdges before it reached this read.
 	Done bool
 }
 
-// FoundPeers tells which of the peers that were looked for a list has: their indexes,
-// ascending, and the times of their edges.
+// FoundPeers lists the requested peers that a list contains: their ascending indexes in the request
+// and the times of their edges.
 type FoundPeers struct {
 	Indexes []uint32
 	Times   []int64
 }
 
-// Limits of reads of many lists.
+// Limits on requests that read several lists.
 const (
-	MaxRunEdges = 1 << 16 // edges in the answer of a call
-	MaxLookups  = 1 << 18 // lists × peers of a call
+	MaxRunEdges = 1 << 16 // edges per response
+	MaxLookups  = 1 << 18 // lists × peers per request
 )

@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Merger folds the operands of list pages. The state store is opened with it.
-// Its name is stored with the data.
+// Merger returns the merge operator for list pages. The state store must be opened with it. Its
+// name is persisted and must not change.
 func Merger() *kv.Merger {
 	return &kv.Merger{
 		Name:      "liana.edgelist.v1",

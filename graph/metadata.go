@@ -31,10 +31,10 @@ func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 // PageKey returns the key that signs page tokens.
 func (md *Metadata) PageKey() []byte { return md.pageKey }
 
-// Timeline is the number that all tokens of the cluster carry. A restore begins another one.
+// Timeline returns the current timeline, which every token carries. A restore starts a new one.
 func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
 
-// ObserveTimeline takes note of the timeline of a shard, here or elsewhere.
+// ObserveTimeline adopts a timeline if it is later than the current one.
 func (md *Metadata) ObserveTimeline(timeline uint64) {
 	for current := md.timeline.Load(); timeline != current && TimelineAfter(timeline, current); current = md.timeline.Load() {
 		if md.timeline.CompareAndSwap(current, timeline) {
@@ -43,8 +43,8 @@ func (md *Metadata) ObserveTimeline(timeline uint64) {
 	}
 }
 
-// ObserveSchema puts a schema into force, of the cluster or of a shard, where it is newer than the
-// one that is. The shards that this node leads get it soon.
+// ObserveSchema adopts s if its version is higher than the current one. The store then proposes it
+// to the shards that this node leads.
 func (md *Metadata) ObserveSchema(s *Schema) {
 	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
 		if md.schema.CompareAndSwap(old, s) {
@@ -53,7 +53,7 @@ func (md *Metadata) ObserveSchema(s *Schema) {
 	}
 }
 
-// Schema returns the schema in force.
+// Schema returns the current schema.
 func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
 func (md *Metadata) NowMicros() int64 { return md.clock().UnixMicro() }
@@ -61,12 +61,13 @@ func (md *Metadata) NowMicros() int64 { return md.clock().UnixMicro() }
 // ShardOf returns the shard that owns a slot, as far as this node knows.
 func (md *Metadata) ShardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).Shard }
 
-// ObserveOwners is Learn for what a shard's state says.
+// ObserveOwners is like ObserveDescriptors for owners that come from a shard's state.
 func (md *Metadata) ObserveOwners(o Owners) {
-	_ = md.ObserveDescriptors(o) // claims of a state are sound
+	_ = md.ObserveDescriptors(o) // They were validated when they were decoded.
 }
 
-// ObserveDescriptors tells this node who owns slots. Older claims than it knows change nothing.
+// ObserveDescriptors merges descriptors into the known owners and ignores outdated ones. It returns
+// an error if a descriptor is out of range.
 func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
 	if err := validateDescriptors(descriptors); err != nil {
 		return err
@@ -80,14 +81,14 @@ func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
 	}
 }
 
-// CheckTimeline refuses what belongs to another timeline than the present one. One that this
-// node has not heard of yet is worth another attempt.
+// CheckTimeline returns nil if t is the current timeline, the retryable ErrNotFresh if t is a later
+// one, and ErrOldTimeline otherwise.
 func (md *Metadata) CheckTimeline(t uint64) error {
 	switch current := md.Timeline(); {
 	case t == current:
 		return nil
 	case TimelineAfter(t, current):
-		return fmt.Errorf("a restore is not known here yet: %w", ErrNotFresh)
+		return fmt.Errorf("this node has not yet learned of the latest restore: %w", ErrNotFresh)
 	}
 	return ErrOldTimeline
 }

@@ -7,24 +7,21 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// ShardDescriptor says that a shard owns a range of slots. Gen counts the splits that led to
-// it: of two claims to a slot the one with the higher generation is the newer, and
-// there are no two of one generation. So claims may come from anywhere, in any order.
+// ShardDescriptor assigns a range of slots to a shard. A split gives both halves the parent's
+// generation plus one. Of two descriptors for a slot, the higher generation is thus the newer one,
+// and descriptors can be merged in any order without a clock or the catalog.
 type ShardDescriptor struct {
-	First, Last Slot // both included
+	First, Last Slot // inclusive
 	Shard       uint32
-	Gen         uint32 // 0 at the founding
+	Gen         uint32 // 0 at bootstrap
 }
 
 func (d *ShardDescriptor) Owns(s Slot) bool { return d != nil && s >= d.First && s <= d.Last }
 
-// Owners are the claims to all slots, ascending. A value that others can see is never
-// changed.
-//
-//	row: version [1] | n × (first slot, shard, generation) (uvarint)
+// Owners holds descriptors that cover all slots, in ascending order. It is immutable once shared.
 type Owners []ShardDescriptor
 
-// slotRange is the range of slots of shard id of n of a cluster that is being founded.
+// slotRange returns the slots of shard id in a new cluster with n shards.
 func slotRange(id, n uint32) (first, last Slot) {
 	return Slot((id*NumSlots + n - 1) / n), Slot(((id+1)*NumSlots+n-1)/n - 1)
 }
@@ -38,7 +35,7 @@ func InitialOwners(shards int) Owners {
 	return o
 }
 
-// OfSlot returns the claim to a slot.
+// OfSlot returns the descriptor that contains a slot.
 func (o Owners) OfSlot(s Slot) *ShardDescriptor {
 	i, found := slices.BinarySearchFunc(o, s, func(d ShardDescriptor, s Slot) int { return int(d.First) - int(s) })
 	if !found {
@@ -47,7 +44,7 @@ func (o Owners) OfSlot(s Slot) *ShardDescriptor {
 	return &o[i]
 }
 
-// OfShard returns the claim of a shard, nil where it has none.
+// OfShard returns the descriptor of a shard, or nil.
 func (o Owners) OfShard(shard uint32) *ShardDescriptor {
 	i := slices.IndexFunc(o, func(d ShardDescriptor) bool { return d.Shard == shard })
 	if i < 0 {
@@ -56,7 +53,7 @@ func (o Owners) OfShard(shard uint32) *ShardDescriptor {
 	return &o[i]
 }
 
-// Merge returns the owners that o become with newer claims; o itself where none is.
+// Merge returns a copy of o updated with the newer descriptors, or o itself if none is newer.
 func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 	if !o.OlderThan(descriptors) {
 		return o
@@ -86,7 +83,7 @@ func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 	return out
 }
 
-// OlderThan reports whether one of the claims is newer than what o has.
+// OlderThan reports whether any of the descriptors supersedes one in o.
 func (o Owners) OlderThan(descriptors []ShardDescriptor) bool {
 	for i := range descriptors {
 		d := &descriptors[i]
@@ -101,24 +98,21 @@ func (o Owners) OlderThan(descriptors []ShardDescriptor) bool {
 	return false
 }
 
-// validateDescriptors says what is wrong with claims that come from elsewhere.
 func validateDescriptors(descriptors []ShardDescriptor) error {
 	for _, d := range descriptors {
 		if d.First > d.Last || d.Last >= NumSlots || d.Shard >= MaxShards {
-			return fmt.Errorf("claim of shard %d to slots %d to %d: %w", d.Shard, d.First, d.Last, kv.ErrCorruption)
+			return fmt.Errorf("invalid descriptor for shard %d with slots %d to %d: %w", d.Shard, d.First, d.Last, kv.ErrCorruption)
 		}
 	}
 	return nil
 }
 
-// SplitOrigin says of which shard a shard was split off, and up to which position changes of
-// its slots are told by the log of that one.
-//
-//	row: version [1] | parent, base (uvarint)
+// SplitOrigin identifies the split that created a shard. Changes of the shard's slots up to
+// position Base are in the change log of Parent.
 type SplitOrigin struct {
 	Parent uint32
 	Base   uint64
 }
 
-// Fraction is the part of all slots that is claimed.
+// Fraction returns the fraction of all slots that d covers.
 func (d *ShardDescriptor) Fraction() float64 { return float64(int(d.Last)-int(d.First)+1) / NumSlots }

@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
-// Whatever order claims of a history of splits come in, the owners are the same.
 func TestDescriptorsMergeInAnyOrder(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	for range 50 {
@@ -47,24 +46,23 @@ func TestDescriptorsMergeInAnyOrder(t *testing.T) {
 		}
 		for s := range graph.Slot(graph.NumSlots) {
 			if c := current.OfSlot(s); !c.Owns(s) {
-				t.Fatalf("slot %d is of %v", s, c)
+				t.Fatalf("OfSlot(%d) = %v, which does not contain the slot", s, c)
 			}
 		}
 	}
 }
 
-// What founds a cluster gives each slot to the shard whose range holds it.
 func TestInitialOwnersCoverAllSlots(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 4, 5, 7, 64, 100, graph.NumSlots} {
 		o, next := graph.InitialOwners(n), 0
 		for _, c := range o {
 			if int(c.First) != next || c.Last < c.First {
-				t.Fatalf("%d shards: %v begins elsewhere than at %d", n, c, next)
+				t.Fatalf("%d shards: got %v, want a range that starts at %d", n, c, next)
 			}
 			next = int(c.Last) + 1
 		}
 		if next != graph.NumSlots {
-			t.Fatalf("%d shards: slots from %d on have none", n, next)
+			t.Fatalf("%d shards: slots from %d have no owner", n, next)
 		}
 	}
 }

@@ -9,9 +9,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// EncodeProps makes the stored form of properties: pairs of length-prefixed
-// name and value, sorted by name, so that equal properties have equal bytes.
-// None encode as nil.
+// EncodeProps encodes edge properties as length-prefixed names and values. They are sorted by name,
+// so equal maps have equal encodings. An empty map encodes as nil.
 func EncodeProps(m map[string]string) ([]byte, error) {
 	if len(m) == 0 {
 		return nil, nil
@@ -20,7 +19,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	size := 0
 	for k, v := range m {
 		if k == "" || !utf8.ValidString(k) || !utf8.ValidString(v) {
-			return nil, Invalidf("properties", "non-empty names, UTF-8", "property %q", k)
+			return nil, Invalidf("properties", "UTF-8 text, with a non-empty name", "invalid property %q", k)
 		}
 		names = append(names, k)
 		size += len(k) + len(v) + 2
@@ -41,8 +40,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	return b, nil
 }
 
-// DecodeProps is the inverse of EncodeProps. Bytes that it did not make are an
-// error marked kv.ErrCorruption.
+// DecodeProps is the inverse of EncodeProps. It returns kv.ErrCorruption for malformed input.
 func DecodeProps(b []byte) (map[string]string, error) {
 	if len(b) == 0 {
 		return nil, nil
@@ -52,11 +50,11 @@ func DecodeProps(b []byte) (map[string]string, error) {
 	for len(b) > 0 {
 		k, rest, ok := wire.CutBytes(b)
 		if !ok {
-			return nil, kv.Corruptionf("properties: cut short")
+			return nil, kv.Corruptionf("properties are truncated")
 		}
 		v, rest, ok := wire.CutBytes(rest)
 		if !ok || string(k) <= last {
-			return nil, kv.Corruptionf("properties: cut short or out of order")
+			return nil, kv.Corruptionf("properties are truncated or out of order")
 		}
 		last = string(k)
 		m[last] = string(v)

@@ -9,8 +9,7 @@ import (
 	"sort"
 )
 
-// Schema names the types of vertices and edges, the metrics and the derived
-// counters. A Schema does not change once made: a new version is a new Schema.
+// Schema declares vertex types, edge types, metrics and derived counters. It is immutable.
 type Schema struct {
 	Version  uint64
 	vertices []*VertexTypeDef
@@ -21,29 +20,28 @@ type Schema struct {
 	vertexByID    map[VertexType]*VertexTypeDef
 	edgeByName    map[string]*EdgeTypeDef
 	edgeByID      map[EdgeType]*EdgeTypeDef
-	derivedBySum  map[EdgeType][]*Derived // by the edge type that is counted
-	derivedByOver map[EdgeType][]*Derived // by the edge type that owns
+	derivedBySum  map[EdgeType][]*Derived
+	derivedByOver map[EdgeType][]*Derived
 }
 
-// VertexTypeDef is a type of vertices.
+// VertexTypeDef defines a vertex type.
 type VertexTypeDef struct {
 	ID      VertexType
 	Name    string
-	Dense   bool // ids are small and without great gaps
+	Dense   bool // IDs are small and have few gaps
 	Metrics []*MetricDef
 }
 
-// MetricDef is a named counter that each vertex of a type has. Its id is its
-// place in the vertex's counter row.
+// MetricDef defines a counter that every vertex of a type has. Its ID selects a field of the
+// vertex's counter row.
 type MetricDef struct {
 	ID       Metric
 	Name     string
-	Min, Max int64 // caps of every increment
+	Min, Max int64 // inclusive bounds that every increment enforces
 	Derived  bool
 }
 
-// EdgeTypeDef is a type of edges. The fact of a symmetric type lies at the
-// smaller id, and both ends have it in their OUT list.
+// EdgeTypeDef defines an edge type.
 type EdgeTypeDef struct {
 	ID        EdgeType
 	Name      string
@@ -52,8 +50,9 @@ type EdgeTypeDef struct {
 	Symmetric bool
 }
 
-// Derived is a counter that follows from edges: for each edge a -Over-> b,
-// the metric of a holds the number of Sum edges that reach b.
+// Derived defines a counter that is computed from edges. Its value for a vertex is the number of
+// Sum edges that point to the destinations of the vertex's Over edges. For example, likes_received
+// sums "like" over "published". A note with several publishers counts fully for each of them.
 type Derived struct {
 	Vertex VertexType
 	Metric Metric
@@ -61,16 +60,15 @@ type Derived struct {
 	Over   EdgeType
 }
 
-// Limits of a schema.
+// Schema limits.
 const (
 	maxTypes    = 1024
 	maxMetrics  = 64     // fields of a counter row
-	MaxTypeID   = 0xFEFF // the numbers above are used by the key layout
+	MaxTypeID   = 0xFEFF // higher numbers are reserved by the key layout
 	maxNameSize = 63
 )
 
-// ErrSchema is returned for a schema that breaks a rule, or that would change
-// what stored data means.
+// ErrSchema means that a schema is invalid or incompatible with the current one.
 var ErrSchema = errors.New("schema")
 
 // VertexType finds a vertex type by name.
@@ -82,7 +80,7 @@ func (s *Schema) VertexType(name string) (VertexType, bool) {
 	return d.ID, true
 }
 
-// VertexTypeName returns the name of t, or its number where there is none.
+// VertexTypeName returns the name of t, or "#" and its ID if t is not declared.
 func (s *Schema) VertexTypeName(t VertexType) string {
 	if d, ok := s.vertexByID[t]; ok {
 		return d.Name
@@ -90,7 +88,7 @@ func (s *Schema) VertexTypeName(t VertexType) string {
 	return fmt.Sprintf("#%d", t)
 }
 
-// VertexTypes returns all vertex types by id.
+// VertexTypes returns all vertex types, ordered by ID.
 func (s *Schema) VertexTypes() []*VertexTypeDef { return s.vertices }
 
 // HasVertexType reports whether the schema declares the vertex type.
@@ -105,7 +103,7 @@ func (s *Schema) DerivedBySum(t EdgeType) []*Derived { return s.derivedBySum[t] 
 // DerivedByOver returns the derived counters whose Over is t.
 func (s *Schema) DerivedByOver(t EdgeType) []*Derived { return s.derivedByOver[t] }
 
-// Dense reports whether the ids of a vertex type are said to be dense.
+// Dense reports whether the vertex type is declared to have dense IDs.
 func (s *Schema) Dense(t VertexType) bool {
 	d, ok := s.vertexByID[t]
 	return ok && d.Dense
@@ -117,13 +115,13 @@ func (s *Schema) EdgeType(name string) (*EdgeTypeDef, bool) {
 	return d, ok
 }
 
-// EdgeTypeByID finds an edge type by number.
+// EdgeTypeByID finds an edge type by ID.
 func (s *Schema) EdgeTypeByID(id EdgeType) (*EdgeTypeDef, bool) {
 	d, ok := s.edgeByID[id]
 	return d, ok
 }
 
-// EdgeTypes returns all edge types by id.
+// EdgeTypes returns all edge types, ordered by ID.
 func (s *Schema) EdgeTypes() []*EdgeTypeDef { return s.edges }
 
 // Metric finds a metric of a vertex type by name.
@@ -136,7 +134,7 @@ func (s *Schema) Metric(t VertexType, name string) (*MetricDef, bool) {
 	return nil, false
 }
 
-// MetricByID finds a metric of a vertex type by number.
+// MetricByID finds a metric of a vertex type by ID.
 func (s *Schema) MetricByID(t VertexType, id Metric) (*MetricDef, bool) {
 	for _, m := range s.Metrics(t) {
 		if m.ID == id {
@@ -146,7 +144,7 @@ func (s *Schema) MetricByID(t VertexType, id Metric) (*MetricDef, bool) {
 	return nil, false
 }
 
-// Metrics returns the metrics of a vertex type by id.
+// Metrics returns the metrics of a vertex type, ordered by ID.
 func (s *Schema) Metrics(t VertexType) []*MetricDef {
 	if d, ok := s.vertexByID[t]; ok {
 		return d.Metrics
@@ -154,7 +152,8 @@ func (s *Schema) Metrics(t VertexType) []*MetricDef {
 	return nil
 }
 
-// schemaDoc is the written form: YAML for people, JSON in the log.
+// schemaDoc is the serialized form of a schema. Users write it as YAML, and shards store it as
+// JSON.
 type schemaDoc struct {
 	Version  uint64      `yaml:"version,omitempty" json:"version,omitempty"`
 	Vertices []vertexDoc `yaml:"vertices" json:"vertices"`
@@ -211,11 +210,11 @@ func defaultDoc() schemaDoc {
 	}
 }
 
-// DefaultSchema is the schema of a server that was given none.
+// DefaultSchema returns the schema that is used if none is configured.
 func DefaultSchema() *Schema {
 	s, err := newSchema(defaultDoc())
 	if err != nil {
-		panic("bug: the default schema is refused: " + err.Error())
+		panic("graph: invalid default schema: " + err.Error())
 	}
 	return s
 }
@@ -228,10 +227,10 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		derivedBySum: map[EdgeType][]*Derived{}, derivedByOver: map[EdgeType][]*Derived{},
 	}
 	if len(doc.Vertices) == 0 || len(doc.Edges) == 0 {
-		return nil, fmt.Errorf("%w: vertices and edges must each name at least one type", ErrSchema)
+		return nil, fmt.Errorf("%w: declare at least one type under vertices and one under edges", ErrSchema)
 	}
 	if len(doc.Vertices) > maxTypes || len(doc.Edges) > maxTypes {
-		return nil, fmt.Errorf("%w: more than %d types", ErrSchema, maxTypes)
+		return nil, fmt.Errorf("%w: too many types (allowed: at most %d each under vertices and edges)", ErrSchema, maxTypes)
 	}
 	for _, v := range doc.Vertices {
 		if err := s.addVertexType(v); err != nil {
@@ -261,10 +260,10 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 		return err
 	}
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
-		return fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, path, v.ID)
+		return fmt.Errorf("%w: %s: the name or id %d is already in use; both must be unique", ErrSchema, path, v.ID)
 	}
 	if v.IDs != "" && v.IDs != "dense" && v.IDs != "sparse" {
-		return fmt.Errorf("%w: %s.ids: %q (allowed: dense, sparse)", ErrSchema, path, v.IDs)
+		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: dense, sparse)", ErrSchema, path, v.IDs)
 	}
 	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, Dense: v.IDs == "dense"}
 	for _, m := range v.Metrics {
@@ -286,11 +285,11 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 		return nil, err
 	}
 	if m.ID > maxMetrics {
-		return nil, fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, path, m.ID, maxMetrics)
+		return nil, fmt.Errorf("%w: %s.id: %d is out of range (allowed: 1 to %d)", ErrSchema, path, m.ID, maxMetrics)
 	}
 	for _, o := range d.Metrics {
 		if o.Name == m.Name || o.ID == Metric(m.ID) {
-			return nil, fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, path, m.ID)
+			return nil, fmt.Errorf("%w: %s: the name or id %d is already in use; both must be unique", ErrSchema, path, m.ID)
 		}
 	}
 	md := &MetricDef{ID: Metric(m.ID), Name: m.Name, Min: math.MinInt64, Max: math.MaxInt64, Derived: m.Derived != nil}
@@ -301,7 +300,7 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 		md.Max = *m.Max
 	}
 	if md.Min > 0 || md.Max < 0 || (md.Derived && (m.Min != nil || m.Max != nil)) {
-		return nil, fmt.Errorf("%w: %s: min must be <= 0 <= max, and a derived metric has neither", ErrSchema, path)
+		return nil, fmt.Errorf("%w: %s: min must be at most 0 and max at least 0, because counters start at 0", ErrSchema, path)
 	}
 	return md, nil
 }
@@ -312,18 +311,18 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		return err
 	}
 	if s.edgeByName[e.Name] != nil || s.edgeByID[EdgeType(e.ID)] != nil {
-		return fmt.Errorf("%w: %s: name or id %d is used twice", ErrSchema, path, e.ID)
+		return fmt.Errorf("%w: %s: the name or id %d is already in use; both must be unique", ErrSchema, path, e.ID)
 	}
 	from, ok := s.vertexByName[e.From]
 	if !ok {
-		return fmt.Errorf("%w: %s.from: no vertex type %q", ErrSchema, path, e.From)
+		return fmt.Errorf("%w: %s.from: unknown vertex type %q; declare it under vertices", ErrSchema, path, e.From)
 	}
 	to, ok := s.vertexByName[e.To]
 	if !ok {
-		return fmt.Errorf("%w: %s.to: no vertex type %q", ErrSchema, path, e.To)
+		return fmt.Errorf("%w: %s.to: unknown vertex type %q; declare it under vertices", ErrSchema, path, e.To)
 	}
 	if e.Symmetric && from != to {
-		return fmt.Errorf("%w: %s: a symmetric type joins vertices of one type", ErrSchema, path)
+		return fmt.Errorf("%w: %s: a symmetric edge type needs the same vertex type in \"from\" and \"to\"", ErrSchema, path)
 	}
 	d := &EdgeTypeDef{ID: EdgeType(e.ID), Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric}
 	s.edges = append(s.edges, d)
@@ -339,13 +338,13 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	sum, over := s.edgeByName[m.Derived.Sum], s.edgeByName[m.Derived.Over]
 	switch {
 	case sum == nil || over == nil:
-		return fmt.Errorf("%w: %s: sum and over must name edge types", ErrSchema, path)
+		return fmt.Errorf(`%w: %s: "sum" and "over" must name edge types that are declared under edges`, ErrSchema, path)
 	case sum.Symmetric || over.Symmetric:
-		return fmt.Errorf("%w: %s: symmetric edge types cannot be summed", ErrSchema, path)
+		return fmt.Errorf(`%w: %s: "sum" and "over" must not be symmetric edge types`, ErrSchema, path)
 	case sum == over:
-		return fmt.Errorf("%w: %s: sum and over must differ", ErrSchema, path)
+		return fmt.Errorf(`%w: %s: "sum" and "over" must be different edge types`, ErrSchema, path)
 	case over.From != VertexType(v.ID) || sum.To != over.To:
-		return fmt.Errorf("%w: %s: over must lead from %s to the type that sum reaches", ErrSchema, path, v.Name)
+		return fmt.Errorf(`%w: %s: the "over" edge type must start at %s and have the same destination type as "sum"`, ErrSchema, path, v.Name)
 	}
 	d := &Derived{Vertex: VertexType(v.ID), Metric: Metric(m.ID), Sum: sum.ID, Over: over.ID}
 	s.derived = append(s.derived, d)
@@ -360,25 +359,24 @@ func validateNameAndID(path, name string, id uint32) error {
 		ok = ok && (c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '_')
 	}
 	if !ok {
-		return fmt.Errorf("%w: %s.name: want a-z, 0-9 and _, beginning with a letter, at most %d", ErrSchema, path, maxNameSize)
+		return fmt.Errorf("%w: %s.name: must start with a letter and consist of at most %d characters from a-z, 0-9 and _", ErrSchema, path, maxNameSize)
 	}
 	if id == 0 || id > MaxTypeID {
-		return fmt.Errorf("%w: %s.id: %d (allowed: 1 to %d)", ErrSchema, path, id, MaxTypeID)
+		return fmt.Errorf("%w: %s.id: %d is out of range (allowed: 1 to %d)", ErrSchema, path, id, MaxTypeID)
 	}
 	return nil
 }
 
-// Encode is the form in the log and the store: JSON of a fixed struct, which
-// has one order of fields and none of maps.
+// Encode returns the stored form of the schema, which is deterministic JSON.
 func (s *Schema) Encode() []byte {
 	b, err := json.Marshal(s.doc())
 	if err != nil {
-		panic("bug: a schema does not encode: " + err.Error())
+		panic("graph: cannot encode schema: " + err.Error())
 	}
 	return b
 }
 
-// DecodeSchema reads a schema as states and archives hold it.
+// DecodeSchema is the inverse of Encode.
 func DecodeSchema(b []byte) (*Schema, error) {
 	var doc schemaDoc
 	if err := json.Unmarshal(b, &doc); err != nil {
@@ -390,8 +388,7 @@ func DecodeSchema(b []byte) (*Schema, error) {
 func (d *MetricDef) HasMin() bool { return d.Min != math.MinInt64 }
 func (d *MetricDef) HasMax() bool { return d.Max != math.MaxInt64 }
 
-// ForwardList returns the list that holds the edge src -> dst itself, inverse the one
-// that mirrors it. Both ends of a symmetric type have it in their OUT lists.
+// ForwardList returns the list that holds the forward edges of src.
 func (d *EdgeTypeDef) ForwardList(src uint64) ListKey {
 	return ListKey{Vertex: Vertex{d.From, src}, Type: d.ID, Dir: Out}
 }
@@ -417,7 +414,7 @@ func (s *Schema) Backfills(old *Schema) bool {
 	return false
 }
 
-// DerivedAddedSince returns the derived counters that s has and old, which may be nil, has not.
+// DerivedAddedSince returns the derived counters that are in s but not in old, which may be nil.
 func (s *Schema) DerivedAddedSince(old *Schema) (added []*Derived) {
 	for _, d := range s.DerivedCounters() {
 		if old == nil || !slices.ContainsFunc(old.derived, func(o *Derived) bool { return *o == *d }) {
@@ -427,7 +424,7 @@ func (s *Schema) DerivedAddedSince(old *Schema) (added []*Derived) {
 	return added
 }
 
-// OppositeList is the list in which the edge of list l to peer is seen from peer.
+// OppositeList returns the list of peer that holds the other copy of an edge in l.
 func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	switch l.Dir {
 	case In:
@@ -443,7 +440,8 @@ func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	return d.InverseList(peer)
 }
 
-// Locate returns the list in which the edge of two vertices is a fact, and the peer in it.
+// Locate returns the list that holds the forward edge between two vertices, and the edge's peer ID
+// in that list.
 func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 	if d.Symmetric && src > dst {
 		src, dst = dst, src

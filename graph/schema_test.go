@@ -20,14 +20,14 @@ func TestSchemaSuccessor(t *testing.T) {
 	current, err := one.Successor(two)
 	graphtest.Must(t, err)
 	if current.Version != 2 || two.Version != 1 {
-		t.Errorf("versions %d and %d", current.Version, two.Version)
+		t.Errorf("got versions %d and %d, want 2 and 1", current.Version, two.Version)
 	}
 	for _, same := range []*graph.Schema{two, current} {
 		if got, err := current.Successor(same); err != nil || got != current {
 			t.Errorf("%v, %v", got, err)
 		}
 	}
-	for _, invalid := range []*graph.Schema{other, one} { // another type under a number; one too few
+	for _, invalid := range []*graph.Schema{other, one} { // One reuses an ID, and the other removes a type.
 		if _, err := current.Successor(invalid); !errors.Is(err, graph.ErrSchema) {
 			t.Errorf("%v", err)
 		}
@@ -46,10 +46,10 @@ func TestInvalidSchemasAreRejected(t *testing.T) {
 		"vertices: [{name: user, id: 1, metrics: [{name: m, id: 1, derived: {sum: like, over: like}}]}]\nedges: [{name: like, id: 1, from: user, to: user}]",
 	} {
 		if _, err := graph.ParseSchema([]byte(text)); !errors.Is(err, graph.ErrSchema) {
-			t.Errorf("schema %d: %v", i, err)
+			t.Errorf("schema %d: got %v, want ErrSchema", i, err)
 		}
 	}
 	if s, err := graph.ParseSchema([]byte(graph.DefaultSchema().YAML())); err != nil || fmt.Sprint(s.YAML()) != graph.DefaultSchema().YAML() {
-		t.Errorf("the default schema does not come back: %v", err)
+		t.Errorf("the default schema does not round-trip: %v", err)
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// ParseSchema reads the YAML form of a schema. Unknown keys are an error.
+// ParseSchema parses and validates a YAML schema. It rejects unknown keys. All errors wrap
+// ErrSchema.
 func ParseSchema(text []byte) (*Schema, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(text))
 	dec.KnownFields(true)
@@ -25,11 +26,11 @@ func ParseSchema(text []byte) (*Schema, error) {
 	return newSchema(doc)
 }
 
-// YAML is the form that ParseSchema reads.
+// YAML returns the schema in the format of ParseSchema.
 func (s *Schema) YAML() string {
 	b, err := yaml.Marshal(s.doc())
 	if err != nil {
-		panic("bug: a schema does not encode: " + err.Error())
+		panic("graph: cannot encode schema: " + err.Error())
 	}
 	return string(b)
 }
@@ -71,9 +72,9 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 	return md
 }
 
-// Successor returns what next becomes as the schema after s: s itself where both say the
-// same, else next with the version after that of s. Where next does not extend s, that is
-// an error.
+// Successor returns the schema that results from applying next to s. That is s if both declare the
+// same, and otherwise a copy of next with the following version. It fails if next does not extend
+// s.
 func (s *Schema) Successor(next *Schema) (*Schema, error) {
 	candidate := *next
 	candidate.Version = s.Version
@@ -87,30 +88,30 @@ func (s *Schema) Successor(next *Schema) (*Schema, error) {
 	return &candidate, nil
 }
 
-// Extends reports whether s may follow old: every type and metric of old is
-// still there, under its number, and means the same. The error says what is not.
+// Extends returns an error unless s keeps every type and metric of old with its name, ID and
+// meaning.
 func (s *Schema) Extends(old *Schema) error {
 	for _, v := range old.vertices {
 		n, ok := s.vertexByID[v.ID]
 		if !ok || n.Name != v.Name {
-			return fmt.Errorf("%w: vertex type %s (id %d) may not be removed, renamed or renumbered", ErrSchema, v.Name, v.ID)
+			return fmt.Errorf("%w: vertex type %s (id %d) cannot be removed and must keep its name and id", ErrSchema, v.Name, v.ID)
 		}
 		for _, m := range v.Metrics {
 			nm, ok := s.MetricByID(v.ID, m.ID)
 			if !ok || nm.Name != m.Name || nm.Derived != m.Derived {
-				return fmt.Errorf("%w: metric %s of %s (id %d) may not be removed, renamed, renumbered or turned", ErrSchema, m.Name, v.Name, m.ID)
+				return fmt.Errorf("%w: metric %s of %s (id %d) cannot be removed, renamed, renumbered or switched between stored and derived", ErrSchema, m.Name, v.Name, m.ID)
 			}
 		}
 	}
 	for _, e := range old.edges {
 		n, ok := s.edgeByID[e.ID]
 		if !ok || n.Name != e.Name || n.From != e.From || n.To != e.To || n.Symmetric != e.Symmetric {
-			return fmt.Errorf("%w: edge type %s (id %d) may not be removed, renamed, renumbered or turned", ErrSchema, e.Name, e.ID)
+			return fmt.Errorf("%w: edge type %s (id %d) cannot be removed and must keep its name, id, endpoint types and symmetry", ErrSchema, e.Name, e.ID)
 		}
 	}
 	for _, d := range old.derived {
 		if !slices.ContainsFunc(s.derived, func(n *Derived) bool { return *n == *d }) {
-			return fmt.Errorf("%w: a derived metric may not be removed or turned", ErrSchema)
+			return fmt.Errorf(`%w: derived metric: "sum" and "over" cannot change; add a new metric instead`, ErrSchema)
 		}
 	}
 	return nil

@@ -1,12 +1,12 @@
 package graph
 
-// Session is what one client has seen, on a door where the connection remembers it and not
-// the client: its reads see its writes through any replica. Unlike a token it has room for
-// every slot. It is used by one goroutine.
+// Session provides read-your-writes consistency for protocols in which the connection, not the
+// client, remembers positions. Unlike a Token, it has room for every slot. It is not safe for
+// concurrent use.
 type Session struct {
 	timeline    uint64
 	sparse      map[Slot]uint64
-	dense       *[NumSlots]uint64 // in place of seen, once there is much: faster, and smaller
+	dense       *[NumSlots]uint64 // replaces sparse at denseThreshold slots
 	pending     []PendingInverse
 	overflow    bool
 	undelivered bool
@@ -31,7 +31,7 @@ func (s *Session) advance(timeline uint64) bool {
 	return timeline == s.timeline
 }
 
-// ObserveEdit takes the answer to an edit.
+// ObserveEdit records the position of an edit's result.
 func (s *Session) ObserveEdit(c *CounterRef, r *EditResult) {
 	if r.Err != nil {
 		return
@@ -44,7 +44,7 @@ func (s *Session) ObserveEdit(c *CounterRef, r *EditResult) {
 	s.observe(c.Slot(), r.Pos)
 }
 
-// denseThreshold are so many that an array takes less than a map.
+// denseThreshold is the number of slots at which a session switches from a map to an array.
 const denseThreshold = 512
 
 func (s *Session) observe(slot Slot, pos uint64) {
@@ -70,8 +70,8 @@ func (s *Session) position(slot Slot) uint64 {
 	return s.sparse[slot]
 }
 
-// ObserveRead takes the token of the answer to a read. What that has no room for the session does
-// not remember: it is there for the client's own writes.
+// ObserveRead records the positions in the token of a read. It ignores the overflow flag, because a
+// session guarantees only that the client sees its own writes.
 func (s *Session) ObserveRead(text string) {
 	t, err := ParseToken(text)
 	if err != nil || t == nil || !s.advance(t.Timeline) {
@@ -82,7 +82,8 @@ func (s *Session) ObserveRead(text string) {
 	}
 }
 
-// Join adds what the holder of a token has seen.
+// Join merges a token into the session. It returns ErrOldTimeline for a token from before a
+// restore.
 func (s *Session) Join(text string) error {
 	t, err := ParseToken(text)
 	if err != nil || t == nil || t.IsEmpty() && s.ValidFor(t.Timeline) {
@@ -102,10 +103,10 @@ func (s *Session) Join(text string) error {
 	return nil
 }
 
-// Token is the token of all that the session has seen.
+// Token returns a token that covers everything the session has seen.
 func (s *Session) Token() string {
 	t := Token{Timeline: s.timeline, Overflow: s.overflow, Undelivered: s.undelivered, Pending: s.pending}
-	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // with more than fit, all is said by Others
+	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // Overflow covers the remaining slots.
 		if pos := s.position(slot); pos > 0 {
 			t.Observe(slot, pos)
 		}
@@ -113,7 +114,7 @@ func (s *Session) Token() string {
 	return t.Encode()
 }
 
-// TokenFor is the part of Token that a read of counters needs; empty: none.
+// TokenFor returns the token needed to read the given counters, or "" if none is needed.
 func (s *Session) TokenFor(refs []CounterRef) string {
 	if s.dense == nil && len(s.sparse) == 0 && !s.overflow {
 		return ""

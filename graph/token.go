@@ -9,34 +9,34 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Token is what a token says: what its holder has seen: for some slots, the position up to
-// which; and for edges acknowledged before their inverse, where the inverse is
-// still to come (CACHE T1 to T4). Its text is
+// Token is a decoded consistency token. It lists the slot positions that a client has seen and the
+// inverse edges that were still pending when its writes returned. A read with the token reflects
+// all of them. Fields without a size in bytes are uvarints:
 //
-//	base64url( version [1] flags [1] timeline [8] | n | n × (slot, position)
+//	base64url( version [1] | flags [1] | timeline [8] | n | n × (slot, position)
 //	           | n | n × (source shard, position, destination slot) | CRC-32C [4] )
 type Token struct {
 	Timeline uint64
 	// Overflow is set if a position did not fit in Seen or Pending. It may belong to any slot, even
 	// a listed one, so every read with this token must be linearizable.
 	Overflow bool
-	// Undelivered is set if a write returned before its inverse edge was applied. If Others is set
-	// too, a read must wait for everything that other shards have queued for the shard it reads.
+	// Undelivered is set if a write returned before its inverse edge was applied. If Overflow is
+	// set too, a read must wait for everything that other shards have queued for the shard it
+	// reads.
 	Undelivered bool
 	Seen        []SlotPosition
 	Pending     []PendingInverse
 }
 
-// SlotPosition is a position of a slot.
+// SlotPosition pairs a slot with a position of the shard that owns it.
 type SlotPosition struct {
 	Slot Slot
 	Pos  uint64
 }
 
-// PendingInverse says that the list of a vertex in slot Dst lacks what shard Src sent at
-// Pos until the cursor of its shard for that one has reached Pos. It names the shard, not
-// the slot: whoever owns Dst later has inherited that cursor, while the slot of the
-// source may have gone to a shard that counts on another stream.
+// PendingInverse makes reads of slot Dst wait until deliveries from shard Src are applied up to
+// Pos. The source is a shard and not a slot because a split leaves undelivered records with the
+// parent. The destination is a slot because a child shard inherits its parent's delivery cursors.
 type PendingInverse struct {
 	Src uint32
 	Pos uint64
@@ -51,7 +51,7 @@ const (
 	tokenUndelivered = 2
 )
 
-// Observe adds that the holder has seen slot up to pos.
+// Observe raises the position of slot to at least pos. It sets Overflow if the token is full.
 func (t *Token) Observe(slot Slot, pos uint64) {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
@@ -80,7 +80,7 @@ func (t *Token) AddPending(p PendingInverse) {
 	t.Pending = append(t.Pending, p)
 }
 
-// Position returns what the holder has seen of slot; 0 is nothing.
+// Position returns the position of slot, or 0 if the token has none.
 func (t *Token) Position(slot Slot) uint64 {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
@@ -96,8 +96,8 @@ func (t *Token) IsEmpty() bool {
 	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending) == 0
 }
 
-// MergeTokens returns the token of all that the holders of tokens have seen; none have seen
-// nothing of timeline. Those of two timelines do not go together: a restore came between.
+// MergeTokens returns a token that covers all the given tokens. It uses timeline if they are all
+// empty, and returns ErrOldTimeline if they belong to different timelines.
 func MergeTokens(timeline uint64, texts []string) (string, error) {
 	if len(texts) == 1 {
 		return texts[0], nil
@@ -106,7 +106,7 @@ func MergeTokens(timeline uint64, texts []string) (string, error) {
 	for _, text := range texts {
 		t, err := ParseToken(text)
 		if err != nil {
-			return "", fmt.Errorf("answer of a node: %w", err)
+			return "", fmt.Errorf("merging tokens: %w", err)
 		}
 		if t.IsEmpty() {
 			continue
@@ -129,7 +129,7 @@ func MergeTokens(timeline uint64, texts []string) (string, error) {
 	return out.Encode(), nil
 }
 
-// Encode returns the text of a token.
+// Encode returns the token as URL-safe text.
 func (t *Token) Encode() string {
 	var stack [128]byte
 	b := append(stack[:0], tokenVersion, 0)
@@ -155,12 +155,14 @@ func (t *Token) Encode() string {
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// ParseToken reads a token's text. The empty text is none: nil.
+// ParseToken decodes a token. It returns nil for "" and an *InvalidError for malformed text.
 func ParseToken(text string) (*Token, error) {
 	if text == "" {
 		return nil, nil
 	}
-	invalid := func(reason string) error { return Invalidf("token", "as an earlier answer gave it", "%s", reason) }
+	invalid := func(reason string) error {
+		return Invalidf("token", "an unmodified token from an earlier response", "%s", reason)
+	}
 	if len(text) > maxTokenTextBytes {
 		return nil, invalid("too long")
 	}
@@ -193,7 +195,7 @@ func ParseToken(text string) (*Token, error) {
 func DecodeSlot(d *wire.Decoder) Slot {
 	v := d.Uvarint()
 	if v >= NumSlots {
-		d.Failf("message: slot %d", v)
+		d.Failf("slot %d is out of range", v)
 	}
 	return Slot(v)
 }

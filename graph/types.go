@@ -7,88 +7,86 @@ import (
 	"github.com/lianadb/liana/edgelist"
 )
 
-// VertexType and EdgeType are the schema's numbers for its types; Metric is
-// the number of a metric within its vertex type. They are stored, and never
-// reused for another name.
+// VertexType, EdgeType and Metric are IDs that the schema assigns. A Metric is unique within its
+// vertex type. IDs are stored and never reused.
 type (
 	VertexType uint16
 	EdgeType   uint16
 	Metric     uint16
 )
 
-// Vertex is one end of an edge.
+// Vertex identifies an endpoint of an edge.
 type Vertex struct {
 	Type VertexType
 	ID   uint64
 }
 
-// The ids that a vertex may have. The two outermost numbers are kept free.
+// The range of vertex IDs. The lowest and highest uint64 values are reserved.
 const (
 	MinID = 1
 	MaxID = math.MaxUint64 - 1
 )
 
-// Direction tells the two lists of a vertex and an edge type apart.
+// Direction selects one of the lists that a vertex has for an edge type.
 type Direction uint8
 
-// The directions.
+// Directions that clients can read.
 const (
-	Out Direction = iota // edges that leave the vertex
-	In                   // edges that reach it
+	Out Direction = iota // outgoing edges
+	In                   // incoming edges
 )
 
 func (d Direction) String() string {
 	return [...]string{"out", "in", "hidden", "hidden in"}[min(d, HiddenIn)]
 }
 
-// Op is what a mutation does.
+// Op is the operation of a Mutation.
 type Op uint8
 
-// The operations.
+// Operations.
 const (
-	OpAdd    Op = iota + 1 // nothing where the edge is there already
-	OpDelete               // nothing where it is not
-	OpUpdate               // replaces time and properties of an edge that is there
+	OpAdd    Op = iota + 1 // has no effect if the edge exists
+	OpDelete               // has no effect if the edge does not exist
+	OpUpdate               // replaces the time and properties of an existing edge
 )
 
-// Mutation is one write of an edge. The types of both ends follow from Type.
+// Mutation is a write of one edge. Type determines the vertex types of Src and Dst.
 type Mutation struct {
 	Op       Op
 	Type     EdgeType
 	Src, Dst uint64
-	Time     int64  // µs since 1970; 0: the leader's clock
-	Props    []byte // as EncodeProps makes them
+	Time     int64  // Unix microseconds; 0 uses the leader's clock
+	Props    []byte // encoded by EncodeProps
 }
 
-// Wait says what a write waits for.
+// Wait selects when a write is acknowledged.
 type Wait uint8
 
-// The waits.
+// Wait modes.
 const (
 	WaitBoth    Wait = iota // the edge and its inverse are durable
-	WaitForward             // the edge is
+	WaitForward             // the forward edge is durable
 )
 
-// Outcome is what became of one mutation.
+// Outcome is the effect of one mutation.
 type Outcome uint8
 
-// The outcomes.
+// Outcomes.
 const (
 	Changed        Outcome = iota + 1
-	Unchanged              // it already was as asked
+	Unchanged              // the edge was already in the requested state
 	Missing                // an update found no edge
-	InversePending         // durable; the inverse follows by itself
-	Failed                 // refused, nothing was changed
+	InversePending         // durable, but the inverse edge is not confirmed yet
+	Failed                 // rejected without effect
 	Unknown                // it may or may not have taken effect
 
-	// Of a shard's answer only.
+	// Only the state machine returns these. Clients see Failed with the corresponding error.
 	RejectedDeleting // ErrDeleting
 	RejectedHidden   // ErrHidden
 )
 
-// MutationResult is the answer to one mutation. Err is set for InversePending,
-// Failed and Unknown. Changed is what the edge list says, also where the
-// outcome is InversePending.
+// MutationResult is the result of one mutation. Err is set for InversePending, Failed and Unknown.
+// Changed reports whether the forward edge changed, and is also valid for InversePending.
 type MutationResult struct {
 	Outcome Outcome
 	Changed bool
@@ -98,41 +96,41 @@ type MutationResult struct {
 // ReadLevel says how fresh a read must be, cheapest first.
 type ReadLevel uint8
 
-// The read levels.
+// Read levels.
 const (
 	MinimizeLatency ReadLevel = iota
 	AtLeastAsFresh
 	Linearizable
 )
 
-// ReadOptions ask for a freshness. A token is honoured at every level.
+// ReadOptions sets the consistency of a read. The token is honored at every level.
 type ReadOptions struct {
 	Level ReadLevel
 	Token string
 }
 
-// ListKey names an edge list.
+// ListKey identifies an edge list.
 type ListKey struct {
 	Vertex Vertex
 	Type   EdgeType
 	Dir    Direction
 }
 
-// Window is since <= time < until.
+// Window is the time range [Since, Until) in Unix microseconds.
 type Window struct {
 	Since, Until int64
 }
 
-// AllTime is the window without bounds.
+// AllTime returns the unbounded window.
 func AllTime() Window { return Window{Since: math.MinInt64, Until: math.MaxInt64} }
 
 // IsAll reports whether w has no bounds.
 func (w Window) IsAll() bool { return w == AllTime() }
 
-// Order of a listing.
+// Order is the sort order of a list query.
 type Order uint8
 
-// The orders.
+// Sort orders.
 const (
 	NewestFirst Order = iota
 	OldestFirst
@@ -140,39 +138,39 @@ const (
 	IDDescending
 )
 
-// ListQuery asks for one page of a list.
+// ListQuery requests one page of a list.
 type ListQuery struct {
 	List      ListKey
 	Order     Order
-	PageSize  int // 1 to MaxPageSize
+	PageSize  int // 1 to MaxPageSize, or 0 for DefaultPageSize
 	PageToken string
 	Skip      uint64
 	Window    Window
 }
 
-// ListPage is one page of a list. An empty Next says that this was all.
+// ListPage is one page of a list. Next is the page token, which is empty on the last page. Token is
+// the consistency token.
 type ListPage struct {
 	Edges []edgelist.Edge
 	Next  string
 	Token string
 }
 
-// Limits of requests. They bound what one call can cost.
+// Limits that bound the cost of a request.
 const (
-	MaxBatch          = 10_000   // mutations, membership tests, counts or counters of a call
+	MaxBatch          = 10_000   // items per request
 	MaxPageSize       = 10_000   // edges
 	MaxPageBytes      = 1 << 20  // bytes of edges in a page, well under gRPC's 4 MiB
 	MaxProps          = 1 << 10  // bytes of an edge's encoded properties
 	MaxCounterKey     = 512      // bytes
 	MaxRequestID      = 64       // bytes
-	maxClockAhead     = 5 * 60e6 // µs that a client's time may lie ahead of the server's
+	maxClockAhead     = 5 * 60e6 // microseconds by which an edge's time may be in the future
 	DefaultPageSize   = 100      // edges
 	MaxTokenSlots     = 32       // positions in a token
 	maxTokenTextBytes = 2048     // characters of a token or page token
 )
 
-// CounterRef names a counter: a metric of a vertex, or (Key not empty) a
-// free-form key.
+// CounterRef identifies a free-form counter if Key is set, and a metric of a vertex otherwise.
 type CounterRef struct {
 	Vertex Vertex
 	Metric Metric
@@ -183,20 +181,21 @@ type CounterRef struct {
 type Increment struct {
 	Counter        CounterRef
 	Delta          int64
-	Min, Max       int64 // used where HasMin, HasMax
+	Min, Max       int64 // ignored unless HasMin or HasMax is set
 	HasMin, HasMax bool
-	ExpireAt       int64 // µs since 1970; 0: leave the expiry alone
+	ExpireAt       int64 // Unix microseconds; 0 keeps the current expiry time
 }
 
-// IncrResult is the answer to one increment. Changed is false where a cap held it
-// back; then Value is the value as it stands.
+// IncrResult is the result of one increment. If a bound prevented it, Changed is false and Value is
+// the current value.
 type IncrResult struct {
 	Value   int64
 	Changed bool
 	Err     error
 }
 
-// CounterValue is a counter as read.
+// CounterValue is the result of reading a counter. ExpireAt is in Unix microseconds, or 0 for
+// never.
 type CounterValue struct {
 	Counter  CounterRef
 	Value    int64
@@ -206,7 +205,7 @@ type CounterValue struct {
 
 func (v Vertex) String() string { return fmt.Sprintf("%d:%d", v.Type, v.ID) }
 
-// Slot is the slot of the counter.
+// Slot returns the slot that stores the counter.
 func (c *CounterRef) Slot() Slot {
 	if c.Key != "" {
 		return SlotOfKey(c.Key)
@@ -214,39 +213,25 @@ func (c *CounterRef) Slot() Slot {
 	return SlotOf(c.Vertex)
 }
 
-// IsInverse reports whether nothing but mirrors of facts lies in the list.
+// IsInverse reports whether the list holds only inverse edges.
 func (l *ListKey) IsInverse() bool { return l.Dir == In || l.Dir == HiddenIn }
 
-// The two ends of an edge may lie in shards of which no node has replicas of both. For a
-// check of a cluster its nodes answer for the shards that they have: sums over the
-// ends of edges, which add up to nothing where all ends agree, then the ends of those
-// edges whose sums do not, and last where these stand (see check_moment.go).
-
-// EdgeName names an edge by its fact.
+// EdgeName identifies an edge by the endpoints of its forward edge.
 type EdgeName struct {
 	Type     EdgeType
 	Src, Dst uint64
-	Hidden   bool // it is not to be seen, and lies in lists of its own
+	Hidden   bool // the edge is stored in the hidden lists
 }
 
-// Hidden edges. A fact that is hidden leaves the OUT list of its source, and its inverse
-// the list at the other end; both go to lists beside these, so that nothing which reads,
-// counts or sums edges meets them (RULES C2). The fact keeps two bits: hidden by its
-// source, hidden by its destination. It is to be seen where both are 0.
-//
-// Only the shard of the source changes a fact, hidden or not, and the lists at the other
-// end follow by its stream alone (RULES C1). What the destination's shard wants of a fact
-// it asks for, by its own stream. An ask names the edge, not the state in which it was
-// seen, and an edge that is gone has none to change; so asks may be late, and come twice.
-//
-//	entry of a hidden fact: as in the OUT list, with a byte of bits before its properties
-//	entry of its mirror:    as in the other list, without properties
+// The edges of a hidden vertex move to separate lists, so reads, counts and derived counters need
+// no filter. A hidden forward edge has a flag byte before its properties that records which
+// endpoints hide it. It becomes visible again when neither does.
 const (
-	HiddenOut Direction = In + 1 // hidden facts of a source
-	HiddenIn  Direction = In + 2 // the mirrors of hidden facts
+	HiddenOut Direction = In + 1 // hidden forward edges
+	HiddenIn  Direction = In + 2 // their inverse edges, without properties
 )
 
-// WithDir is the list of the same vertex and edge type in another direction.
+// WithDir returns l with its direction set to d.
 func (l ListKey) WithDir(d Direction) ListKey {
 	l.Dir = d
 	return l

@@ -12,20 +12,21 @@ const idLimit = "1 to 18446744073709551614"
 
 func ValidateID(field string, id uint64) error {
 	if id < MinID || id > MaxID {
-		return Invalidf(field, idLimit, "id %d", id)
+		return Invalidf(field, idLimit, "id %d is out of range", id)
 	}
 	return nil
 }
 
-// validateTime refuses times that a client cannot mean. now is the server's clock, µs.
+// validateTime rejects implausible edge times. Both times are in Unix microseconds.
 func validateTime(field string, t, now int64) error {
 	if t < 0 || t > now+maxClockAhead {
-		return Invalidf(field, "0 (now) or 1970 to 5 minutes ahead of the server, in microseconds", "time %d", t)
+		return Invalidf(field, "microseconds since 1970, at most 5 minutes in the future, or 0 for now", "time %d is out of range", t)
 	}
 	return nil
 }
 
-// NormalizeMutations checks the mutations of a call.
+// NormalizeMutations validates mutations in place. It orders the endpoints of symmetric edges so
+// that Src is the smaller ID, and clears the fields that a delete ignores.
 func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	if err := ValidateBatchSize("mutations", len(ms)); err != nil {
 		return err
@@ -40,12 +41,11 @@ func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	return nil
 }
 
-// normalizeMutation checks a mutation and turns an edge of a symmetric type so that its
-// fact lies at the smaller id. field is the path of the mutation in the request.
+// normalizeMutation normalizes one mutation. field maps a field name to its path in the request.
 func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now int64) error {
 	def, ok := s.EdgeTypeByID(m.Type)
 	if !ok {
-		return Invalidf(field("type"), "an edge type of the schema", "edge type %d", m.Type)
+		return Invalidf(field("type"), "an edge type declared in the schema", "unknown edge type %d", m.Type)
 	}
 	if err := ValidateID(field("src_id"), m.Src); err != nil {
 		return err
@@ -55,7 +55,7 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 	}
 	if def.Symmetric {
 		if m.Src == m.Dst {
-			return Invalidf(field("dst_id"), "another vertex than the source", "a %s edge joins two vertices", def.Name)
+			return Invalidf(field("dst_id"), "an ID other than src_id", "symmetric edge type %s cannot connect a vertex to itself", def.Name)
 		}
 		m.Src, m.Dst = min(m.Src, m.Dst), max(m.Src, m.Dst)
 	}
@@ -67,7 +67,7 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 	case OpDelete:
 		m.Time, m.Props = 0, nil
 	default:
-		return Invalidf(field("op"), "ADD, DELETE or UPDATE", "operation %d", m.Op)
+		return Invalidf(field("op"), "ADD, DELETE or UPDATE", "unknown operation %d", m.Op)
 	}
 	if len(m.Props) > MaxProps {
 		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "%d bytes", len(m.Props))
@@ -82,25 +82,24 @@ func ValidateBatchSize(field string, n int) error {
 	return nil
 }
 
-// Resolve checks a list key, and turns both directions of a symmetric
-// type into its one list.
+// Resolve validates a list key. For a symmetric edge type, it maps both directions to Out.
 func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 	def, ok := s.EdgeTypeByID(l.Type)
 	if !ok {
-		return l, Invalidf("type", "an edge type of the schema", "edge type %d", l.Type)
+		return l, Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", l.Type)
 	}
 	if err := ValidateID("vertex.id", l.Vertex.ID); err != nil {
 		return l, err
 	}
 	if l.Dir > In {
-		return l, Invalidf("direction", "OUT or IN", "direction %d", l.Dir)
+		return l, Invalidf("direction", "OUT or IN", "unknown direction %d", l.Dir)
 	}
 	want := def.From
 	if l.Dir == In {
 		want = def.To
 	}
 	if l.Vertex.Type != want {
-		return l, Invalidf("vertex.type", s.VertexTypeName(want), "%s edges (%s) do not belong to %s",
+		return l, Invalidf("vertex.type", s.VertexTypeName(want), "%s edges in direction %s cannot be read from a vertex of type %s",
 			def.Name, l.Dir, s.VertexTypeName(l.Vertex.Type))
 	}
 	if def.Symmetric {
@@ -111,7 +110,7 @@ func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 
 func ValidateWindow(w Window) error {
 	if w.Since > w.Until {
-		return Invalidf("window.until", "at least window.since", "%d, before %d", w.Until, w.Since)
+		return Invalidf("window.until", "at least window.since", "%d is before %d", w.Until, w.Since)
 	}
 	return nil
 }
@@ -119,7 +118,7 @@ func ValidateWindow(w Window) error {
 func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
-			return Invalidf(field+".key", fmt.Sprintf("1 to %d bytes, and no vertex beside it", MaxCounterKey), "%d bytes", len(c.Key))
+			return Invalidf(field+".key", fmt.Sprintf("1 to %d bytes, not combined with a vertex or metric", MaxCounterKey), "%d bytes", len(c.Key))
 		}
 		return nil
 	}
@@ -128,7 +127,7 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	}
 	def, ok := s.MetricByID(c.Vertex.Type, c.Metric)
 	if !ok {
-		return Invalidf(field+".metric", "a metric of the vertex type", "metric %d of %s", c.Metric, s.VertexTypeName(c.Vertex.Type))
+		return Invalidf(field+".metric", "a metric declared for the vertex type", "unknown metric %d for vertex type %s", c.Metric, s.VertexTypeName(c.Vertex.Type))
 	}
 	if write && def.Derived {
 		return fmt.Errorf("%s: %s: %w", field+".metric", def.Name, ErrDerived)
@@ -151,17 +150,19 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 			return ValidateCounter(s, field("counter"), &in.Counter, true)
 		}
 		if in.HasMin && in.HasMax && in.Min > in.Max {
-			return Invalidf(field("max"), "at least min", "%d, below %d", in.Max, in.Min)
+			return Invalidf(field("max"), "at least min", "%d is less than %d", in.Max, in.Min)
 		}
-		// With an id it may be a repeated call, which is answered as the first was.
+		// A past expiry time is allowed with a request ID, because a retry must get the original
+		// result.
 		if in.ExpireAt < 0 || in.ExpireAt > 0 && in.ExpireAt <= now && requestID == "" {
-			return Invalidf(field("expire_at"), "0 (never) or a time to come, in microseconds", "%d", in.ExpireAt)
+			return Invalidf(field("expire_at"), "a future time in microseconds since 1970, or 0 to leave the expiry unchanged", "%d", in.ExpireAt)
 		}
 	}
 	return nil
 }
 
-// ValidateEdits checks the edits of a call. removing: none of them needs space.
+// ValidateEdits validates a batch of edits and reports whether it consists only of reads and
+// removals.
 func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err error) {
 	if err := ValidateBatchSize("edits", len(es)); err != nil {
 		return false, err
@@ -170,14 +171,14 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err erro
 	needsNoSpace = true
 	for i := range es {
 		e := &es[i]
-		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // again, to name the field
+		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // The path is formatted only for an error.
 			return false, ValidateCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
 		}
 		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
 			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
 		}
 		if e.ExpireAt < 0 {
-			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "0 (never) or a time, in microseconds", "%d", e.ExpireAt)
+			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "microseconds since 1970, or 0 for never", "%d", e.ExpireAt)
 		}
 		needsNoSpace = needsNoSpace && (e.Kind == counter.Read || e.Kind == counter.Remove)
 	}
@@ -200,13 +201,13 @@ func ValidateListReads(reads []ListRead) error {
 	return nil
 }
 
-// ValidateOrder refuses orders that there are not, and windows that an order cannot have.
+// ValidateOrder validates a sort order and a window. Only the orders by time support a window.
 func ValidateOrder(o Order, w Window) error {
 	if o > IDDescending {
 		return Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING or ID_DESCENDING", "%d", o)
 	}
 	if o >= IDAscending && !w.IsAll() {
-		return Invalidf("window", "none with an order by id", "a window of time")
+		return Invalidf("window", "no window, or the order NEWEST_FIRST or OLDEST_FIRST", "a time window cannot be combined with ordering by ID")
 	}
 	return ValidateWindow(w)
 }
@@ -219,7 +220,7 @@ func ValidateLookups(lists []ListKey, peers []uint64) error {
 		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "%d", len(peers))
 	}
 	if !slices.IsSorted(peers) {
-		return Invalidf("peers", "ascending", "another order")
+		return Invalidf("peers", "ascending", "not sorted")
 	}
 	return nil
 }
@@ -252,17 +253,17 @@ func NormalizeListQuery(q *ListQuery) error {
 		q.PageSize = DefaultPageSize
 	}
 	if q.Skip > 0 && q.PageToken != "" {
-		return Invalidf("skip", "0 with page_token", "%d", q.Skip)
+		return Invalidf("skip", "0 if page_token is set", "%d", q.Skip)
 	}
 	return ValidateOrder(q.Order, q.Window)
 }
 
 func ValidateVertexOp(s *Schema, op VertexOp, v Vertex) error {
 	if _, ok := s.vertexByID[v.Type]; !ok {
-		return Invalidf("vertex.type", "a vertex type of the schema", "vertex type %d", v.Type)
+		return Invalidf("vertex.type", "a vertex type declared in the schema", "unknown vertex type %d", v.Type)
 	}
 	if op > VertexRestore {
-		return Invalidf("op", "an operation on a vertex", "operation %d", op)
+		return Invalidf("op", "get, delete, hide or restore", "unknown operation %d", op)
 	}
 	return ValidateID("vertex.id", v.ID)
 }

@@ -1,61 +1,60 @@
 package graph
 
-// Backfill tells how far a derived counter has come that was declared over edges which
-// were there already. Until it is through, the counter lacks what is not counted yet.
+// Backfill is a shard's progress in computing a new derived counter from existing edges. The
+// counter is too low until the backfill completes.
 type Backfill struct {
 	Vertex VertexType
 	Metric Metric
-	Done   float64 // share of the shard's slots, below 1
+	Done   float64 // fraction of the shard's slots, in [0, 1)
 }
 
-// VertexState says what is being done to a vertex, or was.
+// VertexState is the lifecycle state of a vertex.
 type VertexState uint8
 
-// The states.
+// Vertex states.
 const (
-	VertexActive    VertexState = iota // nothing
+	VertexActive    VertexState = iota // the normal state
 	VertexDeleting                     // its edges are being deleted
 	VertexHiding                       // its edges are being hidden
 	VertexHidden                       // its edges are hidden
-	VertexRestoring                    // its edges are coming back
+	VertexRestoring                    // its edges are being made visible again
 )
 
 func (s VertexState) String() string {
 	return [...]string{"plain", "deleting", "hiding", "hidden", "restoring"}[min(s, VertexRestoring)]
 }
 
-// HidesEdges reports whether edges of a vertex in this state are not to be seen.
+// HidesEdges reports whether the edges of a vertex in this state must be hidden.
 func (s VertexState) HidesEdges() bool { return s == VertexHiding || s == VertexHidden }
 
-// VertexOp is what is asked for a vertex.
+// VertexOp is an operation on a whole vertex.
 type VertexOp uint8
 
-// The operations.
+// Operations.
 const (
-	VertexGet VertexOp = iota // only tell the state
+	VertexGet VertexOp = iota // returns the state without changing it
 	VertexDelete
 	VertexHide
 	VertexRestore
 )
 
-// VertexJob tells the state of a vertex, and how far the job has come that changes it.
+// VertexJob is the state of a vertex and the progress of the job that is changing it.
 type VertexJob struct {
 	Vertex    Vertex
 	State     VertexState
-	StartTime int64 // log time, µs
-	// Total are the edges that the vertex had when the job began, Done those that the job
-	// has passed. More may come while it runs.
+	StartTime int64 // Unix microseconds
+	// Total is the number of edges when the job started, and Done is the number processed. Done can
+	// exceed Total, because edges can arrive while the job runs.
 	Total, Done uint64
 }
 
-// VertexNotLocal stands for the state of a vertex whose shard another node leads.
+// VertexNotLocal is returned in place of a state if the node does not lead the vertex's shard.
 const VertexNotLocal VertexState = 0xff
 
-// ShardJobs are the jobs at work in a shard, those of vertices and those that count
-// derived counters.
+// ShardJobs lists the running vertex jobs and backfills of a shard.
 type ShardJobs struct {
 	Shard        uint32
-	SlotFraction float64 // of all slots
+	SlotFraction float64 // fraction of all slots that the shard owns
 	Vertices     []VertexJob
 	Backfills    []Backfill
 }

@@ -8,28 +8,27 @@ import (
 	"github.com/lianadb/liana/graph/internal/wait"
 )
 
-// Background marks a context as that of work which nobody waits for: what reads whole shards
-// with it rests as long as it has worked, so that it takes half a processor at most.
+// Background marks a context as low priority. Work that calls Yield with it sleeps as long as it
+// runs, and so uses at most half a core.
 func Background(ctx context.Context) context.Context {
 	r := &throttle{}
 	r.since.Store(time.Now().UnixNano())
 	return context.WithValue(ctx, throttleKey{}, r)
 }
 
-// IsBackground reports whether a context was marked.
+// IsBackground reports whether ctx derives from Background.
 func IsBackground(ctx context.Context) bool { return ctx.Value(throttleKey{}) != nil }
 
 type throttleKey struct{}
 
-// throttle knows since when work goes on.
+// throttle holds the end of the last sleep in Unix nanoseconds.
 type throttle struct{ since atomic.Int64 }
 
-// timeSlice is how long work in the background goes on without a rest: calls beside it wait
-// no longer than that.
+// timeSlice is how long background work runs before it sleeps.
 const timeSlice = 2 * time.Millisecond
 
-// Yield is called now and then by what reads much. It returns the error of a context that has
-// ended.
+// Yield sleeps if ctx is a background context whose time slice is used up. It returns ctx's error.
+// Long scans must call it regularly.
 func Yield(ctx context.Context) error {
 	r, ok := ctx.Value(throttleKey{}).(*throttle)
 	if !ok {

@@ -13,27 +13,27 @@ import (
 // SetOp combines the peers of two edge lists.
 type SetOp uint8
 
-// The operations.
+// Set operations.
 const (
-	Intersect  SetOp = iota + 1 // peers of both
-	Difference                  // peers of A that B does not have
-	Union                       // peers of either
+	Intersect  SetOp = iota + 1 // peers in both lists
+	Difference                  // peers in A but not in B
+	Union                       // peers in either list
 )
 
-// SetSide is an edge list as a set of its peers, those of a window of time.
+// SetSide is an operand of a set operation: the peers of a list's edges in a time window.
 type SetSide struct {
 	List   graph.ListKey
 	Window graph.Window
 }
 
-// SetQuery asks for a page of A op B. The peers of both lists are of one type.
+// SetQuery requests one page of A op B. The peers of both lists must have the same vertex type.
 type SetQuery struct {
 	Op        SetOp
 	A, B      SetSide
-	PageSize  int // 1 to MaxPageSize; 0: DefaultPageSize
+	PageSize  int // 1 to graph.MaxPageSize, or 0 for graph.DefaultPageSize
 	PageToken string
-	// MaxEdges bounds the edges that one page reads: it may then be short, even
-	// empty, and still have a Next. 1 to MaxSetEdges; 0: DefaultSetEdges.
+	// MaxEdges limits the edges read for one page: 1 to MaxSetEdges, or 0 for DefaultSetEdges. A
+	// page that reaches the limit can be short or empty and still have a next page.
 	MaxEdges int
 }
 
@@ -50,12 +50,11 @@ type SetMember struct {
 	TimeA, TimeB int64
 }
 
-// SetPage is a page of a set. An empty Next says that this was all.
+// SetPage is one page of a set operation. Next is empty on the last page.
 //
-// An intersection is in the order of one list, newest first: of the shorter one when the first
-// page was asked for (ByB: it is B), each of whose edges is looked for in the other. A difference
-// is in the order of A, newest first. A union ascends by id. A peer that belongs to the set
-// during all pages is shown exactly once.
+// An intersection is ordered newest first by the list that was shorter at the first page. ByB is
+// true if that list is B. A difference is ordered newest first by A, and a union by ascending ID. A
+// peer that stays in the set throughout pagination is returned exactly once.
 type SetPage struct {
 	Members []SetMember
 	ByB     bool
@@ -73,7 +72,7 @@ func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.
 		c.firstToken, c.page.ByB = from.Token, from.ByB
 		c.from = &edgelist.Key{Time: from.Time, ID: from.ID}
 		c.addToken(from.Token)
-		// Later pages are no older than the first.
+		// Later pages must be at least as fresh as the first.
 		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), []string{ro.Token, from.Token}); err != nil {
 			return SetPage{}, err
 		}
@@ -94,22 +93,22 @@ func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.
 	return c.finish(more)
 }
 
-// pageBuilder is a page of a set in the making.
+// pageBuilder computes one SetPage.
 type pageBuilder struct {
 	meta       *graph.Metadata
 	lister     Lister
 	ro         graph.ReadOptions
 	q          SetQuery
-	from       *edgelist.Key // the last edge of the driving list, or the last id, that was dealt with
-	budget     int           // edges that may be read yet
-	firstToken string        // token of the first page; none on that one
+	from       *edgelist.Key // last processed edge of the driving list; only the ID for a union
+	budget     int           // number of edges that may still be read
+	firstToken string        // consistency token of the first page; empty while building that page
 	tokens     []string
 	page       SetPage
 }
 
 func (c *pageBuilder) addToken(token string) { c.tokens = append(c.tokens, token) }
 
-// finish completes the page.
+// finish sets the consistency token and page token and returns the page.
 func (c *pageBuilder) finish(more bool) (SetPage, error) {
 	meta := c.meta
 	var err error
@@ -126,7 +125,6 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 	return c.page, nil
 }
 
-// isBShorter reports whether B is the shorter list.
 func (c *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
 	a, b := c.q.A, c.q.B
 	lists, n := [...]graph.ListKey{a.List, b.List}, [2]uint64{}
@@ -141,14 +139,14 @@ func (c *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
 	return n[1] < n[0], err
 }
 
-// Edges of a driving list that are read at once.
+// Numbers of edges read from the driving list per request.
 const (
 	firstProbeEdges = 1000
 	laterProbeEdges = 8000
 )
 
-// probe goes along the driving list and looks for its edges in the other, until the page
-// is full or enough is read. more: the list goes on.
+// probe scans the driving list and looks up its peers in the other list until the page is full or
+// the budget is spent. It reports whether the driving list has more edges.
 func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	drive, other := c.q.A, c.q.B
 	if c.page.ByB {
@@ -183,7 +181,7 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	}
 }
 
-// member is a peer of the driving list, and of the other where both.
+// member builds a result from a peer's edge times in the driving list and the other list.
 func (c *pageBuilder) member(peer uint64, driving, other int64, both bool) SetMember {
 	if c.page.ByB {
 		return SetMember{ID: peer, InA: both, TimeA: other, InB: true, TimeB: driving}
@@ -191,7 +189,7 @@ func (c *pageBuilder) member(peer uint64, driving, other int64, both bool) SetMe
 	return SetMember{ID: peer, InA: true, TimeA: driving, InB: both, TimeB: other}
 }
 
-// read reads a run of a list behind what was dealt with.
+// read reads up to n edges after c.from and charges them to the budget.
 func (c *pageBuilder) read(ctx context.Context, s SetSide, o graph.Order, n int) (graph.ListRun, error) {
 	reads := [1]graph.ListRead{{List: s.List, Order: o, Window: s.Window, From: c.from, Limit: min(n, c.budget)}}
 	var runs [1]graph.ListRun
@@ -204,7 +202,7 @@ func (c *pageBuilder) read(ctx context.Context, s SetSide, o graph.Order, n int)
 	return runs[0], nil
 }
 
-// find looks for peers in a list and returns the times of those that are in its window.
+// find looks up peers in a list and returns the edge times of those in its window.
 func (c *pageBuilder) find(ctx context.Context, s SetSide, peers []uint64) (map[uint64]int64, error) {
 	if len(peers) == 0 {
 		return nil, nil
@@ -226,15 +224,14 @@ func (c *pageBuilder) find(ctx context.Context, s SetSide, peers []uint64) (map[
 	return times, nil
 }
 
-// InWindow reports whether a time lies in the window.
 func InWindow(w graph.Window, t int64) bool {
 	return t >= w.Since && (t < w.Until || w.Until == graph.AllTime().Until)
 }
 
-// merge reads both lists by id and merges them.
+// merge computes a page of a union by merging both lists in ID order.
 func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	n := c.q.PageSize + 1
-	c.budget = max(c.budget, 2) // one edge of each, so that every page comes on
+	c.budget = max(c.budget, 2) // Reading one edge of each list guarantees progress.
 	half := min(n, c.budget/2)
 	var reads [2]graph.ListRead
 	var runs [2]graph.ListRun
@@ -253,7 +250,7 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	}
 	a, b := &runs[0], &runs[1]
 	for i, j := 0, 0; ; {
-		// Behind the end of a run that its list goes beyond, nothing is known of it.
+		// The merge must stop at the end of a partial run, because the list's next ID is unknown.
 		switch endA, endB := i == len(a.Peers), j == len(b.Peers); {
 		case endA && endB:
 			return a.More || b.More, nil
@@ -277,7 +274,7 @@ func (c *pageBuilder) add(m SetMember) {
 	c.from = &edgelist.Key{ID: m.ID}
 }
 
-// normalizeSides checks the lists of a set query and resolves them.
+// normalizeSides validates both operands and resolves their list keys.
 func normalizeSides(s *graph.Schema, q *SetQuery) error {
 	var err error
 	if q.A.List, err = s.Resolve(q.A.List); err != nil {
@@ -288,7 +285,7 @@ func normalizeSides(s *graph.Schema, q *SetQuery) error {
 	}
 	a, b := PeerTypeOf(s, q.A.List.Type, q.A.List.Dir), PeerTypeOf(s, q.B.List.Type, q.B.List.Dir)
 	if a != b {
-		return graph.Invalidf("b.type", "edges whose other ends are of the type that a has, "+s.VertexTypeName(a), "other ends of type %s", s.VertexTypeName(b))
+		return graph.Invalidf("b.type", "an edge type that leads to "+s.VertexTypeName(a), "list b contains vertices of type %s, which differs from list a", s.VertexTypeName(b))
 	}
 	if err := graph.ValidateWindow(q.A.Window); err != nil {
 		return prefixField("a", err)
@@ -301,13 +298,13 @@ func normalizeSides(s *graph.Schema, q *SetQuery) error {
 
 func normalizeSetQuery(s *graph.Schema, q *SetQuery) error {
 	if q.Op < Intersect || q.Op > Union {
-		return graph.Invalidf("op", "a set operation", "%d", q.Op)
+		return graph.Invalidf("op", "intersect, difference or union", "%d", q.Op)
 	}
 	if err := normalizeSides(s, q); err != nil {
 		return err
 	}
 	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
-		return graph.Invalidf("a.window", "none in a union", "a window of time")
+		return graph.Invalidf("a.window", "no window on either list", "a union does not support time windows")
 	}
 	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
 		return err
@@ -315,7 +312,7 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) error {
 	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
-// prefixField puts the field of a mistake under a path.
+// prefixField prepends path to the field name of an InvalidError.
 func prefixField(path string, err error) error {
 	var invalid *graph.InvalidError
 	if !errors.As(err, &invalid) {

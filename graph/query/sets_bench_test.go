@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// Who among the 500 people that I follow liked a note with a million likes, a fifth of them.
+// BenchmarkFriendsWhoLiked intersects 500 followed users with a million likes. A fifth of the users
+// match.
 func BenchmarkFriendsWhoLiked(b *testing.B) {
 	w := storetest.NewNode(b, false, nil)
 	like, follow := w.EdgeType("like"), w.EdgeType("follow")

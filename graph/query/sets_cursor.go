@@ -8,10 +8,10 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// SetCursor is what a page token of a set query says: how far the driving list was dealt
-// with. Its text is bound to its query and signed as that of a listing is, and is none of one:
+// setCursor is the decoded page token of a set query. It is signed like a graph.PageCursor but has
+// a different version byte, so the two cannot be confused:
 //
-//	base64url( version [1] | query [8] | by b [1] | time [8] | id [8] | read token | MAC [12] )
+//	base64url( version [1] | query hash [8] | ByB [1] | time [8] | ID [8] | consistency token | MAC [12] )
 type SetCursor struct {
 	ByB   bool
 	Time  int64
@@ -24,7 +24,7 @@ const (
 	setCursorHeaderSize = 1 + 8 + 1 + 8 + 8
 )
 
-// fingerprint binds a page token to the query that made it: everything but the limits.
+// fingerprint hashes the fields of a query that must not change between pages.
 func (q *SetQuery) fingerprint() uint64 {
 	out := []byte{byte(q.Op)}
 	for _, s := range [...]*SetSide{&q.A, &q.B} {
@@ -63,7 +63,7 @@ func ParseSetCursor(key []byte, q *SetQuery) (*SetCursor, error) {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != q.fingerprint() {
-		return nil, graph.InvalidPageToken("belongs to another operation, list or window")
+		return nil, graph.InvalidPageToken("issued for a different operation, list or window")
 	}
 	return &SetCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),

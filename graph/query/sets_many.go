@@ -10,15 +10,15 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// ManyQuery asks, for each of many lists, which of its peers list A has too: which of
-// these notes did the people that I follow like, and who of them.
+// ManyQuery intersects A with each of several lists. For example, it finds which of the people that
+// a user follows have liked each note in a feed.
 type ManyQuery struct {
 	A      SetSide
 	Lists  []graph.ListKey // 1 to MaxManyLists
-	Window graph.Window    // of Lists
-	Limit  int             // members a list, 1 to MaxManyMembers; 0: DefaultManyMembers
-	// MaxEdges bounds the edges that are looked at, all lists together. 1 to MaxSetEdges;
-	// 0: DefaultSetEdges.
+	Window graph.Window    // applies to Lists
+	Limit  int             // members per list: 1 to MaxManyMembers, or 0 for DefaultManyMembers
+	// MaxEdges limits the edges read and is divided evenly among Lists: 1 to MaxSetEdges, or 0 for
+	// DefaultSetEdges.
 	MaxEdges int
 }
 
@@ -27,16 +27,15 @@ const (
 	MaxManyLists       = 1000
 	MaxManyMembers     = 1000
 	DefaultManyMembers = 3
-	// maxTotalMembers bounds the members of all lists together: an answer has to pass a
-	// client with gRPC's default limit of 4 MiB. What it cuts has More.
+	// maxTotalMembers keeps a response under gRPC's default message limit of 4 MiB.
 	maxTotalMembers = 100_000
 )
 
-// ManyResult is the answer for one list: members in the order of the shorter of the two
-// lists, newest first. A is A; B the list.
+// ManyResult is the intersection of A with one list, which takes the role of B. Members are ordered
+// newest first by the shorter of the two lists.
 type ManyResult struct {
 	Members []SetMember
-	// More: Limit or MaxEdges cut it, there may be more (see Combine).
+	// More is true if a limit may have truncated Members. Combine can page through all of them.
 	More bool
 }
 
@@ -77,18 +76,19 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) error {
 	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
-// multiIntersection is a ManyQuery under way.
+// multiIntersection is the state of a running ManyQuery.
 type multiIntersection struct {
 	meta    *graph.Metadata
 	lister  Lister
 	ro      graph.ReadOptions
 	q       ManyQuery
 	results []ManyResult
-	budget  int // edges of each driving list that are looked at
+	budget  int // maximum number of edges read from each driving list
 	tokens  []string
 }
 
-// partition tells the lists that are shorter than A from the others; empty ones are neither.
+// partition returns the indexes of the lists that are shorter than A, and those of the others. It
+// omits lists whose intersection is trivially empty.
 func (m *multiIntersection) partition(ctx context.Context) (short, long []int, err error) {
 	var a [1]uint64
 	counts := make([]uint64, len(m.q.Lists))
@@ -99,7 +99,7 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 	if err != nil {
 		return nil, nil, err
 	}
-	m.tokens = append(m.tokens, token) // also what is answered for empty lists
+	m.tokens = append(m.tokens, token) // The results for empty lists depend on this read alone.
 	for i, n := range counts {
 		switch {
 		case n == 0 || a[0] == 0:
@@ -112,7 +112,7 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 	return short, long, nil
 }
 
-// driveByLists reads lists and looks for their peers in A.
+// driveByLists scans the given lists and looks up their peers in A.
 func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) error {
 	runs, err := m.readShort(ctx, indexes)
 	if err != nil {
@@ -191,7 +191,7 @@ func (m *multiIntersection) readShort(ctx context.Context, indexes []int) ([]gra
 	return runs, nil
 }
 
-// driveByA reads A and looks for its peers in lists.
+// driveByA scans A and looks up its peers in the given lists.
 func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	lists := make([]graph.ListKey, len(indexes))
 	for i, j := range indexes {
@@ -219,7 +219,7 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 }
 
 func (m *multiIntersection) probeLists(ctx context.Context, indexes []int, lists []graph.ListKey, run graph.ListRun) error {
-	order := make([]int, len(run.Peers)) // of the run, by peer
+	order := make([]int, len(run.Peers)) // offsets in run, sorted by peer ID
 	for i := range order {
 		order[i] = i
 	}
@@ -235,7 +235,7 @@ func (m *multiIntersection) probeLists(ctx context.Context, indexes []int, lists
 	}
 	m.tokens = append(m.tokens, token)
 	for i, j := range indexes {
-		times := make(map[int]int64, len(found[i].Indexes)) // by place in the run
+		times := make(map[int]int64, len(found[i].Indexes)) // keyed by offset in run
 		var offsets []int
 		for k, at := range found[i].Indexes {
 			if t := found[i].Times[k]; InWindow(m.q.Window, t) {
@@ -243,7 +243,7 @@ func (m *multiIntersection) probeLists(ctx context.Context, indexes []int, lists
 				offsets = append(offsets, order[at])
 			}
 		}
-		slices.Sort(offsets) // newest first again
+		slices.Sort(offsets) // Restore newest-first order.
 		for _, k := range offsets {
 			if !m.add(&m.results[j], SetMember{ID: run.Peers[k], InA: true, TimeA: run.Times[k], InB: true, TimeB: times[k]}) {
 				break
@@ -253,7 +253,7 @@ func (m *multiIntersection) probeLists(ctx context.Context, indexes []int, lists
 	return nil
 }
 
-// add adds a member; false: there is no room for it.
+// add appends a member, or sets More and returns false if the result is full.
 func (m *multiIntersection) add(res *ManyResult, x SetMember) bool {
 	if len(res.Members) == m.q.Limit {
 		res.More = true
@@ -263,7 +263,7 @@ func (m *multiIntersection) add(res *ManyResult, x SetMember) bool {
 	return true
 }
 
-// full reports whether no result has room.
+// full reports whether all the given results have reached the limit.
 func (m *multiIntersection) full(indexes []int) bool {
 	for _, j := range indexes {
 		if len(m.results[j].Members) < m.q.Limit {

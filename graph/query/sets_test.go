@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// modelSet is the answer to a set query by the model.
+// modelSet evaluates a set query on the model.
 func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
 	a, b := modelList(g, q.A.List, graph.NewestFirst, q.A.Window), modelList(g, q.B.List, graph.NewestFirst, q.B.Window)
 	timesA, timesB := timesOf(a), timesOf(b)
@@ -72,7 +72,7 @@ func readAllPages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got
 		page, err := g.Routers[i%2].Combine(context.Background(), linearizable, q)
 		graphtest.Must(t, err)
 		if len(page.Members) > q.PageSize {
-			t.Fatalf("%+v: a page of %d", q, len(page.Members))
+			t.Fatalf("%+v: got %d members, more than the page size", q, len(page.Members))
 		}
 		got = append(got, page.Members...)
 		if page.Next == "" {
@@ -82,7 +82,7 @@ func readAllPages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got
 			short++
 		}
 		if q.PageToken = page.Next; i > 10_000 {
-			t.Fatalf("%+v never ends", q)
+			t.Fatalf("%+v: pagination does not end", q)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestCombineMatchesModel(t *testing.T) {
 		}
 	}
 	if short == 0 {
-		t.Fatal("the bound on edges never cut a page")
+		t.Fatal("MaxEdges never shortened a page")
 	}
 }
 
@@ -130,9 +130,9 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 		}
 	}
 	if full == 0 {
-		t.Fatal("no list was cut")
+		t.Fatal("no result reached the limit")
 	}
-	// With little effort it says that there may be more.
+	// A result that MaxEdges truncates must set More.
 	q := query.ManyQuery{
 		A: query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.In}, Window: graph.AllTime()}, Window: graph.AllTime(), MaxEdges: 1,
 		Lists: []graph.ListKey{{g.Vertex("note", 1), g.Like, graph.In}},
@@ -140,7 +140,7 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 	got, _, err := g.Routers[0].IntersectMany(context.Background(), linearizable, q)
 	graphtest.Must(t, err)
 	if !got[0].More {
-		t.Errorf("cut after one edge: %+v", got[0])
+		t.Errorf("with MaxEdges 1: got %+v, want More", got[0])
 	}
 }
 
@@ -169,22 +169,22 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 			t.Errorf("%s: %v", field, err)
 		}
 	}
-	// A token of another query, or of a listing, is none of this one.
+	// A page token is valid only for the query that issued it.
 	q := query.SetQuery{Op: query.Intersect, A: a, B: a}
 	key := g.Nodes[0].Store.Meta().PageKey()
 	token := query.SetCursor{ID: 7}.Encode(key, &q)
 	q.PageToken = token
 	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err != nil {
-		t.Errorf("its own: %v", err)
+		t.Errorf("the query rejected its own token: %v", err)
 	}
 	q.Op = query.Union
 	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err == nil {
-		t.Error("the token of an intersection went on with a union")
+		t.Error("a union accepted the token of an intersection")
 	}
 	lq := graph.ListQuery{List: a.List, Window: graph.AllTime()}
 	q.PageToken = graph.PageCursor{ID: 7}.Encode(key, &lq)
 	if _, err := g.Routers[0].Combine(context.Background(), linearizable, q); err == nil {
-		t.Error("the token of a listing went on with a union")
+		t.Error("a union accepted the token of a list query")
 	}
 }
 
@@ -200,7 +200,7 @@ func FuzzSetCursor(f *testing.F) {
 			return
 		}
 		if again := c.Encode(graphtest.PageKey, &q); again != text {
-			t.Fatalf("%q was read as %+v, which is %q", text, *c, again)
+			t.Fatalf("%q decodes to %+v, which encodes to %q", text, *c, again)
 		}
 	})
 }

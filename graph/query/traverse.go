@@ -15,20 +15,20 @@ type Step struct {
 	Dir    graph.Direction
 	Order  graph.Order
 	Window graph.Window
-	Limit  int // edges of one vertex, the first in Order; 0: DefaultStepLimit
+	Limit  int // edges to follow per vertex, in Order; 0 means DefaultStepLimit
 }
 
-// TraverseQuery asks for the vertices that can be reached from Start.
+// TraverseQuery requests the vertices that are reachable from Start.
 type TraverseQuery struct {
 	Start graph.Vertex
-	// Steps are the hops, one after the other; the last is repeated up to Depth.
+	// Steps lists the hops in order. The last one repeats until Depth is reached.
 	Steps    []Step
-	Depth    int // hops, 1 to MaxDepth; 0: one for each step
-	Limit    int // vertices, 1 to MaxReached; 0: DefaultReached
-	MaxEdges int // edges read, 1 to MaxTraverseEdges; 0: DefaultTraverseEdges
+	Depth    int // hops: 1 to MaxDepth, or 0 for len(Steps)
+	Limit    int // vertices: 1 to MaxReached, or 0 for DefaultReached
+	MaxEdges int // edges read: 1 to MaxTraverseEdges, or 0 for DefaultTraverseEdges
 }
 
-// Limits of a traversal. What it holds in memory is bounded by the vertices it reaches.
+// Traversal limits. Memory use is proportional to the number of vertices reached.
 const (
 	MaxDepth             = 16
 	MaxReached           = 100_000
@@ -39,34 +39,33 @@ const (
 	DefaultTraverseEdges = 1_000_000
 )
 
-// Reached is a vertex that a traversal reached, at its least depth, and a vertex one step
-// before it.
+// Reached is a vertex found by a traversal, with its minimum depth and its predecessor.
 type Reached struct {
 	Vertex graph.Vertex
 	Depth  int
 	From   graph.Vertex
 }
 
-// LimitKind says which limit cut a traversal.
+// LimitKind identifies the limit that truncated a traversal.
 type LimitKind uint8
 
-// The limits. After StepLimit the traversal goes on, after the others it ends.
+// A traversal continues after it reaches StepLimit. The other limits end it.
 const (
-	StepLimit   LimitKind = iota + 1 // edges of one vertex
-	VertexLimit                      // vertices
+	StepLimit   LimitKind = iota + 1 // edges per vertex
+	VertexLimit                      // vertices reached
 	EdgeLimit                        // edges read
 )
 
-// Truncation says that a limit kept vertices of a depth out.
+// Truncation reports that a limit may have excluded vertices at a depth.
 type Truncation struct {
 	By    LimitKind
 	Depth int
-	// Vertices are those whose lists were not read to their end.
+	// Vertices is the number of vertices whose lists were not read completely.
 	Vertices int
 }
 
-// TraverseResult is what became of a traversal: nothing was cut where Cuts is empty. Query
-// has the limits that were in force.
+// TraverseResult summarizes a traversal. It was complete if Truncations is empty. Query has the
+// defaults filled in.
 type TraverseResult struct {
 	Query       TraverseQuery
 	Truncations []Truncation
@@ -100,7 +99,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 		return err
 	}
 	if q.Depth < len(q.Steps) {
-		return graph.Invalidf("depth", "at least the number of steps", "%d, and %d steps", q.Depth, len(q.Steps))
+		return graph.Invalidf("depth", "at least the number of steps", "depth %d is less than the %d steps", q.Depth, len(q.Steps))
 	}
 	if err := normalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
 		return err
@@ -125,7 +124,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	return nil
 }
 
-// normalizeLimit checks a number that is 0 where the default is meant.
+// normalizeLimit validates *n and replaces 0 with the default.
 func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
 	if *n < 0 || *n > upperBound {
 		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", upperBound, defaultValue), "%d", *n)
@@ -136,7 +135,7 @@ func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
 	return nil
 }
 
-// stepError names the step that a mistake is in.
+// stepError rewrites the field of an InvalidError to refer to step i or the start vertex.
 func stepError(i, steps int, err error) error {
 	var invalid *graph.InvalidError
 	if !errors.As(err, &invalid) {
@@ -153,7 +152,7 @@ func stepError(i, steps int, err error) error {
 	return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].%s", min(i, steps-1), invalid.Field), Limit: invalid.Limit, Msg: invalid.Msg}
 }
 
-// PeerTypeOf is the type of the vertices at the other end of lists.
+// peerType returns the vertex type of the peers in lists of the given edge type and direction.
 func PeerTypeOf(s *graph.Schema, t graph.EdgeType, d graph.Direction) graph.VertexType {
 	def, _ := s.EdgeTypeByID(t)
 	if d == graph.In {
@@ -162,7 +161,7 @@ func PeerTypeOf(s *graph.Schema, t graph.EdgeType, d graph.Direction) graph.Vert
 	return def.To
 }
 
-// traversal is a traversal under way.
+// traversal is the state of a running TraverseQuery.
 type traversal struct {
 	lister   Lister
 	timeline uint64
@@ -171,8 +170,8 @@ type traversal struct {
 	emit     func([]Reached) error
 	schema   *graph.Schema
 
-	seen         map[graph.Vertex]struct{} // the start, and what was told
-	frontier     []uint64                  // what the last hop reached, all of type at
+	seen         map[graph.Vertex]struct{} // the start and all emitted vertices
+	frontier     []uint64                  // IDs reached by the last hop
 	frontierType graph.VertexType
 
 	truncations []Truncation
@@ -182,15 +181,15 @@ type traversal struct {
 	stopped     bool
 }
 
-// listCursor is a list that a hop reads, from its place on.
+// listCursor is the read position in the list of one frontier vertex.
 type listCursor struct {
 	id        uint64
 	from      *edgelist.Key
-	remaining int // edges that the step allows yet
+	remaining int // edges left under the step's limit
 }
 
-// hop goes one step from all ends. Lists are read in rounds: first the beginning of each,
-// so that a total limit is not used up by the first of them.
+// hop expands the frontier by one step. It reads the lists round-robin, so that the first list
+// cannot use up a limit that all of them share.
 func (w *traversal) hop(ctx context.Context, depth int) error {
 	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
 	from := w.frontierType
@@ -201,7 +200,7 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 	}
 	w.frontier = nil
 	for len(queue) > 0 && !w.stopped {
-		if w.reached == w.q.Limit { // whether there are more would be known by reading them
+		if w.reached == w.q.Limit { // Finding out whether more vertices exist would cost more reads.
 			w.stop(VertexLimit, depth, len(queue))
 			break
 		}
@@ -230,18 +229,18 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 	return nil
 }
 
-// Edges that are read at once. The lists of a hop share what a round may read, between minRunEdges
-// and maxRunEdges each: most lists are short, and so one round is enough for them.
+// The lists in a round share its budget, and each gets between minRunEdges and maxRunEdges. Most
+// lists are short, so one round is usually enough.
 const (
-	MinRoundEdges = 256 // however few vertices are wanted yet
+	MinRoundEdges = 256 // budget of a round when the vertex limit is nearly reached
 	minRunEdges   = 16
 	maxRunEdges   = 4096
 )
 
-// planRound makes a round of reads for the first strands of a queue.
+// planRound returns reads for the first n cursors in the queue.
 func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCursor) (n int, reads []graph.ListRead) {
-	// A round reads no more than the limits let it use: of edges read at once some may lead
-	// to what was seen already.
+	// Some edges lead to visited vertices, so a round reads up to four edges per vertex still
+	// needed.
 	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(MinRoundEdges, 4*(w.q.Limit-w.reached)))
 	perList := min(maxRunEdges, max(minRunEdges, budget/len(queue)))
 	for n < len(queue) && n < graph.MaxBatch && budget > 0 {
@@ -257,8 +256,7 @@ func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCurs
 	return n, reads
 }
 
-// processRound takes what a round has read, tells what is new in it, and returns the queue with
-// the strands that are to be read on.
+// processRound emits the new vertices of a round and appends unfinished cursors to the queue.
 func (w *traversal) processRound(depth int, from graph.VertexType, requested []listCursor, runs []graph.ListRun, queue []listCursor) ([]listCursor, error) {
 	var batch []Reached
 	for i := range requested {

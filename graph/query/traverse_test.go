@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// modelList is a list of the model in an order and a window.
+// modelList returns the model's edges of a list in the given order and window.
 func modelList(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
 	es := slices.DeleteFunc(g.Model.List(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
 	if o >= graph.IDAscending {
@@ -28,8 +28,8 @@ func modelList(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph
 	return es
 }
 
-// modelTraverse is a traversal of the model: depths of what is reached, and how many lists a
-// step's limit cut.
+// modelTraverse returns the depths of the vertices reached in the model, and the number of lists
+// that a step limit truncated.
 func modelTraverse(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[graph.Vertex]int, truncated int) {
 	s := g.Nodes[0].Store.Meta().Schema()
 	depths = map[graph.Vertex]int{q.Start: 0}
@@ -108,16 +108,16 @@ func TestTraverseMatchesModel(t *testing.T) {
 		for _, c := range end.Truncations {
 			reported += c.Vertices
 			if c.By != query.StepLimit {
-				t.Fatalf("%+v: cut by %d", q, c.By)
+				t.Fatalf("%+v: truncated by limit %d, want StepLimit", q, c.By)
 			}
 		}
 		if reported != truncated {
-			t.Fatalf("%+v: %d lists cut, want %d", q, reported, truncated)
+			t.Fatalf("%+v: %d lists truncated, want %d", q, reported, truncated)
 		}
 		totalTruncated += truncated
 	}
 	if totalTruncated == 0 {
-		t.Fatal("nothing was ever cut")
+		t.Fatal("no traversal was truncated")
 	}
 }
 
@@ -141,12 +141,12 @@ func TestTraverseReportsLimit(t *testing.T) {
 			t.Errorf("%+v: %d vertices, %+v", c.q, n, end.Truncations)
 		}
 		if end.Query.Limit == 0 || end.Query.MaxEdges == 0 || end.Query.Steps[0].Limit == 0 {
-			t.Errorf("the limits in force are not told: %+v", end.Query)
+			t.Errorf("the result lacks the default limits: %+v", end.Query)
 		}
 	}
 }
 
-// countingLister counts the reads of many lists that a walk makes.
+// countingLister counts ReadLists calls.
 type countingLister struct {
 	query.Lister
 	n int
@@ -157,8 +157,7 @@ func (r *countingLister) ReadLists(ctx context.Context, ro graph.ReadOptions, re
 	return r.Lister.ReadLists(ctx, ro, reads, runs)
 }
 
-// What the followed of somebody like is one round a hop, however many they are, and few more
-// where their lists are longer.
+// A hop over many short lists takes one round. Longer lists take only a few more.
 func TestHopOverShortListsTakesOneRound(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	follow, like := w.EdgeType("follow"), w.EdgeType("like")
@@ -166,7 +165,7 @@ func TestHopOverShortListsTakesOneRound(t *testing.T) {
 	const friends = 600
 	for _, c := range []struct {
 		start   uint64
-		likes   int // of each friend
+		likes   int // per friend
 		between [2]int
 	}{{1, 5, [2]int{2, 2}}, {2, 150, [2]int{3, 8}}} {
 		var ms []graph.Mutation
@@ -236,14 +235,14 @@ func TestTraverseReportsTruncatedLongList(t *testing.T) {
 			graphtest.Must(t, err)
 			upperBound := end.Query.Steps[0].Limit
 			if reached != min(upperBound, n) || (len(end.Truncations) > 0) != (n > upperBound) {
-				t.Errorf("limit %d of %d: %d reached, cuts %+v", limit, n, reached, end.Truncations)
+				t.Errorf("limit %d with %d edges: reached %d vertices with truncations %+v", limit, n, reached, end.Truncations)
 			}
 			if c := w.Count(l, graph.AllTime()); c != uint64(n) || !w.Has(follow, hub, hub+1) {
-				t.Errorf("limit %d: count %d of %d", limit, c, n)
+				t.Errorf("limit %d: count = %d, want %d", limit, c, n)
 			}
 		}
 		if got := w.List(graph.ListQuery{List: l, PageSize: 7, Window: graph.AllTime()}); len(got) != n {
-			t.Errorf("paging reached %d of %d", len(got), n)
+			t.Errorf("pagination returned %d edges, want %d", len(got), n)
 		}
 	}
 }
@@ -304,7 +303,7 @@ func TestTraversalIsBounded(t *testing.T) {
 		}
 		t.Logf("%s: %v", c.name, time.Since(start))
 	}
-	// Cancelled after the first vertices, it ends.
+	// Cancellation stops the traversal after the current batch.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: 2000}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}}, Limit: query.MaxReached}
@@ -315,6 +314,6 @@ func TestTraversalIsBounded(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, context.Canceled) || reported != 1 {
-		t.Errorf("cancelled: %v after it told %d times", err, reported)
+		t.Errorf("got %v after %d batches, want cancellation after 1", err, reported)
 	}
 }

@@ -14,7 +14,8 @@ import (
 // election does not disconnect every watcher.
 const watchGrace = 10*time.Second - graph.LeaderTimeout
 
-// ChangeRows is Graph.ChangeRows of a shard of the cluster.
+// ChangeRows reads the change log of a shard. Any fresh replica may serve it, except for
+// ChangesNow.
 func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows graph.ChangeRows, err error) {
 	kind := kindLocalRead
 	if req.After == graph.ChangesNow {
@@ -42,9 +43,8 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 	}
 }
 
-// LastChanges asks the leaders of slots how far these have come (see Graph.LastChanges). It
-// calls tell for each slot whose leader answers before ctx ends, from several goroutines;
-// a shard that does not answer holds up no other.
+// LastChanges gets the position of each slot's last change from the slot's leader. It calls emit
+// concurrently as responses arrive, so an unavailable shard does not delay the others.
 func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64)) error {
 	byShard := map[uint32][]graph.Slot{}
 	for _, s := range slots {
@@ -54,7 +54,7 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(
 	var mu sync.Mutex
 	var errs []error
 	var wg sync.WaitGroup
-	for id, part := range byShard { // any order: each is asked for itself
+	for id, part := range byShard { // any order: the requests are independent
 		wg.Go(func() {
 			if err := r.lastChangesOf(ctx, id, part, emit); err != nil {
 				mu.Lock()
@@ -67,8 +67,7 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(
 	return errors.Join(errs...)
 }
 
-// lastChangesOf asks for slots of one shard. Where some have moved on, all are asked for
-// anew.
+// lastChangesOf handles the slots of one shard. It regroups them if a split has moved some.
 func (r *Router) lastChangesOf(ctx context.Context, id uint32, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64)) error {
 	begun := time.Now()
 	for attempt := 0; ; attempt++ {
@@ -108,14 +107,7 @@ func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slot
 	return timeline, err
 }
 
-// Watch tells the changes of all shards as they are committed: of edges those of the list of
-// facts, so each once, and of counters. It calls tell from one goroutine, at first with the
-// token that it begins at. Changes of one slot, so those of one source vertex, come in their
-// order, with rising positions. It goes on over changes of leaders, moves and splits, until
-// ctx ends, tell fails, or nobody can say what comes next (ErrTrimmed, ErrOldTimeline).
-//
-// A watch keeps at most one batch of each shard that tell has not taken: a slow one falls
-// behind and reads the log, until that is trimmed.
+// Watch streams the committed changes of all shards to emit. See [watch.Hub.Watch].
 func (r *Router) Watch(ctx context.Context, q watch.Query, emit func(watch.Batch) error) error {
 	if timeline, ok := q.Timeline(); ok {
 		r.refreshTimeline(ctx, r.meta.CheckTimeline(timeline))

@@ -39,13 +39,13 @@ func TestRoutersMatchModel(t *testing.T) {
 			}
 		}
 		last = token
-		// The other router reads what was written, on both ends.
+		// The other router must see both the forward and the inverse edges.
 		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: last}
 		compareWithModel(t, pair.Routers[1-step%2], m, ms, ro)
 	}
 }
 
-// compareWithModel reads the ends of mutations and compares them with the model.
+// compareWithModel compares the lists at both endpoints of each mutation with the model.
 func compareWithModel(t *testing.T, r *router.Router, m graphtest.Model, ms []graph.Mutation, ro graph.ReadOptions) {
 	t.Helper()
 	ctx := context.Background()
@@ -57,7 +57,7 @@ func compareWithModel(t *testing.T, r *router.Router, m graphtest.Model, ms []gr
 		_, err := r.HasEdges(ctx, ro, mu.Type, []uint64{mu.Src}, []uint64{mu.Dst}, exists)
 		graphtest.Must(t, err)
 		if _, want := m[graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}]; exists[0] != want {
-			t.Fatalf("%+v: has is %v", mu, exists[0])
+			t.Fatalf("%+v: HasEdges = %v, want the opposite", mu, exists[0])
 		}
 	}
 	counts := make([]uint64, len(lists))
@@ -73,14 +73,13 @@ func compareWithModel(t *testing.T, r *router.Router, m graphtest.Model, ms []gr
 	}
 }
 
-// A call that did not reach the other node is made again; one whose answer was lost
-// is not, where it was a write without a request id (RULES B5).
+// A write is retried if it never reached the other node, but not if its response was lost.
 func TestAmbiguousWriteIsNotRetried(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx := context.Background()
 	like := pair.Nodes[0].EdgeType("like")
 	src := pair.UserOn(1)
-	var calls atomic.Int64 // deliveries go the same way
+	var calls atomic.Int64 // also counts outbox deliveries
 	unreachable := func() error {
 		if calls.Add(1) <= 3 {
 			return fmt.Errorf("refused: %w", graph.ErrUnreachable)
@@ -91,7 +90,7 @@ func TestAmbiguousWriteIsNotRetried(t *testing.T) {
 	res, _, err := pair.Routers[0].Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: 1}}, graph.WaitForward)
 	graphtest.Must(t, err)
 	if res[0].Outcome != graph.Changed || calls.Load() < 4 {
-		t.Fatalf("%+v after %d calls", res[0], calls.Load())
+		t.Fatalf("got %+v after %d calls, want Changed after at least 4", res[0], calls.Load())
 	}
 	lost := func() error { return graph.ErrConnectionLost }
 	pair.Fail.Store(&lost)
@@ -123,13 +122,13 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 	graphtest.Must(t, err)
 	for i := range ins {
 		if res[i].Err != nil || res[i].Value != 1 || again[i].Value != 1 || again[i].Err != nil {
-			t.Fatalf("%d: %+v, repeated %+v", i, res[i], again[i])
+			t.Fatalf("increment %d: got %+v, then %+v; want value 1 both times", i, res[i], again[i])
 		}
 	}
 	if calls.Load() < 3 {
-		t.Fatal("no answer was lost")
+		t.Fatal("no response was lost")
 	}
-	// An answer is lost, and the next attempt refused: that does not say that nothing was changed.
+	// If a response is lost and the retry is rejected, the outcome remains unknown.
 	rejected := func() error {
 		if calls.Add(1) == 1 {
 			return graph.ErrConnectionLost
@@ -137,7 +136,7 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 		return shard.ErrBusy
 	}
 	pair.Fail.Store(&rejected)
-	for n := range 2 { // of counters on both nodes, and on the other alone
+	for n := range 2 { // First use counters on both nodes, then one on the remote node.
 		calls.Store(0)
 		some := ins
 		for n == 1 && len(some) > 1 {
@@ -157,7 +156,6 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 	}
 }
 
-// A shard without a leader is waited for, but no longer than the caller waits.
 func TestCancellationStopsRetries(t *testing.T) {
 	pair := storetest.NewPair(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
@@ -176,8 +174,8 @@ func TestCancellationStopsRetries(t *testing.T) {
 	}
 }
 
-// Edges without a time get it where their shard is led: a router whose clock is an hour
-// ahead gives none that the others would refuse.
+// The leader assigns default edge times, so a router whose clock is an hour ahead causes no
+// rejections.
 func TestRouterClockSkewDoesNotRejectWrites(t *testing.T) {
 	pair := storetest.NewPair(t, func(node int, c *store.Config) {
 		if node == 0 {
@@ -185,11 +183,11 @@ func TestRouterClockSkewDoesNotRejectWrites(t *testing.T) {
 		}
 	})
 	like := pair.Nodes[0].EdgeType("like")
-	for src := range uint64(16) { // over all shards
+	for src := range uint64(16) { // enough sources to cover all shards
 		res, _, err := pair.Routers[0].Mutate(t.Context(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src + 1, Dst: 1}}, graph.WaitForward)
 		graphtest.Must(t, err)
 		if res[0].Outcome != graph.Changed {
-			t.Errorf("edge of %d: %+v", src+1, res[0])
+			t.Errorf("edge from %d: got %+v, want Changed", src+1, res[0])
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// ReadLists is Graph.ReadLists over the cluster: one call for each node that is asked.
+// ReadLists stores the result of reads[i] in runs[i] and returns a consistency token.
 func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
 	if err := graph.ValidateListReads(reads); err != nil {
 		return "", err
@@ -36,7 +36,8 @@ func unanswered(remaining []int, err error) error {
 	return err
 }
 
-// FindPeers is Graph.FindPeers over the cluster.
+// FindPeers looks up ascending peer IDs in each list and stores the matches for lists[i] in
+// found[i].
 func (r *Router) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
 	if err := graph.ValidateLookups(lists, peers); err != nil {
 		return "", err
@@ -56,7 +57,7 @@ func (r *Router) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []gr
 	return token, unanswered(remaining, err)
 }
 
-// ReadFills is Graph.Excerpts over the cluster, by the leaders.
+// ReadFills reads cache fills from the shard leaders and stores the result of reqs[i] in fills[i].
 func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
 	if err := graph.ValidateFills(reqs); err != nil {
 		return err
@@ -73,36 +74,36 @@ func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills 
 	return err
 }
 
-// Service is what a node answers for the shards that it has replicas of. Graph
-// implements it for this node, a client of the peer protocol for another.
+// Service is the API that a node provides for its own replicas. The store implements it for this
+// node, and the peer client for other nodes. String results are consistency tokens.
 type Service interface {
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error)
 	HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error)
 	GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
 	CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
-	// What walks and sets of lists ask: many lists in one call.
+	// Traversals and set queries read many lists per request.
 	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error)
 	FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error)
-	// IncrPart is a part of an IncrBy call: ordinals are the places of the increments
-	// in the whole.
+	// IncrPart applies a part of an IncrBy request. ordinals are the indexes of the increments in
+	// the whole request, which deduplication needs.
 	IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, string, error)
 	GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
 	SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (string, error)
 	DeleteCounter(ctx context.Context, c graph.CounterRef) (bool, string, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
-	// Operations on whole vertices, and what is at work in the background.
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
 	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
 	// ChangeRows reads the change log of a shard.
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
-	// What caches ask.
+	// Caches use these two methods to validate and load entries.
 	LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (timeline uint64, err error)
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }
 
-// HasEdges is Graph.HasEdges over the cluster.
+// HasEdges sets exists[i] to whether the edge from srcs[i] to dsts[i] exists. A single source
+// applies to all destinations.
 func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
 	if r.leadsAllShards() {
 		inner, step := r.startSpan(ctx, r.cfg.Self)
@@ -114,7 +115,7 @@ func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 	}
 	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
-		return "", graph.Invalidf("type", "an edge type of the schema", "edge type %d", t)
+		return "", graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", t)
 	}
 	if err := graph.ValidatePairs(srcs, dsts); err != nil {
 		return "", err
@@ -147,11 +148,11 @@ func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 	return token, err
 }
 
-// GetEdge is Graph.GetEdge over the cluster.
+// GetEdge returns an edge with its properties, or graph.ErrNoEdge.
 func (r *Router) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (e edgelist.Edge, token string, err error) {
 	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
-		return e, "", graph.Invalidf("type", "an edge type of the schema", "edge type %d", t)
+		return e, "", graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", t)
 	}
 	at := src
 	if def.Symmetric {
@@ -164,7 +165,7 @@ func (r *Router) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.Edge
 	return e, token, err
 }
 
-// CountEdges is Graph.CountEdges over the cluster.
+// CountEdges sets counts[i] to the number of edges of lists[i] in the window.
 func (r *Router) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
 	if err := graph.ValidateBatchSize("lists", len(lists)); err != nil {
 		return "", err
@@ -191,7 +192,7 @@ func (r *Router) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 	return token, err
 }
 
-// ListEdges is Graph.ListEdges over the cluster.
+// ListEdges returns one page of a list.
 func (r *Router) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (page graph.ListPage, err error) {
 	l, err := r.meta.Schema().Resolve(q.List)
 	if err != nil {
@@ -207,7 +208,7 @@ func (r *Router) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	return page, err
 }
 
-// GetCounters is Graph.GetCounters over the cluster.
+// GetCounters returns the values of counters in request order.
 func (r *Router) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
 	if err := graph.ValidateBatchSize("counters", len(refs)); err != nil {
 		return nil, "", err
@@ -230,7 +231,7 @@ func (r *Router) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 		}
 		return token, nil, nil
 	})
-	if err != nil { // a read without all answers is none
+	if err != nil { // Reads never return partial results.
 		return nil, "", err
 	}
 	return out, token, nil

@@ -38,10 +38,10 @@ type Local interface {
 // Config configures a Router.
 type Config struct {
 	Local Local
-	Self  string // id of this node
+	Self  string // ID of this node
 	// Replicas returns the nodes that should have a replica of a shard.
 	Replicas func(shard uint32) []string
-	// Service returns the calls of another node.
+	// Service returns a client for another node.
 	Service func(node string) (Service, error)
 	// Writable, if non-nil, is called before a write is routed. Its error rejects the write.
 	Writable func() error
@@ -49,16 +49,13 @@ type Config struct {
 	Timeout time.Duration
 }
 
-// Router answers calls for all shards of a cluster: each by the node that leads its
-// shard, reads also by a replica on this node. Batches are spread over the nodes. A
-// call that found no leader is repeated, for up to Patience, where it is certain that
-// nothing was changed (RULES B5). All methods may be called concurrently.
+// Router serves requests for all shards of a cluster. It is safe for concurrent use.
 type Router struct {
 	cfg          Config
 	meta         *graph.Metadata
-	leaders      [graph.MaxShards]atomic.Pointer[string] // node that led a shard when last heard of
+	leaders      [graph.MaxShards]atomic.Pointer[string] // last known leader node of each shard
 	hub          *watch.Hub
-	noMarksUntil [graph.MaxShards]atomic.Int64 // until when a shard is taken to have no hidden vertex; see suspects
+	noMarksUntil [graph.MaxShards]atomic.Int64 // Unix nanoseconds; see shouldCheckShard
 
 	admission routerAdmission
 }
@@ -79,7 +76,7 @@ const (
 	attemptLast  = 100 * time.Millisecond
 )
 
-// requestKind says which replicas may answer.
+// requestKind determines which replicas may serve a request and which errors are retried.
 type requestKind uint8
 
 const (
@@ -95,7 +92,7 @@ func readKind(ro graph.ReadOptions) requestKind {
 	return kindLocalRead
 }
 
-// leadsAllShards reports whether this node leads all shards: then nothing is routed.
+// leadsAllShards reports whether every request can be served locally without routing.
 func (r *Router) leadsAllShards() bool {
 	for _, c := range r.meta.Owners() {
 		if !r.cfg.Local.IsLeader(c.Shard) {
@@ -105,8 +102,8 @@ func (r *Router) leadsAllShards() bool {
 	return true
 }
 
-// chooseNode returns the node to ask for a shard. Only the first attempt of a read may
-// be answered by a replica that follows.
+// chooseNode returns the node to try for a shard. Only the first attempt of a read prefers a local
+// follower.
 func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
 	if r.cfg.Local.IsLeader(id) || attempt == 0 && kind == kindLocalRead && r.cfg.Local.CanServeStale(id) {
 		return r.cfg.Self
@@ -121,7 +118,7 @@ func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
 	if len(nodes) == 0 {
 		return r.cfg.Self
 	}
-	return nodes[rand.IntN(len(nodes))] // any: the first may be one that stands still
+	return nodes[rand.IntN(len(nodes))] // A fixed choice could always hit a stalled node.
 }
 
 func (r *Router) service(node string) (Service, error) {
@@ -131,7 +128,7 @@ func (r *Router) service(node string) (Service, error) {
 	return r.cfg.Service(node)
 }
 
-// observeResponse takes what the answer of a node says about the leader of a shard.
+// observeResponse updates the cached leader and slot owners from the result of a request.
 func (r *Router) observeResponse(id uint32, node string, err error) {
 	r.heed(err)
 	var moved *graph.MovedError
@@ -155,8 +152,7 @@ func (r *Router) heed(err error) {
 	}
 }
 
-// canRetry reports whether a call that ended with err may be made anew: it is certain
-// that it changed nothing, or it was a read.
+// canRetry reports whether a failed request is safe to repeat and may succeed on another node.
 func canRetry(err error, kind requestKind) bool {
 	if kind == kindWrite {
 		return graph.CanRetryWrite(err)
@@ -179,12 +175,10 @@ func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
 	}
 }
 
-// readAttemptTimeout is how long one node may take over a read before another is asked: it
-// may hang, or be cut off.
+// readAttemptTimeout limits a read on one node, which may be stalled or partitioned.
 const readAttemptTimeout = 3 * time.Second
 
-// errSlowRead: a node took longer than readAttemptTimeout.
-var errSlowRead = fmt.Errorf("%w: no answer within %v", graph.ErrConnectionLost, readAttemptTimeout)
+var errSlowRead = fmt.Errorf("%w: no response within %v", graph.ErrConnectionLost, readAttemptTimeout)
 
 // runAttempt makes one attempt of a call.
 func runAttempt(ctx context.Context, kind requestKind, call func(context.Context) error) error {
@@ -200,7 +194,7 @@ func runAttempt(ctx context.Context, kind requestKind, call func(context.Context
 	return err
 }
 
-// startSpan notes that a call goes to a node.
+// startSpan starts the trace step for a request to a node.
 func (r *Router) startSpan(ctx context.Context, node string) (context.Context, calltrace.Step) {
 	if node == r.cfg.Self {
 		return calltrace.Start(ctx, "storage")
@@ -208,7 +202,7 @@ func (r *Router) startSpan(ctx context.Context, node string) (context.Context, c
 	return calltrace.Start(ctx, node)
 }
 
-// routeOne makes a call that concerns one shard.
+// routeOne sends a request to the shard that owns slot and retries it as needed.
 func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind, call func(context.Context, Service) error) error {
 	permit, err := r.admit(ctx, kind, 1)
 	if err != nil {
@@ -240,28 +234,28 @@ func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind
 	}
 }
 
-// refreshTimeline has this node learn of a restore, where another refuses a token that is from before
-// it, or a token comes that is from behind it: a gateway has no shard that would tell.
+// refreshTimeline fetches the current timeline if err suggests that this node has missed a restore.
+// A gateway has no replica from which it would learn of one.
 func (r *Router) refreshTimeline(ctx context.Context, err error) {
 	if errors.Is(err, graph.ErrOldTimeline) || errors.Is(err, graph.ErrNotFresh) {
-		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, uint64, uint64) {}) // the next refusal asks again
+		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, uint64, uint64) {}) // The next rejected token tries again.
 	}
 }
 
-// nodeBatch is the part of a batch that one node is asked for.
+// nodeBatch is the part of a batch that is sent to one node.
 type nodeBatch struct {
 	node    string
-	indexes []int // indexes of the items
+	indexes []int // indexes of the items in the whole batch
 	shards  []uint32
 	token   string
-	retry   []int // items to be asked for anew
+	retry   []int // indexes of the items to send again
 	err     error
 }
 
-// routeBatch spreads items over the nodes that lead their shards. call asks a node for
-// the items of pick, and returns those that are to be asked for again. A call that
-// fails as a whole where nothing was changed is made again as well. left are the items
-// that found no leader in time, err says why; without left, an error ends the batch.
+// routeBatch groups n items by node, sends the groups concurrently and retries as needed. It
+// returns the merged consistency token. If retries run out, remaining lists the unfinished items,
+// and err is set if a whole group failed in the last attempt. An error without remaining items
+// fails the whole batch.
 func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32,
 	call func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error),
 ) (token string, remaining []int, err error) {
@@ -304,7 +298,7 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 		if len(remaining) == 0 || !r.pause(ctx, begun, attempt) {
 			break
 		}
-		slices.Sort(remaining) // mutations of one source keep their order
+		slices.Sort(remaining) // Mutations of one source must keep their order.
 	}
 	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens)
 	if errors.Is(mergeErr, graph.ErrOldTimeline) {
@@ -321,10 +315,9 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 	return token, remaining, err
 }
 
-// groupByNode gives each item to a node.
 func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf func(i int) uint32) []nodeBatch {
 	var batches []nodeBatch
-	batchOf := map[uint32]int{} // 1 + index of the share of a shard
+	batchOf := map[uint32]int{} // by shard, the index in batches plus one
 	for _, i := range items {
 		id := shardOf(i)
 		if batchOf[id] == 0 {
@@ -371,10 +364,10 @@ func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestK
 	wg.Wait()
 }
 
-// selectItems returns the items that pick names.
+// selectItems returns the items at the given indexes, which must be ascending and distinct.
 func selectItems[T any](items []T, indexes []int) []T {
 	if len(indexes) == len(items) {
-		return items // in order: they are all
+		return items
 	}
 	out := make([]T, len(indexes))
 	for i, j := range indexes {

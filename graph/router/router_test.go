@@ -12,8 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// Who does not know the leader of a shard asks any of its nodes: one of them may stand still, and
-// hold up each call for as long as that has.
+// If the same node were always tried first, one stalled node would delay every request.
 func TestRandomReplicaIsTriedIfLeaderIsUnknown(t *testing.T) {
 	r := router.New(router.Config{Local: gateway{}, Replicas: func(uint32) []string { return []string{"a", "b"} }})
 	chosen := map[string]bool{}
@@ -21,7 +20,7 @@ func TestRandomReplicaIsTriedIfLeaderIsUnknown(t *testing.T) {
 		chosen[r.NodeForWrite(7)] = true
 	}
 	if len(chosen) != 2 {
-		t.Errorf("asked were %v", chosen)
+		t.Errorf("tried nodes %v, want both", chosen)
 	}
 }
 

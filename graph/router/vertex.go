@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob is Graph.VertexJob over the cluster.
+// VertexJob starts to delete, hide or restore a vertex, or only returns its state.
 func (r *Router) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (job graph.VertexJob, err error) {
 	if err := graph.ValidateVertexOp(r.meta.Schema(), op, v); err != nil {
 		return job, err
@@ -26,7 +26,7 @@ func (r *Router) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Verte
 	return job, err
 }
 
-// Jobs returns the jobs at work in all shards of the cluster that have any.
+// Jobs returns the running jobs of the cluster. It omits shards that have none.
 func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	for _, c := range r.meta.Owners() {
 		var jobs graph.ShardJobs
@@ -45,9 +45,9 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	return all, nil
 }
 
-// rejectedAdds are the adds among mutations whose destination is being deleted, or is hidden,
-// with why. The shard of the source knows the state of its own vertices only, so this is
-// asked before: what slips through while a job begins is undone by the job itself.
+// rejectedAdds returns errors, by index, for adds whose destination is hidden or being deleted. The
+// source's shard cannot check that, because it knows only its own vertices. The check is best
+// effort: the destination's shard hides or deletes any edge that gets past it.
 func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.Mutation) (map[int]error, error) {
 	local, remote := r.verticesToCheck(s, ms)
 	if len(local)+len(remote) == 0 {
@@ -81,24 +81,23 @@ func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.M
 	return out, nil
 }
 
-// destination is the vertex at the other end of an edge than the one that its source's shard knows.
 func (r *Router) destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 	def, _ := s.EdgeTypeByID(m.Type)
 	return def.InverseList(m.Dst).Vertex
 }
 
-// Times of looks at shards without a replica on this node.
+// These durations apply to shards that have no fresh replica on this node.
 const (
-	// noMarksTTL is how long a shard is taken to have no vertex that is hidden or being deleted, once its
-	// leader has said so, or has not answered.
+	// noMarksTTL is how long a shard is assumed to have no hidden or deleting vertices after its
+	// leader reported none or did not respond.
 	noMarksTTL = time.Second
-	// stateCheckTimeout bounds a look: a write does not wait for a shard without a leader.
+	// stateCheckTimeout keeps a write from waiting for a destination shard that has no leader.
 	stateCheckTimeout = 100 * time.Millisecond
 )
 
-// verticesToCheck are the destinations of adds whose state is to be asked of their shards' leaders. shown are those
-// that a replica here shows as hidden or being deleted. far are those of shards without one; in most graphs
-// nothing is hidden, and then a shard is asked once a second.
+// verticesToCheck returns the destinations of adds whose state must be read from their leaders.
+// local are those that a local replica shows as hidden or being deleted. remote are those in shards
+// without a fresh local replica.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
 	now := time.Now()
 	marked := r.cfg.Local.HasVertexMarks()
@@ -125,8 +124,9 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 	return local, remote
 }
 
-// shouldCheckShard reports whether a shard is to be asked for states of vertices. Where its last answer is over, one
-// caller asks, and the others go on: it may not answer.
+// shouldCheckShard reports whether the caller must read vertex states from a remote shard. That is
+// always so while noMarksUntil is 0. When a cached result expires, only one caller refreshes it, so
+// an unresponsive shard does not delay the others.
 func (r *Router) shouldCheckShard(id uint32, now time.Time) bool {
 	until := r.noMarksUntil[id].Load()
 	return until == 0 || now.UnixNano() >= until && r.noMarksUntil[id].CompareAndSwap(until, now.Add(stateCheckTimeout).UnixNano())
@@ -143,7 +143,7 @@ func (r *Router) confirm(ctx context.Context, vs []graph.Vertex, into map[graph.
 	return err
 }
 
-// checkRemoteStates puts the states of vertices as far as the leaders of their shards answer at once.
+// checkRemoteStates is like vertexStates, but gives up on shards that do not respond quickly.
 func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) {
 	timeout := stateCheckTimeout
 	if end, ok := ctx.Deadline(); ok {
@@ -159,8 +159,8 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	}
 }
 
-// vertexStates asks the leaders for the states of vertices, and puts those that are not plain. Not answered
-// are those whose leader has an older program; with an error, others too.
+// vertexStates reads vertex states from the leaders and stores those other than VertexActive in
+// into. resolved[i] reports whether the state of vs[i] was read, even if there is an error.
 func (r *Router) vertexStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) (resolved []bool, err error) {
 	resolved = make([]bool, len(vs))
 	if len(vs) == 0 {
@@ -195,7 +195,7 @@ func (r *Router) vertexStates(ctx context.Context, vs []graph.Vertex, into map[g
 		return "", retry, nil
 	})
 	if err == nil && len(remaining) > 0 {
-		err = fmt.Errorf("states of %d vertices: %w", len(remaining), kv.ErrNotLeader)
+		err = fmt.Errorf("reading the states of %d vertices: %w", len(remaining), kv.ErrNotLeader)
 	}
 	for i, v := range vs {
 		if states[i] != graph.VertexActive {
@@ -205,7 +205,7 @@ func (r *Router) vertexStates(ctx context.Context, vs []graph.Vertex, into map[g
 	return resolved, err
 }
 
-// missingEdges returns those of some adds whose edges are not there to be seen.
+// missingEdges returns the indexes in adds whose edges are not visible or could not be read.
 func (r *Router) missingEdges(ctx context.Context, ms []graph.Mutation, adds []int) (out []int) {
 	byType := map[graph.EdgeType][]int{}
 	for _, i := range adds {

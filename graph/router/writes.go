@@ -6,8 +6,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Mutate is Graph.Mutate over the cluster. A mutation whose shard finds no leader
-// in time has the outcome Failed. If its connection breaks, the outcome is Unknown.
+// Mutate applies mutations and returns one result for each and a consistency token. A mutation has
+// the outcome Failed if its shard has no leader in time, and Unknown if the connection is lost.
 func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	s := r.meta.Schema()
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
@@ -27,7 +27,7 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	return r.mutate(ctx, s, ms, wait)
 }
 
-// mutateAccepted is Mutate without the mutations that are refused.
+// mutateAccepted applies the mutations that are not in rejected and merges the results.
 func (r *Router) mutateAccepted(ctx context.Context, ms []graph.Mutation, wait graph.Wait, rejected map[int]error) ([]graph.MutationResult, string, error) {
 	results := make([]graph.MutationResult, len(ms))
 	var rest []graph.Mutation
@@ -52,7 +52,7 @@ func (r *Router) mutateAccepted(ctx context.Context, ms []graph.Mutation, wait g
 	return results, token, nil
 }
 
-// mutate spreads mutations over the nodes that lead their sources' shards.
+// mutate sends each mutation to the leader of its source's shard.
 func (r *Router) mutate(ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	results := make([]graph.MutationResult, len(ms))
 	shardOf := func(i int) uint32 {
@@ -84,8 +84,9 @@ func (r *Router) mutate(ctx context.Context, s *graph.Schema, ms []graph.Mutatio
 	return results, token, nil
 }
 
-// recordBatchError takes the error of a node's whole share. It is the error of the call where
-// the call is made again or was this node's alone, else that of its mutations.
+// recordBatchError handles an error that affects all mutations sent to one node. It returns err if
+// they can be retried or if the whole request definitely failed. Otherwise it stores err in their
+// results.
 func recordBatchError(err error, results []graph.MutationResult, indexes []int) error {
 	if canRetry(err, kindWrite) || len(indexes) == len(results) && !graph.IsOutcomeUnknown(err) {
 		return err
@@ -100,8 +101,8 @@ func recordBatchError(err error, results []graph.MutationResult, indexes []int) 
 	return nil
 }
 
-// IncrBy is Graph.IncrBy over the cluster. With a requestID an increment with an
-// unknown outcome is made again: it counts once (RULES B5).
+// IncrBy applies increments. With a request ID, it also retries those with an unknown outcome,
+// because the shard deduplicates them.
 func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
 	if err := r.meta.ValidateIncrements(ins, requestID); err != nil {
 		return nil, "", err
@@ -145,18 +146,18 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 	}
 	for _, i := range remaining {
 		if results[i].Err == nil {
-			results[i].Err = err // no node could be asked
+			results[i].Err = err // No node was reachable.
 		}
 	}
 	for i := range results {
 		if results[i].Err != nil && ambiguous[i] != nil {
-			results[i].Err = ambiguous[i] // a later refusal does not say that an earlier attempt changed nothing
+			results[i].Err = ambiguous[i] // A rejected retry does not rule out that an earlier attempt was applied.
 		}
 	}
 	return results, token, nil
 }
 
-// SetCounter is Graph.SetCounter over the cluster.
+// SetCounter sets a counter and its expiry time, which is in Unix microseconds or 0 for never.
 func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (token string, err error) {
 	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
 		token, err = s.SetCounter(ctx, c, value, expireAt)
@@ -165,7 +166,7 @@ func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expi
 	return token, err
 }
 
-// DeleteCounter is Graph.DeleteCounter over the cluster.
+// DeleteCounter deletes a counter and reports whether it existed.
 func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef) (existed bool, token string, err error) {
 	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
 		existed, token, err = s.DeleteCounter(ctx, c)
@@ -174,8 +175,8 @@ func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef) (existed
 	return existed, token, err
 }
 
-// EditCounters is Graph.EditCounters over the cluster. Edits of one counter keep their order. The
-// answer of each edit tells whether it was refused, or has an unknown outcome.
+// EditCounters applies edits and returns one result for each. Edits of the same counter are applied
+// in order.
 func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	if _, err := r.meta.ValidateEdits(es); err != nil {
 		return nil, err
@@ -193,7 +194,7 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	if canRetry(err, kindWrite) {
 		return r.routeEdits(ctx, es)
 	}
-	var remaining []int // of a shard that was led from here
+	var remaining []int // edits whose shard this node no longer leads
 	for i := range results {
 		if canRetry(results[i].Err, kindWrite) {
 			remaining = append(remaining, i)
@@ -212,7 +213,7 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	return results, nil
 }
 
-// routeEdits makes edits by the nodes that lead their shards.
+// routeEdits sends each edit to the leader of its shard.
 func (r *Router) routeEdits(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
 	results := make([]graph.EditResult, len(es))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(es[i].Counter.Slot()) }
@@ -238,7 +239,7 @@ func (r *Router) routeEdits(ctx context.Context, es []graph.CounterEdit) ([]grap
 	}
 	for _, i := range remaining {
 		if results[i].Err == nil {
-			results[i].Err = err // no node could be asked
+			results[i].Err = err // No node was reachable.
 		}
 	}
 	return results, nil

@@ -13,23 +13,21 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Bounds of a feed.
 const (
-	// feedBufferBytes is how much memory the newest changes of a shard that a feed keeps take.
+	// feedBufferBytes limits the memory for the recent changes of one shard.
 	feedBufferBytes = 16 << 20
-	// feedPollTimeout is how long a feed waits at a shard for a change before it asks anew.
+	// feedPollTimeout is how long one read waits for a new change.
 	feedPollTimeout = time.Second
-	// retryDelay is how long it waits after an error.
+	// retryDelay is the pause after a failed read.
 	retryDelay = 100 * time.Millisecond
-	// feedReadInterval is the time between two reads that bring something: under load all watches
-	// share fewer and larger batches.
+	// feedReadInterval is the pause after a read that returned changes. It makes batches larger
+	// under load.
 	feedReadInterval = 10 * time.Millisecond
-	// changeOverhead is what a change takes beside its row, with its form.
+	// changeOverhead estimates the bytes of a decoded and converted change, excluding its row.
 	changeOverhead = 300
 )
 
-// Hub are the feeds of all shards: who follows changes on one node shares the reading of
-// them. A feed runs as long as somebody uses it.
+// Hub serves the watches of one node. It runs one feed for each shard that is being watched.
 type Hub struct {
 	ctx  context.Context // canceled when the node shuts down
 	meta *graph.Metadata
@@ -37,18 +35,18 @@ type Hub struct {
 
 	mu      sync.Mutex
 	feeds   map[uint32]*feed
-	origins map[uint32]*graph.SplitOrigin // nil: of a shard that was not split off
+	origins map[uint32]*graph.SplitOrigin // the value is nil for a shard created at bootstrap
 }
 
 func NewHub(ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)) *Hub {
 	return &Hub{ctx: ctx, meta: meta, read: read, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
 }
 
-// feed keeps the newest changes of a shard.
+// feed tails the change log of one shard and buffers the latest changes.
 type feed struct {
 	hub         *Hub
 	shard       uint32
-	subscribers int // guarded by feeds.mu
+	subscribers int // guarded by hub.mu
 	stop        context.CancelFunc
 
 	done    sync.WaitGroup
@@ -56,13 +54,13 @@ type feed struct {
 	mu      sync.Mutex
 	started bool
 	head    uint64 // position up to which the shard was read
-	// batches follow one another without a gap, up to head.
+	// batches are contiguous and end at head.
 	batches []*changeBatch
 	size    int
-	err     error // of the last attempt to read
+	err     error // error of the last read
 }
 
-// changeBatch is a run of changes of a shard. Only its forms are made later.
+// changeBatch holds a shard's changes in (after, through]. Only converted changes after creation.
 type changeBatch struct {
 	after, through uint64
 	floor          uint64
@@ -70,13 +68,14 @@ type changeBatch struct {
 	owners         graph.Owners
 	changes        []graph.Change
 	size           int
-	full           bool // there may be more
+	full           bool // the read reached its size limit
 
 	mu        sync.Mutex
-	converted []any // of the changes, as Query.Form makes them; nil: not made yet
+	converted []any // cached results of Query.Convert, or nil
 }
 
-// convert returns the forms of the changes. An error is not kept: a newer schema may mend it.
+// convert converts the changes once for all watches. It does not cache errors, because a newer
+// schema may resolve them.
 func (b *changeBatch) convert(convert func(*graph.Change) (any, error)) ([]any, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -86,7 +85,7 @@ func (b *changeBatch) convert(convert func(*graph.Change) (any, error)) ([]any, 
 	converted := make([]any, len(b.changes))
 	for i := range b.changes {
 		if b.changes[i].Kind == graph.SlotsMoved {
-			continue // told to nobody
+			continue // Splits are never emitted.
 		}
 		var err error
 		if converted[i], err = convert(&b.changes[i]); err != nil {
@@ -97,7 +96,7 @@ func (b *changeBatch) convert(convert func(*graph.Change) (any, error)) ([]any, 
 	return converted, nil
 }
 
-// subscribe returns the feed of a shard, running; leave is called when it is needed no more.
+// subscribe returns the feed of a shard and starts it if needed. The last unsubscribe stops it.
 func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -126,7 +125,7 @@ func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
 	})
 }
 
-// splitOrigin tells of which shard one was split off. Shards never change that.
+// splitOrigin returns the origin of a shard, or nil. Origins never change, so they are cached.
 func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, error) {
 	h.mu.Lock()
 	b, known := h.origins[id]
@@ -144,7 +143,7 @@ func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, e
 	return rows.Origin, nil
 }
 
-// readBatch reads changes past a position at the shard itself.
+// readBatch reads and decodes changes directly from a shard.
 func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
 	rows, err := h.read(ctx, req)
 	if err != nil {
@@ -153,13 +152,13 @@ func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeB
 	h.meta.ObserveTimeline(rows.Timeline)
 	b := &changeBatch{after: req.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
 	if b.changes, err = codec.DecodeChanges(rows.Rows, req.After); err != nil {
-		return nil, fmt.Errorf("shard %d: changes past %d: %w", req.Shard, req.After, err)
+		return nil, fmt.Errorf("shard %d: decoding changes after position %d: %w", req.Shard, req.After, err)
 	}
 	b.size, b.full = len(b.changes)*changeOverhead+rows.Size(), rows.More()
 	return b, nil
 }
 
-// run reads the log on and on.
+// run tails the log until ctx is done.
 func (f *feed) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		req := graph.ChangesRequest{Shard: f.shard, After: graph.ChangesNow}
@@ -185,7 +184,7 @@ func (f *feed) update(b *changeBatch, err error) {
 		f.err = err
 	case !f.started:
 		f.started, f.head, f.err = true, b.through, nil
-	case b.floor > f.head: // what readers missed they learn when they ask for it
+	case b.floor > f.head: // Subscribers get a TrimmedError when they read the gap.
 		f.head, f.batches, f.size, f.err = max(b.floor, b.through), nil, 0, nil
 	case b.through > f.head:
 		f.err = nil
@@ -197,12 +196,12 @@ func (f *feed) update(b *changeBatch, err error) {
 		}
 	default:
 		f.err = nil
-		return // nothing new: nobody needs to wake
+		return // There is nothing new to wake subscribers for.
 	}
 	f.changed.Notify()
 }
 
-// next returns a batch that tells what comes past a position, once there is something.
+// next waits for and returns the batch that follows a position.
 func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	for {
 		changed := f.changed.Changed()
@@ -213,8 +212,8 @@ func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 		case b != nil:
 			return b, nil
 		case behind:
-			// A replica that has not come so far yet may answer: there is more, and perhaps
-			// nothing that wakes who waits for it.
+			// A lagging replica may return nothing. Read again instead of waiting for the feed,
+			// which is already ahead and may never send another notification.
 			b, err := f.hub.readBatch(ctx, graph.ChangesRequest{Shard: f.shard, After: after, Wait: feedPollTimeout})
 			if err != nil || b.through > after || b.floor > after {
 				return b, err
@@ -231,8 +230,8 @@ func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	}
 }
 
-// lookup returns the batch of what is kept that goes on past a position. behind: it was kept
-// once, or never.
+// lookup returns the buffered batch that follows a position. behind is true if the position
+// precedes the buffer.
 func (f *feed) lookup(after uint64) (b *changeBatch, behind bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// What a node cannot name today it may know tomorrow, while others keep the batch.
+// A conversion can succeed once the schema arrives, while the batch is still buffered.
 func TestConversionErrorIsNotCached(t *testing.T) {
 	b := &changeBatch{changes: []graph.Change{{Kind: graph.EdgeAdded}}}
 	var err error
@@ -18,6 +18,6 @@ func TestConversionErrorIsNotCached(t *testing.T) {
 	}
 	err = nil
 	if converted, err := b.convert(convert); err != nil || len(converted) != 1 || converted[0] != "form" {
-		t.Errorf("then %v, %v", converted, err)
+		t.Errorf("second conversion = %v, %v; want one result", converted, err)
 	}
 }

@@ -9,17 +9,15 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// RangePosition is how far a watch is with a range of slots: both ends included, all told up
-// to a position.
+// rangePosition records that all changes of slots [First, Last] up to Pos have been emitted.
 type RangePosition struct {
 	First, Last graph.Slot
 	Pos         uint64
 }
 
-// ResumeToken is the token of a watch: a place for each range of slots, ascending, all slots
-// together. Positions are inherited when shards split, so a token needs no shards. Its text is
+// resumeToken holds positions for ascending ranges that cover all slots. Its encoding is
 //
-//	base64url( version [1] timeline [8] | n × (slots, position) (uvarint) | CRC-32C [4] )
+//	base64url( version [1] | timeline [8] | n × (slot count, position) (uvarint) | CRC-32C [4] )
 type ResumeToken struct {
 	Timeline uint64
 	Ranges   []RangePosition
@@ -27,7 +25,7 @@ type ResumeToken struct {
 
 const (
 	watchTokenVersion = 1
-	maxWatchToken     = 96 << 10 // characters: places of single slots with the longest positions
+	maxWatchToken     = 96 << 10 // characters; enough for one range per slot
 )
 
 func (t *ResumeToken) Encode() string {
@@ -41,13 +39,13 @@ func (t *ResumeToken) Encode() string {
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// ParseResumeToken reads a token's text. The empty text is none: nil.
+// parseResumeToken decodes a token. It returns nil for "".
 func ParseResumeToken(text string) (*ResumeToken, error) {
 	if text == "" {
 		return nil, nil
 	}
 	invalid := func(reason string) error {
-		return graph.Invalidf("resume_token", "as an earlier watch gave it", "%s", reason)
+		return graph.Invalidf("resume_token", "an unmodified token from an earlier watch", "%s", reason)
 	}
 	if len(text) > maxWatchToken {
 		return nil, invalid("too long")

@@ -13,23 +13,23 @@ import (
 	"github.com/lianadb/liana/graph/internal/wait"
 )
 
-// Start says where a watch without a token begins.
+// Start selects where a watch without a resume token starts.
 type Start uint8
 
-// The starts.
+// Start positions.
 const (
-	StartNow    Start = iota // all that comes after what was acknowledged before the call
-	StartOldest              // the oldest changes that the logs have
+	StartNow    Start = iota // after all writes that were acknowledged before the call
+	StartOldest              // at the oldest retained changes
 )
 
-// Query asks for the changes of the cluster.
+// Query configures a watch.
 type Query struct {
-	Token     string // of an earlier watch: it goes on behind what was told with it
+	Token     string // resumes after the Batch that carried this token
 	Start     Start
 	Filter    Filter
-	Heartbeat time.Duration // 100 ms to 1 min; 0: DefaultHeartbeat
-	// Convert, where set, makes of a change what is told instead. It is called once for all watches
-	// of a node, so they all are to have the same, and to leave what it makes as it is.
+	Heartbeat time.Duration // 100 ms to 1 min, or 0 for DefaultHeartbeat
+	// Convert, if non-nil, converts each change for Batch.Converted. The results are shared, so all
+	// watches of a Hub must use the same function and must not modify its results.
 	Convert func(*graph.Change) (any, error)
 }
 
@@ -42,22 +42,22 @@ func (q *Query) Timeline() (uint64, bool) {
 	return t.Timeline, true
 }
 
-// DefaultHeartbeat is the longest silence of a watch.
+// DefaultHeartbeat is the default interval between batches of an idle watch.
 const DefaultHeartbeat = 5 * time.Second
 
-// Filter says which changes are told. What is empty takes all.
+// Filter selects changes. A change must match every field that is not empty.
 type Filter struct {
 	Kinds       []graph.ChangeKind
 	EdgeTypes   []graph.EdgeType
-	VertexTypes []graph.VertexType // of an end of the edge, or of the counter's vertex
-	Vertex      *graph.Vertex      // an end of the edge, or the counter's
+	VertexTypes []graph.VertexType // matches either endpoint of an edge, or a counter's vertex
+	Vertex      *graph.Vertex      // matches either endpoint of an edge, or a counter's vertex
 }
 
-// Batch is a part of a watch: changes, and the token that goes on behind them. It is a
-// heartbeat where there are none.
+// Batch holds changes and the token that resumes after them. A batch without changes is a
+// heartbeat.
 type Batch struct {
 	Changes   []graph.Change
-	Converted []any // instead of Changes, where the query has a Form
+	Converted []any // replaces Changes if Query.Convert is set
 	Token     string
 }
 
@@ -87,7 +87,8 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 	return w.run(ctx)
 }
 
-// startPositions returns the places at which a watch begins: those of its token, or one for each shard.
+// startPositions returns the ranges of the resume token, or one range per shard if there is no
+// token.
 func (h *Hub) startPositions(ctx context.Context, q *Query) ([]RangePosition, error) {
 	t, err := ParseResumeToken(q.Token)
 	if err != nil {
@@ -97,10 +98,10 @@ func (h *Hub) startPositions(ctx context.Context, q *Query) ([]RangePosition, er
 		if err := h.meta.CheckTimeline(t.Timeline); err != nil {
 			return nil, err
 		}
-		// Each place is followed for itself. A watch gives one for each shard, and this node may
-		// not know the latest splits; more of them somebody has made up.
+		// Each range costs a goroutine. A real token has one range per shard, so reject a token
+		// with many more. The margin allows for splits that this node has not seen yet.
 		if limit := 2*len(h.meta.Owners()) + 64; len(t.Ranges) > limit {
-			return nil, graph.Invalidf("resume_token", "as an earlier watch gave it", "%d places", len(t.Ranges))
+			return nil, graph.Invalidf("resume_token", "an unmodified token from an earlier watch", "too many slot ranges (%d)", len(t.Ranges))
 		}
 		return t.Ranges, nil
 	}
@@ -118,10 +119,10 @@ func (h *Hub) startPositions(ctx context.Context, q *Query) ([]RangePosition, er
 	}
 }
 
-// errOwnersMoved: slots went to another shard meanwhile.
+// errOwnersMoved means that a shard was split while the start positions were being read.
 var errOwnersMoved = fmt.Errorf("slots are moving: %w", graph.ErrUnreachable)
 
-// logPositions asks all shards how far their logs are, or where they begin.
+// logPositions returns the newest or oldest position of every shard.
 func (h *Hub) logPositions(ctx context.Context, start Start) ([]RangePosition, error) {
 	var ranges []RangePosition
 	for _, c := range h.meta.Owners() {
@@ -144,8 +145,8 @@ func (h *Hub) logPositions(ctx context.Context, start Start) ([]RangePosition, e
 	return ranges, nil
 }
 
-// oldestPosition returns the position behind which the logs tell of the slots of a shard: its own, and
-// where that begins with its birth, what is left of its parent's.
+// oldestPosition returns the position after which all changes of a shard's slots are retained. If
+// the shard's log is untrimmed since its split, the search continues in the parent's log.
 func (h *Hub) oldestPosition(ctx context.Context, rows graph.ChangeRows) (uint64, error) {
 	for rows.Origin != nil && rows.Floor == rows.Origin.Base {
 		parent, err := h.read(ctx, graph.ChangesRequest{Shard: rows.Origin.Parent, After: graph.ChangesNow})
@@ -160,7 +161,7 @@ func (h *Hub) oldestPosition(ctx context.Context, rows graph.ChangeRows) (uint64
 	return rows.Floor, nil
 }
 
-// watch is one call of Watch.
+// watch is the state of one Watch call.
 type watch struct {
 	hub       *Hub
 	filter    Filter
@@ -168,20 +169,20 @@ type watch struct {
 	emit      func(Batch) error
 	heartbeat time.Duration
 
-	ranges  []*RangePosition // by first slot; owned by run
+	ranges  []*RangePosition // sorted by slot; only run's goroutine uses them
 	updates chan rangeUpdate
 	failed  chan error
 	readers sync.WaitGroup
 }
 
-// rangeUpdate is what a strand hands on: changes of its place, and where it is then.
+// rangeUpdate carries changes and progress from a rangeReader to its watch.
 type rangeUpdate struct {
 	Batch
 	target *RangePosition
-	ranges []RangePosition // what the place becomes: one, or parts of it
+	ranges []RangePosition // the new value of target, followed by any ranges split off it
 }
 
-// startReader begins to follow a place.
+// startReader adds a range to the watch and starts a goroutine that reads it.
 func (w *watch) startReader(ctx context.Context, at RangePosition) *RangePosition {
 	p := &at
 	w.ranges = append(w.ranges, p)
@@ -198,8 +199,8 @@ func (w *watch) startReader(ctx context.Context, at RangePosition) *RangePositio
 	return p
 }
 
-// Under load a watch tells what came within emitInterval together, up to maxCoalescedChanges changes:
-// a message costs more than what is in it.
+// A message costs more than the changes in it, so a busy watch coalesces changes for up to
+// emitInterval or until it has maxCoalescedChanges.
 const (
 	emitInterval        = 20 * time.Millisecond
 	maxCoalescedChanges = 1000
@@ -236,7 +237,7 @@ func (w *watch) run(ctx context.Context) error {
 	}
 }
 
-// coalesce adds what comes for some time.
+// coalesce appends the changes that arrive within d.
 func (w *watch) coalesce(ctx context.Context, to *Batch, d time.Duration) {
 	if d <= 0 {
 		return
@@ -256,8 +257,8 @@ func (w *watch) coalesce(ctx context.Context, to *Batch, d time.Duration) {
 	}
 }
 
-// advance takes where a place is now. Parts of it that are followed elsewhere from now on get
-// strands of their own; what comes of them is told behind this piece.
+// advance records a reader's progress and starts readers for ranges that were split off. Starting
+// them only now keeps their changes behind those of this update.
 func (w *watch) advance(ctx context.Context, p rangeUpdate) {
 	*p.target = p.ranges[0]
 	for _, part := range p.ranges[1:] {
@@ -273,10 +274,10 @@ func (w *watch) token() string {
 	return t.Encode()
 }
 
-// rangeReader follows one place.
+// rangeReader reads the changes of one slot range.
 type rangeReader struct {
 	*watch
-	target      *RangePosition // the watch's; only named here
+	target      *RangePosition // identifies the range in updates; the reader never dereferences it
 	at          RangePosition
 	feed        *feed
 	unsubscribe func()
@@ -322,7 +323,7 @@ func (s *rangeReader) run(ctx context.Context) error {
 	}
 }
 
-// send gives the watch what was read.
+// send blocks until the watch accepts an update. The reader continues with ranges[0].
 func (s *rangeReader) send(ctx context.Context, batch Batch, ranges []RangePosition) error {
 	s.at = ranges[0]
 	select {
@@ -343,12 +344,12 @@ func (s *rangeReader) switchFeed(id uint32) {
 	s.feed, s.unsubscribe = s.hub.subscribe(id)
 }
 
-// source returns the shard whose log tells what comes next, and up to which position it
-// does: the owner of the slots, or what that was split off from since.
+// source returns the shard whose log has the range's next changes, and the last position to read
+// there. That shard is the current owner, or an ancestor if the range is still before a split.
 func (s *rangeReader) source(ctx context.Context) (id uint32, upTo uint64, err error) {
 	for {
 		c := s.hub.meta.Owners().OfSlot(s.at.First)
-		if c.Last < s.at.Last { // several own it by now
+		if c.Last < s.at.Last { // A split has divided the range.
 			rest := RangePosition{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
 			if err := s.send(ctx, Batch{}, []RangePosition{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
 				return 0, 0, err
@@ -369,8 +370,8 @@ func (s *rangeReader) source(ctx context.Context) (id uint32, upTo uint64, err e
 	}
 }
 
-// splitRange returns what the place becomes where a shard has given some of its slots away since
-// it was at was: each part goes on where its new owner was born.
+// splitRange divides the range by owner if the batch shows that shard id has been split. A part
+// that moved continues no later than at the position of its split.
 func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch, previous RangePosition) ([]RangePosition, error) {
 	own := b.owners.OfShard(id)
 	if own != nil && own.First <= s.at.First && own.Last >= s.at.Last {
@@ -389,7 +390,7 @@ func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch,
 			if err != nil {
 				return nil, err
 			}
-			if origin == nil { // its parent is not known: it may tell again what was told
+			if origin == nil { // The lineage is unknown, so repeat changes rather than lose any.
 				part.Pos = previous.Pos
 				break
 			}
@@ -401,7 +402,7 @@ func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch,
 	return ranges, nil
 }
 
-// selectChanges are the changes of a batch that the watch is to tell.
+// selectChanges returns the changes of a batch that are new, in the range and match the filter.
 func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err error) {
 	from, _ := slices.BinarySearchFunc(b.changes, s.at.Pos+1, func(c graph.Change, pos uint64) int {
 		if c.Position < pos {
@@ -416,7 +417,7 @@ func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err
 		}
 		out.Converted = make([]any, 0, len(converted)-from)
 	}
-	schema := s.hub.meta.Schema() // it may know more types than when the watch began
+	schema := s.hub.meta.Schema() // The schema can grow during a watch.
 	for i := from; i < len(b.changes); i++ {
 		c := &b.changes[i]
 		if c.Position > upTo {
@@ -433,7 +434,7 @@ func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err
 	return out, nil
 }
 
-// matches reports whether a change is told: one of a fact or a counter that the filter names.
+// matches reports whether c is a change of a forward edge or counter that passes the filter.
 func (f *Filter) matches(s *graph.Schema, c *graph.Change) bool {
 	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired {
 		return false
@@ -471,7 +472,8 @@ func (f *Filter) matchesCounter(c *graph.Change) bool {
 	return f.Vertex == nil || c.Counter.Key == "" && *f.Vertex == c.Counter.Vertex
 }
 
-// ForwardChanges returns the changes of the rows past a position, each edge once, and of splits.
+// ForwardChanges decodes the changes of forward edges and counters, and the splits, after a
+// position.
 func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, after uint64) ([]graph.Change, error) {
 	all, err := codec.DecodeChanges(r.Rows, after)
 	out := all[:0]

@@ -18,8 +18,7 @@ import (
 	"github.com/lianadb/liana/graph/watch"
 )
 
-// replay puts what a watch tells into a copy. It is strict: nothing may come twice, or out
-// of order.
+// replay rebuilds the graph from a watch. It fails on duplicate or reordered changes.
 type replay struct {
 	t testing.TB
 
@@ -69,7 +68,7 @@ func (f *replay) apply(c *graph.Change) error {
 	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}
 	old, exists := f.edges[k]
 	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
-		return fmt.Errorf("%+v is told of %+v (%v)", *c, old, exists)
+		return fmt.Errorf("change %+v does not apply to edge %+v (exists: %v)", *c, old, exists)
 	}
 	if c.Kind == graph.EdgeDeleted {
 		delete(f.edges, k)
@@ -85,7 +84,7 @@ func (f *replay) size() (edges, received int) {
 	return len(f.edges), f.changes
 }
 
-// equals reports whether the copy is the model.
+// equals reports whether the replayed edges match the model.
 func (f *replay) equals(m graphtest.Model) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -104,11 +103,10 @@ type watcher interface {
 	Watch(ctx context.Context, q watch.Query, emit func(watch.Batch) error) error
 }
 
-// follow watches with one of several watchers, is cut at random and goes on with the token,
-// until stop.
+// follow watches until ctx is done. It disconnects at random and resumes on the next watcher.
 func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from ...watcher) {
 	for n := 0; ctx.Err() == nil; n++ {
-		limit := 100 + 5*n // a busy machine needs longer for what there is
+		limit := 100 + 5*n // The timeout grows so that a slow machine makes progress.
 		short, cancel := context.WithTimeout(ctx, time.Duration(1+rng.Intn(limit))*time.Millisecond)
 		f.mu.Lock()
 		q.Token = f.token
@@ -122,8 +120,8 @@ func (f *replay) follow(ctx context.Context, rng *rand.Rand, q watch.Query, from
 	}
 }
 
-// A watch replayed into an empty model gives the state, from either node, over any number of
-// resumptions; so does one that began with the oldest changes later.
+// Replaying a watch reproduces the graph, however often it resumes and on whichever node. That also
+// holds for a watch that starts after the writes.
 func TestReplayedWatchMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 0, 31)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -154,8 +152,8 @@ func TestReplayedWatchMatchesModel(t *testing.T) {
 		late.follow(ctx, rand.New(rand.NewSource(2)), watch.Query{Start: watch.StartOldest}, g.Routers[1], g.Routers[0])
 	})
 	for _, f := range []*replay{f, late} {
-		storetest.Eventually(t, "the copy is the model", func() bool { return f.equals(g.Model) })
-		storetest.Eventually(t, "the counters are", func() bool {
+		storetest.Eventually(t, "the replayed edges match the model", func() bool { return f.equals(g.Model) })
+		storetest.Eventually(t, "the replayed counters match the model", func() bool {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			for c, v := range want {
@@ -168,7 +166,7 @@ func TestReplayedWatchMatchesModel(t *testing.T) {
 	}
 }
 
-// Splits, also of what was split off, and watches that come to them late with old tokens.
+// Watches follow repeated splits, both live and when they resume from an old token.
 func TestWatchContinuesAcrossSplits(t *testing.T) {
 	for seed := range int64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { watchOverSplits(t, seed) })
@@ -200,7 +198,7 @@ func watchOverSplits(t *testing.T, seed int64) {
 			graphtest.Must(t, err)
 		}
 	}
-	// The late one has a token of before all splits.
+	// The late watch gets its token before any split.
 	half, stop := context.WithCancel(ctx)
 	wantCanceled := func(err error) {
 		if !errors.Is(err, context.Canceled) {
@@ -214,12 +212,12 @@ func watchOverSplits(t *testing.T, seed int64) {
 		write(5)
 	}
 	wg.Go(func() { late.follow(ctx, rand.New(rand.NewSource(seed+9)), watch.Query{}, r) })
-	fresh := newReplay(t) // it has no token, and wants all that there is
+	fresh := newReplay(t) // It starts at the oldest change after all splits.
 	wg.Go(func() {
 		fresh.follow(ctx, rand.New(rand.NewSource(seed+19)), watch.Query{Start: watch.StartOldest}, r)
 	})
 	for _, f := range []*replay{live, late, fresh} {
-		storetest.Eventually(t, "the copy is the model", func() bool { return f.equals(m) })
+		storetest.Eventually(t, "the replayed edges match the model", func() bool { return f.equals(m) })
 	}
 }
 
@@ -252,13 +250,13 @@ func TestFilter(t *testing.T) {
 			}
 		})
 		storetest.Eventually(t, name, func() bool { return f.equals(want) })
-		storetest.Eventually(t, "a heartbeat", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 1 })
+		storetest.Eventually(t, "a heartbeat arrives", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 1 })
 		cancel()
 		wg.Wait()
 	}
 }
 
-// An edge of a type that is declared while somebody watches is told once, too.
+// An edge of a symmetric type that is declared during the watch is emitted only once.
 func TestWatchUsesCurrentSchema(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	f := newReplay(t)
@@ -271,7 +269,7 @@ func TestWatchUsesCurrentSchema(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	storetest.Eventually(t, "the watch begins", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 0 })
+	storetest.Eventually(t, "the watch starts", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return f.heartbeats > 0 })
 	w.Store.Meta().ObserveSchema(graphtest.WithFriends())
 	add := []graph.Mutation{{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: 2, Time: 1}}
 	storetest.Eventually(t, "the shards have the schema", func() bool {
@@ -280,9 +278,9 @@ func TestWatchUsesCurrentSchema(t *testing.T) {
 	})
 	w.Mutate(add...) // Repeating the write waits for its inverse edge.
 	w.Mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1, Dst: 9, Time: 1}, graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 2, Dst: 9, Time: 1})
-	storetest.Eventually(t, "what came last is told", func() bool { edges, _ := f.size(); return edges >= 3 })
+	storetest.Eventually(t, "the last edges arrive", func() bool { edges, _ := f.size(); return edges >= 3 })
 	if edges, received := f.size(); edges != 3 || received != 3 {
-		t.Errorf("%d edges are told by %d changes, want 3", edges, received)
+		t.Errorf("got %d edges from %d changes, want 3 of each", edges, received)
 	}
 }
 
@@ -313,9 +311,9 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 	err = w.Router().Watch(ctx, watch.Query{Token: token}, func(watch.Batch) error { return nil })
 	var trimmed *graph.TrimmedError
 	if !errors.As(err, &trimmed) || !errors.Is(err, graph.ErrTrimmed) || trimmed.Oldest != b.Floor {
-		t.Errorf("%v, the log begins past %d", err, b.Floor)
+		t.Errorf("got %v, want a TrimmedError with oldest position %d", err, b.Floor)
 	}
-	// Another timeline, and what is no token.
+	// Tokens of another timeline and malformed tokens are rejected too.
 	other := watch.ResumeToken{Timeline: 1, Ranges: []watch.RangePosition{{0, graph.NumSlots - 1, 0}}}
 	if err := w.Router().Watch(ctx, watch.Query{Token: other.Encode()}, nil); !errors.Is(err, graph.ErrOldTimeline) {
 		t.Error(err)
@@ -326,15 +324,14 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 		slots.Ranges = append(slots.Ranges, watch.RangePosition{First: s, Last: s, Pos: 1 << 40})
 	}
 	if err := w.Router().Watch(ctx, watch.Query{Token: slots.Encode()}, nil); !errors.As(err, &invalid) || invalid.Field != "resume_token" {
-		t.Errorf("a token with a place for each slot: %v", err)
+		t.Errorf("token with one range per slot: got %v, want an invalid resume_token", err)
 	}
 	if err := w.Router().Watch(ctx, watch.Query{Token: token[1:]}, nil); !errors.As(err, &invalid) || invalid.Field != "resume_token" {
 		t.Error(err)
 	}
 }
 
-// A watch that stops taking what it is told holds up no other, and no write; and it finds
-// all of it when it goes on.
+// A stalled watch blocks neither writes nor other watches, and misses nothing when it continues.
 func TestStalledWatchDoesNotBlockOthers(t *testing.T) {
 	w := storetest.NewNode(t, true, nil)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -362,15 +359,15 @@ func TestStalledWatchDoesNotBlockOthers(t *testing.T) {
 		}
 		w.Mutate(ms...)
 	}
-	storetest.Eventually(t, "the healthy one has all", func() bool { return healthy.equals(m) })
+	storetest.Eventually(t, "the healthy watch has all edges", func() bool { return healthy.equals(m) })
 	if n, _ := stalled.size(); n > 0 {
-		t.Errorf("the stalled one took %d", n)
+		t.Errorf("the stalled watch received %d edges, want 0", n)
 	}
 	close(resume)
-	storetest.Eventually(t, "so has the other, later", func() bool { return stalled.equals(m) })
+	storetest.Eventually(t, "the stalled watch catches up", func() bool { return stalled.equals(m) })
 }
 
-// A shard is split while a watch that is behind reads its log.
+// The shard is split while a lagging watch reads its log.
 func TestSplitDuringCatchUp(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	r := w.Router()
@@ -400,12 +397,11 @@ func TestSplitDuringCatchUp(t *testing.T) {
 		return nil
 	})
 	if received != calls*each {
-		t.Errorf("%d changes are told, want %d", received, calls*each)
+		t.Errorf("got %d changes, want %d", received, calls*each)
 	}
 }
 
-// A watch that is behind is answered by a replica that is further behind, and then nobody
-// writes.
+// A lagging watch reads from a replica that lags even more, and no later write wakes it up.
 func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	w.Add(w.EdgeType("like"), 1, 2, 3)
@@ -427,6 +423,6 @@ func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 		return nil
 	})
 	if received != 1 {
-		t.Errorf("%d changes are told, want 1", received)
+		t.Errorf("got %d changes, want 1", received)
 	}
 }

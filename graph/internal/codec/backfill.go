@@ -10,23 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// A derived counter may be declared over edges that are stored already. Each shard then
-// works through its vertices in the order of their keys, in steps that are commands of
-// its log, and keeps the place up to which it has come. At any entry of the log
-//
-//	what the shard has sent for a vertex = its sum, where it lies up to the place,
-//	                                       nothing, where it lies beyond it:
-//
-// a step sends the whole sums of the vertices that it passes, as they are at that entry,
-// and a change of a vertex sends its difference if the vertex lies up to the place. What
-// is sent only adds up, so it does not matter how it mixes with the rest. A split copies
-// the place: the order of keys is that of slots, so what it says of the vertices of either
-// half stays true.
-//
-//	row: version [1] | n × (vertex type, metric (uvarint) | place [12]), by vertex type and metric
-
-// VertexPrefix is the beginning of the keys of a vertex: slot [2], vertex type [2], id [8].
-// Places are ordered as keys are.
+// VertexPrefix is the common prefix of a vertex's keys: slot [2] | vertex type [2] | ID [8].
 type VertexPrefix [12]byte
 
 func PrefixOf(v graph.Vertex) (p VertexPrefix) {
@@ -38,7 +22,7 @@ func (p VertexPrefix) Compare(q VertexPrefix) int { return bytes.Compare(p[:], q
 
 func (p VertexPrefix) Slot() graph.Slot { return graph.Slot(binary.BigEndian.Uint16(p[:])) }
 
-// BeforeSlot is a place before, and AfterSlot one behind, all vertices of a slot.
+// BeforeSlot returns a prefix that sorts before all vertices of a slot.
 func BeforeSlot(s graph.Slot) (p VertexPrefix) {
 	binary.BigEndian.PutUint16(p[:], uint16(s))
 	return p
@@ -50,7 +34,7 @@ func AfterSlot(s graph.Slot) VertexPrefix {
 	return p
 }
 
-// DerivedName names a derived counter.
+// DerivedName identifies a derived counter.
 type DerivedName struct {
 	Vertex graph.VertexType
 	Metric graph.Metric
@@ -58,7 +42,12 @@ type DerivedName struct {
 
 func DerivedNameOf(d *graph.Derived) DerivedName { return DerivedName{d.Vertex, d.Metric} }
 
-// BackfillCursor is a derived counter that does not count all vertices of the shard yet.
+// BackfillCursor is a shard's progress in computing a new derived counter from existing edges.
+//
+// At every log entry, the shard has sent the full sum of each vertex up to UpTo and nothing for
+// later vertices. A step sends the sums of the vertices that it passes, and a write sends its delta
+// only if the vertex has been passed. Both are additions, so their order does not matter. Keys sort
+// by slot, so the cursor is valid for both halves of a split.
 type BackfillCursor struct {
 	DerivedName
 	UpTo VertexPrefix
@@ -66,10 +55,13 @@ type BackfillCursor struct {
 
 const backfillVersion = 1
 
-// BackfillCursors are those of a shard, by name. A value that others can see is never changed.
+// BackfillCursors lists the running backfills of a shard, ordered by counter. It is immutable once
+// shared.
+//
+//	version [1] | repeated (vertex type | metric | UpTo [12])
 type BackfillCursors []BackfillCursor
 
-// Includes reports whether the sum of a vertex is part of a derived counter.
+// Includes reports whether the derived counter already includes the edges of v.
 func (b BackfillCursors) Includes(d *graph.Derived, v graph.Vertex) bool {
 	for i := range b {
 		if b[i].DerivedName == DerivedNameOf(d) {
@@ -107,7 +99,7 @@ func DecodeBackfills(row []byte) (BackfillCursors, error) {
 
 func decodeVertexPrefix(d *wire.Decoder) (p VertexPrefix) {
 	if len(d.Rest) < len(p) {
-		d.Failf("message: cut short")
+		d.Failf("vertex prefix is truncated")
 		return p
 	}
 	d.Rest = d.Rest[copy(p[:], d.Rest):]
@@ -123,7 +115,7 @@ func FindDerivedCounter(s *graph.Schema, n DerivedName) *graph.Derived {
 	return nil
 }
 
-// BackfillStep counts the vertices past from, up to to.
+// BackfillStep is the command that adds the vertices in (From, To] to a derived counter.
 type BackfillStep struct {
 	DerivedName
 	From, To VertexPrefix
@@ -141,7 +133,7 @@ func DecodeBackfillStep(b []byte) (BackfillStep, error) {
 	return s, d.Finish()
 }
 
-// ClampTo leaves out of a range that begins at p the slots before a shard's own.
+// ClampTo returns p, or the start of the shard's slots if p precedes them.
 func (p VertexPrefix) ClampTo(own *graph.ShardDescriptor) VertexPrefix {
 	if first := BeforeSlot(own.First); p.Compare(first) < 0 {
 		return first
@@ -149,19 +141,19 @@ func (p VertexPrefix) ClampTo(own *graph.ShardDescriptor) VertexPrefix {
 	return p
 }
 
-// UpperBound is the bound of all keys of vertices up to p.
+// UpperBound returns a key that sorts after all keys of the vertices up to p.
 func UpperBound(p VertexPrefix) []byte { return append(p[:], 0xff, 0xff) }
 
-// VertexScanner walks over the vertices that edges of a type lead to, by the keys of a store.
+// VertexScanner iterates over the stored vertices that have the destination type of an edge type.
 type VertexScanner struct {
 	Iter       kv.Iterator
 	Type       *graph.EdgeTypeDef
 	Vertex     graph.Vertex
-	HasInEdges bool // at has a list of such edges
+	HasInEdges bool // Vertex has an In list of Type
 	buf        []byte
 }
 
-// SeekAfter moves to the first vertex past p.
+// SeekAfter moves to the first vertex after p and reports whether there is one.
 func (w *VertexScanner) SeekAfter(p VertexPrefix) bool {
 	return w.findVertex(w.Iter.SeekGE(append(append(w.buf[:0], p[:]...), 0xff)))
 }
@@ -171,7 +163,7 @@ func (w *VertexScanner) Next() bool {
 	return w.findVertex(w.Iter.SeekGE(append(AppendVertexKey(w.buf[:0], w.Vertex), 0xff)))
 }
 
-// findVertex finds the vertex at or behind the key at which the iterator stands.
+// findVertex moves to the first matching vertex at or after the iterator's key.
 func (w *VertexScanner) findVertex(ok bool) bool {
 	for ok {
 		k := w.Iter.Key()
@@ -180,7 +172,7 @@ func (w *VertexScanner) findVertex(ok bool) bool {
 			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot), uint16(w.Type.To)))
 			continue
 		}
-		if t > w.Type.To { // also what is no vertex, whose keys may be shorter
+		if t > w.Type.To { // This also skips the reserved types, whose keys may be shorter.
 			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(w.buf[:0], slot+1))
 			continue
 		}

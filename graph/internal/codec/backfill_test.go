@@ -17,6 +17,6 @@ func TestBackfillCursorsRoundTrip(t *testing.T) {
 		t.Errorf("%+v, want %+v", decoded, b)
 	}
 	if _, err := DecodeBackfills(b.Encode()[:20]); err == nil {
-		t.Error("a row that is cut short was read")
+		t.Error("decoding a truncated row succeeded")
 	}
 }

@@ -85,12 +85,12 @@ func EncodeInit(timeline uint64, s *graph.Schema, shards int) []byte {
 // DecodeInit decodes the body of an init command.
 func DecodeInit(b []byte) (timeline uint64, s *graph.Schema, shards int, err error) {
 	if len(b) < 8 {
-		return 0, nil, 0, kv.Corruptionf("init: cut short")
+		return 0, nil, 0, kv.Corruptionf("init command is truncated")
 	}
 	d := wire.Decoder{Rest: b[8:]}
 	text := d.Bytes()
 	if shards = int(d.Uint32()); shards < 1 || shards > graph.MaxShards {
-		d.Failf("init: %d shards", shards)
+		d.Failf("init command has an invalid shard count %d", shards)
 	}
 	if err := d.Finish(); err != nil {
 		return 0, nil, 0, err
@@ -111,7 +111,7 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 	return wire.AppendBytes(b, m.Props)
 }
 
-// EncodeMutate encodes the mutations that pick names, in its order.
+// EncodeMutate returns a command with the mutations at the given indexes, in that order.
 func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
 	b := make([]byte, 0, 16+40*len(indexes))
 	b = binary.AppendUvarint(append(b, CmdMutate), uint64(len(indexes)))
@@ -134,15 +134,14 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 	return m
 }
 
-// Delivery is the content of a deliver command: rows of the outbox of from,
-// beginning with the first one after position after.
+// Delivery is the command that carries the outbox rows of shard From that follow position After.
 type Delivery struct {
 	From          uint32
 	Epoch         uint64
 	After         uint64
-	UpTo          uint64 // there are no other records up to here; 0: than those in rows
+	UpTo          uint64 // if not 0, the stream has no other records up to this position
 	Predecessor   Predecessor
-	SchemaVersion uint64 // least schema version that the rows need
+	SchemaVersion uint64 // minimum schema version needed to apply the rows
 	Rows          [][]byte
 }
 
@@ -173,7 +172,7 @@ func DecodeDelivery(b []byte) (*Delivery, error) {
 
 func EncodeSetOwners(o graph.Owners) []byte { return append([]byte{CmdSetOwners}, EncodeOwners(o)...) }
 
-// Split gives the slots of a shard from at on to a new one.
+// Split is the command that moves slot At and the shard's higher slots to a new shard.
 type Split struct {
 	Child uint32
 	At    graph.Slot
@@ -189,7 +188,7 @@ func DecodeSplit(b []byte) (Split, error) {
 	return s, d.Finish()
 }
 
-// DeliveryVersion reads the schema version of a delivery alone.
+// DeliveryVersion decodes only the schema version from the body of a delivery.
 func DeliveryVersion(b []byte) (uint64, error) {
 	d := wire.Decoder{Rest: b}
 	version := d.Uvarint()
@@ -245,8 +244,12 @@ func DecodeCounterRef(d *wire.Decoder) graph.CounterRef {
 	}
 }
 
-// Increments is the content of an increment command. The ordinal of an
-// increment is its place in the caller's request, which may span shards.
+// Increments is the command that applies increments. Ordinals holds their indexes in the client's
+// request, which may span shards.
+//
+//	item = counter | flags [1] | ±delta | ordinal | ±min | ±max | ±expiry
+//
+// Each of the last three fields is present only if its flag is set.
 type Increments struct {
 	RequestID string
 	Items     []graph.Increment
@@ -318,7 +321,7 @@ func EncodeRemoveCounter(c *graph.CounterRef) []byte {
 }
 
 func ErrUnknownCommand(kind byte) error {
-	return fmt.Errorf("command kind %d is unknown to this version of the program: %w", kind, kv.ErrCorruption)
+	return fmt.Errorf("command kind %d is unknown to this version of Liana: %w", kind, kv.ErrCorruption)
 }
 
 func CheckDelivery(cmd []byte) error {
@@ -344,7 +347,7 @@ func CheckDelivery(cmd []byte) error {
 	case CmdRestore:
 		_, err = DecodeRestoreCommand(cmd[1:])
 	default:
-		err = errors.New("not a delivery")
+		err = errors.New("this command kind cannot be sent between nodes")
 	}
 	return err
 }

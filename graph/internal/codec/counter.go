@@ -8,12 +8,12 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// CounterRowRef places the counter in the store.
+// CounterRowRef returns the row and field that store a counter.
 func CounterRowRef(c *graph.CounterRef) counter.Ref { return AppendCounterRowRef(c, nil) }
 
 func AppendCounterRowRef(c *graph.CounterRef, b []byte) counter.Ref {
 	row := AppendCounterKey(b, c)
-	r := counter.Ref{Slot: binary.BigEndian.Uint16(row[len(b):]), Row: row} // a row's key begins with its slot
+	r := counter.Ref{Slot: binary.BigEndian.Uint16(row[len(b):]), Row: row} // A key starts with its slot.
 	if c.Key == "" {
 		r.Field = uint16(c.Metric) - 1
 	}
@@ -34,9 +34,7 @@ const CmdEdit byte = 0x28
 
 const editKeepExpiry = 1
 
-// edits are the content of an edit command.
-//
-//	edit      n | n × (counter | kind [1] conditions [1] flags [1] | value, expiry (varint))
+// EncodeEdits returns a command with the edits at the given indexes, in that order.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 	b := binary.AppendUvarint(append(make([]byte, 0, 8+32*len(indexes)), CmdEdit), uint64(len(indexes)))
 	for _, i := range indexes {
@@ -62,7 +60,7 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	return e
 }
 
-// CounterConfig is the configuration of the counters of a range of slots.
+// CounterConfig returns the key layout and slot range for a shard's counter state.
 func CounterConfig(own *graph.ShardDescriptor) counter.Config {
 	return counter.Config{
 		Prefix: func(dst []byte, slot uint16) []byte {

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// MarkCommand asks for an operation on a vertex.
+// MarkCommand is the command that starts a vertex job.
 type MarkCommand struct {
 	Op     graph.VertexOp
 	Vertex graph.Vertex
@@ -34,10 +34,11 @@ func DecodeMarkCommand(b []byte) (MarkCommand, error) {
 	return c, d.Finish()
 }
 
-// jobOrder is the place of a list among those of its edge type, in the order of jobLists.
+// jobOrder ranks the lists of an edge type in the order in which a job visits them: hidden lists
+// first.
 func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
 
-// HasNotPassed reports whether a job at p has yet to come to list l, or is in it.
+// HasNotPassed reports whether the cursor is before or inside list l.
 func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
 	if p.Type != l.Type {
 		return p.Type < l.Type
@@ -45,13 +46,13 @@ func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
 	return jobOrder(p.Dir) <= jobOrder(l.Dir)
 }
 
-// HasNotReached reports whether the job has yet to come to the edge of list l to peer.
+// HasNotReached reports whether the job has yet to process the edge to peer in list l.
 func (m *Mark) HasNotReached(l graph.ListKey, peer uint64) bool {
 	in := m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir
 	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Peer < peer)
 }
 
-// JobStep has a job pass edges, from a place on.
+// JobStep is the command that makes a vertex job process up to Edges edges after From.
 type JobStep struct {
 	Vertex graph.Vertex
 	Job    uint64
@@ -75,7 +76,7 @@ func DecodeJobStep(b []byte) (JobStep, error) {
 	return c, d.Finish()
 }
 
-// JobEnd ends a job that has passed everything.
+// JobEnd is the command that completes a vertex job.
 type JobEnd struct {
 	Vertex graph.Vertex
 	Job    uint64
@@ -91,30 +92,30 @@ func DecodeJobEnd(b []byte) (JobEnd, error) {
 	return c, d.Finish()
 }
 
-// RunningJob is a job as a view shows it.
+// RunningJob pairs a vertex with the mark of its unfinished job.
 type RunningJob struct {
 	Vertex graph.Vertex
 	Mark
 }
 
-// Mark is what a shard notes of a vertex that is not plain. It lies under the vertex's
-// slot:
+// Mark is the row of a vertex that is hidden or has a running job. It is stored under the vertex's
+// slot, so it moves with the vertex in a split.
 //
-//	row: version [1] state [1] through [1] | job, began, total, done, asked (uvarint)
-//	     | edge type, direction, peer (uvarint): where the job has come to
+//	version [1] | state [1] | scanned [1] | job | start time | total | done | last request
+//	| cursor (edge type | direction | peer)
 type Mark struct {
 	State graph.VertexState
-	// Job is the position at which it began, and names it.
+	// Job identifies the job by the position at which it started.
 	Job         uint64
 	StartTime   int64
 	Total, Done uint64
-	// LastRequest is the position of the last ask that the job has sent; 0: none.
+	// LastRequest is the position of the job's last request to another shard, or 0.
 	LastRequest uint64
 	Cursor      JobCursor
-	Scanned     bool // all lists were passed
+	Scanned     bool // the job has visited all lists
 }
 
-// JobCursor is the last edge that a job has passed.
+// JobCursor identifies the last edge that a job has processed.
 type JobCursor struct {
 	Type graph.EdgeType
 	Dir  graph.Direction
@@ -147,7 +148,7 @@ func DecodeMark(row []byte) (Mark, error) {
 	m.Job, m.StartTime, m.Total, m.Done, m.LastRequest = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
 	m.Cursor = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
 	if (m.State == graph.VertexActive || m.State > graph.VertexRestoring || m.Cursor.Dir > graph.HiddenIn) && d.Err == nil {
-		d.Failf("mark: state %d, direction %d", m.State, m.Cursor.Dir)
+		d.Failf("vertex mark has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
 	}
 	return m, d.Finish()
 }
@@ -156,5 +157,5 @@ func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 	return graph.VertexJob{Vertex: v, State: m.State, StartTime: m.StartTime, Total: m.Total, Done: m.Done}
 }
 
-// Running reports whether a job is at work.
+// Running reports whether the mark belongs to an unfinished job.
 func (m *Mark) Running() bool { return m.State != graph.VertexHidden }

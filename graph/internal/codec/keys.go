@@ -38,7 +38,7 @@ const (
 	LocalStreamIn    = 'd'
 )
 
-// LocalFamilies are all that there are.
+// LocalFamilies lists all families of shard-local rows.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalRetention, LocalBackfills,
 	LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
@@ -62,13 +62,14 @@ func AppendHeadKey(b []byte, l graph.ListKey) []byte {
 	return append(b, byte(l.Dir))
 }
 
-// ListSpan holds the head and the pages of a list.
+// ListSpan returns the key range of a list's head and pages.
 func ListSpan(l graph.ListKey) kv.Span {
 	head := AppendHeadKey(nil, l)
 	return kv.Span{Lower: head, Upper: append(head[:len(head):len(head)], 0xff)}
 }
 
-// ParseListKey reads the key of a head or page, and reports whether it is one.
+// ParseListKey parses the key of a list head or page. page is the page suffix, which is empty for a
+// head.
 func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
 	if len(k) != HeadSize && len(k) != HeadSize+PageSuffix || k[12] != FamilyList {
 		return graph.ListKey{}, nil, false
@@ -83,7 +84,7 @@ func SlotSpan(first, last graph.Slot) (lower, upper []byte) {
 	return binary.BigEndian.AppendUint16(nil, uint16(first)), binary.BigEndian.AppendUint16(nil, uint16(last)+1)
 }
 
-// DataSpan holds the data of a range of slots; nothing for nil.
+// DataSpan returns the key range of a descriptor's slots. It is empty if own is nil.
 func DataSpan(own *graph.ShardDescriptor) kv.Span {
 	if own == nil {
 		return kv.Span{Lower: []byte{0}, Upper: []byte{0}}
@@ -134,8 +135,8 @@ func IsKnownKey(k []byte) bool {
 	return k[12] == FamilyCounter || k[12] == familyExpiry
 }
 
-// InBackup reports whether a row of a shard is part of backups. The change log is not, nor are
-// the request ids of increments: who restores begins both anew.
+// InBackup reports whether backups include a row. They omit the change log, staged restore rows and
+// request IDs.
 func InBackup(key []byte) bool {
 	switch {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
@@ -146,7 +147,7 @@ func InBackup(key []byte) bool {
 	return true
 }
 
-// CompareLists orders lists as their keys are.
+// CompareLists compares lists in key order.
 func CompareLists(a, b *graph.ListKey) int {
 	var x, y [HeadSize]byte
 	return bytes.Compare(AppendHeadKey(x[:0], *a), AppendHeadKey(y[:0], *b))
@@ -159,7 +160,7 @@ func MarkKey(b []byte, v graph.Vertex) []byte {
 	return binary.BigEndian.AppendUint64(b, v.ID)
 }
 
-// ParseMarkKey reads a key, and reports whether it is that of a mark.
+// ParseMarkKey returns the vertex of a mark's key, or false for any other key.
 func ParseMarkKey(k []byte) (graph.Vertex, bool) {
 	if len(k) != 14 || binary.BigEndian.Uint16(k[2:]) != TypeMark {
 		return graph.Vertex{}, false
@@ -167,13 +168,13 @@ func ParseMarkKey(k []byte) (graph.Vertex, bool) {
 	return graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])), ID: binary.BigEndian.Uint64(k[6:])}, true
 }
 
-// ShardParts names the state of a shard that owns what it claims.
+// ShardParts returns all key ranges of a shard's state.
 func ShardParts(id uint32, own *graph.ShardDescriptor) kv.SpanSet {
 	local := AppendLocalKey(nil, id, 0)
 	return kv.SpanSet{Data: DataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
 }
 
-// IsCounterKey reports whether key is that of a vertex's counters or of a free-form one.
+// IsCounterKey reports whether key belongs to a vertex's counter row or to a free-form counter.
 func IsCounterKey(key []byte) bool {
 	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff || len(key) > 4 && key[2] == 0xff && key[3] == 0xff
 }

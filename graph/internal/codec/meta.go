@@ -11,7 +11,7 @@ import (
 //	version [1] | timeline, position, change floor, change bytes (uvarint)
 type Meta struct {
 	Timeline    uint64
-	Position    uint64 // of the last change
+	Position    uint64 // position of the last change
 	ChangeFloor uint64 // the change log is trimmed up to this position
 	ChangeBytes uint64 // total size of all rows ever added to the change log
 }

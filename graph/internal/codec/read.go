@@ -23,9 +23,9 @@ type rowGetter interface {
 	Get(dst, key []byte) ([]byte, error)
 }
 
-// UncachedSource reads the pages of one list from the store, past the cache: a check
-// neither trusts what is in memory nor drives out of it what others need. It
-// remembers the head, which is all there is of most lists.
+// UncachedSource reads the pages of one list without the page cache, because a consistency check
+// must neither trust cached pages nor evict them. It keeps the head, which is the only page of most
+// lists.
 type UncachedSource struct {
 	Key  graph.ListKey
 	Rows rowGetter
@@ -46,8 +46,7 @@ func (s *UncachedSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	return page, err
 }
 
-// ReadLocal returns a row that a shard may have once, nil where it has none. A row is
-// never empty.
+// ReadLocal returns a shard's single row of a family, or nil if it does not exist.
 func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
 	row, err := r.Get(nil, AppendLocalKey(nil, shard, family))
 	switch {
@@ -59,7 +58,7 @@ func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
 	return row, err
 }
 
-// ReadOwners returns the owners in the state of a shard, nil where it has none.
+// ReadOwners returns the slot owners that a shard has stored, or nil.
 func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
 	row, err := ReadLocal(r, shard, LocalOwners)
 	if row == nil || err != nil {
@@ -68,7 +67,7 @@ func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
 	return DecodeOwners(row)
 }
 
-// MarkCorruption marks pages that cannot be read as what they are.
+// MarkCorruption wraps edgelist.ErrCorrupt in kv.ErrCorruption and returns other errors unchanged.
 func MarkCorruption(err error) error {
 	if errors.Is(err, edgelist.ErrCorrupt) && !errors.Is(err, kv.ErrCorruption) {
 		return fmt.Errorf("%w: %w", kv.ErrCorruption, err)
@@ -76,7 +75,7 @@ func MarkCorruption(err error) error {
 	return err
 }
 
-// OpenHead opens a list of which only the head is at hand.
+// OpenHead opens a list from its encoded head. Reading any other page of it fails.
 func OpenHead(value []byte) (*edgelist.List, error) {
 	head, err := edgelist.DecodePage(value)
 	if err != nil {
@@ -85,7 +84,6 @@ func OpenHead(value []byte) (*edgelist.List, error) {
 	return edgelist.Open(headOnlySource{head})
 }
 
-// headOnlySource is the source of such a list.
 type headOnlySource struct{ head *edgelist.Page }
 
 // Page implements edgelist.Source.
@@ -93,7 +91,7 @@ func (h headOnlySource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	if id == (edgelist.PageID{}) {
 		return h.head, nil
 	}
-	return nil, fmt.Errorf("page %v of a list whose head was asked for", id)
+	return nil, fmt.Errorf("cannot read page %v: only the list head is available", id)
 }
 
 func ReadPage(r rowGetter, key []byte) (*edgelist.Page, error) {

@@ -9,28 +9,20 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// A row of the change log or of an outbox holds the records of one log entry:
+// A change log or outbox row holds the records of one Raft log entry. That needs far fewer inserts
+// than a row per record, and replicas write identical rows however they batch entries.
 //
-//	row     = version [1] first position (uvarint) record…
-//	record  = kind and flags [1] position - previous position (uvarint)
-//	          vertex type (uvarint) vertex id (uvarint) body
-//	edge    = edge type (uvarint) peer (uvarint) time - previous time (varint)
-//	          update: old time - time (varint)
-//	          flagPrev: position - previous version of the list (uvarint)
-//	          flagProps: length (uvarint) properties
-//	counter = flagDeleted: it is there no more, flagExpires: it will not be at some time
-//	          metric (uvarint), flagKey: length (uvarint) key; value (varint)
-//	derived = metric (uvarint) delta (varint)
-//	ask     = edge: of the list that holds the fact
-//	hide    = edge, bits (uvarint)
-//	show    = edge
-//	drop    = edge
-//	told    = edge, bits (uvarint): absent, seen or hidden
-//	mended  = edge
-//	split   = 0 (uvarint) child << 16 | first slot (varint)
+//	row    = version [1] | first position | repeated record
+//	record = kind and flags [1] | position delta | vertex type | vertex ID | edge or value
+//	edge   = edge type | peer | ±time delta
+//	         | ±(old time - time)                  if RecUpdate
+//	         | bits                                if RecHide or RecSync
+//	         | position - previous list version    if flagPrev
+//	         | "properties"                        if flagProps
+//	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //
-// The row lies under its last position, so a seek to p finds the row that holds
-// p; positions within a row rise and need not be adjacent.
+// Deltas are relative to the previous record. Positions increase and may have gaps. A row is keyed
+// by its last position, so seeking to a position finds the row that contains it.
 const rowVersion = 1
 
 type RecordKind uint8
@@ -42,29 +34,27 @@ const (
 	RecCounter
 	RecDerived
 
-	// For a shard that has a fact, from the one at the edge's other end.
+	// Only the source's shard changes a forward edge, so the destination's shard sends requests. A
+	// request names the edge and not its state, which makes late or repeated requests harmless.
 	RecRequestDelete
 	RecRequestHide
 	RecRequestShow
-	// From the shard that has a fact.
-	RecHide         // the fact is hidden
-	RecShow         // it is not any more
-	RecDeleteHidden // it was, and is deleted
+	// The source's shard sends these to update the inverse edge.
+	RecHide         // the edge was hidden
+	RecShow         // the edge is visible again
+	RecDeleteHidden // a hidden edge was deleted
 
-	// RecSplit: slots went to another shard with this change. Its value is that one's number
-	// and, in the low 16 bits, the first of them.
+	// RecSplit logs a split. Its value is the child shard << 16 | the child's first slot.
 	RecSplit
 
-	RecSync     // from the shard that has a fact: what it is, whatever was told before
-	RecRepaired // in a change log: a list was made to say what its fact is
+	RecSync     // in an outbox, overwrites the inverse edge with the state of the forward edge
+	RecRepaired // in a change log, records that an inverse list was corrected
 )
 
-// isEdge reports whether a record is about an edge.
 func (k RecordKind) isEdge() bool {
 	return k <= RecUpdate || k >= RecRequestDelete && k <= RecDeleteHidden || k == RecSync || k == RecRepaired
 }
 
-// hasBits reports whether a record tells bits.
 func (k RecordKind) hasBits() bool { return k == RecHide || k == RecSync }
 
 const (
@@ -74,7 +64,7 @@ const (
 	flagPrev    = 0x40
 	flagKey     = 0x80
 
-	// Of counters, which have neither properties nor a version.
+	// Counter records reuse the flags that apply only to edges.
 	flagExpires = flagProps
 	flagDeleted = flagPrev
 )
@@ -87,20 +77,20 @@ type Record struct {
 
 	List        graph.ListKey
 	Peer        uint64
-	Time        int64 // of the edge: the new one, for a delete the one that it had
-	OldTime     int64 // RecUpdate
+	Time        int64 // the edge's new time, or its former time for a delete
+	OldTime     int64 // for RecUpdate
 	PrevVersion uint64
 	Props       []byte
 
 	Metric graph.Metric
 	Key    string // free-form counter
-	Value  int64  // RecCounter: the new value; RecDerived: the delta
-	Bits   byte   // RecHide: of the fact; RecSync: what it is
-	// RecCounter: the counter was removed; it has an expiry.
+	Value  int64  // the new value for RecCounter, or the delta for RecDerived
+	Bits   byte   // HiddenBy flags for RecHide, or a Sync constant for RecSync
+	// For RecCounter, these say whether the counter was removed and whether it has an expiry time.
 	Deleted, Expires bool
 }
 
-// RowWriter builds a row record by record. Positions must rise.
+// RowWriter encodes records into a row. The zero value is ready to use.
 type RowWriter struct {
 	Buf      []byte
 	Pos      uint64
@@ -172,8 +162,7 @@ func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
 	return b
 }
 
-// RowReader walks the records of a row. Bytes that no RowWriter made end it with
-// an error marked kv.ErrCorruption.
+// RowReader iterates over the records of a row.
 type RowReader struct {
 	in   wire.Decoder
 	Rec  Record
@@ -235,31 +224,15 @@ func (r *RowReader) Next() bool {
 
 func (r *RowReader) Err() error { return r.in.Err }
 
-// Mending. What a check finds wrong is put right by commands of the logs, while writes go
-// on:
-//
-//   - The fact is right (P4). Its shard tells the other end what it is, by the stream that
-//     every change of it takes, so the other end has all that came before, and learns of
-//     what comes after. That may be told at any time and any number of times.
-//   - What a sum lacks stays the same while writes go on, since they add and take away what
-//     is right. So what was found lacking at one moment is added at a later one, once.
-//
-// A list of mirrors that is damaged where no other replica has it is emptied first. Then its
-// edges are found to be missing, and told as any others. Until that has happened it shows fewer
-// than there are; before, it showed none.
-//
-// A mirror that does not fit what the stream says of its fact is made to fit when that is
-// applied, too: stopping the shard on every node would help nobody. It is counted, and told.
-
-// told says what a fact is, in the bits of a RecSync.
+// States of the forward edge in the Bits of a RecSync.
 const (
 	SyncAbsent byte = iota
 	SyncVisible
 	SyncHidden
 )
 
-// DecodeChanges returns the changes of rows that lie past a position, without those of inverse
-// edges. They keep the rows.
+// DecodeChanges returns the changes after a position, except those of In lists. The results alias
+// rows.
 func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
 	var out []graph.Change
 	for _, row := range rows {
@@ -274,7 +247,7 @@ func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
 	return out, nil
 }
 
-// ForEachChange tells the records of a row that lie past a position.
+// ForEachChange calls fn for each change in a row after a position, and returns their number.
 func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (n int, err error) {
 	r := ReadRow(row)
 	for r.Next() {
@@ -305,12 +278,12 @@ func changeOf(r *Record) (graph.Change, error) {
 	case RecSplit:
 		c.Kind, c.Child, c.ChildSlot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
 	default:
-		return c, kv.Corruptionf("change %d: record of kind %d", r.Pos, r.Kind)
+		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Pos, r.Kind)
 	}
 	return c, nil
 }
 
-// ForEachRecordAfter calls do with the records of a row that a cursor has not passed.
+// ForEachRecordAfter calls fn for each record in a row whose position is greater than cursor.
 func ForEachRecordAfter(cursor uint64, row []byte, fn func(*Record)) error {
 	r := ReadRow(row)
 	for r.Next() {
@@ -321,7 +294,7 @@ func ForEachRecordAfter(cursor uint64, row []byte, fn func(*Record)) error {
 	return r.Err()
 }
 
-// The bits of a hidden fact.
+// Flags that record which endpoints hide an edge.
 const (
 	HiddenBySource byte = 1 << iota
 	HiddenByDestination

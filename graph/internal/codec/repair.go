@@ -9,7 +9,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// EncodeRepairInverse asks the shard of facts to tell the other ends what they are.
+// EncodeRepairInverse returns a command that makes the source's shard send a RecSync for each edge.
+// The records use the same stream as ordinary writes, so the repair is safe at any time and can be
+// repeated.
 func EncodeRepairInverse(edges []graph.EdgeName) []byte {
 	b := binary.AppendUvarint([]byte{CmdRepairInverse}, uint64(len(edges)))
 	for i := range edges {
@@ -33,25 +35,27 @@ func DecodeRepairInverse(b []byte) ([]graph.EdgeName, error) {
 	return out, d.Finish()
 }
 
-// EncodeClearList empties a list of mirrors.
+// EncodeClearList returns a command that empties a corrupt inverse list, so that a repair can
+// rebuild it.
 func EncodeClearList(l graph.ListKey) []byte { return AppendHeadKey([]byte{CmdClearList}, l) }
 
 func DecodeClearList(b []byte) (graph.ListKey, error) {
 	l, page, ok := ParseListKey(b)
 	if !ok || len(page) > 0 || !l.IsInverse() {
-		return l, kv.Corruptionf("%x is no list of mirrors that can be emptied", b)
+		return l, kv.Corruptionf("cannot clear %x: it is not the key of an inverse list", b)
 	}
 	return l, nil
 }
 
-// Adjustment adds to a derived counter what it lacks, or to the totals of an edge type. It is
-// made once under one name.
+// Adjustment is the command that corrects a derived counter or the totals of an edge type.
+// Concurrent writes do not change the size of the error, so a delta measured earlier is still
+// valid. ID deduplicates the command.
 type Adjustment struct {
 	ID          string
-	Counter     graph.CounterRef // the zero value: of totals
+	Counter     graph.CounterRef // zero to adjust the totals
 	Delta       int64
 	Type        graph.EdgeType
-	TotalDeltas [4]int64 // by direction
+	TotalDeltas [4]int64 // indexed by direction
 }
 
 func (a *Adjustment) Encode() []byte {
@@ -71,7 +75,7 @@ func DecodeAdjustment(b []byte) (*Adjustment, error) {
 		a.TotalDeltas[i] = d.Varint()
 	}
 	if d.Err == nil && (a.Counter.Key != "" || len(a.ID) > counter.MaxRequestID) {
-		d.Failf("amend: a free-form counter, or a name of %d bytes", len(a.ID))
+		d.Failf("adjustment targets a free-form counter or its ID is too long (%d bytes)", len(a.ID))
 	}
 	return a, d.Finish()
 }
@@ -82,7 +86,7 @@ func DecodeCheckpoint(b []byte) (uint64, error) {
 	d := wire.Decoder{Rest: b}
 	name := d.Uvarint()
 	if name == 0 {
-		d.Failf("seal: no name")
+		d.Failf("checkpoint command has no ID")
 	}
 	return name, d.Finish()
 }

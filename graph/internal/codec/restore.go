@@ -14,18 +14,20 @@ type RestoreOp byte
 
 const (
 	RestoreOpStatus RestoreOp = iota
-	RestoreOpBegin            // position (uvarint) | length, schema
-	RestoreOpStage            // part (uvarint) last [1] | rows, as in a block of a backup
+	RestoreOpBegin            // starts staging
+	RestoreOpStage            // stages rows, encoded like a backup block
 	RestoreOpClose            //
-	RestoreOpSwitch           // moves the next rows
+	RestoreOpSwitch           // moves the next staged rows into place
 	RestoreOpOpen             //
-	RestoreOpAbort            // before it is closed
-	RestoreOpReopen           // after that, where another shard has dropped it
+	RestoreOpAbort            // aborts before the shard has closed
+	RestoreOpReopen           // aborts on a closed shard because another shard has aborted
 )
 
-// RestoreCommand is a step of restore id. Made again, it changes nothing.
+// RestoreCommand is one step of a restore. Retrying it is safe.
 //
-//	kind [1] operation [1] | id [8] | …
+//	CmdRestore | operation [1] | restore ID [8]
+//	| position | "schema"       if RestoreOpBegin
+//	| part | last [1] | rows    if RestoreOpStage
 type RestoreCommand struct {
 	Op       RestoreOp
 	ID       uint64
@@ -50,7 +52,7 @@ func (c *RestoreCommand) Encode() []byte {
 
 func DecodeRestoreCommand(b []byte) (c RestoreCommand, err error) {
 	if len(b) < 9 || RestoreOp(b[0]) > RestoreOpReopen {
-		return c, kv.Corruptionf("restore: %d bytes, or an unknown operation", len(b))
+		return c, kv.Corruptionf("restore command of %d bytes is truncated or has an unknown operation", len(b))
 	}
 	c.Op, c.ID = RestoreOp(b[0]), binary.BigEndian.Uint64(b[1:])
 	d := wire.Decoder{Rest: b[9:]}
@@ -64,7 +66,8 @@ func DecodeRestoreCommand(b []byte) (c RestoreCommand, err error) {
 	return c, d.Finish()
 }
 
-// ValidateRestoreRows returns why a shard would stop at rows, on every node, when they move.
+// ValidateRestoreRows checks that the marks and list heads in rows can be decoded. Otherwise they
+// would stop every replica of the shard when it switches to the restored data.
 func ValidateRestoreRows(rows []byte) error {
 	return backup.EachRow(rows, func(key, value []byte) (err error) {
 		if _, ok := ParseMarkKey(key); ok {
@@ -76,7 +79,7 @@ func ValidateRestoreRows(rows []byte) error {
 	})
 }
 
-// AppliesTo reports whether a shard in a phase has the step before it.
+// AppliesTo reports whether a shard in phase p still needs the step.
 func (op RestoreOp) AppliesTo(p graph.RestorePhase) bool {
 	switch op {
 	case RestoreOpClose:

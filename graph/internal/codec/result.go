@@ -9,23 +9,24 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// IncrementResult answers an increment command, one for each item.
+// IncrementResult is the result of CmdIncrement.
 type IncrementResult struct {
 	Items []counter.Result
 }
 
-// SetResult answers a set command. Outcome 0 is a refusal by schema or slot.
+// SetResult is the result of CmdSetCounter. Outcome is 0 if the shard does not own the slot or its
+// schema rejects the counter.
 type SetResult struct{ Outcome counter.Outcome }
 
-// RemoveResult answers a remove command.
+// RemoveResult is the result of CmdRemoveCounter.
 type RemoveResult struct{ Existed, Rejected bool }
 
-// MutateResult answers a mutate command. waits holds, for each shard that keeps an
-// inverse of one of the mutations, the last position given on the stream to
-// it: a BOTH write waits for these, whether or not it changed anything (RULES B4).
+// MutateResult is the result of CmdMutate. Waits holds the end of the stream to each shard in
+// InverseShards. A WaitBoth write waits for them even if it changed nothing, because the inverse of
+// an earlier, identical write may still be pending.
 type MutateResult struct {
 	Outcomes      []graph.Outcome
-	InverseShards []uint32 // shard of the inverse of each
+	InverseShards []uint32 // for each mutation, the shard that stores the inverse edge
 	Waits         []StreamPosition
 }
 
@@ -47,15 +48,16 @@ func (r *MutateResult) AddWait(to uint32, pos uint64) {
 	r.Waits = append(r.Waits, StreamPosition{to, pos})
 }
 
-// DeliverResult answers a deliver command. Refused says why nothing was applied
-// ("" where it was, or had been before); the cursor says where to go on.
+// DeliverResult is the result of a command sent by another shard or node. Cursor is the position up
+// to which the receiver has applied the stream. Rejected, if not empty, says why nothing was
+// applied.
 type DeliverResult struct {
 	Cursor   uint64
 	Rejected string
-	Owners   graph.Owners // of slots, where the sender does not know them
+	Owners   graph.Owners // set if the sender's slot owners are out of date
 }
 
-// Encode is: cursor (uvarint) | length, why it was refused | owners, if any.
+// Encode returns cursor | "rejection reason" | optional owners row.
 func (r DeliverResult) Encode() []byte {
 	b := wire.AppendBytes(binary.AppendUvarint(nil, r.Cursor), r.Rejected)
 	if r.Owners != nil {
@@ -72,23 +74,21 @@ func DecodeDeliverResult(b []byte) (DeliverResult, error) {
 		r.Owners, err = DecodeOwners(d.Rest)
 	}
 	if err != nil {
-		return r, fmt.Errorf("answer to a delivery: %w", err)
+		return r, fmt.Errorf("decoding delivery result: %w", err)
 	}
 	return r, nil
 }
 
-// EditsResult answers an edit command, one for each edit. Outcome 0 is a refusal by schema
-// or slot.
+// EditsResult is the result of CmdEdit. An outcome of 0 has the same meaning as in SetResult.
 type EditsResult struct{ Items []counter.EditResult }
 
-// MarkResult answers a mark command. Refused is why nothing was changed, nil where
-// the vertex is, or is becoming, what was asked for.
+// MarkResult is the result of CmdMark. Rejected is nil if the vertex has reached or is moving to
+// the requested state.
 type MarkResult struct {
 	Job      graph.VertexJob
 	NotOwned bool // the shard does not own the vertex, or does not know its type
 	Rejected error
 }
 
-// SplitResult answers a split command. Refused says why nothing is split ("" where it
-// is, or was before).
+// SplitResult is the result of CmdSplit. Rejected is empty if the split happened now or earlier.
 type SplitResult struct{ Rejected string }

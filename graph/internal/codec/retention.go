@@ -10,33 +10,29 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// The bounds are part of the shard's state: its leader proposes those that it is configured
-// with, so replicas trim alike, whatever their nodes are configured with. Before the first
-// proposal a shard keeps MachineConfig.Retain changes.
-//
-// The log is trimmed at marks. There are at most 64 within each bound, and as many again
-// from before a change of them, so they fit one small row:
-//
-//	row: version [1] | entries, bytes, age in µs | n × (position, log time in µs, bytes), each
-//	     as the difference to the mark before it (uvarint)
-
-// LogMark is a place in the change log: all changes up to pos were made no later than at, and
-// have taken `written` bytes.
+// LogMark is a point at which the change log can be trimmed. The changes up to Pos were made no
+// later than Time, in Unix microseconds, and total Written bytes.
 type LogMark struct {
 	Pos     uint64
 	Time    int64
 	Written uint64
 }
 
-// LogRetention is what a shard keeps of its change log. A value that others can see is never
-// changed: marks are only added behind them, or left out before.
+// LogRetention is the replicated retention state of a change log. The leader proposes the bounds,
+// so replicas trim identically even if their nodes are configured differently. Copies can share
+// Marks, because marks are only appended or dropped from the front.
+//
+//	version [1] | entries | bytes | age in µs | repeated (position | time | written)
+//
+// Each mark is encoded as the difference from the previous one.
 type LogRetention struct {
 	Bounds  graph.Retention
-	Written uint64 // bytes of all changes since there are marks
+	Written uint64 // total bytes ever added to the log; stored in Meta
 	Marks   []LogMark
 }
 
-// Marks lie no closer than this, so that one range tombstone covers many rows.
+// Marks are spaced widely, so that they fit in a small row and each range tombstone covers many
+// rows.
 const (
 	marksPerBound   = 64
 	MinMarkEntries  = 1024
@@ -44,7 +40,7 @@ const (
 	minMarkInterval = time.Second
 )
 
-// markSpacing is the distance of marks within a bound.
+// markSpacing returns the distance between marks for a retention bound.
 func markSpacing(bound, minimum uint64) uint64 {
 	if bound == 0 {
 		return math.MaxUint64
@@ -52,20 +48,20 @@ func markSpacing(bound, minimum uint64) uint64 {
 	return max(bound/marksPerBound, minimum)
 }
 
-// markInterval is the longest time between a change and the mark behind it, in µs.
+// markInterval returns the maximum time between a change and the next mark, in microseconds.
 func markInterval(b *graph.Retention) int64 {
 	return int64(min(markSpacing(uint64(b.Age.Microseconds()), uint64(minMarkInterval.Microseconds())), math.MaxInt64))
 }
 
-// exceedsBounds reports whether what lies before a mark is to be trimmed.
+// exceedsBounds reports whether the changes up to m must be trimmed.
 func (r *LogRetention) exceedsBounds(m LogMark, pos uint64, now int64) bool {
 	b := &r.Bounds
 	return b.Entries > 0 && pos-m.Pos >= b.Entries || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
 		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
 }
 
-// Advance sets a mark where one is due behind an entry, leaves out those that the log does not
-// reach back to any more, and reports whether it changed anything.
+// Advance adds a mark if one is due and drops the marks outside the bounds. It reports whether
+// Marks changed.
 func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
 	if pos > last.Pos && (pos-last.Pos >= markSpacing(b.Entries, MinMarkEntries) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
@@ -78,7 +74,7 @@ func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	return changed
 }
 
-// NextTrimTime is when time alone gives pass something to do.
+// NextTrimTime returns when Advance next has work if there are no more writes, or counter.Never.
 func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 	if r.Bounds.Age == 0 || len(r.Marks) == 0 {
 		return counter.Never
@@ -121,7 +117,7 @@ func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 		r.Marks = append(r.Marks, last)
 	}
 	if len(r.Marks) == 0 {
-		d.Failf("retained changes: no marks")
+		d.Failf("retention row has no marks")
 	}
 	return r, d.Err
 }
@@ -130,7 +126,7 @@ func DecodeRetention(d *wire.Decoder) graph.Retention {
 	r := graph.Retention{Entries: d.Uvarint(), Bytes: d.Uvarint()}
 	age := d.Uvarint()
 	if age > uint64(math.MaxInt64/time.Microsecond) {
-		d.Failf("retention: %d µs", age)
+		d.Failf("retention age of %d µs is out of range", age)
 	}
 	r.Age = time.Duration(age) * time.Microsecond
 	return r

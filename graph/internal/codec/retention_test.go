@@ -24,7 +24,7 @@ func FuzzLogRetention(f *testing.F) {
 		}
 		again, err := DecodeLogRetention(r.Encode())
 		if err != nil || fmt.Sprint(again) != fmt.Sprint(r) {
-			t.Fatalf("%+v came back as %+v, %v", r, again, err)
+			t.Fatalf("round trip of %+v returned %+v, %v", r, again, err)
 		}
 	})
 }

@@ -19,7 +19,7 @@ func EncodeOwners(o graph.Owners) []byte {
 	return b
 }
 
-// DecodeOwners reads what encode wrote.
+// DecodeOwners is the inverse of EncodeOwners.
 func DecodeOwners(b []byte) (graph.Owners, error) {
 	d := wire.Decoder{Rest: b}
 	if v := d.Byte(); v != ownersVersion && d.Err == nil {
@@ -29,14 +29,14 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	for len(d.Rest) > 0 {
 		c := graph.ShardDescriptor{First: graph.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
 		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= graph.MaxShards {
-			d.Failf("owners: out of order, or of shard %d", c.Shard)
+			d.Failf("owners row: descriptor of shard %d is out of order or out of range", c.Shard)
 		} else if n > 0 {
 			o[n-1].Last = c.First - 1
 		}
 		o = append(o, c)
 	}
 	if d.Err == nil && (len(o) == 0 || o[0].First != 0) {
-		d.Failf("owners: not of all slots")
+		d.Failf("owners row does not cover all slots")
 	}
 	if d.Err != nil {
 		return nil, d.Err
@@ -44,11 +44,11 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	return o, nil
 }
 
-// Lineage are the shards that came from one shard of the founding by splits. Their
-// totals together are exact: a child begins with those of its parent, which it takes
-// for too many, and notes them in base.
+// Lineage identifies the bootstrap shard, with its slots, from which a shard descends. A split
+// cannot divide Totals without reading every list, so both halves keep the parent's. Base records
+// the amount counted twice, which makes the sum over all descendants of Root exact.
 //
-//	row: version [1] | founder, first slot, last slot (uvarint) | base as a row of totals
+//	version [1] | root | first slot | last slot | base (a totals row)
 type Lineage struct {
 	Root        uint32
 	First, Last graph.Slot

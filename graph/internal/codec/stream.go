@@ -10,13 +10,10 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// stream is both directions between this shard and a peer. Records on it are
-// numbered by the sender's change counter; a delivery says after which number it
-// begins, so gaps are told from losses.
+// Stream is the state of both directions between a shard and one peer shard. Records are numbered
+// by the sender's positions. All streams of a shard share an epoch, which a restore advances.
 //
-// All streams of a shard share one epoch, restore.epoch.
-//
-// Invariant: trimmed <= acknowledged by the peer <= last.
+// Invariant: Trimmed <= the peer's cursor <= Last.
 type Stream struct {
 	Peer uint32
 
@@ -31,16 +28,12 @@ type Stream struct {
 	Cursor    uint64 // all records up to this position are applied
 }
 
-// Predecessor is the stream that a child's stream goes on from: of shard, up to base.
-// The zero value is none.
+// Predecessor orders a child shard's stream after its parent's. The receiver rejects the child's
+// records until it has applied those of Shard up to Base. The zero value means no predecessor.
 type Predecessor struct {
 	Shard uint32
 	Base  uint64
 }
-
-// A question to a shard is a command too, so that the answer is of its log: how far the
-// stream has come on which it sends what is for a slot. What it had acknowledged before it
-// was asked lies up to there.
 
 func EncodeStreamEnd(slot graph.Slot) []byte {
 	return binary.AppendUvarint([]byte{CmdStreamEnd}, uint64(slot))
@@ -115,9 +108,9 @@ func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 	return all, readOutboxEnds(r, id, all)
 }
 
-// readOutboxEnds finds the last position given on each outgoing stream.
+// readOutboxEnds raises Last of each stream to the position of its last outbox row.
 func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error {
-	for id, s := range streams { // any order: each is read for itself
+	for id, s := range streams { // any order: the streams are independent
 		it, err := r.NewIter(kv.Span{Lower: OutboxKey(nil, shard, id, 0), Upper: OutboxKey(nil, shard, id+1, 0)})
 		if err != nil {
 			return err
@@ -134,20 +127,14 @@ func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error
 	return nil
 }
 
-// A shard whose majority was lost goes on from what one replica had, so two things that
-// streams rest on no longer hold. What it sent last may be forgotten here, and yet be
-// applied by its receivers: new records under the same numbers would be dropped there,
-// silently. And what it was sent last may be forgotten here, and yet be trimmed by its
-// senders: what comes next would be refused for ever.
-//
-// So a recovered shard gives no number a second time (RecoveryGap), and lets a sender
-// that has nothing older any more skip to where it begins (CmdSkip). Both make the
-// streams flow again; what was lost stays missing at one end, and a check finds it.
-
-// RecoveryGap is more than the changes that a recovered shard can have lost.
+// RecoveryGap is the number of positions that a shard skips when it is recovered from a single
+// replica. Receivers may have applied records that the replica lost, and would silently drop new
+// records that reused those positions.
 const RecoveryGap = 1 << 40
 
-// Skip moves the cursor of a stream over what its sender does not have any more.
+// Skip is the command that moves a recovered shard's cursor past records that it lost and that the
+// sender has trimmed. Without it, the shard would reject the stream forever. A consistency check
+// finds the missing inverse edges.
 type Skip struct {
 	From       uint32
 	Epoch      uint64

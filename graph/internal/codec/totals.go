@@ -6,16 +6,15 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Totals are the numbers of edges in the lists of a shard, by edge type and
-// direction. They are part of the state, and answer without a read that a shard
-// has no edge of a type at all.
+// Totals counts a shard's edges by type and direction, ordered by type. It lets the state machine
+// skip lookups of edge types that the shard does not store.
 //
-//	row: version [1] | n × (edge type, OUT, IN, hidden OUT, hidden IN edges) (uvarint), by edge type
+//	version [1] | repeated (edge type | Out | In | HiddenOut | HiddenIn)
 type Totals []Total
 
 type Total struct {
 	Type  graph.EdgeType
-	Edges [4]uint64 // by direction
+	Edges [4]uint64 // indexed by direction
 }
 
 const totalsVersion = 2
@@ -28,7 +27,7 @@ func (ts *Totals) Of(t graph.EdgeType) *Total {
 	return &(*ts)[i]
 }
 
-// Add counts the growth of a list by one, or by minus one.
+// Add updates the totals for a RecAdd or RecDelete and ignores other kinds.
 func (ts *Totals) Add(l graph.ListKey, kind RecordKind) {
 	switch kind {
 	case RecAdd:
@@ -55,7 +54,7 @@ func DecodeTotals(b []byte) (Totals, error) {
 			x.Edges[i] = d.Uvarint()
 		}
 		if len(ts) > 0 && ts[len(ts)-1].Type >= x.Type {
-			d.Failf("totals: out of order")
+			d.Failf("totals row is out of order")
 		}
 		ts = append(ts, x)
 	}

@@ -2,8 +2,7 @@ package outbox
 
 import "time"
 
-// Backlog is what the receiver has not acknowledged: bytes, and the age of the
-// oldest row.
+// Backlog returns the size of the unacknowledged rows and the age of the oldest one.
 func (s *Sender) Backlog() (bytes int, age time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -13,13 +12,12 @@ func (s *Sender) Backlog() (bytes int, age time.Duration) {
 	return s.backlogBytes, age
 }
 
-// maxGroupBytes is how many bytes of rows recountBacklog counts as one.
+// maxGroupBytes limits the size of a rowGroup.
 const maxGroupBytes = 64 << 10
 
-// recountBacklog counts what the store holds of the stream and nobody has counted: rows from
-// before this replica led, and those that a split has moved. Admission knows what is owed
-// then (RULES B2), and goes by the former figure until it does. How long it has been owed is
-// not known, but for what was counted before.
+// recountBacklog recomputes the backlog from the store after this replica became leader or a split
+// moved rows. Until then, backpressure uses the previous value. Stored rows have no timestamp, so
+// they get that of the oldest known row, or the current time.
 func (s *Sender) recountBacklog() error {
 	s.mu.Lock()
 	if !s.needsRecount {
@@ -35,12 +33,12 @@ func (s *Sender) recountBacklog() error {
 	counted, err := s.readGroups(after, upTo, at)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil || s.needsRecount { // moved again
+	if err != nil || s.needsRecount { // The stream may have been rerouted again.
 		s.needsRecount = true
 		return err
 	}
 	for _, r := range s.unacked {
-		if r.last > upTo { // came meanwhile
+		if r.last > upTo { // It was appended during the scan.
 			counted = append(counted, r)
 		}
 	}
@@ -54,7 +52,7 @@ func (s *Sender) recountBacklog() error {
 	return nil
 }
 
-// readGroups tells of rows in the store, some at a time.
+// readGroups summarizes the stored rows in (after, upTo].
 func (s *Sender) readGroups(after, upTo uint64, at time.Time) ([]rowGroup, error) {
 	v, err := s.o.views.Acquire()
 	if err != nil {

@@ -1,6 +1,6 @@
 package outbox
 
-// Completed is a delivery that was applied.
+// Completed is a Future whose result is already available.
 type Completed struct{ Value any }
 
 func (Completed) Done() <-chan struct{} {

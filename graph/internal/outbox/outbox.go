@@ -10,10 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// Outbox sends what the shard's outbox rows hold to their shards, while this
-// replica leads. One sender a stream keeps the order: rows go out in the order
-// of their positions, some batches at once, and after any failure again from
-// what the receiver says it has (RULES B1).
+// Outbox runs one Sender per destination shard while its replica is the leader.
 type Outbox struct {
 	views *view.Publisher
 
@@ -21,37 +18,37 @@ type Outbox struct {
 	senders   map[uint32]*Sender
 	transport Transport
 	epoch     uint64
-	ctx       context.Context    // of the senders
-	stop      context.CancelFunc // not nil while leading
+	ctx       context.Context    // lifetime of the senders
+	stop      context.CancelFunc // non-nil between Start and Stop
 	done      sync.WaitGroup
 }
 
-// Transport reach the shards of the store.
+// Transport connects an outbox to the shards.
 type Transport interface {
-	// Send hands a delivery to the leader of a shard, without waiting. far: it
-	// is another node.
+	// Send submits a command to a shard's leader without waiting. remote is true if the leader is
+	// on another node.
 	Send(ctx context.Context, to uint32, cmd []byte) (d Future, remote bool, err error)
-	// ProposeLocal hands a command to the own shard, without waiting.
+	// ProposeLocal proposes a command to the outbox's own shard without waiting.
 	ProposeLocal(own uint32, cmd []byte) error
-	// ObserveOwners takes what a receiver says about the owners of slots.
+	// ObserveOwners is called with the slot owners that a receiver reports.
 	ObserveOwners(o graph.Owners)
 }
 
-// Future is a delivery that was handed over. Result is called after Done, and
-// returns a DeliverResult.
+// Future is the pending result of a delivery. Once Done is closed, Result returns a
+// codec.DeliverResult or an error.
 type Future interface {
 	Done() <-chan struct{}
 	Result() (any, error)
 }
 
-// Bounds of a stream.
+// Limits per stream.
 const (
-	MaxQueueBytes    = 1 << 20                // bytes of rows kept beside the store
-	MaxDeliveryBytes = 256 << 10              // of rows in one deliver command
-	maxInflight      = 4                      // deliver commands of a stream at once, within a node
-	trimInterval     = time.Second            // between trims
-	minBackoff       = 5 * time.Millisecond   // after a failed delivery, doubling
-	maxBackoff       = 500 * time.Millisecond // up to this
+	MaxQueueBytes    = 1 << 20                // rows buffered in memory
+	MaxDeliveryBytes = 256 << 10              // rows per delivery
+	maxInflight      = 4                      // concurrent deliveries to a shard on the same node
+	trimInterval     = time.Second            // each trim costs a Raft command and a range tombstone
+	minBackoff       = 5 * time.Millisecond   // first delay after a failed delivery
+	maxBackoff       = 500 * time.Millisecond // jitter adds up to 25%
 )
 
 // New returns an outbox that reads rows through views. It sends nothing before Start.
@@ -98,8 +95,8 @@ func (o *Outbox) Append(s *codec.Stream, last uint64, row []byte) {
 	snd.push(last, row)
 }
 
-// startSender begins to send a stream from what is trimmed: where the receiver has
-// more, its first answer says so. o.mu is held.
+// startSender starts to send at the trimmed position. If the receiver is further ahead, its first
+// response says so. o.mu must be held.
 func (o *Outbox) startSender(ctx context.Context, to uint32, s *codec.Stream) *Sender {
 	snd := &Sender{
 		o: o, to: to, epoch: o.epoch,
@@ -112,8 +109,8 @@ func (o *Outbox) startSender(ctx context.Context, to uint32, s *codec.Stream) *S
 	return snd
 }
 
-// Reroute has a sender begin anew with what the store holds of its stream, after rows
-// came to it or went to another one.
+// Reroute makes a sender reread its stream from the store after a split has moved rows into or out
+// of it.
 func (o *Outbox) Reroute(s *codec.Stream, routesVersion uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -127,15 +124,14 @@ func (o *Outbox) Reroute(s *codec.Stream, routesVersion uint64) {
 	snd.reroute(s, routesVersion)
 }
 
-// Sender returns the sender to a shard, nil where nothing was ever sent to it or
-// this replica does not lead.
+// Sender returns the sender to a shard, or nil if the stream is unused or the outbox is stopped.
 func (o *Outbox) Sender(to uint32) *Sender {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.senders[to]
 }
 
-// Pending is the number of rows that are not acknowledged.
+// Pending returns the number of unacknowledged rows.
 func (o *Outbox) Pending() (n uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -149,7 +145,7 @@ func (o *Outbox) Pending() (n uint64) {
 	return n
 }
 
-// Senders are the senders, by shard.
+// Senders returns a copy of the senders, keyed by destination shard.
 func (o *Outbox) Senders() map[uint32]*Sender {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -160,10 +156,9 @@ func (o *Outbox) Senders() map[uint32]*Sender {
 	return out
 }
 
-// AckedUpTo reports whether the receivers are known to have applied all that was sent up to a
-// position.
+// AckedUpTo reports whether every record up to pos has been acknowledged on every stream.
 func (o *Outbox) AckedUpTo(pos uint64) bool {
-	for _, s := range o.Senders() { // any order: all count
+	for _, s := range o.Senders() { // any order: all senders must agree
 		s.mu.Lock()
 		done := s.acked >= min(pos, s.last)
 		s.mu.Unlock()
@@ -174,7 +169,7 @@ func (o *Outbox) AckedUpTo(pos uint64) bool {
 	return true
 }
 
-// Trims are what the receivers are known to have applied.
+// Trims returns the commands that delete all acknowledged rows.
 func (o *Outbox) Trims() (out []codec.Trim) {
 	for to, s := range o.Senders() {
 		if acked := s.ackedPosition(); acked > 0 {

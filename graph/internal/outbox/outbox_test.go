@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A receiver that is away for hours does not fill the memory of the sender.
+// The sender's memory use must stay small while a receiver is down for hours.
 func TestBacklogGroupsRows(t *testing.T) {
 	s, row := &Sender{o: &Outbox{}, wake: make(chan struct{}, 1)}, make([]byte, 50)
 	const rows = 1_000_000
@@ -26,10 +26,10 @@ func TestBacklogGroupsRows(t *testing.T) {
 		n += r.rows
 	}
 	if n != rows || s.backlogBytes != rows*len(row) || len(s.unacked) > rows/100 {
-		t.Errorf("%d rows and %d bytes in %d", n, s.backlogBytes, len(s.unacked))
+		t.Errorf("got %d rows and %d bytes in %d groups, want all rows in few groups", n, s.backlogBytes, len(s.unacked))
 	}
 	if s.ack(rows); len(s.unacked) > 0 || s.backlogBytes != 0 {
-		t.Errorf("%d bytes are left", s.backlogBytes)
+		t.Errorf("backlog = %d bytes, want 0", s.backlogBytes)
 	}
 }
 
@@ -65,8 +65,8 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 	})
 }
 
-// A write that waits for its inverse while the receiver is split looks where its records
-// are now, and does not take for an acknowledgement what the old receiver says later.
+// After the receiver is split, its acknowledgments no longer cover the records that moved. A
+// waiting write must look up its stream again.
 func TestSplitReroutesWaiters(t *testing.T) {
 	snd := &Sender{o: New(&view.Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), last: 5, scanTo: 5}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -80,17 +80,17 @@ func TestSplitReroutesWaiters(t *testing.T) {
 	}
 	snd.reroute(&codec.Stream{Peer: 1, Last: 5, Reach: 5}, 2)
 	if err := <-waits; !errors.Is(err, ErrRerouted) {
-		t.Errorf("who waited: %v, want rerouted", err)
+		t.Errorf("existing waiter: got %v, want ErrRerouted", err)
 	}
 	if err := snd.WaitAcked(ctx, 5, 1); !errors.Is(err, ErrRerouted) {
-		t.Errorf("who comes later and knows the old routes: %v, want rerouted", err)
+		t.Errorf("new waiter with old routes: got %v, want ErrRerouted", err)
 	}
 	go func() { waits <- snd.WaitAcked(ctx, 5, 2) }()
-	go func() { waits <- snd.WaitAcked(ctx, 6, 1) }() // given after the split: nothing moved
+	go func() { waits <- snd.WaitAcked(ctx, 6, 1) }() // This position was assigned after the split.
 	snd.ack(6)
 	for range 2 {
 		if err := <-waits; err != nil {
-			t.Errorf("who knows the new routes: %v", err)
+			t.Errorf("waiter unaffected by the split: %v", err)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 			}
 		}
 		failFor(2 * time.Second)
-		s.ack(0) // A response proves that the election is over.
+		s.ack(0) // A response shows that the election is over.
 		failFor(2 * time.Second)
 		if len(done) > 0 {
 			t.Fatalf("the write did not wait for an election: %v", <-done)
@@ -116,7 +116,7 @@ func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 			t.Fatal("the write still waits after 3 s")
 		}
 		if err := <-done; !errors.Is(err, graph.ErrInversePending) {
-			t.Errorf("got %v, want ErrInverseLate", err)
+			t.Errorf("got %v, want ErrInversePending", err)
 		}
 	})
 }

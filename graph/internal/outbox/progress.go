@@ -55,7 +55,7 @@ func (s *Sender) extend(last uint64) {
 }
 
 // Status reports whether the stream has been waiting for progress since before t. If it has waited
-// too long, status also describes it.
+// too long, Status also describes it.
 func (s *Sender) Status(t time.Time) (waiting bool, stuck *graph.StuckOutbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -19,14 +19,15 @@ func (s *Sender) shouldProbe(sent uint64) bool {
 	return s.probed > before
 }
 
-// handleLostRecords takes note that the receiver has lost what it had acknowledged, up to where
-// its cursor is now. What the sender has still is sent again; what it has not is skipped.
+// handleLostRecords handles a recovered receiver whose cursor has moved backward. It makes the
+// receiver skip the records that are already trimmed. It always returns an error, so that the
+// sender rewinds and resends the rest.
 func (s *Sender) handleLostRecords(ctx context.Context, cursor uint64) error {
 	s.mu.Lock()
 	s.acked = max(cursor, s.trimmed)
 	s.mu.Unlock()
 	if cursor >= s.trimmed {
-		return fmt.Errorf("shard %d has lost records that it had acknowledged; they are sent again", s.to)
+		return fmt.Errorf("shard %d lost acknowledged records; resending them", s.to)
 	}
 	k := codec.Skip{From: s.o.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}
 	p, _, err := s.o.transport.Send(ctx, s.to, k.Encode())
@@ -41,5 +42,5 @@ func (s *Sender) handleLostRecords(ctx context.Context, cursor uint64) error {
 	if _, err := p.Result(); err != nil {
 		return err
 	}
-	return fmt.Errorf("shard %d has lost records %d to %d, which are not here any more", s.to, cursor+1, s.trimmed)
+	return fmt.Errorf("shard %d lost records %d to %d, which are already trimmed and cannot be resent", s.to, cursor+1, s.trimmed)
 }

@@ -21,24 +21,24 @@ type Sender struct {
 	wake  chan struct{}
 
 	mu         sync.Mutex
-	queue      []queuedRow // rows past scanTo, or none of them
-	queueBytes int         // bytes in queue
-	scanTo     uint64      // rows up to here are read from the store
-	last       uint64      // last row published
-	reach      uint64      // the receiver has to come so far, whether or not rows lead there
+	queue      []queuedRow // unsent rows after scanTo
+	queueBytes int
+	scanTo     uint64 // rows up to here are read from the store
+	last       uint64 // position of the last published row
+	reach      uint64 // see codec.Stream.Reach
 	pred       codec.Predecessor
-	// What was given up to renewed may have gone to another stream, as routing says.
+	// Records up to reroutedUpTo may have moved to another stream as of routesVersion.
 	reroutedUpTo, routesVersion uint64
 	acked                       uint64
 	unacked                     []rowGroup
-	backlogBytes                int  // in unacked
-	needsRecount                bool // unacked may differ from the rows that the store has up to given
+	backlogBytes                int  // total size of unacked
+	needsRecount                bool // unacked may not match the stored rows
 	waiters                     waiters
 	stopped                     bool // run has returned
 	failed                      bool // the receiver has failed or has no leader, so writes do not wait for it
 	progress                    deliveryProgress
 
-	// Of run.
+	// Only run's goroutine uses the following fields.
 	trimmed  uint64
 	trimTime time.Time
 	probed   uint64 // see shouldProbe
@@ -49,8 +49,7 @@ type queuedRow struct {
 	row  []byte
 }
 
-// rowGroup is a row that is not acknowledged, or some of them that came within groupInterval, or
-// before the sender did.
+// rowGroup summarizes consecutive unacknowledged rows.
 type rowGroup struct {
 	last  uint64
 	bytes int
@@ -58,11 +57,12 @@ type rowGroup struct {
 	at    time.Time
 }
 
-// push takes the next row of the stream. Past MaxQueueBytes the store is the queue.
+// push queues the next row. If the queue is full, push discards it, and the sender reads from the
+// store instead.
 func (s *Sender) push(last uint64, row []byte) {
 	s.mu.Lock()
 	if last <= s.last && s.scanTo >= last {
-		// The row was there already when the sender began.
+		// The row was already stored when the sender started.
 		s.mu.Unlock()
 		return
 	}
@@ -81,11 +81,12 @@ func (s *Sender) push(last uint64, row []byte) {
 	}
 }
 
-// groupInterval is within what time rows that are not acknowledged are counted as one: a receiver that is away for
-// hours would cost memory otherwise. It is little beside the age at which writes are refused.
+// groupInterval is the time within which rows join the same rowGroup. Grouping bounds memory use
+// during a long outage. The interval is small compared to the backlog age at which writes are
+// rejected.
 const groupInterval = 100 * time.Millisecond
 
-// addToBacklog counts a row that is not acknowledged; s.mu is held.
+// addToBacklog counts an unacknowledged row. s.mu must be held.
 func (s *Sender) addToBacklog(last uint64, size int, now time.Time) {
 	s.backlogBytes += size
 	if n := len(s.unacked); n > 0 {
@@ -97,7 +98,7 @@ func (s *Sender) addToBacklog(last uint64, size int, now time.Time) {
 	s.unacked = append(s.unacked, rowGroup{last, size, 1, now})
 }
 
-// reroute: see outbox.renew. Those who wait have to look where their records are.
+// reroute implements Outbox.Reroute. All waiters get ErrRerouted.
 func (s *Sender) reroute(st *codec.Stream, routesVersion uint64) {
 	s.mu.Lock()
 	s.queue, s.queueBytes = nil, 0
@@ -116,7 +117,7 @@ func (s *Sender) reroute(st *codec.Stream, routesVersion uint64) {
 	}
 }
 
-// inflight is a deliver command that waits for its answer.
+// inflight is a delivery that awaits its result.
 type inflight struct {
 	Future
 	last   uint64
@@ -155,7 +156,7 @@ func (s *Sender) run(ctx context.Context) {
 			continue
 		}
 		s.recordError(err)
-		// Answers to what flies behind the failed one say nothing new.
+		// Later deliveries will be resent, so their results do not matter.
 		pending, s.probed = nil, 0
 		select {
 		case <-ctx.Done():
@@ -173,7 +174,7 @@ func (s *Sender) ackedPosition() uint64 {
 	return s.acked
 }
 
-// rewind makes the sender begin again after what the receiver has.
+// rewind discards the queue and returns the position after which to resend.
 func (s *Sender) rewind() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -181,9 +182,9 @@ func (s *Sender) rewind() uint64 {
 	return s.acked
 }
 
-// sendMore sends rows after sent while there are some and few enough are flying.
-// To another node one flies alone: two could overtake each other on the way, and
-// the second be refused.
+// sendMore sends the rows after sent until the pipeline is full. Only one delivery to another node
+// is in flight at a time, because the network could reorder two and the receiver would reject the
+// later one.
 func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) (uint64, []inflight, error) {
 	for len(pending) < maxInflight && (len(pending) == 0 || !pending[0].remote) && ctx.Err() == nil {
 		rows, last, reach, version, err := s.nextRows(sent)
@@ -210,12 +211,12 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) 
 	return sent, pending, nil
 }
 
-// nextRows returns the rows that follow sent, from memory or from the store. Where there
-// are none, none lead up to reach.
+// nextRows returns the rows after sent from the queue or the store, and the schema version. If it
+// returns no rows, the stream has none up to reach.
 func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint64, err error) {
 	s.mu.Lock()
 	scanTo := s.scanTo
-	reach = s.reach // never past scanTo
+	reach = s.reach // at most scanTo
 	if sent >= scanTo {
 		n, size := 0, 0
 		for n < len(s.queue) && (n == 0 || size+len(s.queue[n].row) <= MaxDeliveryBytes) {
@@ -235,15 +236,16 @@ func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint
 	defer v.Release()
 	if sent < scanTo {
 		rows, last, err = v.OutboxRows(s.to, sent, scanTo, MaxDeliveryBytes)
-		if len(rows) == 1 && len(rows[0]) > MaxQueueBytes { // never in the queue
+		if len(rows) == 1 && len(rows[0]) > MaxQueueBytes { // Such a row never fits in the queue.
 			rows[0], last, err = sliceRow(rows[0], sent, MaxQueueBytes)
 		}
 	}
 	return rows, last, reach, v.Schema.Version, err
 }
 
-// sliceRow returns the records of a row after a position, up to about a size, and where they end. One log entry
-// can make a row that is larger than any command: where many edges with properties are shown again at once.
+// sliceRow returns about maxBytes of a row's records after a position, and the last position
+// included. A row can exceed the maximum command size if one log entry restores many hidden edges
+// with properties.
 func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64, err error) {
 	var w codec.RowWriter
 	r := codec.ReadRow(row)
@@ -255,7 +257,7 @@ func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64,
 	return w.Buf, w.Pos, r.Err()
 }
 
-// handleResult takes the answer to a delivery.
+// handleResult processes the result of a delivery.
 func (s *Sender) handleResult(ctx context.Context, f inflight) error {
 	res, err := f.Result()
 	if err != nil {
@@ -268,7 +270,7 @@ func (s *Sender) handleResult(ctx context.Context, f inflight) error {
 	s.ack(r.Cursor)
 	s.observeOwners(r.Owners)
 	if r.Rejected != "" {
-		return fmt.Errorf("delivery from shard %d to %d refused: %s", s.o.views.Shard(), s.to, r.Rejected)
+		return fmt.Errorf("delivery from shard %d to %d was rejected: %s", s.o.views.Shard(), s.to, r.Rejected)
 	}
 	if time.Since(s.trimTime) > trimInterval {
 		s.trim()
@@ -276,15 +278,15 @@ func (s *Sender) handleResult(ctx context.Context, f inflight) error {
 	return nil
 }
 
-// observeOwners takes what the receiver says about the owners of slots: records may have to go
-// to another shard.
+// observeOwners proposes the receiver's slot owners to the sender's shard if they are newer.
+// Applying them moves pending records to the right streams.
 func (s *Sender) observeOwners(o graph.Owners) {
 	if o == nil {
 		return
 	}
 	s.o.transport.ObserveOwners(o)
 	if current := s.o.views.Routes(); current != nil && current.OlderThan(o) {
-		// A refused one is made good by the next answer.
+		// If the proposal fails, the next response triggers it again.
 		_ = s.o.transport.ProposeLocal(s.o.views.Shard(), codec.EncodeSetOwners(o))
 	}
 }
@@ -311,8 +313,8 @@ func (s *Sender) ack(cursor uint64) {
 	}
 }
 
-// trim proposes to delete what is acknowledged. A lost proposal is made good by
-// the next one.
+// trim proposes to delete the acknowledged rows. If the proposal is lost, the next trim covers
+// them.
 func (s *Sender) trim() {
 	acked := s.ackedPosition()
 	s.trimTime = time.Now()
@@ -329,16 +331,17 @@ type waiter struct {
 	pos      uint64
 	index    int
 	done     chan struct{}
-	failed   bool // set before done is closed: not acknowledged
-	rerouted bool // likewise: the records may be on another stream
+	failed   bool // pos was not acknowledged; set before done is closed
+	rerouted bool // the records may be on another stream; set before done is closed
 }
 
-// ErrRerouted: what is waited for may have gone to the stream of another shard.
-var ErrRerouted = errors.New("records may have gone to another stream")
+// ErrRerouted means that a split may have moved the awaited records. The caller must look up their
+// stream again.
+var ErrRerouted = errors.New("records may have moved to another stream")
 
-// WaitAcked returns once everything up to pos is applied by the receiver, or
-// ErrInversePending when ctx ends or leadership is lost first. ErrRerouted: the stream was
-// renewed since the routing that the caller knows.
+// WaitAcked waits until the receiver has applied all records up to pos. It returns
+// graph.ErrInversePending if ctx ends, the sender stops or the receiver is unavailable. It returns
+// ErrRerouted if the records may have moved since routesVersion.
 func (s *Sender) WaitAcked(ctx context.Context, pos, routesVersion uint64) error {
 	s.mu.Lock()
 	if pos <= s.reroutedUpTo && routesVersion < s.routesVersion {
@@ -373,10 +376,10 @@ func (s *Sender) waitResult(acked bool) error {
 	if acked {
 		return nil
 	}
-	return fmt.Errorf("shard %d does not lead, or shard %d is unavailable: %w", s.o.views.Shard(), s.to, graph.ErrInversePending)
+	return fmt.Errorf("shard %d changed leaders or shard %d is unavailable: %w", s.o.views.Shard(), s.to, graph.ErrInversePending)
 }
 
-// markStopped ends all waits for good.
+// markStopped fails all current and future waits.
 func (s *Sender) markStopped() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -395,7 +398,7 @@ func (s *Sender) recordError(err error) {
 	}
 }
 
-// failWaiters ends all waits without success; s.mu is held.
+// failWaiters fails all current waits. s.mu must be held.
 func (s *Sender) failWaiters() {
 	for _, w := range s.waiters {
 		w.failed, w.index = true, -1
@@ -404,7 +407,7 @@ func (s *Sender) failWaiters() {
 	s.waiters = nil
 }
 
-// waiters is a heap by position.
+// waiters is a min-heap ordered by position.
 type waiters []*waiter
 
 func (w waiters) Len() int { return len(w) }

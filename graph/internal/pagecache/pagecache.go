@@ -8,16 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Cache holds decoded pages of all shards of a node, bounded by bytes.
-//
-// Each shard numbers its cuts. An entry knows the cut that wrote it, or under which
-// it was read, and is good for every view at or after that one: a page that
-// changes is replaced, in the cache, before the view that shows the change is
-// published (RULES D1). A reader of an older view passes it by.
-//
-// A shard whose state is replaced, or that comes to the node anew, begins another epoch:
-// its cuts are numbered from there, and entries of other epochs are not known to it. So
-// a replica that comes or goes leaves what is cached of the others.
+// Cache holds decoded pages for all shards of a node. It is safe for concurrent use.
 type Cache struct {
 	parts  [numPartitions]partition
 	epochs atomic.Uint64
@@ -27,27 +18,27 @@ type Cache struct {
 
 const (
 	numPartitions = 64
-	epochShift    = 40  // of a cut's number that count cuts: years of them
+	epochShift    = 40  // the low bits of a generation count batches, and the high bits are the epoch
 	entryOverhead = 112 // bytes of map slot, key and entry
 )
 
-// partition holds two generations. A hit in the old one moves the entry to the
-// young one; when the young one is half the budget it becomes the old one, and
-// what was not asked for since then is gone.
+// partition approximates LRU with two maps. A hit in old moves the entry to young. When young
+// reaches half of the partition's budget, it replaces old.
 type partition struct {
 	mu         sync.RWMutex
 	young, old map[Key]cacheEntry
-	size       int // of young
-	limit      int // of young
+	size       int // bytes in young
+	limit      int // bytes in young
 }
 
-// Key is a page's name in three words, which hash faster than the struct.
+// Key identifies a page. It is packed into three words because they hash faster than a padded
+// struct.
 type Key struct {
 	id, kind, page uint64
 }
 
 type cacheEntry struct {
-	page       *edgelist.Page // nil: the page is absent
+	page       *edgelist.Page // nil if the page is known not to exist
 	generation uint64
 }
 
@@ -61,7 +52,7 @@ func New(bytes int) *Cache {
 	return c
 }
 
-// NewEpoch returns the number of a first cut, above all of before.
+// NewEpoch returns the first generation of an unused epoch.
 func (c *Cache) NewEpoch() uint64 { return c.epochs.Add(1) << epochShift }
 
 func SameEpoch(a, b uint64) bool { return a>>epochShift == b>>epochShift }
@@ -78,8 +69,7 @@ func (c *Cache) part(k Key) *partition {
 	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%numPartitions]
 }
 
-// Get returns the page as of the view of cut. known is false where the cache
-// cannot say.
+// Get returns a page as of a generation. known is false on a miss. A known nil page does not exist.
 func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) {
 	p := c.part(k)
 	p.mu.RLock()
@@ -132,8 +122,8 @@ func entrySize(e cacheEntry) int {
 	return entryOverhead + e.page.MemSize()
 }
 
-// Fill stores a page that was read under cut, unless a later cut has begun: the
-// page may be out of date then. begun is the number of the shard's last cut.
+// Fill caches a page that was read at a generation. It does nothing if the shard's latest
+// generation has advanced, because the page may then be stale.
 func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
 	p := c.part(k)
 	p.mu.Lock()
@@ -144,7 +134,7 @@ func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atom
 	p.put(k, cacheEntry{page: page, generation: generation})
 }
 
-// Replace stores what cut wrote. Only the shard's writer calls it.
+// Replace caches a page that a generation wrote. Only the shard's state machine calls it.
 func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
 	p := c.part(k)
 	p.mu.Lock()
@@ -152,7 +142,7 @@ func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
 	p.mu.Unlock()
 }
 
-// Drop forgets a page that was written without being read.
+// Drop removes a page. It is used after a blind write, whose resulting page is unknown.
 func (c *Cache) Drop(k Key) {
 	p := c.part(k)
 	p.mu.Lock()
@@ -164,7 +154,7 @@ func (c *Cache) Drop(k Key) {
 	delete(p.old, k)
 }
 
-// Contains reports whether the cache knows the page, for a view of cut or a later one.
+// Contains reports whether the page is cached in the epoch of the given generation.
 func (c *Cache) Contains(k Key, generation uint64) bool {
 	p := c.part(k)
 	p.mu.RLock()
@@ -176,7 +166,6 @@ func (c *Cache) Contains(k Key, generation uint64) bool {
 	return ok && SameEpoch(e.generation, generation)
 }
 
-// bytes is what the cache holds now.
 func (c *Cache) bytes() (n int) {
 	for i := range c.parts {
 		p := &c.parts[i]
@@ -190,7 +179,7 @@ func (c *Cache) bytes() (n int) {
 	return n
 }
 
-// CacheStats are figures of the cache of decoded pages.
+// CacheStats holds the size and hit counts of a Cache.
 type CacheStats struct {
 	Bytes        int
 	Hits, Misses uint64

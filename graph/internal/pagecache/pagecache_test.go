@@ -2,8 +2,7 @@ package pagecache
 
 import "testing"
 
-// A shard whose state is replaced knows nothing of what was cached of it, and the other
-// shards of the node still know theirs.
+// A new epoch hides the cached pages of one shard and does not affect other shards.
 func TestEpochsIsolatePages(t *testing.T) {
 	c := New(1 << 20)
 	first, other := c.NewEpoch(), c.NewEpoch()
@@ -17,17 +16,17 @@ func TestEpochsIsolatePages(t *testing.T) {
 		cut   uint64
 		known bool
 	}{
-		{"the view of the cut", k, first + 3, true},
-		{"a later view", k, first + 9, true},
-		{"an older view", k, first + 2, false},
-		{"the state in its place", k, next + 9, false},
+		{"same generation", k, first + 3, true},
+		{"later generation", k, first + 9, true},
+		{"earlier generation", k, first + 2, false},
+		{"next epoch", k, next + 9, false},
 		{"another shard", l, other + 9, true},
 	} {
 		if _, known := c.Get(v.k, v.cut); known != v.known {
-			t.Errorf("%s: known %v", v.what, known)
+			t.Errorf("%s: known = %v, want the opposite", v.what, known)
 		}
 	}
 	if c.Contains(k, next) || !c.Contains(l, other) {
-		t.Error("a page is held for another epoch than its own")
+		t.Error("Contains must be true only in the page's own epoch")
 	}
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Activity is what the replicas of a node are busy with, since it started. It is fed where
-// reads and changes pass anyway, by a few instructions each.
+// Activity counts reads and writes per slot and tracks the longest lists of a node since it
+// started. It is cheap enough for hot paths and safe for concurrent use.
 type Activity struct {
 	slots   [graph.NumSlots]slotActivity
 	longest longestLists
-	deleted atomic.Uint64 // see Space.DeletedBytes
+	deleted atomic.Uint64 // bytes deleted from lists
 }
 
-// paddedCounter shares its cache line with nothing that others read.
+// paddedCounter occupies its own cache line to avoid false sharing.
 type paddedCounter struct {
 	_ [64]byte
 	atomic.Uint64
@@ -25,21 +25,20 @@ type paddedCounter struct {
 
 type slotActivity struct{ reads, writes atomic.Uint64 }
 
-// longestLists keeps candidates for the longest lists: those that were long when somebody
-// opened them.
+// longestLists approximates the longest lists without a scan, from the lengths of lists in use.
 type longestLists struct {
-	// floor is the length that a list must have passed to be noted, if it is above shortListLength.
+	// floor is the length of the last evicted candidate. New candidates must be longer.
 	floor atomic.Uint64
-	known atomic.Pointer[map[graph.ListKey]uint64] // with their lengths when they were noted; nil: none
-	mu    sync.Mutex                               // guards changes
+	known atomic.Pointer[map[graph.ListKey]uint64] // copy-on-write; lengths at the time of insertion
+	mu    sync.Mutex                               // serializes writers
 }
 
 const (
-	maxCandidates   = 128 // candidates
-	shortListLength = 10  // a list of so many edges is not long
+	maxCandidates   = 128
+	shortListLength = 10 // lists up to this length are ignored
 )
 
-// observe is told the length of each list that is opened.
+// observe makes a list of length n a candidate if it is long enough.
 func (t *longestLists) observe(l graph.ListKey, n uint64) {
 	if n <= shortListLength || n <= t.floor.Load() {
 		return
@@ -49,7 +48,7 @@ func (t *longestLists) observe(l graph.ListKey, n uint64) {
 	}
 }
 
-// candidates are not to be changed.
+// candidates returns the current candidates. The caller must not modify the map.
 func (t *longestLists) candidates() map[graph.ListKey]uint64 {
 	if known := t.known.Load(); known != nil {
 		return *known
@@ -57,7 +56,7 @@ func (t *longestLists) candidates() map[graph.ListKey]uint64 {
 	return nil
 }
 
-// add takes a list in, in the place of the shortest where there are enough.
+// add inserts a candidate and evicts the shortest if there are too many.
 func (t *longestLists) add(l graph.ListKey, n uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,7 +64,7 @@ func (t *longestLists) add(l graph.ListKey, n uint64) {
 	maps.Copy(known, t.candidates())
 	if len(known) > maxCandidates {
 		shortest := l
-		for k, n := range known { // any order: of equal ones any may go
+		for k, n := range known { // any order: ties may be broken either way
 			if n < known[shortest] {
 				shortest = k
 			}

@@ -7,8 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Lists grow by chance. Lengths of candidates are remembered as they were, so it may take some
-// more looks at all lists until the longest are known.
+// Candidates keep their length at insertion, so the set may need several passes to converge.
 func TestLongestListsAreFound(t *testing.T) {
 	r := rand.New(rand.NewSource(1))
 	a := new(Activity)
@@ -28,12 +27,12 @@ func TestLongestListsAreFound(t *testing.T) {
 		if after := a.longest.known.Load(); after == before {
 			break
 		} else if before = after; passes == 10 {
-			t.Fatal("the candidates go on changing")
+			t.Fatal("the candidates do not converge")
 		}
 	}
 	known := a.longest.candidates()
 	if len(known) != maxCandidates {
-		t.Fatalf("%d candidates", len(known))
+		t.Fatalf("got %d candidates, want maxCandidates", len(known))
 	}
 	shortest := uint64(1 << 60)
 	for l := range known {
@@ -41,7 +40,7 @@ func TestLongestListsAreFound(t *testing.T) {
 	}
 	for i, n := range lengths {
 		if _, ok := known[key(i)]; n > shortest && !ok {
-			t.Errorf("list %d has %d edges and is not known; one with %d is", i, n, shortest)
+			t.Errorf("list %d with %d edges is not a candidate, but one with %d edges is", i, n, shortest)
 		}
 	}
 }

@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// checkpointTTL is how long a sealed view waits to be read: it keeps the store from tidying up.
+// checkpointTTL limits how long an unread view is pinned, because it keeps compactions from freeing
+// space.
 const checkpointTTL = time.Minute
 
-// Checkpoint is a view that was kept under a name.
+// Checkpoint pins at most one view, so that replicas can compute checksums at the same log entry.
 type Checkpoint struct {
 	mu       sync.Mutex
 	id       uint64
@@ -23,7 +24,7 @@ func (s *Checkpoint) pin(id uint64, v *View) {
 	s.id, s.view, s.pinnedAt = id, v, time.Now()
 }
 
-// Take hands the view of a name over, if it is there.
+// Take returns the view pinned under id, or nil. The caller must release it.
 func (s *Checkpoint) Take(id uint64) *View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -35,7 +36,6 @@ func (s *Checkpoint) Take(id uint64) *View {
 	return v
 }
 
-// release lets go of the view.
 func (s *Checkpoint) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,7 @@ func (s *Checkpoint) release() {
 	}
 }
 
-// Expire lets go of a view that nobody has read for too long.
+// Expire releases the view if it has been pinned for longer than checkpointTTL.
 func (s *Checkpoint) Expire() {
 	s.mu.Lock()
 	old := s.view != nil && time.Since(s.pinnedAt) > checkpointTTL

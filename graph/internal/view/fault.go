@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// failed remembers the first fault, for health and readers.
+// Fail records err if it is the replica's first fault. It returns err, marked as corruption if
+// applicable.
 func (p *Publisher) Fail(err error) error {
 	err = codec.MarkCorruption(err)
 	if p.fault.CompareAndSwap(nil, &err) && p.onCorrupt != nil && p.onCorrupt(err) {
@@ -18,7 +19,7 @@ func (p *Publisher) Fail(err error) error {
 	return err
 }
 
-// listFault is an error of a read, and whose.
+// listFault is a read error of a specific list.
 type listFault struct {
 	list graph.ListKey
 	err  error
@@ -27,7 +28,7 @@ type listFault struct {
 func (f *listFault) Error() string { return fmt.Sprintf("list %v: %v", f.list, f.err) }
 func (f *listFault) Unwrap() error { return f.err }
 
-// healed forgets the fault that reads of a list have met.
+// ClearListFault clears the recorded fault if it was caused by list l.
 func (p *Publisher) ClearListFault(l graph.ListKey) {
 	fault, listErr := p.fault.Load(), (*listFault)(nil)
 	if fault != nil && errors.As(*fault, &listErr) && listErr.list == l {
@@ -35,7 +36,7 @@ func (p *Publisher) ClearListFault(l graph.ListKey) {
 	}
 }
 
-// faultOf adds the list to an error of a read, and marks corruption as such.
+// listError adds the list to a read error and records corruption as a fault.
 func (p *Publisher) listError(err error, l graph.ListKey) error {
 	if err == nil {
 		return nil
@@ -45,7 +46,7 @@ func (p *Publisher) listError(err error, l graph.ListKey) error {
 		return err
 	}
 	if err = p.Fail(err); p.stopped.Load() {
-		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // another replica answers
+		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // The router retries on another replica.
 	}
 	return err
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Fill fills e, or leaves it out.
+// Fill reads a cache fill. It sets *fill to the zero value if the fill is omitted.
 func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	*fill = graph.Fill{Timeline: v.Timeline, Position: v.Position}
 	if req.Kind == graph.FillCounts {
@@ -29,12 +29,12 @@ func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	case graph.FillPeers:
 		err = fillPeers(fill, list, req)
 	default:
-		return graph.Invalidf("wants.kind", "a kind of excerpts", "%d", req.Kind)
+		return graph.Invalidf("wants.kind", "a known fill kind", "%d", req.Kind)
 	}
 	return v.ListError(err, req.List)
 }
 
-// metrics are all metrics of a vertex, at the view's log time.
+// metrics returns all metrics of a vertex as of v.Now.
 func (v *View) metrics(x graph.Vertex) ([]graph.CounterValue, error) {
 	defs := v.Schema.Metrics(x.Type)
 	if len(defs) == 0 {
@@ -59,7 +59,7 @@ func (v *View) metrics(x graph.Vertex) ([]graph.CounterValue, error) {
 	return out, nil
 }
 
-// Counts are the lengths of all lists of a vertex.
+// Counts returns the lengths of all visible lists of a vertex.
 func (v *View) Counts(x graph.Vertex) (out []graph.ListCount, err error) {
 	add := func(l graph.ListKey) error {
 		list, err := v.List(l)

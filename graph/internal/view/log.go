@@ -27,7 +27,7 @@ func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, thr
 		}
 		rows = append(rows, append([]byte(nil), row...))
 		k := it.Key()
-		after = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
+		after = binary.BigEndian.Uint64(k[len(k)-8:]) // A row is keyed by its last position.
 		if size += len(row); size >= graph.MaxChangeBytes {
 			return rows, after, nil
 		}
@@ -58,7 +58,7 @@ func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func
 			return after, err
 		}
 		k := it.Key()
-		after = binary.BigEndian.Uint64(k[len(k)-8:]) // the row lies under its last position
+		after = binary.BigEndian.Uint64(k[len(k)-8:]) // A row is keyed by its last position.
 		if count += n; count >= limit {
 			return after, nil
 		}
@@ -69,7 +69,8 @@ func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func
 	return v.Position, nil
 }
 
-// OutboxRows reads rows of the outbox to a shard after a position, up to a size, but one at least.
+// OutboxRows returns the rows in (after, upTo] of the stream to a shard, and the position of the
+// last one returned. Only a single row may exceed maxBytes.
 func (v *View) OutboxRows(to uint32, after, upTo uint64, maxBytes int) (rows [][]byte, last uint64, err error) {
 	id := v.Shard
 	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.OutboxKey(nil, id, to, after+1), Upper: codec.OutboxKey(nil, id, to, upTo+1)})

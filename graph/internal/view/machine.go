@@ -6,6 +6,6 @@ func (p *Publisher) dropView() {
 	}
 }
 
-// forgetPages makes the node's cache know nothing of the shard: what readers fetched
-// before, or still fetch, may be of another state.
+// Invalidate starts a new cache epoch because the replica's state is being replaced. The shard's
+// cached pages become invisible, and existing views fail Validate.
 func (p *Publisher) Invalidate() { p.generation.Store(p.cache.NewEpoch()) }

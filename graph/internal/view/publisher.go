@@ -31,7 +31,7 @@ type Publisher struct {
 
 	view        atomic.Pointer[View]
 	routes      atomic.Pointer[Routes]
-	generation  atomic.Uint64                  // of the last batch that was started; it versions cached pages
+	generation  atomic.Uint64                  // number of the last batch that was started; it versions cached pages
 	last        [graph.NumSlots]atomic.Uint64  // position of each slot's last change
 	received    [graph.MaxShards]atomic.Uint64 // cursor of the stream from each shard
 	changed     wait.Notifier
@@ -167,24 +167,26 @@ func (p *Publisher) Close() {
 	p.Notify()
 }
 
-// Freshness is what a read needs of a shard: its own position, and how far
-// deliveries of other shards have come.
+// Freshness is the minimum state that a read needs: a position of the shard itself, and positions
+// of the streams from other shards.
 type Freshness struct {
 	Pos      uint64
 	Incoming []codec.StreamPosition
 }
 
-// Routes are the owners of slots as the records of this shard follow them. n counts
-// their changes.
+// Routes holds the slot owners by which a shard addresses its outbox records. Version increases
+// with every change.
 type Routes struct {
 	graph.Owners
 	Version uint64
 }
 
-// NoSlot is past all slots.
+// NoSlot is greater than every slot.
 const NoSlot = graph.NumSlots
 
-// withhold makes reads of slots from at on wait. It ends with NoSlot.
+// BlockReadsFrom blocks reads of slot at and higher, or unblocks all reads if at is NoSlot. A
+// leader blocks reads while it proposes a split, because the child may accept writes on other nodes
+// before this replica has applied the split.
 func (p *Publisher) BlockReadsFrom(at graph.Slot) {
 	p.blockedFrom.Store(uint32(at))
 	if at == NoSlot {
@@ -192,7 +194,7 @@ func (p *Publisher) BlockReadsFrom(at graph.Slot) {
 	}
 }
 
-// atHand waits until reads of a slot are not withheld.
+// WaitReadable waits until reads of a slot are not blocked.
 func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
 	for uint32(slot) >= p.blockedFrom.Load() {
 		changed := p.changed.Changed()

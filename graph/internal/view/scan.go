@@ -11,18 +11,18 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// StoredRow is one row of the data of a shard, as a scan meets it.
+// StoredRow is an item of a scan: a whole list, a counter row or any other row.
 type StoredRow struct {
 	Kind  byte // FamilyList, FamilyCounter, or 0 for any other
 	Key   []byte
-	List  graph.ListKey     // FamilyList
-	Pages []edgelist.PageID // FamilyList: the list's pages beside its head
-	Head  bool              // FamilyList: the head is there
-	Owner graph.Vertex      // FamilyCounter; of a free-form one only the type
-	Value []byte            // FamilyCounter
+	List  graph.ListKey     // for lists
+	Pages []edgelist.PageID // for lists, the stored pages other than the head
+	Head  bool              // for lists, whether the head exists
+	Owner graph.Vertex      // for counters; a free-form counter has only the type TypeFreeKey
+	Value []byte            // for counters
 }
 
-// Scan calls do for each list and counter row of the view's shard, in key order.
+// Scan calls fn for each list and each other data row of the shard, in key order.
 func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 	it, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
 	if err != nil {
@@ -60,7 +60,8 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 	return it.Error()
 }
 
-// ConsumeList reads the keys of one list, from its head or first page on.
+// ConsumeList advances the iterator past the list that starts at r.Key and records its pages. It
+// reports whether the iterator is still valid.
 func (r *StoredRow) ConsumeList(it kv.Iterator) bool {
 	r.List, _, _ = codec.ParseListKey(r.Key)
 	for {
@@ -79,7 +80,7 @@ func (r *StoredRow) ConsumeList(it kv.Iterator) bool {
 	}
 }
 
-// ForEachEdge calls do with the edges of a list.
+// ForEachEdge calls fn for each edge of a list in ID order.
 func ForEachEdge(ctx context.Context, list *edgelist.List, fn func(*edgelist.Edge) error) error {
 	it := list.Iter(edgelist.Query{Order: edgelist.ByID})
 	for n := 0; it.Next(); n++ {

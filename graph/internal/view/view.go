@@ -16,48 +16,46 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// View is the state of a shard after one cut: what a read sees from beginning to
-// end. The machine publishes one after each cut; readers hold it while they
-// read, and the last to let go closes its snapshot.
+// View is an immutable, reference-counted snapshot of a shard.
 type View struct {
 	publisher *Publisher
 	Shard     uint32
 	Snapshot  *snapshot
-	// Overlay are the counters that the snapshot does not show as they are, under number; nil:
-	// none. All else is in it, but for the change log: see member.settled.
+	// Overlay, if non-nil, holds counter updates that are not in Snapshot yet. It is read at
+	// OverlayVersion. The change log in Snapshot lacks these updates too.
 	Overlay        *counter.Overlay
 	OverlayVersion uint64
 	generation     uint64
-	Position       uint64 // of the shard's last change
+	Position       uint64 // position of the shard's last change
 	// ChangeFloor is the position up to which the change log is trimmed.
 	ChangeFloor uint64
 	Retention   codec.LogRetention
 	Totals      codec.Totals
-	Now         int64 // log time, µs
-	Elapsed     int64 // dedupe clock, µs
-	// No counter expires before NextExpiry (log time), no answer is forgotten
-	// before NextRequestIDExpiry (dedupe clock).
+	Now         int64 // timestamp of the last log entry, in Unix microseconds
+	Elapsed     int64 // clock for request ID expiry, in microseconds
+	// No counter expires before Now reaches NextExpiry, and no request ID before Elapsed reaches
+	// NextRequestIDExpiry.
 	NextExpiry, NextRequestIDExpiry int64
 
 	Owners     graph.Owners
-	Descriptor *graph.ShardDescriptor // the shard's own slots; nil: none
-	// Restoring: it serves nothing, and restore has to be ended.
+	Descriptor *graph.ShardDescriptor // the shard's own slots, or nil
+	// Restoring is true while the shard is closed for the restore RestoreID.
 	Restoring bool
 	RestoreID uint64
 	Lineage   *codec.Lineage
 	Origin    *graph.SplitOrigin
-	// Backfills say which sums are not part of derived counters yet.
+	// Backfills lists the derived counters that are still incomplete.
 	Backfills codec.BackfillCursors
-	// MarkCount vertices are not plain; jobs are at work on some of them.
+	// MarkCount is the number of vertices that are hidden or have a running job.
 	MarkCount int
 	Jobs      []codec.RunningJob
 
 	Schema   *graph.Schema
 	Timeline uint64
-	refs     atomic.Int64 // the machine's own one included
+	refs     atomic.Int64 // includes the publisher's reference
 }
 
-// snapshot is one of the store, which views have in common between two cuts.
+// snapshot is a storage snapshot that is shared by all views between two batch writes.
 type snapshot struct {
 	kv.Snapshot
 	refs atomic.Int64
@@ -72,7 +70,7 @@ func newSnapshot(snap kv.Snapshot) *snapshot {
 // tryRef takes the snapshot for another view; false: it is closed.
 func (s *snapshot) tryRef() bool { return tryRef(&s.refs) }
 
-// Close lets go of the snapshot for one view.
+// Close releases one reference.
 func (s *snapshot) Close() error {
 	if s.refs.Add(-1) > 0 {
 		return nil
@@ -80,7 +78,7 @@ func (s *snapshot) Close() error {
 	return s.Snapshot.Close()
 }
 
-// tryRef adds one to references, unless the last is gone.
+// tryRef increments a reference count unless it has dropped to zero.
 func tryRef(refs *atomic.Int64) bool {
 	for n := refs.Load(); n > 0; n = refs.Load() {
 		if refs.CompareAndSwap(n, n+1) {
@@ -90,8 +88,8 @@ func tryRef(refs *atomic.Int64) bool {
 	return false
 }
 
-// acquire returns the newest view. It is released after the read. shard.ErrStopped: the replica
-// was closed since its caller found it, as when it is moved away; another may answer.
+// Acquire returns the current view, which the caller must release. It returns kv.ErrStopped if the
+// replica has been closed.
 func (p *Publisher) Acquire() (*View, error) {
 	for {
 		v := p.view.Load()
@@ -104,13 +102,14 @@ func (p *Publisher) Acquire() (*View, error) {
 	}
 }
 
-// acquireAt returns a view at or past f, and waits for it up to the given time.
+// AcquireAt is like Acquire, but waits for a view that satisfies f. It returns graph.ErrNotFresh
+// after maxWait.
 func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Freshness) (*View, error) {
 	v, err := p.acquireIfFresh(f)
 	if v != nil || err != nil {
 		return v, err
 	}
-	ctx, step := calltrace.Start(ctx, "newer state")
+	ctx, step := calltrace.Start(ctx, "wait for position")
 	defer step.End()
 	timeout := time.NewTimer(maxWait)
 	defer timeout.Stop()
@@ -129,8 +128,8 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 	}
 }
 
-// acquireIfFresh returns the newest view if it is at or past f, else nil. Deliveries
-// are looked at first: they are told after the view that holds them is out.
+// acquireIfFresh returns the current view if it satisfies f, and nil otherwise. It must check the
+// delivery cursors first, because they are updated after the view is published.
 func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
 	if !p.HasReceived(f.Incoming) {
 		return nil, nil
@@ -146,7 +145,7 @@ func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
 	return v, nil
 }
 
-// counterRow returns the row of a counter, kv.ErrNotFound where there is none.
+// counterRow returns an encoded counter row, or kv.ErrNotFound.
 func (v *View) counterRow(key []byte) ([]byte, error) {
 	row, known := v.Overlay.Get(key, v.OverlayVersion)
 	switch {
@@ -158,26 +157,28 @@ func (v *View) counterRow(key []byte) ([]byte, error) {
 	return row, nil
 }
 
-// Serves reports whether the view may answer for a slot.
+// Serves reports whether the view may serve reads of a slot.
 func (v *View) Serves(s graph.Slot) bool { return v.Descriptor.Owns(s) && !v.Restoring }
 
 func (v *View) Release() {
 	if v.refs.Add(-1) == 0 {
-		// Nothing is lost by an error here: the snapshot was only read.
+		// The snapshot is read-only, so an error loses no data.
 		_ = v.Snapshot.Close()
 	}
 }
 
-// Validate fails where the state under the view was replaced while it was read: rows vanish from
-// snapshots then (RULES A6), and what was read means nothing.
+// Validate returns graph.ErrReplicaBehind if the replica was closed or its state was replaced. That
+// can remove rows even from open snapshots, so a reader must call Validate before it uses its
+// results.
 func (v *View) Validate() error {
 	if v.publisher.closed.Load() || !pagecache.SameEpoch(v.generation, v.publisher.Generation()) {
-		return fmt.Errorf("shard %d was sent the state of another replica meanwhile: %w", v.Shard, graph.ErrReplicaBehind)
+		return fmt.Errorf("shard %d: the replica was replaced or closed during the read: %w", v.Shard, graph.ErrReplicaBehind)
 	}
 	return nil
 }
 
-// ListError is Machine.ListError, but for what only seems to be damaged since rows vanished.
+// ListError annotates an error from reading list l and records corruption as a fault. If the view
+// is no longer valid, missing rows are expected, and it returns the error of Validate instead.
 func (v *View) ListError(err error, l graph.ListKey) error {
 	if err == nil {
 		return nil
@@ -188,7 +189,7 @@ func (v *View) ListError(err error, l graph.ListKey) error {
 	return v.publisher.listError(err, l)
 }
 
-// List opens an edge list as the view shows it.
+// List opens an edge list. It is valid until the view is released.
 func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	list, err := edgelist.Open(&pageSource{key: l, cache: v.publisher.cache, read: v.Snapshot, generation: v.generation, latest: &v.publisher.generation})
 	if err != nil {
@@ -225,8 +226,8 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 // Publisher returns the publisher of the view.
 func (v *View) Publisher() *Publisher { return v.publisher }
 
-// NextBackfill returns the step that follows what the view shows, which sends the sums of
-// at most so many vertices and looks at so many; false: there is none.
+// NextBackfill plans the next backfill step, or returns false if there is none. The step covers at
+// most maxScanned vertices, of which at most maxSums contribute to the counter.
 func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok bool, err error) {
 	if len(v.Backfills) == 0 || v.Descriptor == nil {
 		return s, false, nil
@@ -257,7 +258,7 @@ func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok b
 	return s, true, it.Error()
 }
 
-// BackfillProgress is how far the backfills of a view have come.
+// BackfillProgress returns the progress of the running backfills.
 func (v *View) BackfillProgress() []graph.Backfill {
 	if v.Descriptor == nil {
 		return nil
@@ -270,7 +271,7 @@ func (v *View) BackfillProgress() []graph.Backfill {
 	return out
 }
 
-// Counter reads a counter as the view shows it at its log time.
+// Counter reads a counter as of v.Now.
 func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
 	out := graph.CounterValue{Counter: *c}
 	ref := codec.CounterRowRef(c)
@@ -290,7 +291,7 @@ func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
 	return out, nil
 }
 
-// Mark is the mark of a vertex; that of a plain one is zero.
+// Mark returns the mark of a vertex, or the zero Mark if the vertex is active.
 func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	if v.MarkCount == 0 {
 		return codec.Mark{}, nil
@@ -309,7 +310,7 @@ func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	return mk, err
 }
 
-// WithOwners adds to err who owns a slot, where that is not the view's shard.
+// WithOwners adds a graph.MovedError to err if another shard owns the slot.
 func (v *View) WithOwners(s graph.Slot, err error) error {
 	if v.Owners == nil || v.Descriptor.Owns(s) {
 		return err

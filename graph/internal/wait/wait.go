@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// Notifier wakes goroutines that wait for something to move.
+// Notifier is a condition variable that works with select. The zero value is ready to use.
 type Notifier struct {
 	mu sync.Mutex
 	ch chan struct{}
 }
 
-// Changed returns a channel that the next wake closes. Look at what is awaited
-// after calling it.
+// Changed returns a channel that the next Notify closes. To avoid a lost wakeup, call it before
+// checking the condition.
 func (n *Notifier) Changed() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
