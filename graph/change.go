@@ -8,43 +8,6 @@ import (
 	"github.com/lianadb/liana/edgelist"
 )
 
-// ChangesRequest selects a part of a shard's change log.
-type ChangesRequest struct {
-	Shard uint32
-	After uint64        // exclusive start position, or ChangesNow
-	Wait  time.Duration // how long to wait if there is no change yet
-}
-
-// ChangesNow, as ChangesRequest.After, requests a linearizable read of the log's bounds without
-// rows.
-const ChangesNow = math.MaxUint64
-
-// ChangeRows holds encoded change log rows and the shard's metadata, all from one view.
-type ChangeRows struct {
-	Timeline uint64
-	Owners   []ShardDescriptor // covers all slots
-	Origin   *SplitOrigin      // nil unless a split created the shard
-	// Floor is the position up to which the log is trimmed. Rows is empty if the request starts
-	// before it.
-	Floor uint64
-	// Through is the position up to which Rows is complete.
-	Through uint64
-	Rows    [][]byte // the first row may include changes before the requested position
-}
-
-func (r *ChangeRows) Size() (n int) {
-	for _, row := range r.Rows {
-		n += len(row)
-	}
-	return n
-}
-
-// More reports whether the response reached its size limit, so that more rows may be available.
-func (r *ChangeRows) More() bool { return r.Size() >= MaxChangeBytes }
-
-// MaxChangeBytes limits the size of ChangeRows. The last row may exceed the limit.
-const MaxChangeBytes = 128 << 10
-
 // ChangeKind is the type of a Change.
 type ChangeKind uint8
 
@@ -132,3 +95,41 @@ type ChangeLogSize struct {
 	// Since is a lower bound on the time of the oldest change. It is zero if the log is empty.
 	Since time.Time
 }
+
+// ChangesRequest selects a part of a shard's change log.
+type ChangesRequest struct {
+	Shard uint32
+	After uint64        // exclusive start position, or ChangesNow
+	Wait  time.Duration // how long to wait if there is no change yet
+}
+
+// ChangesNow, as ChangesRequest.After, requests a linearizable read of the log's bounds without
+// rows.
+const ChangesNow = math.MaxUint64
+
+// MaxChangeBytes limits the size of ChangeRows. The last row may exceed the limit.
+const MaxChangeBytes = 128 << 10
+
+// ChangeRows holds encoded change log rows and the shard's metadata, all from one view.
+type ChangeRows struct {
+	Timeline uint64
+	Owners   []ShardDescriptor // covers all slots
+	Origin   *SplitOrigin      // nil unless a split created the shard
+	// Floor is the position up to which the log is trimmed. Rows is empty if the request starts
+	// before it.
+	Floor uint64
+	// Through is the position up to which Rows is complete.
+	Through uint64
+	Rows    [][]byte // the first row may include changes before the requested position
+}
+
+// Size returns the total size of Rows in bytes.
+func (r *ChangeRows) Size() (n int) {
+	for _, row := range r.Rows {
+		n += len(row)
+	}
+	return n
+}
+
+// More reports whether the response reached its size limit, so that more rows may be available.
+func (r *ChangeRows) More() bool { return r.Size() >= MaxChangeBytes }

@@ -47,6 +47,22 @@ var (
 	ErrReplicaBehind = errors.New("the replica is catching up; try again")
 	// ErrSplitRejected means that a shard cannot be split as requested.
 	ErrSplitRejected = errors.New("the split was rejected; nothing was changed")
+	// ErrIDTooOld means that the timestamp inside a request ID precedes the deduplication window.
+	ErrIDTooOld = errors.New("request_id is older than the 10-minute deduplication window; nothing was changed")
+	// ErrSnapshotExpired means that a backup snapshot was released after a timeout or a restart.
+	ErrSnapshotExpired = errors.New("the snapshot for this backup or export has expired; start again")
+	// ErrSnapshotUnavailable means that no backup snapshot can be taken at the moment.
+	ErrSnapshotUnavailable = errors.New("cannot take a consistent snapshot of the cluster right now")
+	// ErrRestore means that a restore cannot start or continue. The cluster keeps its data.
+	ErrRestore = errors.New("the restore was rejected; nothing was changed")
+)
+
+// Errors of connections between nodes.
+var (
+	// ErrUnreachable means that a request was never sent.
+	ErrUnreachable = errors.New("node is unreachable; nothing was changed")
+	// ErrConnectionLost means that a request was sent but no response arrived.
+	ErrConnectionLost = errors.New("connection to the node was lost")
 )
 
 // TrimmedError reports that a read starts before the oldest change that a shard retains.
@@ -76,42 +92,14 @@ func (e *InvalidError) Error() string {
 	return fmt.Sprintf("%s: %s (allowed: %s)", e.Field, e.Msg, e.Limit)
 }
 
+// Invalidf returns an *InvalidError with a formatted message.
 func Invalidf(field, limit, format string, args ...any) error {
 	return &InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
-}
-
-// ErrIDTooOld means that the timestamp inside a request ID precedes the deduplication window.
-var ErrIDTooOld = errors.New("request_id is older than the 10-minute deduplication window; nothing was changed")
-
-// IsWrongReplica reports whether err means that the replica proposed nothing and that another node
-// may lead the shard.
-func IsWrongReplica(err error) bool {
-	if errors.Is(err, kv.ErrOutcomeUnknown) {
-		return false
-	}
-	return errors.Is(err, kv.ErrNotLeader) || errors.Is(err, kv.ErrStopped) || errors.Is(err, kv.ErrReplicaFailed)
 }
 
 // ErrUpgradeRequired: a node of the cluster runs a program that could not read the log entry
 // that a call would make.
 var ErrUpgradeRequired = errors.New("a node of the cluster runs an older program that does not know this yet, nothing was changed")
-
-// ErrSnapshotExpired means that a backup snapshot was released after a timeout or a restart.
-var ErrSnapshotExpired = errors.New("the snapshot for this backup or export has expired; start again")
-
-// ErrSnapshotUnavailable means that no backup snapshot can be taken at the moment.
-var ErrSnapshotUnavailable = errors.New("cannot take a consistent snapshot of the cluster right now")
-
-// ErrRestore means that a restore cannot start or continue. The cluster keeps its data.
-var ErrRestore = errors.New("the restore was rejected; nothing was changed")
-
-// Errors of connections between nodes.
-var (
-	// ErrUnreachable means that a request was never sent.
-	ErrUnreachable = errors.New("node is unreachable; nothing was changed")
-	// ErrConnectionLost means that a request was sent but no response arrived.
-	ErrConnectionLost = errors.New("connection to the node was lost")
-)
 
 // MovedError reports that a request went to the wrong node or shard.
 type MovedError struct {
@@ -138,6 +126,15 @@ func (e *MovedError) Unwrap() error { return kv.ErrNotLeader }
 // LeaderTimeout is how long a request waits for a shard to have a reachable leader, however distant
 // its deadline is. It covers an ordinary election, yet reports a lost quorum within 3 seconds.
 const LeaderTimeout = 2500 * time.Millisecond
+
+// IsWrongReplica reports whether err means that the replica proposed nothing and that another node
+// may lead the shard.
+func IsWrongReplica(err error) bool {
+	if errors.Is(err, kv.ErrOutcomeUnknown) {
+		return false
+	}
+	return errors.Is(err, kv.ErrNotLeader) || errors.Is(err, kv.ErrStopped) || errors.Is(err, kv.ErrReplicaFailed)
+}
 
 // CanRetryWrite reports whether a write that failed with err certainly changed nothing and may
 // succeed on another node.

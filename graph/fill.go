@@ -50,6 +50,7 @@ type Fill struct {
 	Bits []byte // for FillPeers; bit i, most significant first, is peer First+i
 }
 
+// ValidateFills checks a batch of cache fill requests against the limits.
 func ValidateFills(reqs []FillRequest) error {
 	if len(reqs) > MaxFills {
 		return Invalidf("wants", fmt.Sprintf("at most %d", MaxFills), "%d", len(reqs))

@@ -25,11 +25,18 @@ func NewMetadata(timeline uint64, o Owners, pageKey []byte, clock func() time.Ti
 	return md
 }
 
-// Owners returns the latest known owners of all slots. The caller must not modify them.
-func (md *Metadata) Owners() Owners { return *md.owners.Load() }
+// Schema returns the current schema.
+func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
-// PageKey returns the key that signs page tokens.
-func (md *Metadata) PageKey() []byte { return md.pageKey }
+// ObserveSchema adopts s if its version is higher than the current one. The store then proposes it
+// to the shards that this node leads.
+func (md *Metadata) ObserveSchema(s *Schema) {
+	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
+		if md.schema.CompareAndSwap(old, s) {
+			return
+		}
+	}
+}
 
 // Timeline returns the current timeline, which every token carries. A restore starts a new one.
 func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
@@ -43,20 +50,20 @@ func (md *Metadata) ObserveTimeline(timeline uint64) {
 	}
 }
 
-// ObserveSchema adopts s if its version is higher than the current one. The store then proposes it
-// to the shards that this node leads.
-func (md *Metadata) ObserveSchema(s *Schema) {
-	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
-		if md.schema.CompareAndSwap(old, s) {
-			return
-		}
+// CheckTimeline returns nil if t is the current timeline, the retryable ErrNotFresh if t is a later
+// one, and ErrOldTimeline otherwise.
+func (md *Metadata) CheckTimeline(t uint64) error {
+	switch current := md.Timeline(); {
+	case t == current:
+		return nil
+	case TimelineAfter(t, current):
+		return fmt.Errorf("this node has not yet learned of the latest restore: %w", ErrNotFresh)
 	}
+	return ErrOldTimeline
 }
 
-// Schema returns the current schema.
-func (md *Metadata) Schema() *Schema { return md.schema.Load() }
-
-func (md *Metadata) NowMicros() int64 { return md.clock().UnixMicro() }
+// Owners returns the latest known owners of all slots. The caller must not modify them.
+func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 
 // ShardOf returns the shard that owns a slot, as far as this node knows.
 func (md *Metadata) ShardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).Shard }
@@ -81,14 +88,8 @@ func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
 	}
 }
 
-// CheckTimeline returns nil if t is the current timeline, the retryable ErrNotFresh if t is a later
-// one, and ErrOldTimeline otherwise.
-func (md *Metadata) CheckTimeline(t uint64) error {
-	switch current := md.Timeline(); {
-	case t == current:
-		return nil
-	case TimelineAfter(t, current):
-		return fmt.Errorf("this node has not yet learned of the latest restore: %w", ErrNotFresh)
-	}
-	return ErrOldTimeline
-}
+// PageKey returns the key that signs page tokens.
+func (md *Metadata) PageKey() []byte { return md.pageKey }
+
+// NowMicros returns the node's clock in Unix microseconds.
+func (md *Metadata) NowMicros() int64 { return md.clock().UnixMicro() }

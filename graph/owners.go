@@ -16,7 +16,11 @@ type ShardDescriptor struct {
 	Gen         uint32 // 0 at bootstrap
 }
 
+// Owns reports whether d contains the slot. A nil descriptor contains none.
 func (d *ShardDescriptor) Owns(s Slot) bool { return d != nil && s >= d.First && s <= d.Last }
+
+// Fraction returns the fraction of all slots that d covers.
+func (d *ShardDescriptor) Fraction() float64 { return float64(int(d.Last)-int(d.First)+1) / NumSlots }
 
 // Owners holds descriptors that cover all slots, in ascending order. It is immutable once shared.
 type Owners []ShardDescriptor
@@ -26,6 +30,7 @@ func slotRange(id, n uint32) (first, last Slot) {
 	return Slot((id*NumSlots + n - 1) / n), Slot(((id+1)*NumSlots+n-1)/n - 1)
 }
 
+// InitialOwners divides the slots evenly among the shards of a new cluster.
 func InitialOwners(shards int) Owners {
 	o := make(Owners, shards)
 	for i := range o {
@@ -113,6 +118,3 @@ type SplitOrigin struct {
 	Parent uint32
 	Base   uint64
 }
-
-// Fraction returns the fraction of all slots that d covers.
-func (d *ShardDescriptor) Fraction() float64 { return float64(int(d.Last)-int(d.First)+1) / NumSlots }

@@ -14,13 +14,13 @@ type RestorePhase byte
 
 // Restore phases, in order.
 const (
-	RestoreNone RestorePhase = iota
-	RestoreStaging
-	RestoreStaged
-	RestoreClosed
-	RestoreSwitching
-	RestoreSwitched
-	RestoreEnded
+	RestoreNone      RestorePhase = iota
+	RestoreStaging                // new rows are arriving; the old data is still served
+	RestoreStaged                 // all new rows have arrived
+	RestoreClosed                 // the shard serves nothing; the old data is intact
+	RestoreSwitching              // the new rows are being moved into place
+	RestoreSwitched               // the new data is in place
+	RestoreEnded                  // the shard serves the restored data
 )
 
 func (p RestorePhase) String() string {

@@ -66,6 +66,7 @@ func (t *Token) Observe(slot Slot, pos uint64) {
 	t.Seen = append(t.Seen, SlotPosition{slot, pos})
 }
 
+// AddPending records a pending inverse edge. It sets Overflow if the token is full.
 func (t *Token) AddPending(p PendingInverse) {
 	for i := range t.Pending {
 		if t.Pending[i].Src == p.Src && t.Pending[i].Dst == p.Dst {
@@ -192,6 +193,7 @@ func ParseToken(text string) (*Token, error) {
 	return t, nil
 }
 
+// DecodeSlot reads a uvarint and fails the decoder if it is not a valid slot.
 func DecodeSlot(d *wire.Decoder) Slot {
 	v := d.Uvarint()
 	if v >= NumSlots {

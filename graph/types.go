@@ -3,8 +3,6 @@ package graph
 import (
 	"fmt"
 	"math"
-
-	"github.com/lianadb/liana/edgelist"
 )
 
 // VertexType, EdgeType and Metric are IDs that the schema assigns. A Metric is unique within its
@@ -21,23 +19,19 @@ type Vertex struct {
 	ID   uint64
 }
 
+func (v Vertex) String() string { return fmt.Sprintf("%d:%d", v.Type, v.ID) }
+
 // The range of vertex IDs. The lowest and highest uint64 values are reserved.
 const (
 	MinID = 1
 	MaxID = math.MaxUint64 - 1
 )
 
-// Direction selects one of the lists that a vertex has for an edge type.
-type Direction uint8
-
-// Directions that clients can read.
-const (
-	Out Direction = iota // outgoing edges
-	In                   // incoming edges
-)
-
-func (d Direction) String() string {
-	return [...]string{"out", "in", "hidden", "hidden in"}[min(d, HiddenIn)]
+// EdgeName identifies an edge by the endpoints of its forward edge.
+type EdgeName struct {
+	Type     EdgeType
+	Src, Dst uint64
+	Hidden   bool // the edge is stored in the hidden lists
 }
 
 // Op is the operation of a Mutation.
@@ -98,61 +92,14 @@ type ReadLevel uint8
 
 // Read levels.
 const (
-	MinimizeLatency ReadLevel = iota
-	AtLeastAsFresh
-	Linearizable
+	MinimizeLatency ReadLevel = iota // may be stale, up to a configured bound
+	AtLeastAsFresh                   // reflects everything that the token covers
+	Linearizable                     // reflects every acknowledged write
 )
 
 // ReadOptions sets the consistency of a read. The token is honored at every level.
 type ReadOptions struct {
 	Level ReadLevel
-	Token string
-}
-
-// ListKey identifies an edge list.
-type ListKey struct {
-	Vertex Vertex
-	Type   EdgeType
-	Dir    Direction
-}
-
-// Window is the time range [Since, Until) in Unix microseconds.
-type Window struct {
-	Since, Until int64
-}
-
-// AllTime returns the unbounded window.
-func AllTime() Window { return Window{Since: math.MinInt64, Until: math.MaxInt64} }
-
-// IsAll reports whether w has no bounds.
-func (w Window) IsAll() bool { return w == AllTime() }
-
-// Order is the sort order of a list query.
-type Order uint8
-
-// Sort orders.
-const (
-	NewestFirst Order = iota
-	OldestFirst
-	IDAscending
-	IDDescending
-)
-
-// ListQuery requests one page of a list.
-type ListQuery struct {
-	List      ListKey
-	Order     Order
-	PageSize  int // 1 to MaxPageSize, or 0 for DefaultPageSize
-	PageToken string
-	Skip      uint64
-	Window    Window
-}
-
-// ListPage is one page of a list. Next is the page token, which is empty on the last page. Token is
-// the consistency token.
-type ListPage struct {
-	Edges []edgelist.Edge
-	Next  string
 	Token string
 }
 
@@ -169,70 +116,3 @@ const (
 	MaxTokenSlots     = 32       // positions in a token
 	maxTokenTextBytes = 2048     // characters of a token or page token
 )
-
-// CounterRef identifies a free-form counter if Key is set, and a metric of a vertex otherwise.
-type CounterRef struct {
-	Vertex Vertex
-	Metric Metric
-	Key    string
-}
-
-// Increment adds Delta to a counter, unless the sum would leave [Min, Max].
-type Increment struct {
-	Counter        CounterRef
-	Delta          int64
-	Min, Max       int64 // ignored unless HasMin or HasMax is set
-	HasMin, HasMax bool
-	ExpireAt       int64 // Unix microseconds; 0 keeps the current expiry time
-}
-
-// IncrResult is the result of one increment. If a bound prevented it, Changed is false and Value is
-// the current value.
-type IncrResult struct {
-	Value   int64
-	Changed bool
-	Err     error
-}
-
-// CounterValue is the result of reading a counter. ExpireAt is in Unix microseconds, or 0 for
-// never.
-type CounterValue struct {
-	Counter  CounterRef
-	Value    int64
-	Exists   bool
-	ExpireAt int64
-}
-
-func (v Vertex) String() string { return fmt.Sprintf("%d:%d", v.Type, v.ID) }
-
-// Slot returns the slot that stores the counter.
-func (c *CounterRef) Slot() Slot {
-	if c.Key != "" {
-		return SlotOfKey(c.Key)
-	}
-	return SlotOf(c.Vertex)
-}
-
-// IsInverse reports whether the list holds only inverse edges.
-func (l *ListKey) IsInverse() bool { return l.Dir == In || l.Dir == HiddenIn }
-
-// EdgeName identifies an edge by the endpoints of its forward edge.
-type EdgeName struct {
-	Type     EdgeType
-	Src, Dst uint64
-	Hidden   bool // the edge is stored in the hidden lists
-}
-
-// The edges of a hidden vertex move to separate lists, so reads, counts and derived counters need
-// no filter. A hidden forward edge has a flag byte before its properties that records which
-// endpoints hide it. It becomes visible again when neither does.
-const (
-	HiddenOut Direction = In + 1 // hidden forward edges
-	HiddenIn  Direction = In + 2 // their inverse edges, without properties
-)
-
-// WithDir returns l with its direction set to d.
-func (l ListKey) WithDir(d Direction) ListKey {
-	l.Dir = d
-	return l
-}

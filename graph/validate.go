@@ -10,6 +10,7 @@ import (
 
 const idLimit = "1 to 18446744073709551614"
 
+// ValidateID checks that a vertex ID is in [MinID, MaxID].
 func ValidateID(field string, id uint64) error {
 	if id < MinID || id > MaxID {
 		return Invalidf(field, idLimit, "id %d is out of range", id)
@@ -75,6 +76,7 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 	return nil
 }
 
+// ValidateBatchSize checks that a request has 1 to MaxBatch items.
 func ValidateBatchSize(field string, n int) error {
 	if n == 0 || n > MaxBatch {
 		return Invalidf(field, "1 to "+strconv.Itoa(MaxBatch), "%d items", n)
@@ -108,6 +110,7 @@ func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 	return l, nil
 }
 
+// ValidateWindow checks that a window does not end before it starts.
 func ValidateWindow(w Window) error {
 	if w.Since > w.Until {
 		return Invalidf("window.until", "at least window.since", "%d is before %d", w.Until, w.Since)
@@ -115,6 +118,8 @@ func ValidateWindow(w Window) error {
 	return nil
 }
 
+// ValidateCounter checks a counter against the schema. It returns ErrDerived for a write to a
+// derived counter.
 func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
@@ -135,6 +140,7 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	return nil
 }
 
+// ValidateIncrements validates the arguments of IncrBy.
 func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error {
 	if err := ValidateBatchSize("increments", len(ins)); err != nil {
 		return err
@@ -185,6 +191,7 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err erro
 	return needsNoSpace, nil
 }
 
+// ValidateListReads checks the limits, orders and windows of a ReadLists request.
 func ValidateListReads(reads []ListRead) error {
 	if err := ValidateBatchSize("reads", len(reads)); err != nil {
 		return err
@@ -212,6 +219,7 @@ func ValidateOrder(o Order, w Window) error {
 	return ValidateWindow(w)
 }
 
+// ValidateLookups checks the size and peer order of a FindPeers request.
 func ValidateLookups(lists []ListKey, peers []uint64) error {
 	if err := ValidateBatchSize("lists", len(lists)); err != nil {
 		return err
@@ -225,6 +233,7 @@ func ValidateLookups(lists []ListKey, peers []uint64) error {
 	return nil
 }
 
+// ValidatePairs checks the vertex IDs of a HasEdges request.
 func ValidatePairs(srcs, dsts []uint64) error {
 	if err := ValidateBatchSize("dst_ids", len(dsts)); err != nil {
 		return err
@@ -245,6 +254,7 @@ func ValidatePairs(srcs, dsts []uint64) error {
 	return nil
 }
 
+// NormalizeListQuery validates the paging options of q and fills in the default page size.
 func NormalizeListQuery(q *ListQuery) error {
 	if q.PageSize < 0 || q.PageSize > MaxPageSize {
 		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for %d", MaxPageSize, DefaultPageSize), "%d", q.PageSize)
@@ -258,6 +268,7 @@ func NormalizeListQuery(q *ListQuery) error {
 	return ValidateOrder(q.Order, q.Window)
 }
 
+// ValidateVertexOp validates the arguments of VertexJob.
 func ValidateVertexOp(s *Schema, op VertexOp, v Vertex) error {
 	if _, ok := s.vertexByID[v.Type]; !ok {
 		return Invalidf("vertex.type", "a vertex type declared in the schema", "unknown vertex type %d", v.Type)

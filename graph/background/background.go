@@ -1,3 +1,4 @@
+// Package background limits the CPU use of long scans so that they do not delay client requests.
 package background
 
 import (

@@ -2,8 +2,6 @@ package query
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -62,6 +60,7 @@ type SetPage struct {
 	Token   string
 }
 
+// Combine returns one page of the intersection, difference or union of two lists.
 func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q SetQuery) (SetPage, error) {
 	from, err := setStart(meta, &q)
 	if err != nil {
@@ -120,7 +119,7 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 		if first == "" {
 			first = c.page.Token
 		}
-		c.page.Next = SetCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.Encode(meta.PageKey(), &c.q)
+		c.page.Next = setCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.Encode(meta.PageKey(), &c.q)
 	}
 	return c.page, nil
 }
@@ -216,7 +215,7 @@ func (c *pageBuilder) find(ctx context.Context, s SetSide, peers []uint64) (map[
 	}
 	times := make(map[uint64]int64, len(found[0].Indexes))
 	for i, at := range found[0].Indexes {
-		if t := found[0].Times[i]; InWindow(s.Window, t) {
+		if t := found[0].Times[i]; inWindow(s.Window, t) {
 			times[sorted[at]] = t
 		}
 	}
@@ -224,7 +223,7 @@ func (c *pageBuilder) find(ctx context.Context, s SetSide, peers []uint64) (map[
 	return times, nil
 }
 
-func InWindow(w graph.Window, t int64) bool {
+func inWindow(w graph.Window, t int64) bool {
 	return t >= w.Since && (t < w.Until || w.Until == graph.AllTime().Until)
 }
 
@@ -272,51 +271,4 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 func (c *pageBuilder) add(m SetMember) {
 	c.page.Members = append(c.page.Members, m)
 	c.from = &edgelist.Key{ID: m.ID}
-}
-
-// normalizeSides validates both operands and resolves their list keys.
-func normalizeSides(s *graph.Schema, q *SetQuery) error {
-	var err error
-	if q.A.List, err = s.Resolve(q.A.List); err != nil {
-		return prefixField("a", err)
-	}
-	if q.B.List, err = s.Resolve(q.B.List); err != nil {
-		return prefixField("b", err)
-	}
-	a, b := PeerTypeOf(s, q.A.List.Type, q.A.List.Dir), PeerTypeOf(s, q.B.List.Type, q.B.List.Dir)
-	if a != b {
-		return graph.Invalidf("b.type", "an edge type that leads to "+s.VertexTypeName(a), "list b contains vertices of type %s, which differs from list a", s.VertexTypeName(b))
-	}
-	if err := graph.ValidateWindow(q.A.Window); err != nil {
-		return prefixField("a", err)
-	}
-	if err := graph.ValidateWindow(q.B.Window); err != nil {
-		return prefixField("b", err)
-	}
-	return nil
-}
-
-func normalizeSetQuery(s *graph.Schema, q *SetQuery) error {
-	if q.Op < Intersect || q.Op > Union {
-		return graph.Invalidf("op", "intersect, difference or union", "%d", q.Op)
-	}
-	if err := normalizeSides(s, q); err != nil {
-		return err
-	}
-	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
-		return graph.Invalidf("a.window", "no window on either list", "a union does not support time windows")
-	}
-	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
-		return err
-	}
-	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
-}
-
-// prefixField prepends path to the field name of an InvalidError.
-func prefixField(path string, err error) error {
-	var invalid *graph.InvalidError
-	if !errors.As(err, &invalid) {
-		return err
-	}
-	return &graph.InvalidError{Field: fmt.Sprintf("%s.%s", path, invalid.Field), Limit: invalid.Limit, Msg: invalid.Msg}
 }

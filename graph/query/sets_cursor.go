@@ -12,7 +12,7 @@ import (
 // a different version byte, so the two cannot be confused:
 //
 //	base64url( version [1] | query hash [8] | ByB [1] | time [8] | ID [8] | consistency token | MAC [12] )
-type SetCursor struct {
+type setCursor struct {
 	ByB   bool
 	Time  int64
 	ID    uint64
@@ -39,7 +39,7 @@ func (q *SetQuery) fingerprint() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func (c SetCursor) Encode(key []byte, q *SetQuery) string {
+func (c setCursor) Encode(key []byte, q *SetQuery) string {
 	b := make([]byte, 0, setCursorHeaderSize+len(c.Token)+graph.PageTokenMACSize)
 	b = append(b, setCursorVersion)
 	b = binary.BigEndian.AppendUint64(b, q.fingerprint())
@@ -54,7 +54,7 @@ func (c SetCursor) Encode(key []byte, q *SetQuery) string {
 	return base64.RawURLEncoding.EncodeToString(append(b, graph.SignPageToken(key, b)...))
 }
 
-func ParseSetCursor(key []byte, q *SetQuery) (*SetCursor, error) {
+func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
@@ -65,7 +65,7 @@ func ParseSetCursor(key []byte, q *SetQuery) (*SetCursor, error) {
 	if binary.BigEndian.Uint64(body[1:]) != q.fingerprint() {
 		return nil, graph.InvalidPageToken("issued for a different operation, list or window")
 	}
-	return &SetCursor{
+	return &setCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),
 		Token: string(body[setCursorHeaderSize:]),
 	}, nil
@@ -73,9 +73,9 @@ func ParseSetCursor(key []byte, q *SetQuery) (*SetCursor, error) {
 
 // setStart checks a query, fills in what it leaves out, and returns where its page begins;
 // nil: at the beginning.
-func setStart(meta *graph.Metadata, q *SetQuery) (*SetCursor, error) {
+func setStart(meta *graph.Metadata, q *SetQuery) (*setCursor, error) {
 	if err := normalizeSetQuery(meta.Schema(), q); err != nil {
 		return nil, err
 	}
-	return ParseSetCursor(meta.PageKey(), q)
+	return parseSetCursor(meta.PageKey(), q)
 }

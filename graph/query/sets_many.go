@@ -3,7 +3,6 @@ package query
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -39,6 +38,7 @@ type ManyResult struct {
 	More bool
 }
 
+// IntersectMany returns one result for each of q.Lists, and a consistency token.
 func IntersectMany(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
 	if err := normalizeManyQuery(meta.Schema(), &q); err != nil {
 		return nil, "", err
@@ -56,24 +56,6 @@ func IntersectMany(ctx context.Context, meta *graph.Metadata, lister Lister, ro 
 	}
 	token, err := graph.MergeTokens(meta.Timeline(), m.tokens)
 	return m.results, token, err
-}
-
-func normalizeManyQuery(s *graph.Schema, q *ManyQuery) error {
-	if len(q.Lists) == 0 || len(q.Lists) > MaxManyLists {
-		return graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "%d", len(q.Lists))
-	}
-	for i, l := range q.Lists {
-		both := SetQuery{A: q.A, B: SetSide{List: l, Window: q.Window}}
-		if err := normalizeSides(s, &both); err != nil {
-			return err
-		}
-		q.A.List, q.Lists[i] = both.A.List, both.B.List
-	}
-	if err := normalizeLimit("limit", &q.Limit, DefaultManyMembers, MaxManyMembers); err != nil {
-		return err
-	}
-	q.Limit = min(q.Limit, maxTotalMembers/len(q.Lists))
-	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
 // multiIntersection is the state of a running ManyQuery.
@@ -134,7 +116,7 @@ func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) err
 		}
 		m.tokens = append(m.tokens, token)
 		for i, at := range found[0].Indexes {
-			if t := found[0].Times[i]; InWindow(m.q.A.Window, t) {
+			if t := found[0].Times[i]; inWindow(m.q.A.Window, t) {
 				times[peers[at]] = t
 			}
 		}
@@ -238,7 +220,7 @@ func (m *multiIntersection) probeLists(ctx context.Context, indexes []int, lists
 		times := make(map[int]int64, len(found[i].Indexes)) // keyed by offset in run
 		var offsets []int
 		for k, at := range found[i].Indexes {
-			if t := found[i].Times[k]; InWindow(m.q.Window, t) {
+			if t := found[i].Times[k]; inWindow(m.q.Window, t) {
 				times[order[at]] = t
 				offsets = append(offsets, order[at])
 			}

@@ -2,8 +2,6 @@ package query
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -73,6 +71,8 @@ type TraverseResult struct {
 	Token       string
 }
 
+// Traverse runs a breadth-first search. It passes each vertex other than the start to emit once, in
+// order of depth. It stops if ctx ends or emit returns an error.
 func Traverse(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q TraverseQuery, emit func([]Reached) error) (TraverseResult, error) {
 	schema := meta.Schema()
 	if err := normalizeTraverseQuery(schema, &q); err != nil {
@@ -91,69 +91,8 @@ func Traverse(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph
 	return TraverseResult{Query: q, Truncations: w.truncations, Edges: w.edges, Token: token}, err
 }
 
-func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
-	if len(q.Steps) == 0 || len(q.Steps) > MaxDepth {
-		return graph.Invalidf("steps", fmt.Sprintf("1 to %d", MaxDepth), "%d steps", len(q.Steps))
-	}
-	if err := normalizeLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
-		return err
-	}
-	if q.Depth < len(q.Steps) {
-		return graph.Invalidf("depth", "at least the number of steps", "depth %d is less than the %d steps", q.Depth, len(q.Steps))
-	}
-	if err := normalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
-		return err
-	}
-	if err := normalizeLimit("max_edges", &q.MaxEdges, DefaultTraverseEdges, MaxTraverseEdges); err != nil {
-		return err
-	}
-	at := q.Start
-	for i := range q.Depth {
-		st := &q.Steps[min(i, len(q.Steps)-1)]
-		if _, err := s.Resolve(graph.ListKey{Vertex: at, Type: st.Type, Dir: st.Dir}); err != nil {
-			return stepError(i, len(q.Steps), err)
-		}
-		if err := normalizeLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
-			return stepError(i, len(q.Steps), err)
-		}
-		if err := graph.ValidateOrder(st.Order, st.Window); err != nil {
-			return stepError(i, len(q.Steps), err)
-		}
-		at.Type = PeerTypeOf(s, st.Type, st.Dir)
-	}
-	return nil
-}
-
-// normalizeLimit validates *n and replaces 0 with the default.
-func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
-	if *n < 0 || *n > upperBound {
-		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", upperBound, defaultValue), "%d", *n)
-	}
-	if *n == 0 {
-		*n = defaultValue
-	}
-	return nil
-}
-
-// stepError rewrites the field of an InvalidError to refer to step i or the start vertex.
-func stepError(i, steps int, err error) error {
-	var invalid *graph.InvalidError
-	if !errors.As(err, &invalid) {
-		return err
-	}
-	switch {
-	case invalid.Field == "vertex.id":
-		return &graph.InvalidError{Field: "start.id", Limit: invalid.Limit, Msg: invalid.Msg}
-	case i == 0 && invalid.Field == "vertex.type":
-		return &graph.InvalidError{Field: "start.type", Limit: invalid.Limit, Msg: invalid.Msg}
-	case invalid.Field == "vertex.type":
-		return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].type", min(i, steps-1)), Limit: invalid.Limit, Msg: fmt.Sprintf("hop %d: %s", i+1, invalid.Msg)}
-	}
-	return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].%s", min(i, steps-1), invalid.Field), Limit: invalid.Limit, Msg: invalid.Msg}
-}
-
 // peerType returns the vertex type of the peers in lists of the given edge type and direction.
-func PeerTypeOf(s *graph.Schema, t graph.EdgeType, d graph.Direction) graph.VertexType {
+func peerType(s *graph.Schema, t graph.EdgeType, d graph.Direction) graph.VertexType {
 	def, _ := s.EdgeTypeByID(t)
 	if d == graph.In {
 		return def.From
@@ -193,7 +132,7 @@ type listCursor struct {
 func (w *traversal) hop(ctx context.Context, depth int) error {
 	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
 	from := w.frontierType
-	w.frontierType = PeerTypeOf(w.schema, step.Type, step.Dir)
+	w.frontierType = peerType(w.schema, step.Type, step.Dir)
 	queue := make([]listCursor, len(w.frontier))
 	for i, id := range w.frontier {
 		queue[i] = listCursor{id: id, remaining: step.Limit}
@@ -232,7 +171,7 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 // The lists in a round share its budget, and each gets between minRunEdges and maxRunEdges. Most
 // lists are short, so one round is usually enough.
 const (
-	MinRoundEdges = 256 // budget of a round when the vertex limit is nearly reached
+	minRoundEdges = 256 // budget of a round when the vertex limit is nearly reached
 	minRunEdges   = 16
 	maxRunEdges   = 4096
 )
@@ -241,7 +180,7 @@ const (
 func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCursor) (n int, reads []graph.ListRead) {
 	// Some edges lead to visited vertices, so a round reads up to four edges per vertex still
 	// needed.
-	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(MinRoundEdges, 4*(w.q.Limit-w.reached)))
+	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(minRoundEdges, 4*(w.q.Limit-w.reached)))
 	perList := min(maxRunEdges, max(minRunEdges, budget/len(queue)))
 	for n < len(queue) && n < graph.MaxBatch && budget > 0 {
 		s := &queue[n]

@@ -8,72 +8,6 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// ReadLists stores the result of reads[i] in runs[i] and returns a consistency token.
-func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
-	if err := graph.ValidateListReads(reads); err != nil {
-		return "", err
-	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reads[i].List.Vertex)) }
-	token, remaining, err := r.routeBatch(ctx, len(reads), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
-		got := make([]graph.ListRun, len(indexes))
-		token, err := svc.ReadLists(ctx, ro, selectItems(reads, indexes), got)
-		if err != nil {
-			return "", nil, err
-		}
-		for j, i := range indexes {
-			runs[i] = got[j]
-		}
-		return token, nil, nil
-	})
-	return token, unanswered(remaining, err)
-}
-
-// unanswered is the error of a batch of which items were left.
-func unanswered(remaining []int, err error) error {
-	if err == nil && len(remaining) > 0 {
-		return graph.ErrUnreachable
-	}
-	return err
-}
-
-// FindPeers looks up ascending peer IDs in each list and stores the matches for lists[i] in
-// found[i].
-func (r *Router) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
-	if err := graph.ValidateLookups(lists, peers); err != nil {
-		return "", err
-	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(lists[i].Vertex)) }
-	token, remaining, err := r.routeBatch(ctx, len(lists), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
-		got := make([]graph.FoundPeers, len(indexes))
-		token, err := svc.FindPeers(ctx, ro, selectItems(lists, indexes), peers, got)
-		if err != nil {
-			return "", nil, err
-		}
-		for j, i := range indexes {
-			found[i] = got[j]
-		}
-		return token, nil, nil
-	})
-	return token, unanswered(remaining, err)
-}
-
-// ReadFills reads cache fills from the shard leaders and stores the result of reqs[i] in fills[i].
-func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
-	if err := graph.ValidateFills(reqs); err != nil {
-		return err
-	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reqs[i].List.Vertex)) }
-	_, _, err := r.routeBatch(ctx, len(reqs), kindLeaderRead, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
-		found := make([]graph.Fill, len(indexes))
-		err := svc.ReadFills(ctx, selectItems(reqs, indexes), found)
-		for j, i := range indexes {
-			fills[i] = found[j]
-		}
-		return "", nil, err
-	})
-	return err
-}
-
 // Service is the API that a node provides for its own replicas. The store implements it for this
 // node, and the peer client for other nodes. String results are consistency tokens.
 type Service interface {
@@ -100,6 +34,14 @@ type Service interface {
 	// Caches use these two methods to validate and load entries.
 	LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (timeline uint64, err error)
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
+}
+
+// unanswered is the error of a batch of which items were left.
+func unanswered(remaining []int, err error) error {
+	if err == nil && len(remaining) > 0 {
+		return graph.ErrUnreachable
+	}
+	return err
 }
 
 // HasEdges sets exists[i] to whether the edge from srcs[i] to dsts[i] exists. A single source
@@ -235,4 +177,62 @@ func (r *Router) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 		return nil, "", err
 	}
 	return out, token, nil
+}
+
+// ReadLists stores the result of reads[i] in runs[i] and returns a consistency token.
+func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+	if err := graph.ValidateListReads(reads); err != nil {
+		return "", err
+	}
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reads[i].List.Vertex)) }
+	token, remaining, err := r.routeBatch(ctx, len(reads), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		got := make([]graph.ListRun, len(indexes))
+		token, err := svc.ReadLists(ctx, ro, selectItems(reads, indexes), got)
+		if err != nil {
+			return "", nil, err
+		}
+		for j, i := range indexes {
+			runs[i] = got[j]
+		}
+		return token, nil, nil
+	})
+	return token, unanswered(remaining, err)
+}
+
+// FindPeers looks up ascending peer IDs in each list and stores the matches for lists[i] in
+// found[i].
+func (r *Router) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+	if err := graph.ValidateLookups(lists, peers); err != nil {
+		return "", err
+	}
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(lists[i].Vertex)) }
+	token, remaining, err := r.routeBatch(ctx, len(lists), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		got := make([]graph.FoundPeers, len(indexes))
+		token, err := svc.FindPeers(ctx, ro, selectItems(lists, indexes), peers, got)
+		if err != nil {
+			return "", nil, err
+		}
+		for j, i := range indexes {
+			found[i] = got[j]
+		}
+		return token, nil, nil
+	})
+	return token, unanswered(remaining, err)
+}
+
+// ReadFills reads cache fills from the shard leaders and stores the result of reqs[i] in fills[i].
+func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
+	if err := graph.ValidateFills(reqs); err != nil {
+		return err
+	}
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reqs[i].List.Vertex)) }
+	_, _, err := r.routeBatch(ctx, len(reqs), kindLeaderRead, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
+		found := make([]graph.Fill, len(indexes))
+		err := svc.ReadFills(ctx, selectItems(reqs, indexes), found)
+		for j, i := range indexes {
+			fills[i] = found[j]
+		}
+		return "", nil, err
+	})
+	return err
 }

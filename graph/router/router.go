@@ -3,17 +3,13 @@ package router
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/watch"
-	"github.com/lianadb/liana/kv"
 )
 
 // Local is the store of this node. It may have no replicas.
@@ -70,11 +66,8 @@ func New(cfg Config) *Router {
 	return r
 }
 
-// Pauses between attempts.
-const (
-	attemptFirst = 2 * time.Millisecond
-	attemptLast  = 100 * time.Millisecond
-)
+// Meta returns the cluster metadata of this node.
+func (r *Router) Meta() *graph.Metadata { return r.meta }
 
 // requestKind determines which replicas may serve a request and which errors are retried.
 type requestKind uint8
@@ -152,48 +145,6 @@ func (r *Router) heed(err error) {
 	}
 }
 
-// canRetry reports whether a failed request is safe to repeat and may succeed on another node.
-func canRetry(err error, kind requestKind) bool {
-	if kind == kindWrite {
-		return graph.CanRetryWrite(err)
-	}
-	return graph.CanRetryRead(err)
-}
-
-// pause waits before the next attempt and reports whether there is time for one. The first attempt
-// is always retried, because it may have spent all the time on a former leader.
-func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
-	d := min(attemptFirst<<min(attempt, 10), attemptLast)
-	if attempt > 0 && time.Since(begun) > r.cfg.Timeout {
-		return false
-	}
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
-
-// readAttemptTimeout limits a read on one node, which may be stalled or partitioned.
-const readAttemptTimeout = 3 * time.Second
-
-var errSlowRead = fmt.Errorf("%w: no response within %v", graph.ErrConnectionLost, readAttemptTimeout)
-
-// runAttempt makes one attempt of a call.
-func runAttempt(ctx context.Context, kind requestKind, call func(context.Context) error) error {
-	if kind == kindWrite {
-		return call(ctx)
-	}
-	limited, cancel := context.WithTimeoutCause(ctx, readAttemptTimeout, errSlowRead)
-	defer cancel()
-	err := call(limited)
-	if err != nil && ctx.Err() == nil && limited.Err() != nil {
-		return errSlowRead
-	}
-	return err
-}
-
 // startSpan starts the trace step for a request to a node.
 func (r *Router) startSpan(ctx context.Context, node string) (context.Context, calltrace.Step) {
 	if node == r.cfg.Self {
@@ -241,140 +192,3 @@ func (r *Router) refreshTimeline(ctx context.Context, err error) {
 		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, uint64, uint64) {}) // The next rejected token tries again.
 	}
 }
-
-// nodeBatch is the part of a batch that is sent to one node.
-type nodeBatch struct {
-	node    string
-	indexes []int // indexes of the items in the whole batch
-	shards  []uint32
-	token   string
-	retry   []int // indexes of the items to send again
-	err     error
-}
-
-// routeBatch groups n items by node, sends the groups concurrently and retries as needed. It
-// returns the merged consistency token. If retries run out, remaining lists the unfinished items,
-// and err is set if a whole group failed in the last attempt. An error without remaining items
-// fails the whole batch.
-func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32,
-	call func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error),
-) (token string, remaining []int, err error) {
-	permit, err := r.admit(ctx, kind, n)
-	if err != nil {
-		return "", nil, err
-	}
-	defer permit.Release()
-	remaining = make([]int, n)
-	for i := range remaining {
-		remaining[i] = i
-	}
-	var tokens []string
-	begun := time.Now()
-	for attempt := 0; ; attempt++ {
-		batches := r.groupByNode(remaining, attempt, kind, shardOf)
-		r.sendAll(ctx, batches, kind, call)
-		// Items that wait for a leader must not use up the capacity of the healthy shards.
-		permit.Release()
-		remaining, err = nil, nil
-		for i := range batches {
-			s := &batches[i]
-			for _, id := range s.shards {
-				r.observeResponse(id, s.node, s.err)
-			}
-			switch {
-			case canRetry(s.err, kind):
-				remaining, err = append(remaining, s.indexes...), s.err
-			case s.err != nil:
-				r.refreshTimeline(ctx, s.err)
-				return "", nil, s.err
-			default:
-				tokens = append(tokens, s.token)
-				remaining = append(remaining, s.retry...)
-				for _, i := range s.retry {
-					r.leaders[shardOf(i)].Store(nil)
-				}
-			}
-		}
-		if len(remaining) == 0 || !r.pause(ctx, begun, attempt) {
-			break
-		}
-		slices.Sort(remaining) // Mutations of one source must keep their order.
-	}
-	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens)
-	if errors.Is(mergeErr, graph.ErrOldTimeline) {
-		// The caller's token is not at fault, and a part of a write may have been applied.
-		mergeErr = graph.ErrNotFresh
-		if kind == kindWrite {
-			mergeErr = kv.ErrOutcomeUnknown
-		}
-		return "", nil, fmt.Errorf("a restore took effect during the request: %w", mergeErr)
-	}
-	if mergeErr != nil {
-		return "", nil, mergeErr
-	}
-	return token, remaining, err
-}
-
-func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf func(i int) uint32) []nodeBatch {
-	var batches []nodeBatch
-	batchOf := map[uint32]int{} // by shard, the index in batches plus one
-	for _, i := range items {
-		id := shardOf(i)
-		if batchOf[id] == 0 {
-			node := r.chooseNode(id, attempt, kind)
-			at := slices.IndexFunc(batches, func(s nodeBatch) bool { return s.node == node })
-			if at < 0 {
-				at = len(batches)
-				batches = append(batches, nodeBatch{node: node})
-			}
-			batches[at].shards = append(batches[at].shards, id)
-			batchOf[id] = at + 1
-		}
-		s := &batches[batchOf[id]-1]
-		s.indexes = append(s.indexes, i)
-	}
-	return batches
-}
-
-func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestKind,
-	call func(ctx context.Context, s Service, indexes []int) (string, []int, error),
-) {
-	var wg sync.WaitGroup
-	for i := range batches {
-		s := &batches[i]
-		do := func() {
-			svc, err := r.service(s.node)
-			if err != nil {
-				s.err = err
-				return
-			}
-			inner, step := r.startSpan(ctx, s.node)
-			defer step.End()
-			s.err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
-				s.token, s.retry, err = call(ctx, svc, s.indexes)
-				return err
-			})
-		}
-		if i == len(batches)-1 {
-			do()
-		} else {
-			wg.Go(do)
-		}
-	}
-	wg.Wait()
-}
-
-// selectItems returns the items at the given indexes, which must be ascending and distinct.
-func selectItems[T any](items []T, indexes []int) []T {
-	if len(indexes) == len(items) {
-		return items
-	}
-	out := make([]T, len(indexes))
-	for i, j := range indexes {
-		out[i] = items[j]
-	}
-	return out
-}
-
-// Meta returns the cluster metadata of this node.
-func (r *Router) Meta() *graph.Metadata { return r.meta }

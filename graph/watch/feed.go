@@ -3,12 +3,10 @@ package watch
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
 )
@@ -26,39 +24,6 @@ const (
 	// changeOverhead estimates the bytes of a decoded and converted change, excluding its row.
 	changeOverhead = 300
 )
-
-// Hub serves the watches of one node. It runs one feed for each shard that is being watched.
-type Hub struct {
-	ctx  context.Context // canceled when the node shuts down
-	meta *graph.Metadata
-	read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
-
-	mu      sync.Mutex
-	feeds   map[uint32]*feed
-	origins map[uint32]*graph.SplitOrigin // the value is nil for a shard created at bootstrap
-}
-
-func NewHub(ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)) *Hub {
-	return &Hub{ctx: ctx, meta: meta, read: read, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
-}
-
-// feed tails the change log of one shard and buffers the latest changes.
-type feed struct {
-	hub         *Hub
-	shard       uint32
-	subscribers int // guarded by hub.mu
-	stop        context.CancelFunc
-
-	done    sync.WaitGroup
-	changed wait.Notifier
-	mu      sync.Mutex
-	started bool
-	head    uint64 // position up to which the shard was read
-	// batches are contiguous and end at head.
-	batches []*changeBatch
-	size    int
-	err     error // error of the last read
-}
 
 // changeBatch holds a shard's changes in (after, through]. Only converted changes after creation.
 type changeBatch struct {
@@ -96,66 +61,22 @@ func (b *changeBatch) convert(convert func(*graph.Change) (any, error)) ([]any, 
 	return converted, nil
 }
 
-// subscribe returns the feed of a shard and starts it if needed. The last unsubscribe stops it.
-func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	f = h.feeds[id]
-	if f == nil {
-		ctx, cancel := context.WithCancel(h.ctx)
-		f = &feed{hub: h, shard: id, stop: cancel}
-		h.feeds[id] = f
-		if ctx.Err() == nil {
-			f.done.Go(func() { f.run(ctx) })
-		}
-	}
-	f.subscribers++
-	return f, sync.OnceFunc(func() {
-		h.mu.Lock()
-		f.subscribers--
-		last := f.subscribers == 0
-		if last {
-			delete(h.feeds, id)
-		}
-		h.mu.Unlock()
-		if last {
-			f.stop()
-			f.done.Wait()
-		}
-	})
-}
+// feed tails the change log of one shard and buffers the latest changes.
+type feed struct {
+	hub         *Hub
+	shard       uint32
+	subscribers int // guarded by hub.mu
+	stop        context.CancelFunc
 
-// splitOrigin returns the origin of a shard, or nil. Origins never change, so they are cached.
-func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, error) {
-	h.mu.Lock()
-	b, known := h.origins[id]
-	h.mu.Unlock()
-	if known {
-		return b, nil
-	}
-	rows, err := h.read(ctx, graph.ChangesRequest{Shard: id, After: graph.ChangesNow})
-	if err != nil {
-		return nil, err
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.origins[id] = rows.Origin
-	return rows.Origin, nil
-}
-
-// readBatch reads and decodes changes directly from a shard.
-func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
-	rows, err := h.read(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	h.meta.ObserveTimeline(rows.Timeline)
-	b := &changeBatch{after: req.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
-	if b.changes, err = codec.DecodeChanges(rows.Rows, req.After); err != nil {
-		return nil, fmt.Errorf("shard %d: decoding changes after position %d: %w", req.Shard, req.After, err)
-	}
-	b.size, b.full = len(b.changes)*changeOverhead+rows.Size(), rows.More()
-	return b, nil
+	done    sync.WaitGroup
+	changed wait.Notifier
+	mu      sync.Mutex
+	started bool
+	head    uint64 // position up to which the shard was read
+	// batches are contiguous and end at head.
+	batches []*changeBatch
+	size    int
+	err     error // error of the last read
 }
 
 // run tails the log until ctx is done.

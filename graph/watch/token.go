@@ -10,7 +10,7 @@ import (
 )
 
 // rangePosition records that all changes of slots [First, Last] up to Pos have been emitted.
-type RangePosition struct {
+type rangePosition struct {
 	First, Last graph.Slot
 	Pos         uint64
 }
@@ -18,9 +18,9 @@ type RangePosition struct {
 // resumeToken holds positions for ascending ranges that cover all slots. Its encoding is
 //
 //	base64url( version [1] | timeline [8] | n × (slot count, position) (uvarint) | CRC-32C [4] )
-type ResumeToken struct {
+type resumeToken struct {
 	Timeline uint64
-	Ranges   []RangePosition
+	Ranges   []rangePosition
 }
 
 const (
@@ -28,7 +28,7 @@ const (
 	maxWatchToken     = 96 << 10 // characters; enough for one range per slot
 )
 
-func (t *ResumeToken) Encode() string {
+func (t *resumeToken) Encode() string {
 	b := []byte{watchTokenVersion}
 	b = binary.BigEndian.AppendUint64(b, t.Timeline)
 	for _, p := range t.Ranges {
@@ -40,7 +40,7 @@ func (t *ResumeToken) Encode() string {
 }
 
 // parseResumeToken decodes a token. It returns nil for "".
-func ParseResumeToken(text string) (*ResumeToken, error) {
+func parseResumeToken(text string) (*resumeToken, error) {
 	if text == "" {
 		return nil, nil
 	}
@@ -61,7 +61,7 @@ func ParseResumeToken(text string) (*ResumeToken, error) {
 	if body[0] != watchTokenVersion {
 		return nil, invalid("of another version")
 	}
-	t := &ResumeToken{Timeline: binary.BigEndian.Uint64(body[1:])}
+	t := &resumeToken{Timeline: binary.BigEndian.Uint64(body[1:])}
 	d := wire.Decoder{Rest: body[9:]}
 	next := uint64(0)
 	for len(d.Rest) > 0 && d.Err == nil {
@@ -69,7 +69,7 @@ func ParseResumeToken(text string) (*ResumeToken, error) {
 		if n == 0 || n > graph.NumSlots-next || pos >= 1<<63 {
 			return nil, invalid("malformed")
 		}
-		t.Ranges = append(t.Ranges, RangePosition{First: graph.Slot(next), Last: graph.Slot(next + n - 1), Pos: pos})
+		t.Ranges = append(t.Ranges, rangePosition{First: graph.Slot(next), Last: graph.Slot(next + n - 1), Pos: pos})
 		next += n
 	}
 	if d.Err != nil || next != graph.NumSlots {

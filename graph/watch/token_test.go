@@ -8,15 +8,15 @@ import (
 )
 
 func FuzzWatchToken(f *testing.F) {
-	t := ResumeToken{Timeline: 3, Ranges: []RangePosition{{0, 7, 5}, {8, graph.NumSlots - 1, 1 << 40}}}
+	t := resumeToken{Timeline: 3, Ranges: []rangePosition{{0, 7, 5}, {8, graph.NumSlots - 1, 1 << 40}}}
 	f.Add(t.Encode())
 	f.Add("")
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := ParseResumeToken(text)
+		got, err := parseResumeToken(text)
 		if err != nil || got == nil {
 			return
 		}
-		again, err := ParseResumeToken(got.Encode())
+		again, err := parseResumeToken(got.Encode())
 		if err != nil || fmt.Sprint(*again) != fmt.Sprint(*got) {
 			t.Fatalf("%q: %+v, %+v, %v", text, got, again, err)
 		}

@@ -11,6 +11,7 @@ import (
 // CounterRowRef returns the row and field that store a counter.
 func CounterRowRef(c *graph.CounterRef) counter.Ref { return AppendCounterRowRef(c, nil) }
 
+// AppendCounterRowRef is like CounterRowRef, but appends the row's key to b.
 func AppendCounterRowRef(c *graph.CounterRef, b []byte) counter.Ref {
 	row := AppendCounterKey(b, c)
 	r := counter.Ref{Slot: binary.BigEndian.Uint16(row[len(b):]), Row: row} // A key starts with its slot.
@@ -20,6 +21,7 @@ func AppendCounterRowRef(c *graph.CounterRef, b []byte) counter.Ref {
 	return r
 }
 
+// AppendCounterKey appends the key of the row that stores a counter.
 func AppendCounterKey(b []byte, c *graph.CounterRef) []byte {
 	if c.Key == "" {
 		return append(AppendVertexKey(b, c.Vertex), FamilyCounter)
@@ -29,8 +31,127 @@ func AppendCounterKey(b []byte, c *graph.CounterRef) []byte {
 	return append(b, c.Key...)
 }
 
-// Commands that edit counters.
-const CmdEdit byte = 0x28
+// CounterConfig returns the key layout and slot range for a shard's counter state.
+func CounterConfig(own *graph.ShardDescriptor) counter.Config {
+	return counter.Config{
+		Prefix: func(dst []byte, slot uint16) []byte {
+			return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(dst, slot), TypeDedupe)
+		},
+		FirstSlot: uint16(own.First), EndSlot: uint16(own.Last) + 1,
+	}
+}
+
+const (
+	counterIsKey  = 1
+	incrHasMin    = 1
+	incrHasMax    = 2
+	incrHasExpire = 4
+)
+
+func appendCounter(b []byte, c *graph.CounterRef) []byte {
+	if c.Key != "" {
+		return wire.AppendBytes(append(b, counterIsKey), c.Key)
+	}
+	b = binary.AppendUvarint(append(b, 0), uint64(c.Vertex.Type))
+	b = binary.AppendUvarint(b, c.Vertex.ID)
+	return binary.AppendUvarint(b, uint64(c.Metric))
+}
+
+// DecodeCounterRef reads the counter field of a command.
+func DecodeCounterRef(d *wire.Decoder) graph.CounterRef {
+	switch f := d.Byte(); f {
+	case 0:
+		return graph.CounterRef{
+			Vertex: graph.Vertex{Type: graph.VertexType(d.Uint16()), ID: d.Uvarint()},
+			Metric: graph.Metric(d.Uint16()),
+		}
+	case counterIsKey:
+		return graph.CounterRef{Key: string(d.Bytes())}
+	default:
+		d.Failf("counter: unknown flags %#x", f)
+		return graph.CounterRef{}
+	}
+}
+
+// Increments is the command that applies increments. Ordinals holds their indexes in the client's
+// request, which may span shards.
+//
+//	item = counter | flags [1] | ±delta | ordinal | ±min | ±max | ±expiry
+//
+// Each of the last three fields is present only if its flag is set.
+type Increments struct {
+	RequestID string
+	Items     []graph.Increment
+	Ordinals  []uint32
+}
+
+// Encode returns the command.
+func (v *Increments) Encode() []byte {
+	b := wire.AppendBytes([]byte{CmdIncrement}, v.RequestID)
+	b = binary.AppendUvarint(b, uint64(len(v.Items)))
+	for i := range v.Items {
+		in := &v.Items[i]
+		b = appendCounter(b, &in.Counter)
+		var flags byte
+		if in.HasMin {
+			flags |= incrHasMin
+		}
+		if in.HasMax {
+			flags |= incrHasMax
+		}
+		if in.ExpireAt != 0 {
+			flags |= incrHasExpire
+		}
+		b = binary.AppendVarint(append(b, flags), in.Delta)
+		b = binary.AppendUvarint(b, uint64(v.Ordinals[i]))
+		if in.HasMin {
+			b = binary.AppendVarint(b, in.Min)
+		}
+		if in.HasMax {
+			b = binary.AppendVarint(b, in.Max)
+		}
+		if in.ExpireAt != 0 {
+			b = binary.AppendVarint(b, in.ExpireAt)
+		}
+	}
+	return b
+}
+
+// DecodeIncrements decodes the body of a CmdIncrement.
+func DecodeIncrements(b []byte) (*Increments, error) {
+	d := wire.Decoder{Rest: b}
+	v := &Increments{RequestID: string(d.Bytes())}
+	n := d.Count()
+	for i := 0; i < n && d.Err == nil; i++ {
+		in := graph.Increment{Counter: DecodeCounterRef(&d)}
+		flags := d.Byte()
+		in.HasMin, in.HasMax = flags&incrHasMin != 0, flags&incrHasMax != 0
+		in.Delta = d.Varint()
+		v.Ordinals = append(v.Ordinals, d.Uint32())
+		if in.HasMin {
+			in.Min = d.Varint()
+		}
+		if in.HasMax {
+			in.Max = d.Varint()
+		}
+		if flags&incrHasExpire != 0 {
+			in.ExpireAt = d.Varint()
+		}
+		v.Items = append(v.Items, in)
+	}
+	return v, d.Finish()
+}
+
+// EncodeSetCounter returns a CmdSetCounter.
+func EncodeSetCounter(c *graph.CounterRef, value, expireAt int64) []byte {
+	b := appendCounter([]byte{CmdSetCounter}, c)
+	return binary.AppendVarint(binary.AppendVarint(b, value), expireAt)
+}
+
+// EncodeRemoveCounter returns a CmdRemoveCounter.
+func EncodeRemoveCounter(c *graph.CounterRef) []byte {
+	return appendCounter([]byte{CmdRemoveCounter}, c)
+}
 
 const editKeepExpiry = 1
 
@@ -49,6 +170,7 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 	return b
 }
 
+// DecodeEdit reads one edit of a CmdEdit.
 func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	e := graph.CounterEdit{Counter: DecodeCounterRef(d), Kind: counter.EditKind(d.Byte()), If: counter.Condition(d.Byte())}
 	flags := d.Byte()
@@ -58,14 +180,4 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 		d.Failf("edit: unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
 	}
 	return e
-}
-
-// CounterConfig returns the key layout and slot range for a shard's counter state.
-func CounterConfig(own *graph.ShardDescriptor) counter.Config {
-	return counter.Config{
-		Prefix: func(dst []byte, slot uint16) []byte {
-			return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(dst, slot), TypeDedupe)
-		},
-		FirstSlot: uint16(own.First), EndSlot: uint16(own.Last) + 1,
-	}
 }

@@ -7,97 +7,6 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// MarkCommand is the command that starts a vertex job.
-type MarkCommand struct {
-	Op     graph.VertexOp
-	Vertex graph.Vertex
-}
-
-func appendVertex(b []byte, v graph.Vertex) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(v.Type)), v.ID)
-}
-
-func decodeVertex(d *wire.Decoder) graph.Vertex {
-	return graph.Vertex{Type: graph.VertexType(d.Uint16()), ID: d.Uvarint()}
-}
-
-func (c MarkCommand) Encode() []byte {
-	return appendVertex([]byte{CmdMark, byte(c.Op)}, c.Vertex)
-}
-
-func DecodeMarkCommand(b []byte) (MarkCommand, error) {
-	d := wire.Decoder{Rest: b}
-	c := MarkCommand{graph.VertexOp(d.Byte()), decodeVertex(&d)}
-	if (c.Op == graph.VertexGet || c.Op > graph.VertexRestore) && d.Err == nil {
-		d.Failf("mark: unknown operation %d", c.Op)
-	}
-	return c, d.Finish()
-}
-
-// jobOrder ranks the lists of an edge type in the order in which a job visits them: hidden lists
-// first.
-func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
-
-// HasNotPassed reports whether the cursor is before or inside list l.
-func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
-	if p.Type != l.Type {
-		return p.Type < l.Type
-	}
-	return jobOrder(p.Dir) <= jobOrder(l.Dir)
-}
-
-// HasNotReached reports whether the job has yet to process the edge to peer in list l.
-func (m *Mark) HasNotReached(l graph.ListKey, peer uint64) bool {
-	in := m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir
-	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Peer < peer)
-}
-
-// JobStep is the command that makes a vertex job process up to Edges edges after From.
-type JobStep struct {
-	Vertex graph.Vertex
-	Job    uint64
-	From   JobCursor
-	Edges  uint64
-}
-
-func (c JobStep) Encode() []byte {
-	b := appendVertex([]byte{CmdJobStep}, c.Vertex)
-	for _, n := range []uint64{c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Peer, c.Edges} {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
-}
-
-func DecodeJobStep(b []byte) (JobStep, error) {
-	d := wire.Decoder{Rest: b}
-	c := JobStep{Vertex: decodeVertex(&d), Job: d.Uvarint()}
-	c.From = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
-	c.Edges = d.Uvarint()
-	return c, d.Finish()
-}
-
-// JobEnd is the command that completes a vertex job.
-type JobEnd struct {
-	Vertex graph.Vertex
-	Job    uint64
-}
-
-func (c JobEnd) Encode() []byte {
-	return binary.AppendUvarint(appendVertex([]byte{CmdJobEnd}, c.Vertex), c.Job)
-}
-
-func DecodeJobEnd(b []byte) (JobEnd, error) {
-	d := wire.Decoder{Rest: b}
-	c := JobEnd{decodeVertex(&d), d.Uvarint()}
-	return c, d.Finish()
-}
-
-// RunningJob pairs a vertex with the mark of its unfinished job.
-type RunningJob struct {
-	Vertex graph.Vertex
-	Mark
-}
-
 // Mark is the row of a vertex that is hidden or has a running job. It is stored under the vertex's
 // slot, so it moves with the vertex in a split.
 //
@@ -115,15 +24,9 @@ type Mark struct {
 	Scanned     bool // the job has visited all lists
 }
 
-// JobCursor identifies the last edge that a job has processed.
-type JobCursor struct {
-	Type graph.EdgeType
-	Dir  graph.Direction
-	Peer uint64
-}
-
 const markVersion = 1
 
+// Encode returns the row.
 func (m *Mark) Encode() []byte {
 	b := []byte{markVersion, byte(m.State), BoolByte(m.Scanned)}
 	for _, n := range []uint64{m.Job, uint64(m.StartTime), m.Total, m.Done, m.LastRequest, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Peer} {
@@ -132,13 +35,7 @@ func (m *Mark) Encode() []byte {
 	return b
 }
 
-func BoolByte(ok bool) byte {
-	if ok {
-		return 1
-	}
-	return 0
-}
-
+// DecodeMark decodes the row.
 func DecodeMark(row []byte) (Mark, error) {
 	d := wire.Decoder{Rest: row}
 	if v := d.Byte(); v != markVersion && d.Err == nil {
@@ -153,9 +50,113 @@ func DecodeMark(row []byte) (Mark, error) {
 	return m, d.Finish()
 }
 
+// Describe returns the job status that clients see.
 func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 	return graph.VertexJob{Vertex: v, State: m.State, StartTime: m.StartTime, Total: m.Total, Done: m.Done}
 }
 
 // Running reports whether the mark belongs to an unfinished job.
 func (m *Mark) Running() bool { return m.State != graph.VertexHidden }
+
+// HasNotReached reports whether the job has yet to process the edge to peer in list l.
+func (m *Mark) HasNotReached(l graph.ListKey, peer uint64) bool {
+	in := m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir
+	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Peer < peer)
+}
+
+// RunningJob pairs a vertex with the mark of its unfinished job.
+type RunningJob struct {
+	Vertex graph.Vertex
+	Mark
+}
+
+// JobCursor identifies the last edge that a job has processed.
+type JobCursor struct {
+	Type graph.EdgeType
+	Dir  graph.Direction
+	Peer uint64
+}
+
+// HasNotPassed reports whether the cursor is before or inside list l.
+func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
+	if p.Type != l.Type {
+		return p.Type < l.Type
+	}
+	return jobOrder(p.Dir) <= jobOrder(l.Dir)
+}
+
+// jobOrder ranks the lists of an edge type in the order in which a job visits them: hidden lists
+// first.
+func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
+
+// MarkCommand is the command that starts a vertex job.
+type MarkCommand struct {
+	Op     graph.VertexOp
+	Vertex graph.Vertex
+}
+
+// Encode returns the command.
+func (c MarkCommand) Encode() []byte {
+	return appendVertex([]byte{CmdMark, byte(c.Op)}, c.Vertex)
+}
+
+// DecodeMarkCommand decodes the body of a CmdMark.
+func DecodeMarkCommand(b []byte) (MarkCommand, error) {
+	d := wire.Decoder{Rest: b}
+	c := MarkCommand{graph.VertexOp(d.Byte()), decodeVertex(&d)}
+	if (c.Op == graph.VertexGet || c.Op > graph.VertexRestore) && d.Err == nil {
+		d.Failf("mark: unknown operation %d", c.Op)
+	}
+	return c, d.Finish()
+}
+
+// JobStep is the command that makes a vertex job process up to Edges edges after From.
+type JobStep struct {
+	Vertex graph.Vertex
+	Job    uint64
+	From   JobCursor
+	Edges  uint64
+}
+
+// Encode returns the command.
+func (c JobStep) Encode() []byte {
+	b := appendVertex([]byte{CmdJobStep}, c.Vertex)
+	for _, n := range []uint64{c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Peer, c.Edges} {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+// DecodeJobStep decodes the body of a CmdJobStep.
+func DecodeJobStep(b []byte) (JobStep, error) {
+	d := wire.Decoder{Rest: b}
+	c := JobStep{Vertex: decodeVertex(&d), Job: d.Uvarint()}
+	c.From = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
+	c.Edges = d.Uvarint()
+	return c, d.Finish()
+}
+
+// JobEnd is the command that completes a vertex job.
+type JobEnd struct {
+	Vertex graph.Vertex
+	Job    uint64
+}
+
+// Encode returns the command.
+func (c JobEnd) Encode() []byte {
+	return binary.AppendUvarint(appendVertex([]byte{CmdJobEnd}, c.Vertex), c.Job)
+}
+
+// DecodeJobEnd decodes the body of a CmdJobEnd.
+func DecodeJobEnd(b []byte) (JobEnd, error) {
+	d := wire.Decoder{Rest: b}
+	c := JobEnd{decodeVertex(&d), d.Uvarint()}
+	return c, d.Finish()
+}
+
+func BoolByte(ok bool) byte {
+	if ok {
+		return 1
+	}
+	return 0
+}

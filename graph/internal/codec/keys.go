@@ -10,32 +10,33 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
+// Key components. See the package comment for the layouts.
 const (
 	FamilyList    = 0x10
 	FamilyCounter = 0x20
-	familyExpiry  = 0x21
+	familyExpiry  = 0x21 // reserved
 
 	TypeMark    = 0xFFFD
 	TypeDedupe  = 0xFFFE
 	TypeFreeKey = 0xFFFF
 
 	LocalPrefix      = 0xFFF0
-	LocalMeta        = 'm'
-	LocalSchema      = 'y'
-	LocalOwners      = 'w'
-	LocalLineage     = 'f'
-	LocalSplitOrigin = 'p'
-	LocalTotals      = 't'
-	LocalRecoveries  = 'r'
-	LocalRetention   = 'h'
-	LocalBackfills   = 'k'
-	LocalRestore     = 'x'
-	LocalStaged      = 'z'
-	LocalTree        = 'b'
-	LocalChange      = 'c'
-	LocalOutbox      = 'o'
-	LocalStreamOut   = 's'
-	LocalStreamIn    = 'd'
+	LocalMeta        = 'm' // Meta
+	LocalSchema      = 'y' // the schema as JSON
+	LocalOwners      = 'w' // see EncodeOwners
+	LocalLineage     = 'f' // Lineage
+	LocalSplitOrigin = 'p' // see EncodeSplitOrigin
+	LocalTotals      = 't' // Totals
+	LocalRecoveries  = 'r' // number of recoveries from a lost quorum
+	LocalRetention   = 'h' // LogRetention
+	LocalBackfills   = 'k' // BackfillCursors
+	LocalRestore     = 'x' // state of the current or last restore
+	LocalStaged      = 'z' // + data key: a row staged for a restore
+	LocalTree        = 'b' // + list head key: marks an In list that is in tree form
+	LocalChange      = 'c' // + last position [8]: a change log row
+	LocalOutbox      = 'o' // + destination shard [4] + last position [8]: an outbox row
+	LocalStreamOut   = 's' // + peer shard [4]: outgoing half of a Stream
+	LocalStreamIn    = 'd' // + peer shard [4]: incoming half of a Stream
 )
 
 // LocalFamilies lists all families of shard-local rows.
@@ -44,6 +45,7 @@ var LocalFamilies = []byte{
 	LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
 }
 
+// AppendVertexKey appends the prefix of all keys of a vertex.
 func AppendVertexKey(b []byte, v graph.Vertex) []byte {
 	b = binary.BigEndian.AppendUint16(b, uint16(graph.SlotOf(v)))
 	b = binary.BigEndian.AppendUint16(b, uint16(v.Type))
@@ -56,10 +58,21 @@ const (
 	PageSuffix = 1 + 4
 )
 
+// AppendHeadKey appends the key of a list's head.
 func AppendHeadKey(b []byte, l graph.ListKey) []byte {
 	b = append(AppendVertexKey(b, l.Vertex), FamilyList)
 	b = binary.BigEndian.AppendUint16(b, uint16(l.Type))
 	return append(b, byte(l.Dir))
+}
+
+// AppendPageKey appends the key of a list page. The zero ID is the head.
+func AppendPageKey(b []byte, l graph.ListKey, id edgelist.PageID) []byte {
+	b = AppendHeadKey(b, l)
+	if id == (edgelist.PageID{}) {
+		return b
+	}
+	b = append(b, byte(id.Order))
+	return append(b, byte(id.Num>>24), byte(id.Num>>16), byte(id.Num>>8), byte(id.Num))
 }
 
 // ListSpan returns the key range of a list's head and pages.
@@ -80,6 +93,40 @@ func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
 	return l, k[HeadSize:], l.Dir <= graph.HiddenIn && binary.BigEndian.Uint16(k) < graph.NumSlots && graph.VertexType(l.Vertex.Type) <= graph.MaxTypeID
 }
 
+// IsListKey reports whether key belongs to a list head or page.
+func IsListKey(key []byte) bool {
+	_, _, ok := ParseListKey(key)
+	return ok
+}
+
+// CompareLists compares lists in key order.
+func CompareLists(a, b *graph.ListKey) int {
+	var x, y [HeadSize]byte
+	return bytes.Compare(AppendHeadKey(x[:0], *a), AppendHeadKey(y[:0], *b))
+}
+
+// IsCounterKey reports whether key belongs to a vertex's counter row or to a free-form counter.
+func IsCounterKey(key []byte) bool {
+	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff || len(key) > 4 && key[2] == 0xff && key[3] == 0xff
+}
+
+// MarkKey appends the key of a vertex's Mark.
+func MarkKey(b []byte, v graph.Vertex) []byte {
+	b = binary.BigEndian.AppendUint16(b, uint16(graph.SlotOf(v)))
+	b = binary.BigEndian.AppendUint16(b, TypeMark)
+	b = binary.BigEndian.AppendUint16(b, uint16(v.Type))
+	return binary.BigEndian.AppendUint64(b, v.ID)
+}
+
+// ParseMarkKey returns the vertex of a mark's key, or false for any other key.
+func ParseMarkKey(k []byte) (graph.Vertex, bool) {
+	if len(k) != 14 || binary.BigEndian.Uint16(k[2:]) != TypeMark {
+		return graph.Vertex{}, false
+	}
+	return graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])), ID: binary.BigEndian.Uint64(k[6:])}, true
+}
+
+// SlotSpan returns the key range [lower, upper) of the slots [first, last].
 func SlotSpan(first, last graph.Slot) (lower, upper []byte) {
 	return binary.BigEndian.AppendUint16(nil, uint16(first)), binary.BigEndian.AppendUint16(nil, uint16(last)+1)
 }
@@ -93,25 +140,36 @@ func DataSpan(own *graph.ShardDescriptor) kv.Span {
 	return kv.Span{Lower: lower, Upper: upper}
 }
 
+// ShardParts returns all key ranges of a shard's state.
+func ShardParts(id uint32, own *graph.ShardDescriptor) kv.SpanSet {
+	local := AppendLocalKey(nil, id, 0)
+	return kv.SpanSet{Data: DataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
+}
+
+// AppendLocalKey appends the key, or key prefix, of a family of shard-local rows.
 func AppendLocalKey(b []byte, shard uint32, family byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, LocalPrefix)
 	b = binary.BigEndian.AppendUint32(b, shard)
 	return append(b, family)
 }
 
+// ChangeKey appends the key of the change log row that ends at pos.
 func ChangeKey(b []byte, shard uint32, pos uint64) []byte {
 	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, LocalChange), pos)
 }
 
+// OutboxKey appends the key of the outbox row that ends at pos.
 func OutboxKey(b []byte, shard, to uint32, pos uint64) []byte {
 	b = binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalOutbox), to)
 	return binary.BigEndian.AppendUint64(b, pos)
 }
 
+// StreamKey appends the key of a LocalStreamOut or LocalStreamIn row.
 func StreamKey(b []byte, shard uint32, family byte, peer uint32) []byte {
 	return binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, family), peer)
 }
 
+// IsKnownKey reports whether k matches one of the key layouts.
 func IsKnownKey(k []byte) bool {
 	if len(k) < 4 {
 		return false
@@ -145,50 +203,4 @@ func InBackup(key []byte) bool {
 		return !counter.IsDedupeKey(key[4:])
 	}
 	return true
-}
-
-// CompareLists compares lists in key order.
-func CompareLists(a, b *graph.ListKey) int {
-	var x, y [HeadSize]byte
-	return bytes.Compare(AppendHeadKey(x[:0], *a), AppendHeadKey(y[:0], *b))
-}
-
-func MarkKey(b []byte, v graph.Vertex) []byte {
-	b = binary.BigEndian.AppendUint16(b, uint16(graph.SlotOf(v)))
-	b = binary.BigEndian.AppendUint16(b, TypeMark)
-	b = binary.BigEndian.AppendUint16(b, uint16(v.Type))
-	return binary.BigEndian.AppendUint64(b, v.ID)
-}
-
-// ParseMarkKey returns the vertex of a mark's key, or false for any other key.
-func ParseMarkKey(k []byte) (graph.Vertex, bool) {
-	if len(k) != 14 || binary.BigEndian.Uint16(k[2:]) != TypeMark {
-		return graph.Vertex{}, false
-	}
-	return graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])), ID: binary.BigEndian.Uint64(k[6:])}, true
-}
-
-// ShardParts returns all key ranges of a shard's state.
-func ShardParts(id uint32, own *graph.ShardDescriptor) kv.SpanSet {
-	local := AppendLocalKey(nil, id, 0)
-	return kv.SpanSet{Data: DataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
-}
-
-// IsCounterKey reports whether key belongs to a vertex's counter row or to a free-form counter.
-func IsCounterKey(key []byte) bool {
-	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff || len(key) > 4 && key[2] == 0xff && key[3] == 0xff
-}
-
-func IsListKey(key []byte) bool {
-	_, _, ok := ParseListKey(key)
-	return ok
-}
-
-func AppendPageKey(b []byte, l graph.ListKey, id edgelist.PageID) []byte {
-	b = AppendHeadKey(b, l)
-	if id == (edgelist.PageID{}) {
-		return b
-	}
-	b = append(b, byte(id.Order))
-	return append(b, byte(id.Num>>24), byte(id.Num>>16), byte(id.Num>>8), byte(id.Num))
 }

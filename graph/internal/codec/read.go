@@ -9,6 +9,32 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
+// rowGetter reads single rows, as kv.Reader does.
+type rowGetter interface {
+	Get(dst, key []byte) ([]byte, error)
+}
+
+// ReadLocal returns a shard's single row of a family, or nil if it does not exist.
+func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
+	row, err := r.Get(nil, AppendLocalKey(nil, shard, family))
+	switch {
+	case errors.Is(err, kv.ErrNotFound):
+		return nil, nil
+	case err == nil && len(row) == 0:
+		return nil, kv.Corruptionf("shard %d: row of family %d is empty", shard, family)
+	}
+	return row, err
+}
+
+// ReadOwners returns the slot owners that a shard has stored, or nil.
+func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
+	row, err := ReadLocal(r, shard, LocalOwners)
+	if row == nil || err != nil {
+		return nil, err
+	}
+	return DecodeOwners(row)
+}
+
 // HasTreeRow reports whether the shard has recorded that the list is in tree form.
 func HasTreeRow(rows rowGetter, shard uint32, l graph.ListKey) (bool, error) {
 	_, err := rows.Get(nil, AppendHeadKey(AppendLocalKey(nil, shard, LocalTree), l))
@@ -18,9 +44,16 @@ func HasTreeRow(rows rowGetter, shard uint32, l graph.ListKey) (bool, error) {
 	return err == nil, err
 }
 
-// rowGetter reads single rows, as kv.Reader does.
-type rowGetter interface {
-	Get(dst, key []byte) ([]byte, error)
+// ReadPage reads and decodes a list page. It returns nil if the page does not exist.
+func ReadPage(r rowGetter, key []byte) (*edgelist.Page, error) {
+	value, err := r.Get(nil, key)
+	if errors.Is(err, kv.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return edgelist.DecodePage(value)
 }
 
 // UncachedSource reads the pages of one list without the page cache, because a consistency check
@@ -44,27 +77,6 @@ func (s *UncachedSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 		s.Head = page
 	}
 	return page, err
-}
-
-// ReadLocal returns a shard's single row of a family, or nil if it does not exist.
-func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
-	row, err := r.Get(nil, AppendLocalKey(nil, shard, family))
-	switch {
-	case errors.Is(err, kv.ErrNotFound):
-		return nil, nil
-	case err == nil && len(row) == 0:
-		return nil, kv.Corruptionf("shard %d: row of family %d is empty", shard, family)
-	}
-	return row, err
-}
-
-// ReadOwners returns the slot owners that a shard has stored, or nil.
-func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
-	row, err := ReadLocal(r, shard, LocalOwners)
-	if row == nil || err != nil {
-		return nil, err
-	}
-	return DecodeOwners(row)
 }
 
 // MarkCorruption wraps edgelist.ErrCorrupt in kv.ErrCorruption and returns other errors unchanged.
@@ -92,15 +104,4 @@ func (h headOnlySource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 		return h.head, nil
 	}
 	return nil, fmt.Errorf("cannot read page %v: only the list head is available", id)
-}
-
-func ReadPage(r rowGetter, key []byte) (*edgelist.Page, error) {
-	value, err := r.Get(nil, key)
-	if errors.Is(err, kv.ErrNotFound) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return edgelist.DecodePage(value)
 }

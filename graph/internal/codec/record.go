@@ -25,8 +25,10 @@ import (
 // by its last position, so seeking to a position finds the row that contains it.
 const rowVersion = 1
 
+// RecordKind is the type of a Record.
 type RecordKind uint8
 
+// Record kinds. The values are stored and must fit in recKindMask.
 const (
 	RecAdd RecordKind = iota + 1
 	RecDelete
@@ -90,6 +92,19 @@ type Record struct {
 	Deleted, Expires bool
 }
 
+// Flags that record which endpoints hide an edge.
+const (
+	HiddenBySource byte = 1 << iota
+	HiddenByDestination
+)
+
+// States of the forward edge in the Bits of a RecSync.
+const (
+	SyncAbsent byte = iota
+	SyncVisible
+	SyncHidden
+)
+
 // RowWriter encodes records into a row. The zero value is ready to use.
 type RowWriter struct {
 	Buf      []byte
@@ -98,10 +113,13 @@ type RowWriter struct {
 	WithPrev bool // write the list's previous version
 }
 
+// Reset starts a new row and reuses the buffer.
 func (w *RowWriter) Reset() { *w = RowWriter{Buf: w.Buf[:0], WithPrev: w.WithPrev} }
 
+// Empty reports whether the row has no records.
 func (w *RowWriter) Empty() bool { return len(w.Buf) == 0 }
 
+// Add appends a record. Records must be added in position order.
 func (w *RowWriter) Add(r *Record) {
 	if w.Empty() {
 		w.Buf = binary.AppendUvarint(append(w.Buf, rowVersion), r.Pos)
@@ -169,6 +187,7 @@ type RowReader struct {
 	time int64
 }
 
+// ReadRow returns a reader that is positioned before the first record.
 func ReadRow(row []byte) RowReader {
 	r := RowReader{in: wire.Decoder{Rest: row}}
 	if v := r.in.Byte(); v != rowVersion && r.in.Err == nil {
@@ -222,14 +241,8 @@ func (r *RowReader) Next() bool {
 	return in.Err == nil
 }
 
+// Err returns the decoding error that stopped Next, if any.
 func (r *RowReader) Err() error { return r.in.Err }
-
-// States of the forward edge in the Bits of a RecSync.
-const (
-	SyncAbsent byte = iota
-	SyncVisible
-	SyncHidden
-)
 
 // DecodeChanges returns the changes after a position, except those of In lists. The results alias
 // rows.
@@ -293,9 +306,3 @@ func ForEachRecordAfter(cursor uint64, row []byte, fn func(*Record)) error {
 	}
 	return r.Err()
 }
-
-// Flags that record which endpoints hide an edge.
-const (
-	HiddenBySource byte = 1 << iota
-	HiddenByDestination
-)

@@ -22,6 +22,7 @@ func EncodeRepairInverse(edges []graph.EdgeName) []byte {
 	return b
 }
 
+// DecodeRepairInverse decodes the body of a CmdRepairInverse.
 func DecodeRepairInverse(b []byte) ([]graph.EdgeName, error) {
 	d := wire.Decoder{Rest: b}
 	n := d.Count()
@@ -39,6 +40,7 @@ func DecodeRepairInverse(b []byte) ([]graph.EdgeName, error) {
 // rebuild it.
 func EncodeClearList(l graph.ListKey) []byte { return AppendHeadKey([]byte{CmdClearList}, l) }
 
+// DecodeClearList decodes the body of a CmdClearList.
 func DecodeClearList(b []byte) (graph.ListKey, error) {
 	l, page, ok := ParseListKey(b)
 	if !ok || len(page) > 0 || !l.IsInverse() {
@@ -58,6 +60,7 @@ type Adjustment struct {
 	TotalDeltas [4]int64 // indexed by direction
 }
 
+// Encode returns the command.
 func (a *Adjustment) Encode() []byte {
 	b := wire.AppendBytes([]byte{CmdAdjust}, a.ID)
 	b = binary.AppendVarint(appendCounter(b, &a.Counter), a.Delta)
@@ -68,6 +71,7 @@ func (a *Adjustment) Encode() []byte {
 	return b
 }
 
+// DecodeAdjustment decodes the body of a CmdAdjust.
 func DecodeAdjustment(b []byte) (*Adjustment, error) {
 	d := wire.Decoder{Rest: b}
 	a := &Adjustment{ID: string(d.Bytes()), Counter: DecodeCounterRef(&d), Delta: d.Varint(), Type: graph.EdgeType(d.Uint16())}
@@ -80,8 +84,10 @@ func DecodeAdjustment(b []byte) (*Adjustment, error) {
 	return a, d.Finish()
 }
 
+// EncodeCheckpoint returns the command that makes every replica pin its view under a nonzero ID.
 func EncodeCheckpoint(name uint64) []byte { return binary.AppendUvarint([]byte{CmdCheckpoint}, name) }
 
+// DecodeCheckpoint decodes the body of a CmdCheckpoint.
 func DecodeCheckpoint(b []byte) (uint64, error) {
 	d := wire.Decoder{Rest: b}
 	name := d.Uvarint()

@@ -12,13 +12,14 @@ import (
 // RestoreOp is a step of a restore in one shard.
 type RestoreOp byte
 
+// Restore steps. See graph.RestorePhase for the protocol.
 const (
 	RestoreOpStatus RestoreOp = iota
 	RestoreOpBegin            // starts staging
 	RestoreOpStage            // stages rows, encoded like a backup block
-	RestoreOpClose            //
+	RestoreOpClose            // stops serving and votes to commit
 	RestoreOpSwitch           // moves the next staged rows into place
-	RestoreOpOpen             //
+	RestoreOpOpen             // serves the restored data
 	RestoreOpAbort            // aborts before the shard has closed
 	RestoreOpReopen           // aborts on a closed shard because another shard has aborted
 )
@@ -38,6 +39,7 @@ type RestoreCommand struct {
 	Rows     []byte
 }
 
+// Encode returns the command.
 func (c *RestoreCommand) Encode() []byte {
 	b := append(make([]byte, 0, 32+len(c.Schema)+len(c.Rows)), CmdRestore, byte(c.Op))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
@@ -50,6 +52,7 @@ func (c *RestoreCommand) Encode() []byte {
 	return b
 }
 
+// DecodeRestoreCommand decodes the body of a CmdRestore.
 func DecodeRestoreCommand(b []byte) (c RestoreCommand, err error) {
 	if len(b) < 9 || RestoreOp(b[0]) > RestoreOpReopen {
 		return c, kv.Corruptionf("restore command of %d bytes is truncated or has an unknown operation", len(b))

@@ -30,11 +30,13 @@ type MutateResult struct {
 	Waits         []StreamPosition
 }
 
+// StreamPosition is a position on the stream to or from Shard.
 type StreamPosition struct {
 	Shard uint32
 	Pos   uint64
 }
 
+// AddWait raises the position to wait for on the stream to a shard.
 func (r *MutateResult) AddWait(to uint32, pos uint64) {
 	if pos == 0 {
 		return
@@ -66,6 +68,7 @@ func (r DeliverResult) Encode() []byte {
 	return b
 }
 
+// DecodeDeliverResult is the inverse of DeliverResult.Encode.
 func DecodeDeliverResult(b []byte) (DeliverResult, error) {
 	d := wire.Decoder{Rest: b}
 	r := DeliverResult{Cursor: d.Uvarint(), Rejected: string(d.Bytes())}

@@ -89,6 +89,25 @@ func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 	return at
 }
 
+// minChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
+// do not miss changes.
+const minChangeLogBytes = 1 << 20
+
+// Reduced returns bounds that trim about the given fraction of the log, or false if nothing can be
+// trimmed. A log is trimmed only at marks, so the bounds reach at least the next one.
+func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
+	if len(r.Marks) < 2 {
+		return graph.Retention{}, false
+	}
+	size, afterNextMark := r.Written-r.Marks[0].Written, r.Written-r.Marks[1].Written
+	bounds := r.Bounds
+	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
+	return bounds, bounds.Bytes >= minChangeLogBytes
+}
+
+const retentionVersion = 1
+
+// Encode returns the row.
 func (r *LogRetention) Encode() []byte {
 	b := binary.AppendUvarint([]byte{retentionVersion}, r.Bounds.Entries)
 	b = binary.AppendUvarint(b, r.Bounds.Bytes)
@@ -103,8 +122,7 @@ func (r *LogRetention) Encode() []byte {
 	return b
 }
 
-const retentionVersion = 1
-
+// DecodeLogRetention decodes the row. It does not set Written.
 func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 	d := wire.Decoder{Rest: row}
 	if v := d.Byte(); v != retentionVersion && d.Err == nil {
@@ -122,6 +140,7 @@ func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 	return r, d.Err
 }
 
+// DecodeRetention reads retention bounds from a row or command.
 func DecodeRetention(d *wire.Decoder) graph.Retention {
 	r := graph.Retention{Entries: d.Uvarint(), Bytes: d.Uvarint()}
 	age := d.Uvarint()
@@ -132,27 +151,9 @@ func DecodeRetention(d *wire.Decoder) graph.Retention {
 	return r
 }
 
-// CmdSetRetention sets the bounds: entries, bytes, age in µs (uvarint).
-const CmdSetRetention byte = 0x29
-
+// EncodeSetRetention returns the command that sets the bounds of the change log.
 func EncodeSetRetention(r graph.Retention) []byte {
 	b := binary.AppendUvarint([]byte{CmdSetRetention}, r.Entries)
 	b = binary.AppendUvarint(b, r.Bytes)
 	return binary.AppendUvarint(b, uint64(r.Age.Microseconds()))
-}
-
-// minChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
-// do not miss changes.
-const minChangeLogBytes = 1 << 20
-
-// Reduced returns bounds that trim about the given fraction of the log, or false if nothing can be
-// trimmed. A log is trimmed only at marks, so the bounds reach at least the next one.
-func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
-	if len(r.Marks) < 2 {
-		return graph.Retention{}, false
-	}
-	size, afterNextMark := r.Written-r.Marks[0].Written, r.Written-r.Marks[1].Written
-	bounds := r.Bounds
-	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
-	return bounds, bounds.Bytes >= minChangeLogBytes
 }

@@ -9,6 +9,7 @@ import (
 
 const ownersVersion = 1
 
+// EncodeOwners returns the owners row: version [1] | repeated (first slot | shard | generation).
 func EncodeOwners(o graph.Owners) []byte {
 	b := []byte{ownersVersion}
 	for _, c := range o {
@@ -57,6 +58,7 @@ type Lineage struct {
 
 const lineageVersion = 1
 
+// Encode returns the row.
 func (f *Lineage) Encode() []byte {
 	b := binary.AppendUvarint([]byte{lineageVersion}, uint64(f.Root))
 	b = binary.AppendUvarint(b, uint64(f.First))
@@ -64,6 +66,7 @@ func (f *Lineage) Encode() []byte {
 	return append(b, f.Base.Encode()...)
 }
 
+// DecodeLineage decodes the row.
 func DecodeLineage(b []byte) (*Lineage, error) {
 	d := wire.Decoder{Rest: b}
 	if v := d.Byte(); v != lineageVersion && d.Err == nil {
@@ -80,11 +83,13 @@ func DecodeLineage(b []byte) (*Lineage, error) {
 
 const splitOriginVersion = 1
 
+// EncodeSplitOrigin returns the row version [1] | parent | base.
 func EncodeSplitOrigin(b graph.SplitOrigin) []byte {
 	out := binary.AppendUvarint([]byte{splitOriginVersion}, uint64(b.Parent))
 	return binary.AppendUvarint(out, b.Base)
 }
 
+// DecodeSplitOrigin is the inverse of EncodeSplitOrigin.
 func DecodeSplitOrigin(row []byte) (*graph.SplitOrigin, error) {
 	d := wire.Decoder{Rest: row}
 	if v := d.Byte(); v != splitOriginVersion && d.Err == nil {
@@ -92,4 +97,25 @@ func DecodeSplitOrigin(row []byte) (*graph.SplitOrigin, error) {
 	}
 	b := &graph.SplitOrigin{Parent: d.Uint32(), Base: d.Uvarint()}
 	return b, d.Finish()
+}
+
+// EncodeSetOwners returns the command that merges o into a shard's slot owners.
+func EncodeSetOwners(o graph.Owners) []byte { return append([]byte{CmdSetOwners}, EncodeOwners(o)...) }
+
+// Split is the command that moves slot At and the shard's higher slots to a new shard.
+type Split struct {
+	Child uint32
+	At    graph.Slot
+}
+
+// Encode returns the command.
+func (s Split) Encode() []byte {
+	return binary.AppendUvarint(binary.AppendUvarint([]byte{CmdSplit}, uint64(s.Child)), uint64(s.At))
+}
+
+// DecodeSplit decodes the body of a CmdSplit.
+func DecodeSplit(b []byte) (Split, error) {
+	d := wire.Decoder{Rest: b}
+	s := Split{Child: d.Uint32(), At: graph.DecodeSlot(&d)}
+	return s, d.Finish()
 }

@@ -35,16 +35,6 @@ type Predecessor struct {
 	Base  uint64
 }
 
-func EncodeStreamEnd(slot graph.Slot) []byte {
-	return binary.AppendUvarint([]byte{CmdStreamEnd}, uint64(slot))
-}
-
-func DecodeStreamEnd(b []byte) (graph.Slot, error) {
-	d := wire.Decoder{Rest: b}
-	slot := graph.DecodeSlot(&d)
-	return slot, d.Finish()
-}
-
 // A stream has one row per direction:
 //
 //	outgoing  version [1] | trimmed, reach, predecessor shard, predecessor base (uvarint)
@@ -127,6 +117,85 @@ func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error
 	return nil
 }
 
+// Delivery is the command that carries the outbox rows of shard From that follow position After.
+type Delivery struct {
+	From          uint32
+	Epoch         uint64
+	After         uint64
+	UpTo          uint64 // if not 0, the stream has no other records up to this position
+	Predecessor   Predecessor
+	SchemaVersion uint64 // minimum schema version needed to apply the rows
+	Rows          [][]byte
+}
+
+// Encode returns the command.
+func (v *Delivery) Encode() []byte {
+	n := 48
+	for _, r := range v.Rows {
+		n += len(r) + 4
+	}
+	b := appendUvarints(append(make([]byte, 0, n), CmdDeliver),
+		v.SchemaVersion, uint64(v.From), v.Epoch, v.After, v.UpTo, uint64(v.Predecessor.Shard), v.Predecessor.Base)
+	b = binary.AppendUvarint(b, uint64(len(v.Rows)))
+	for _, r := range v.Rows {
+		b = wire.AppendBytes(b, r)
+	}
+	return b
+}
+
+// DecodeDelivery decodes the body of a CmdDeliver.
+func DecodeDelivery(b []byte) (*Delivery, error) {
+	d := wire.Decoder{Rest: b}
+	v := &Delivery{SchemaVersion: d.Uvarint(), From: d.Uint32(), Epoch: d.Uvarint(), After: d.Uvarint(), UpTo: d.Uvarint()}
+	v.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
+	v.Rows = make([][]byte, 0, min(d.Count(), 1024))
+	for len(d.Rest) > 0 {
+		v.Rows = append(v.Rows, d.Bytes())
+	}
+	return v, d.Finish()
+}
+
+// DeliveryVersion decodes only the schema version from the body of a delivery.
+func DeliveryVersion(b []byte) (uint64, error) {
+	d := wire.Decoder{Rest: b}
+	version := d.Uvarint()
+	return version, d.Err
+}
+
+// Trim is the command that deletes the outbox rows for shard To up to Pos.
+type Trim struct {
+	To    uint32
+	Epoch uint64
+	Pos   uint64
+}
+
+// Encode returns the command.
+func (t Trim) Encode() []byte {
+	b := binary.AppendUvarint([]byte{CmdTrim}, uint64(t.To))
+	b = binary.AppendUvarint(b, t.Epoch)
+	return binary.AppendUvarint(b, t.Pos)
+}
+
+// DecodeTrim decodes the body of a CmdTrim.
+func DecodeTrim(b []byte) (Trim, error) {
+	d := wire.Decoder{Rest: b}
+	t := Trim{To: d.Uint32(), Epoch: d.Uvarint(), Pos: d.Uvarint()}
+	return t, d.Finish()
+}
+
+// EncodeStreamEnd returns a command that reads the last position of the stream to a slot's owner.
+// It goes through the log so that the result covers every write acknowledged before it.
+func EncodeStreamEnd(slot graph.Slot) []byte {
+	return binary.AppendUvarint([]byte{CmdStreamEnd}, uint64(slot))
+}
+
+// DecodeStreamEnd decodes the body of a CmdStreamEnd.
+func DecodeStreamEnd(b []byte) (graph.Slot, error) {
+	d := wire.Decoder{Rest: b}
+	slot := graph.DecodeSlot(&d)
+	return slot, d.Finish()
+}
+
 // RecoveryGap is the number of positions that a shard skips when it is recovered from a single
 // replica. Receivers may have applied records that the replica lost, and would silently drop new
 // records that reused those positions.
@@ -141,6 +210,7 @@ type Skip struct {
 	Cursor, To uint64
 }
 
+// Encode returns the command.
 func (s Skip) Encode() []byte {
 	b := binary.AppendUvarint([]byte{CmdSkip}, uint64(s.From))
 	b = binary.AppendUvarint(b, s.Epoch)
@@ -148,6 +218,7 @@ func (s Skip) Encode() []byte {
 	return binary.AppendUvarint(b, s.To)
 }
 
+// DecodeSkip decodes the body of a CmdSkip.
 func DecodeSkip(b []byte) (Skip, error) {
 	d := wire.Decoder{Rest: b}
 	s := Skip{From: d.Uint32(), Epoch: d.Uvarint(), Cursor: d.Uvarint(), To: d.Uvarint()}

@@ -12,6 +12,7 @@ import (
 //	version [1] | repeated (edge type | Out | In | HiddenOut | HiddenIn)
 type Totals []Total
 
+// Total holds the edge counts of one edge type.
 type Total struct {
 	Type  graph.EdgeType
 	Edges [4]uint64 // indexed by direction
@@ -19,6 +20,7 @@ type Total struct {
 
 const totalsVersion = 2
 
+// Of returns the entry for an edge type and inserts it if needed.
 func (ts *Totals) Of(t graph.EdgeType) *Total {
 	i, ok := slices.BinarySearchFunc(*ts, t, func(x Total, t graph.EdgeType) int { return int(x.Type) - int(t) })
 	if !ok {
@@ -37,6 +39,7 @@ func (ts *Totals) Add(l graph.ListKey, kind RecordKind) {
 	}
 }
 
+// Encode returns the row.
 func (ts Totals) Encode() []byte {
 	b := append(make([]byte, 0, 64), totalsVersion)
 	for _, x := range ts {
@@ -45,6 +48,7 @@ func (ts Totals) Encode() []byte {
 	return b
 }
 
+// DecodeTotals decodes the row.
 func DecodeTotals(b []byte) (Totals, error) {
 	d := rowDecoder("totals", totalsVersion, b)
 	var ts Totals

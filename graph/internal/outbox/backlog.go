@@ -12,8 +12,33 @@ func (s *Sender) Backlog() (bytes int, age time.Duration) {
 	return s.backlogBytes, age
 }
 
+// rowGroup summarizes consecutive unacknowledged rows.
+type rowGroup struct {
+	last  uint64
+	bytes int
+	rows  int
+	at    time.Time
+}
+
+// groupInterval is the time within which rows join the same rowGroup. Grouping bounds memory use
+// during a long outage. The interval is small compared to the backlog age at which writes are
+// rejected.
+const groupInterval = 100 * time.Millisecond
+
 // maxGroupBytes limits the size of a rowGroup.
 const maxGroupBytes = 64 << 10
+
+// addToBacklog counts an unacknowledged row. s.mu must be held.
+func (s *Sender) addToBacklog(last uint64, size int, now time.Time) {
+	s.backlogBytes += size
+	if n := len(s.unacked); n > 0 {
+		if r := &s.unacked[n-1]; now.Sub(r.at) < groupInterval && r.bytes+size <= maxGroupBytes {
+			r.last, r.bytes, r.rows = last, r.bytes+size, r.rows+1
+			return
+		}
+	}
+	s.unacked = append(s.unacked, rowGroup{last, size, 1, now})
+}
 
 // recountBacklog recomputes the backlog from the store after this replica became leader or a split
 // moved rows. Until then, backpressure uses the previous value. Stored rows have no timestamp, so

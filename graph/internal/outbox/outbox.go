@@ -1,7 +1,10 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -40,6 +43,19 @@ type Future interface {
 	Done() <-chan struct{}
 	Result() (any, error)
 }
+
+// Completed is a Future whose result is already available.
+type Completed struct{ Value any }
+
+// Done returns a closed channel.
+func (Completed) Done() <-chan struct{} {
+	done := make(chan struct{})
+	close(done)
+	return done
+}
+
+// Result returns Value.
+func (a Completed) Result() (any, error) { return a.Value, nil }
 
 // Limits per stream.
 const (
@@ -154,6 +170,22 @@ func (o *Outbox) Senders() map[uint32]*Sender {
 		out[to] = s
 	}
 	return out
+}
+
+// SortedSenders returns the senders, ordered by destination.
+func (o *Outbox) SortedSenders() []*Sender {
+	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *Sender) int { return cmp.Compare(a.to, b.to) })
+}
+
+// Stuck returns a stuck stream, or nil. It prefers one that a missing leader does not explain.
+func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
+	now := time.Now()
+	for _, s := range o.SortedSenders() {
+		if _, stuck := s.Status(now); stuck != nil && (worst == nil || worst.NoLeader && !stuck.NoLeader) {
+			worst = stuck
+		}
+	}
+	return worst
 }
 
 // AckedUpTo reports whether every record up to pos has been acknowledged on every stream.

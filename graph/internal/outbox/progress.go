@@ -1,10 +1,7 @@
 package outbox
 
 import (
-	"cmp"
 	"errors"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -68,20 +65,4 @@ func (s *Sender) Status(t time.Time) (waiting bool, stuck *graph.StuckOutbox) {
 		stuck = &graph.StuckOutbox{To: s.to, For: d, NoLeader: silent || !p.leaderlessSince.IsZero(), Err: p.err}
 	}
 	return true, stuck
-}
-
-// SortedSenders returns the senders, ordered by destination.
-func (o *Outbox) SortedSenders() []*Sender {
-	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *Sender) int { return cmp.Compare(a.to, b.to) })
-}
-
-// Stuck returns a stuck stream, or nil. It prefers one that a missing leader does not explain.
-func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
-	now := time.Now()
-	for _, s := range o.SortedSenders() {
-		if _, stuck := s.Status(now); stuck != nil && (worst == nil || worst.NoLeader && !stuck.NoLeader) {
-			worst = stuck
-		}
-	}
-	return worst
 }

@@ -1,3 +1,12 @@
+// Package pagecache caches decoded edge list pages for the shards of a node.
+//
+// A reader must not see a page that is newer than its view. Each shard therefore numbers the
+// batches that it writes, and an entry records the generation at which it was written or read.
+// Older views bypass the entry. Newer views can use it, because the state machine replaces or drops
+// a changed page before it publishes the view.
+//
+// A replica starts a new epoch of generations when it opens or its state is replaced. That
+// invalidates its entries without affecting other shards.
 package pagecache
 
 import (
@@ -28,7 +37,7 @@ type partition struct {
 	mu         sync.RWMutex
 	young, old map[Key]cacheEntry
 	size       int // bytes in young
-	limit      int // bytes in young
+	limit      int // maximum size
 }
 
 // Key identifies a page. It is packed into three words because they hash faster than a padded
@@ -42,6 +51,7 @@ type cacheEntry struct {
 	generation uint64
 }
 
+// New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
 	c := &Cache{}
 	for i := range c.parts {
@@ -55,8 +65,10 @@ func New(bytes int) *Cache {
 // NewEpoch returns the first generation of an unused epoch.
 func (c *Cache) NewEpoch() uint64 { return c.epochs.Add(1) << epochShift }
 
+// SameEpoch reports whether two generations belong to the same epoch.
 func SameEpoch(a, b uint64) bool { return a>>epochShift == b>>epochShift }
 
+// MakeKey returns the key of a list page.
 func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 	return Key{
 		id:   l.Vertex.ID,

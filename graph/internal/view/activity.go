@@ -16,14 +16,32 @@ type Activity struct {
 	deleted atomic.Uint64 // bytes deleted from lists
 }
 
-// paddedCounter occupies its own cache line to avoid false sharing.
-type paddedCounter struct {
-	_ [64]byte
-	atomic.Uint64
-	_ [56]byte
+type slotActivity struct{ reads, writes atomic.Uint64 }
+
+// AddRead counts a read of a slot.
+func (a *Activity) AddRead(s graph.Slot) { a.slots[s].reads.Add(1) }
+
+// AddWrite counts a change of a slot.
+func (a *Activity) AddWrite(s graph.Slot) { a.slots[s].writes.Add(1) }
+
+// Slot returns the numbers of reads and changes of a slot.
+func (a *Activity) Slot(s graph.Slot) (reads, writes uint64) {
+	return a.slots[s].reads.Load(), a.slots[s].writes.Load()
 }
 
-type slotActivity struct{ reads, writes atomic.Uint64 }
+// ListWritten records the new length of a list and the number of bytes that were deleted from it.
+func (a *Activity) ListWritten(l graph.ListKey, length, deletedBytes uint64) {
+	a.longest.observe(l, length)
+	if deletedBytes > 0 {
+		a.deleted.Add(deletedBytes)
+	}
+}
+
+// DeletedBytes returns the sum of the deleted bytes that ListWritten has recorded.
+func (a *Activity) DeletedBytes() uint64 { return a.deleted.Load() }
+
+// LongLists returns the candidates for the longest lists. The caller must not modify the map.
+func (a *Activity) LongLists() map[graph.ListKey]uint64 { return a.longest.candidates() }
 
 // longestLists approximates the longest lists without a scan, from the lengths of lists in use.
 type longestLists struct {
@@ -74,28 +92,3 @@ func (t *longestLists) add(l graph.ListKey, n uint64) {
 	}
 	t.known.Store(&known)
 }
-
-// AddRead counts a read of a slot.
-func (a *Activity) AddRead(s graph.Slot) { a.slots[s].reads.Add(1) }
-
-// AddWrite counts a change of a slot.
-func (a *Activity) AddWrite(s graph.Slot) { a.slots[s].writes.Add(1) }
-
-// Slot returns the numbers of reads and changes of a slot.
-func (a *Activity) Slot(s graph.Slot) (reads, writes uint64) {
-	return a.slots[s].reads.Load(), a.slots[s].writes.Load()
-}
-
-// ListWritten records the new length of a list and the number of bytes that were deleted from it.
-func (a *Activity) ListWritten(l graph.ListKey, length, deletedBytes uint64) {
-	a.longest.observe(l, length)
-	if deletedBytes > 0 {
-		a.deleted.Add(deletedBytes)
-	}
-}
-
-// DeletedBytes returns the sum of the deleted bytes that ListWritten has recorded.
-func (a *Activity) DeletedBytes() uint64 { return a.deleted.Load() }
-
-// LongLists returns the candidates for the longest lists. The caller must not modify the map.
-func (a *Activity) LongLists() map[graph.ListKey]uint64 { return a.longest.candidates() }

@@ -19,6 +19,27 @@ func (p *Publisher) Fail(err error) error {
 	return err
 }
 
+// Fault returns the first error that was passed to Fail, or nil.
+func (p *Publisher) Fault() error {
+	if err := p.fault.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Tolerate reports whether err is corruption that the replica must live with, because the shard
+// has no quorum without it. Otherwise corruption stops the replica.
+func (p *Publisher) Tolerate(err error) bool {
+	if err = codec.MarkCorruption(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
+		return false
+	}
+	if p.onCorrupt(err) {
+		p.stopped.Store(true)
+		return false
+	}
+	return true
+}
+
 // listFault is a read error of a specific list.
 type listFault struct {
 	list graph.ListKey
@@ -51,28 +72,7 @@ func (p *Publisher) listError(err error, l graph.ListKey) error {
 	return err
 }
 
-// Fault returns the first error that was passed to Fail, or nil.
-func (p *Publisher) Fault() error {
-	if err := p.fault.Load(); err != nil {
-		return *err
-	}
-	return nil
-}
-
-// Tolerate reports whether err is corruption that the replica must live with, because the shard
-// has no quorum without it. Otherwise corruption stops the replica.
-func (p *Publisher) Tolerate(err error) bool {
-	if err = codec.MarkCorruption(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
-		return false
-	}
-	if p.onCorrupt(err) {
-		p.stopped.Store(true)
-		return false
-	}
-	return true
-}
-
-// faultOfCounter marks the damage of a row that was read.
+// counterError records a counter row that cannot be decoded as a fault.
 func (p *Publisher) counterError(err error, c *graph.CounterRef) error {
 	if err == nil {
 		return nil

@@ -10,6 +10,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
+// ChangeRows returns about graph.MaxChangeBytes of change log rows after a position, and the
+// position up to which they are complete.
 func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
 	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, after+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
 	if err != nil {
@@ -35,6 +37,8 @@ func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, thr
 	return rows, v.Position, it.Error()
 }
 
+// ReadChanges calls fn for the changes after a position and returns the position reached. It stops
+// at the end of the row in which it reaches limit changes.
 func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func(*graph.Change)) (through uint64, err error) {
 	if after >= v.Position {
 		return after, nil
@@ -95,6 +99,7 @@ func (v *View) OutboxRows(to uint32, after, upTo uint64, maxBytes int) (rows [][
 	return rows, last, it.Close()
 }
 
+// ChangeLogSize returns the size of the retained change log.
 func (v *View) ChangeLogSize() graph.ChangeLogSize {
 	out := graph.ChangeLogSize{Entries: v.Position - v.ChangeFloor}
 	if len(v.Retention.Marks) == 0 || out.Entries == 0 {

@@ -1,8 +1,6 @@
 package view
 
 import (
-	"context"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
@@ -41,6 +39,13 @@ type Publisher struct {
 	fault   atomic.Pointer[error]
 	stopped atomic.Bool // the fault has stopped the replica
 	closed  atomic.Bool
+}
+
+// paddedCounter occupies its own cache line to avoid false sharing.
+type paddedCounter struct {
+	_ [64]byte
+	atomic.Uint64
+	_ [56]byte
 }
 
 // NewPublisher returns a publisher without a view. onCorrupt, if non-nil, is called with the first
@@ -102,6 +107,13 @@ func (p *Publisher) HasReceived(want []codec.StreamPosition) bool {
 	return true
 }
 
+// Routes holds the slot owners by which a shard addresses its outbox records. Version increases
+// with every change.
+type Routes struct {
+	graph.Owners
+	Version uint64
+}
+
 // Routes returns the slot owners by which the shard addresses its outbox records, or nil before
 // the shard is initialized.
 func (p *Publisher) Routes() *Routes { return p.routes.Load() }
@@ -121,6 +133,10 @@ func (p *Publisher) Generation() uint64 { return p.generation.Load() }
 // BeginWrite starts the next generation. From then on, pages that are read through older views may
 // be out of date, so they do not enter the page cache.
 func (p *Publisher) BeginWrite() { p.generation.Add(1) }
+
+// Invalidate starts a new cache epoch because the replica's state is being replaced. The shard's
+// cached pages become invisible, and existing views fail Validate.
+func (p *Publisher) Invalidate() { p.generation.Store(p.cache.NewEpoch()) }
 
 // Pages returns a source that reads the latest pages of a list from r through the page cache.
 func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
@@ -167,45 +183,8 @@ func (p *Publisher) Close() {
 	p.Notify()
 }
 
-// Freshness is the minimum state that a read needs: a position of the shard itself, and positions
-// of the streams from other shards.
-type Freshness struct {
-	Pos      uint64
-	Incoming []codec.StreamPosition
-}
-
-// Routes holds the slot owners by which a shard addresses its outbox records. Version increases
-// with every change.
-type Routes struct {
-	graph.Owners
-	Version uint64
-}
-
-// NoSlot is greater than every slot.
-const NoSlot = graph.NumSlots
-
-// BlockReadsFrom blocks reads of slot at and higher, or unblocks all reads if at is NoSlot. A
-// leader blocks reads while it proposes a split, because the child may accept writes on other nodes
-// before this replica has applied the split.
-func (p *Publisher) BlockReadsFrom(at graph.Slot) {
-	p.blockedFrom.Store(uint32(at))
-	if at == NoSlot {
-		p.changed.Notify()
+func (p *Publisher) dropView() {
+	if v := p.view.Swap(nil); v != nil {
+		v.Release()
 	}
-}
-
-// WaitReadable waits until reads of a slot are not blocked.
-func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
-	for uint32(slot) >= p.blockedFrom.Load() {
-		changed := p.changed.Changed()
-		if uint32(slot) < p.blockedFrom.Load() {
-			break
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return fmt.Errorf("shard %d: waiting for its split: %w", p.shard, ctx.Err())
-		}
-	}
-	return nil
 }

@@ -1,15 +1,12 @@
 package view
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/kv"
@@ -55,6 +52,111 @@ type View struct {
 	refs     atomic.Int64 // includes the publisher's reference
 }
 
+// Release drops the caller's reference. The view must not be used afterward.
+func (v *View) Release() {
+	if v.refs.Add(-1) == 0 {
+		// The snapshot is read-only, so an error loses no data.
+		_ = v.Snapshot.Close()
+	}
+}
+
+// Publisher returns the publisher of the view.
+func (v *View) Publisher() *Publisher { return v.publisher }
+
+// Serves reports whether the view may serve reads of a slot.
+func (v *View) Serves(s graph.Slot) bool { return v.Descriptor.Owns(s) && !v.Restoring }
+
+// WithOwners adds a graph.MovedError to err if another shard owns the slot.
+func (v *View) WithOwners(s graph.Slot, err error) error {
+	if v.Owners == nil || v.Descriptor.Owns(s) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", &graph.MovedError{Shard: v.Shard, Owners: v.Owners}, err)
+}
+
+// Validate returns graph.ErrReplicaBehind if the replica was closed or its state was replaced. That
+// can remove rows even from open snapshots, so a reader must call Validate before it uses its
+// results.
+func (v *View) Validate() error {
+	if v.publisher.closed.Load() || !pagecache.SameEpoch(v.generation, v.publisher.Generation()) {
+		return fmt.Errorf("shard %d: the replica was replaced or closed during the read: %w", v.Shard, graph.ErrReplicaBehind)
+	}
+	return nil
+}
+
+// List opens an edge list. It is valid until the view is released.
+func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
+	list, err := edgelist.Open(&pageSource{key: l, cache: v.publisher.cache, read: v.Snapshot, generation: v.generation, latest: &v.publisher.generation})
+	if err != nil {
+		return nil, v.ListError(err, l)
+	}
+	v.publisher.activity.longest.observe(l, list.Count())
+	return list, nil
+}
+
+// ListError annotates an error from reading list l and records corruption as a fault. If the view
+// is no longer valid, missing rows are expected, and it returns the error of Validate instead.
+func (v *View) ListError(err error, l graph.ListKey) error {
+	if err == nil {
+		return nil
+	}
+	if replaced := v.Validate(); replaced != nil {
+		return replaced
+	}
+	return v.publisher.listError(err, l)
+}
+
+// Counter reads a counter as of v.Now.
+func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
+	out := graph.CounterValue{Counter: *c}
+	ref := codec.CounterRowRef(c)
+	b, err := v.counterRow(ref.Row)
+	if errors.Is(err, kv.ErrNotFound) {
+		return out, nil
+	}
+	if err != nil {
+		return out, fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err)
+	}
+	row, err := counter.ParseRow(b)
+	if err != nil {
+		return out, v.publisher.Fail(fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err))
+	}
+	got := row.Get(ref.Field, v.Now)
+	out.Value, out.Exists, out.ExpireAt = got.Value, got.Exists, got.ExpireAt
+	return out, nil
+}
+
+// counterRow returns an encoded counter row, or kv.ErrNotFound.
+func (v *View) counterRow(key []byte) ([]byte, error) {
+	row, known := v.Overlay.Get(key, v.OverlayVersion)
+	switch {
+	case !known:
+		return v.Snapshot.Get(nil, key)
+	case row == nil:
+		return nil, kv.ErrNotFound
+	}
+	return row, nil
+}
+
+// Mark returns the mark of a vertex, or the zero Mark if the vertex is active.
+func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
+	if v.MarkCount == 0 {
+		return codec.Mark{}, nil
+	}
+	row, err := v.Snapshot.Get(nil, codec.MarkKey(nil, x))
+	if errors.Is(err, kv.ErrNotFound) {
+		return codec.Mark{}, nil
+	}
+	if err != nil {
+		return codec.Mark{}, err
+	}
+	mk, err := codec.DecodeMark(row)
+	if err != nil {
+		err = v.publisher.Fail(fmt.Errorf("shard %d: mark of vertex %v: %w", v.Shard, x, err))
+	}
+	return mk, err
+}
+
 // snapshot is a storage snapshot that is shared by all views between two batch writes.
 type snapshot struct {
 	kv.Snapshot
@@ -67,7 +169,7 @@ func newSnapshot(snap kv.Snapshot) *snapshot {
 	return s
 }
 
-// tryRef takes the snapshot for another view; false: it is closed.
+// tryRef adds a reference unless the snapshot is closed.
 func (s *snapshot) tryRef() bool { return tryRef(&s.refs) }
 
 // Close releases one reference.
@@ -86,117 +188,6 @@ func tryRef(refs *atomic.Int64) bool {
 		}
 	}
 	return false
-}
-
-// Acquire returns the current view, which the caller must release. It returns kv.ErrStopped if the
-// replica has been closed.
-func (p *Publisher) Acquire() (*View, error) {
-	for {
-		v := p.view.Load()
-		if v == nil {
-			return nil, kv.ErrStopped
-		}
-		if tryRef(&v.refs) {
-			return v, nil
-		}
-	}
-}
-
-// AcquireAt is like Acquire, but waits for a view that satisfies f. It returns graph.ErrNotFresh
-// after maxWait.
-func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Freshness) (*View, error) {
-	v, err := p.acquireIfFresh(f)
-	if v != nil || err != nil {
-		return v, err
-	}
-	ctx, step := calltrace.Start(ctx, "wait for position")
-	defer step.End()
-	timeout := time.NewTimer(maxWait)
-	defer timeout.Stop()
-	for {
-		changed := p.changed.Changed()
-		if v, err := p.acquireIfFresh(f); v != nil || err != nil {
-			return v, err
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, fmt.Errorf("shard %d: waiting for position %d: %w", p.shard, f.Pos, ctx.Err())
-		case <-timeout.C:
-			return nil, fmt.Errorf("shard %d: position %d: %w", p.shard, f.Pos, graph.ErrNotFresh)
-		}
-	}
-}
-
-// acquireIfFresh returns the current view if it satisfies f, and nil otherwise. It must check the
-// delivery cursors first, because they are updated after the view is published.
-func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
-	if !p.HasReceived(f.Incoming) {
-		return nil, nil
-	}
-	v, err := p.Acquire()
-	if err != nil {
-		return nil, fmt.Errorf("shard %d: %w", p.shard, err)
-	}
-	if v.Position < f.Pos {
-		v.Release()
-		return nil, nil
-	}
-	return v, nil
-}
-
-// counterRow returns an encoded counter row, or kv.ErrNotFound.
-func (v *View) counterRow(key []byte) ([]byte, error) {
-	row, known := v.Overlay.Get(key, v.OverlayVersion)
-	switch {
-	case !known:
-		return v.Snapshot.Get(nil, key)
-	case row == nil:
-		return nil, kv.ErrNotFound
-	}
-	return row, nil
-}
-
-// Serves reports whether the view may serve reads of a slot.
-func (v *View) Serves(s graph.Slot) bool { return v.Descriptor.Owns(s) && !v.Restoring }
-
-func (v *View) Release() {
-	if v.refs.Add(-1) == 0 {
-		// The snapshot is read-only, so an error loses no data.
-		_ = v.Snapshot.Close()
-	}
-}
-
-// Validate returns graph.ErrReplicaBehind if the replica was closed or its state was replaced. That
-// can remove rows even from open snapshots, so a reader must call Validate before it uses its
-// results.
-func (v *View) Validate() error {
-	if v.publisher.closed.Load() || !pagecache.SameEpoch(v.generation, v.publisher.Generation()) {
-		return fmt.Errorf("shard %d: the replica was replaced or closed during the read: %w", v.Shard, graph.ErrReplicaBehind)
-	}
-	return nil
-}
-
-// ListError annotates an error from reading list l and records corruption as a fault. If the view
-// is no longer valid, missing rows are expected, and it returns the error of Validate instead.
-func (v *View) ListError(err error, l graph.ListKey) error {
-	if err == nil {
-		return nil
-	}
-	if replaced := v.Validate(); replaced != nil {
-		return replaced
-	}
-	return v.publisher.listError(err, l)
-}
-
-// List opens an edge list. It is valid until the view is released.
-func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
-	list, err := edgelist.Open(&pageSource{key: l, cache: v.publisher.cache, read: v.Snapshot, generation: v.generation, latest: &v.publisher.generation})
-	if err != nil {
-		return nil, v.ListError(err, l)
-	}
-	v.publisher.activity.longest.observe(l, list.Count())
-	return list, nil
 }
 
 // pageSource reads the pages of one list through the cache.
@@ -221,99 +212,4 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	}
 	s.cache.Fill(k, page, s.generation, s.latest)
 	return page, nil
-}
-
-// Publisher returns the publisher of the view.
-func (v *View) Publisher() *Publisher { return v.publisher }
-
-// NextBackfill plans the next backfill step, or returns false if there is none. The step covers at
-// most maxScanned vertices, of which at most maxSums contribute to the counter.
-func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok bool, err error) {
-	if len(v.Backfills) == 0 || v.Descriptor == nil {
-		return s, false, nil
-	}
-	f := v.Backfills[0]
-	s = codec.BackfillStep{DerivedName: f.DerivedName, From: f.UpTo, To: codec.AfterSlot(v.Descriptor.Last)}
-	def, known := v.Schema.EdgeTypeByID(codec.FindDerivedCounter(v.Schema, f.DerivedName).Over)
-	if !known {
-		return s, false, nil
-	}
-	from := f.UpTo.ClampTo(v.Descriptor)
-	it, err := v.Snapshot.NewIter(kv.Span{Lower: from[:], Upper: codec.UpperBound(s.To)})
-	if err != nil {
-		return s, false, err
-	}
-	defer it.Close()
-	w := codec.VertexScanner{Iter: it, Type: def}
-	sums, scanned := 0, 0
-	for ok := w.SeekAfter(from); ok; ok = w.Next() {
-		if w.HasInEdges {
-			sums++
-		}
-		if scanned++; sums == maxSums || scanned == maxScanned {
-			s.To = codec.PrefixOf(w.Vertex)
-			break
-		}
-	}
-	return s, true, it.Error()
-}
-
-// BackfillProgress returns the progress of the running backfills.
-func (v *View) BackfillProgress() []graph.Backfill {
-	if v.Descriptor == nil {
-		return nil
-	}
-	var out []graph.Backfill
-	for _, f := range v.Backfills {
-		done := max(0, float64(f.UpTo.Slot())-float64(v.Descriptor.First))
-		out = append(out, graph.Backfill{Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1)})
-	}
-	return out
-}
-
-// Counter reads a counter as of v.Now.
-func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
-	out := graph.CounterValue{Counter: *c}
-	ref := codec.CounterRowRef(c)
-	b, err := v.counterRow(ref.Row)
-	if errors.Is(err, kv.ErrNotFound) {
-		return out, nil
-	}
-	if err != nil {
-		return out, fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err)
-	}
-	row, err := counter.ParseRow(b)
-	if err != nil {
-		return out, v.publisher.Fail(fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err))
-	}
-	got := row.Get(ref.Field, v.Now)
-	out.Value, out.Exists, out.ExpireAt = got.Value, got.Exists, got.ExpireAt
-	return out, nil
-}
-
-// Mark returns the mark of a vertex, or the zero Mark if the vertex is active.
-func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
-	if v.MarkCount == 0 {
-		return codec.Mark{}, nil
-	}
-	row, err := v.Snapshot.Get(nil, codec.MarkKey(nil, x))
-	if errors.Is(err, kv.ErrNotFound) {
-		return codec.Mark{}, nil
-	}
-	if err != nil {
-		return codec.Mark{}, err
-	}
-	mk, err := codec.DecodeMark(row)
-	if err != nil {
-		err = v.publisher.Fail(fmt.Errorf("shard %d: mark of vertex %v: %w", v.Shard, x, err))
-	}
-	return mk, err
-}
-
-// WithOwners adds a graph.MovedError to err if another shard owns the slot.
-func (v *View) WithOwners(s graph.Slot, err error) error {
-	if v.Owners == nil || v.Descriptor.Owns(s) {
-		return err
-	}
-	return fmt.Errorf("%w: %w", &graph.MovedError{Shard: v.Shard, Owners: v.Owners}, err)
 }

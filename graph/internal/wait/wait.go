@@ -1,3 +1,4 @@
+// Package wait provides waiting primitives that can be canceled.
 package wait
 
 import (
@@ -23,6 +24,7 @@ func (n *Notifier) Changed() <-chan struct{} {
 	return n.ch
 }
 
+// Notify wakes all current waiters.
 func (n *Notifier) Notify() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -32,6 +34,7 @@ func (n *Notifier) Notify() {
 	}
 }
 
+// Sleep pauses for d. It returns ctx's error if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():

@@ -1,13 +1,5 @@
 package graph
 
-// Backfill is a shard's progress in computing a new derived counter from existing edges. The
-// counter is too low until the backfill completes.
-type Backfill struct {
-	Vertex VertexType
-	Metric Metric
-	Done   float64 // fraction of the shard's slots, in [0, 1)
-}
-
 // VertexState is the lifecycle state of a vertex.
 type VertexState uint8
 
@@ -19,6 +11,9 @@ const (
 	VertexHidden                       // its edges are hidden
 	VertexRestoring                    // its edges are being made visible again
 )
+
+// VertexNotLocal is returned in place of a state if the node does not lead the vertex's shard.
+const VertexNotLocal VertexState = 0xff
 
 func (s VertexState) String() string {
 	return [...]string{"plain", "deleting", "hiding", "hidden", "restoring"}[min(s, VertexRestoring)]
@@ -48,8 +43,13 @@ type VertexJob struct {
 	Total, Done uint64
 }
 
-// VertexNotLocal is returned in place of a state if the node does not lead the vertex's shard.
-const VertexNotLocal VertexState = 0xff
+// Backfill is a shard's progress in computing a new derived counter from existing edges. The
+// counter is too low until the backfill completes.
+type Backfill struct {
+	Vertex VertexType
+	Metric Metric
+	Done   float64 // fraction of the shard's slots, in [0, 1)
+}
 
 // ShardJobs lists the running vertex jobs and backfills of a shard.
 type ShardJobs struct {

@@ -37,6 +37,7 @@ func queryFingerprint(q *ListQuery) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
+// Encode returns the signed page token for q.
 func (c PageCursor) Encode(key []byte, q *ListQuery) string {
 	b := make([]byte, 0, cursorHeaderSize+len(c.Token)+PageTokenMACSize)
 	b = append(b, cursorVersion)
@@ -47,12 +48,14 @@ func (c PageCursor) Encode(key []byte, q *ListQuery) string {
 	return base64.RawURLEncoding.EncodeToString(append(b, SignPageToken(key, b)...))
 }
 
+// SignPageToken appends a truncated HMAC-SHA256 to a token's body and returns the result as text.
 func SignPageToken(key, b []byte) []byte {
 	h := hmac.New(sha256.New, key)
 	h.Write(b)
 	return h.Sum(nil)[:PageTokenMACSize]
 }
 
+// InvalidPageToken returns an *InvalidError for the page_token field.
 func InvalidPageToken(reason string) error {
 	return Invalidf("page_token", "the next_page_token from the previous page of the same query", "%s", reason)
 }
@@ -74,6 +77,7 @@ func VerifyPageToken(key []byte, text string, version byte, headerSize int) ([]b
 	return body, nil
 }
 
+// ParsePageCursor verifies and decodes q.PageToken. It returns nil if there is none.
 func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil

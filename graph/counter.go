@@ -1,0 +1,66 @@
+package graph
+
+import "github.com/lianadb/liana/kv/counter"
+
+// CounterRef identifies a free-form counter if Key is set, and a metric of a vertex otherwise.
+type CounterRef struct {
+	Vertex Vertex
+	Metric Metric
+	Key    string
+}
+
+// Slot returns the slot that stores the counter.
+func (c *CounterRef) Slot() Slot {
+	if c.Key != "" {
+		return SlotOfKey(c.Key)
+	}
+	return SlotOf(c.Vertex)
+}
+
+// CounterValue is the result of reading a counter. ExpireAt is in Unix microseconds, or 0 for
+// never.
+type CounterValue struct {
+	Counter  CounterRef
+	Value    int64
+	Exists   bool
+	ExpireAt int64
+}
+
+// Increment adds Delta to a counter, unless the sum would leave [Min, Max].
+type Increment struct {
+	Counter        CounterRef
+	Delta          int64
+	Min, Max       int64 // ignored unless HasMin or HasMax is set
+	HasMin, HasMax bool
+	ExpireAt       int64 // Unix microseconds; 0 keeps the current expiry time
+}
+
+// IncrResult is the result of one increment. If a bound prevented it, Changed is false and Value is
+// the current value.
+type IncrResult struct {
+	Value   int64
+	Changed bool
+	Err     error
+}
+
+// CounterEdit is a conditional operation on a counter. Package counter defines the kinds and
+// conditions.
+type CounterEdit struct {
+	Counter    CounterRef
+	Kind       counter.EditKind
+	If         counter.Condition
+	Value      int64
+	ExpireAt   int64 // for Put and Expire, in Unix microseconds; 0 is never, and a past time deletes
+	KeepExpiry bool  // for Put, retains the current expiry time
+}
+
+// EditResult is the result of a CounterEdit. If Err is nil, the embedded result says whether the
+// edit took effect.
+type EditResult struct {
+	counter.EditResult
+	// Pos is a position of the counter's slot at which the edit is visible, or 0 if it is unknown.
+	Pos uint64
+	// Timeline is the timeline of Pos, or 0 if it is unknown.
+	Timeline uint64
+	Err      error
+}

@@ -1,0 +1,21 @@
+// Package codec defines the stored formats of a shard: keys, rows and Raft log commands.
+//
+// In the layouts, [n] is a big-endian field of n bytes, ±x is a signed varint, and "x" is a byte
+// string prefixed by its uvarint length. Other fields are uvarints. Command encoders include the
+// kind byte, and command decoders take the body that follows it. Decoders return kv.ErrCorruption
+// for malformed input, and their results may alias the input.
+//
+// # Keys
+//
+// Data keys start with a slot, so a shard's data is one key range and a split moves no data rows.
+// Shard-local keys sort after all slots.
+//
+//	vertex             slot [2] | vertex type [2] | vertex ID [8]
+//	list head          vertex | 0x10 | edge type [2] | direction [1]
+//	list page          list head | order [1] | page number [4]
+//	counter row        vertex | 0x20
+//	vertex mark        slot [2] | 0xFFFD | vertex type [2] | vertex ID [8]
+//	counter indexes    slot [2] | 0xFFFE | request ID or expiry key of package counter
+//	free-form counter  slot [2] | 0xFFFF | key
+//	shard-local row    0xFFF0 | shard [4] | family [1] | suffix (see LocalPrefix)
+package codec

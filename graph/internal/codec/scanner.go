@@ -1,0 +1,106 @@
+package codec
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// VertexPrefix is the common prefix of a vertex's keys: slot [2] | vertex type [2] | ID [8].
+type VertexPrefix [12]byte
+
+// PrefixOf returns the key prefix of a vertex.
+func PrefixOf(v graph.Vertex) (p VertexPrefix) {
+	AppendVertexKey(p[:0], v)
+	return p
+}
+
+// BeforeSlot returns a prefix that sorts before all vertices of a slot.
+func BeforeSlot(s graph.Slot) (p VertexPrefix) {
+	binary.BigEndian.PutUint16(p[:], uint16(s))
+	return p
+}
+
+// AfterSlot returns a prefix that sorts after all vertices of a slot.
+func AfterSlot(s graph.Slot) VertexPrefix {
+	p := VertexPrefix(bytes.Repeat([]byte{0xff}, len(VertexPrefix{})))
+	binary.BigEndian.PutUint16(p[:], uint16(s))
+	return p
+}
+
+// Compare compares prefixes in key order.
+func (p VertexPrefix) Compare(q VertexPrefix) int { return bytes.Compare(p[:], q[:]) }
+
+// Slot returns the slot of the prefix.
+func (p VertexPrefix) Slot() graph.Slot { return graph.Slot(binary.BigEndian.Uint16(p[:])) }
+
+// ClampTo returns p, or the start of the shard's slots if p precedes them.
+func (p VertexPrefix) ClampTo(own *graph.ShardDescriptor) VertexPrefix {
+	if first := BeforeSlot(own.First); p.Compare(first) < 0 {
+		return first
+	}
+	return p
+}
+
+// UpperBound returns a key that sorts after all keys of the vertices up to p.
+func UpperBound(p VertexPrefix) []byte { return append(p[:], 0xff, 0xff) }
+
+func decodeVertexPrefix(d *wire.Decoder) (p VertexPrefix) {
+	if len(d.Rest) < len(p) {
+		d.Failf("vertex prefix is truncated")
+		return p
+	}
+	d.Rest = d.Rest[copy(p[:], d.Rest):]
+	return p
+}
+
+// VertexScanner iterates over the stored vertices that have the destination type of an edge type.
+type VertexScanner struct {
+	Iter       kv.Iterator
+	Type       *graph.EdgeTypeDef
+	Vertex     graph.Vertex
+	HasInEdges bool // Vertex has an In list of Type
+	buf        []byte
+}
+
+// SeekAfter moves to the first vertex after p and reports whether there is one.
+func (w *VertexScanner) SeekAfter(p VertexPrefix) bool {
+	return w.findVertex(w.Iter.SeekGE(append(append(w.buf[:0], p[:]...), 0xff)))
+}
+
+// Next moves to the next vertex.
+func (w *VertexScanner) Next() bool {
+	return w.findVertex(w.Iter.SeekGE(append(AppendVertexKey(w.buf[:0], w.Vertex), 0xff)))
+}
+
+// findVertex moves to the first matching vertex at or after the iterator's key.
+func (w *VertexScanner) findVertex(ok bool) bool {
+	for ok {
+		k := w.Iter.Key()
+		slot, t := binary.BigEndian.Uint16(k), graph.VertexType(binary.BigEndian.Uint16(k[2:]))
+		if t < w.Type.To {
+			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot), uint16(w.Type.To)))
+			continue
+		}
+		if t > w.Type.To { // This also skips the reserved types, whose keys may be shorter.
+			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(w.buf[:0], slot+1))
+			continue
+		}
+		w.Vertex = graph.Vertex{Type: t, ID: binary.BigEndian.Uint64(k[4:])}
+		head := AppendHeadKey(w.buf[:0], graph.ListKey{Vertex: w.Vertex, Type: w.Type.ID, Dir: graph.In})
+		w.buf = head
+		if bytes.Compare(k, head) < 0 {
+			ok = w.Iter.SeekGE(head)
+			k = nil
+			if ok {
+				k = w.Iter.Key()
+			}
+		}
+		w.HasInEdges = bytes.HasPrefix(k, head)
+		return true
+	}
+	return false
+}

@@ -1,0 +1,105 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// Freshness is the minimum state that a read needs: a position of the shard itself, and positions
+// of the streams from other shards.
+type Freshness struct {
+	Pos      uint64
+	Incoming []codec.StreamPosition
+}
+
+// Acquire returns the current view, which the caller must release. It returns kv.ErrStopped if the
+// replica has been closed.
+func (p *Publisher) Acquire() (*View, error) {
+	for {
+		v := p.view.Load()
+		if v == nil {
+			return nil, kv.ErrStopped
+		}
+		if tryRef(&v.refs) {
+			return v, nil
+		}
+	}
+}
+
+// AcquireAt is like Acquire, but waits for a view that satisfies f. It returns graph.ErrNotFresh
+// after maxWait.
+func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Freshness) (*View, error) {
+	v, err := p.acquireIfFresh(f)
+	if v != nil || err != nil {
+		return v, err
+	}
+	ctx, step := calltrace.Start(ctx, "wait for position")
+	defer step.End()
+	timeout := time.NewTimer(maxWait)
+	defer timeout.Stop()
+	for {
+		changed := p.changed.Changed()
+		if v, err := p.acquireIfFresh(f); v != nil || err != nil {
+			return v, err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("shard %d: waiting for position %d: %w", p.shard, f.Pos, ctx.Err())
+		case <-timeout.C:
+			return nil, fmt.Errorf("shard %d: position %d: %w", p.shard, f.Pos, graph.ErrNotFresh)
+		}
+	}
+}
+
+// acquireIfFresh returns the current view if it satisfies f, and nil otherwise. It must check the
+// delivery cursors first, because they are updated after the view is published.
+func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
+	if !p.HasReceived(f.Incoming) {
+		return nil, nil
+	}
+	v, err := p.Acquire()
+	if err != nil {
+		return nil, fmt.Errorf("shard %d: %w", p.shard, err)
+	}
+	if v.Position < f.Pos {
+		v.Release()
+		return nil, nil
+	}
+	return v, nil
+}
+
+// NoSlot is greater than every slot.
+const NoSlot = graph.NumSlots
+
+// BlockReadsFrom blocks reads of slot at and higher, or unblocks all reads if at is NoSlot. A
+// leader blocks reads while it proposes a split, because the child may accept writes on other nodes
+// before this replica has applied the split.
+func (p *Publisher) BlockReadsFrom(at graph.Slot) {
+	p.blockedFrom.Store(uint32(at))
+	if at == NoSlot {
+		p.changed.Notify()
+	}
+}
+
+// WaitReadable waits until reads of a slot are not blocked.
+func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
+	for uint32(slot) >= p.blockedFrom.Load() {
+		changed := p.changed.Changed()
+		if uint32(slot) < p.blockedFrom.Load() {
+			break
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("shard %d: waiting for its split: %w", p.shard, ctx.Err())
+		}
+	}
+	return nil
+}

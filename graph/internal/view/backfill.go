@@ -1,0 +1,52 @@
+package view
+
+import (
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+)
+
+// NextBackfill plans the next backfill step, or returns false if there is none. The step covers at
+// most maxScanned vertices, of which at most maxSums contribute to the counter.
+func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok bool, err error) {
+	if len(v.Backfills) == 0 || v.Descriptor == nil {
+		return s, false, nil
+	}
+	f := v.Backfills[0]
+	s = codec.BackfillStep{DerivedName: f.DerivedName, From: f.UpTo, To: codec.AfterSlot(v.Descriptor.Last)}
+	def, known := v.Schema.EdgeTypeByID(codec.FindDerivedCounter(v.Schema, f.DerivedName).Over)
+	if !known {
+		return s, false, nil
+	}
+	from := f.UpTo.ClampTo(v.Descriptor)
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: from[:], Upper: codec.UpperBound(s.To)})
+	if err != nil {
+		return s, false, err
+	}
+	defer it.Close()
+	w := codec.VertexScanner{Iter: it, Type: def}
+	sums, scanned := 0, 0
+	for ok := w.SeekAfter(from); ok; ok = w.Next() {
+		if w.HasInEdges {
+			sums++
+		}
+		if scanned++; sums == maxSums || scanned == maxScanned {
+			s.To = codec.PrefixOf(w.Vertex)
+			break
+		}
+	}
+	return s, true, it.Error()
+}
+
+// BackfillProgress returns the progress of the running backfills.
+func (v *View) BackfillProgress() []graph.Backfill {
+	if v.Descriptor == nil {
+		return nil
+	}
+	var out []graph.Backfill
+	for _, f := range v.Backfills {
+		done := max(0, float64(f.UpTo.Slot())-float64(v.Descriptor.First))
+		out = append(out, graph.Backfill{Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1)})
+	}
+	return out
+}

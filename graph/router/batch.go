@@ -1,0 +1,147 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+)
+
+// nodeBatch is the part of a batch that is sent to one node.
+type nodeBatch struct {
+	node    string
+	indexes []int // indexes of the items in the whole batch
+	shards  []uint32
+	token   string
+	retry   []int // indexes of the items to send again
+	err     error
+}
+
+// routeBatch groups n items by node, sends the groups concurrently and retries as needed. It
+// returns the merged consistency token. If retries run out, remaining lists the unfinished items,
+// and err is set if a whole group failed in the last attempt. An error without remaining items
+// fails the whole batch.
+func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32,
+	call func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error),
+) (token string, remaining []int, err error) {
+	permit, err := r.admit(ctx, kind, n)
+	if err != nil {
+		return "", nil, err
+	}
+	defer permit.Release()
+	remaining = make([]int, n)
+	for i := range remaining {
+		remaining[i] = i
+	}
+	var tokens []string
+	begun := time.Now()
+	for attempt := 0; ; attempt++ {
+		batches := r.groupByNode(remaining, attempt, kind, shardOf)
+		r.sendAll(ctx, batches, kind, call)
+		// Items that wait for a leader must not use up the capacity of the healthy shards.
+		permit.Release()
+		remaining, err = nil, nil
+		for i := range batches {
+			s := &batches[i]
+			for _, id := range s.shards {
+				r.observeResponse(id, s.node, s.err)
+			}
+			switch {
+			case canRetry(s.err, kind):
+				remaining, err = append(remaining, s.indexes...), s.err
+			case s.err != nil:
+				r.refreshTimeline(ctx, s.err)
+				return "", nil, s.err
+			default:
+				tokens = append(tokens, s.token)
+				remaining = append(remaining, s.retry...)
+				for _, i := range s.retry {
+					r.leaders[shardOf(i)].Store(nil)
+				}
+			}
+		}
+		if len(remaining) == 0 || !r.pause(ctx, begun, attempt) {
+			break
+		}
+		slices.Sort(remaining) // Mutations of one source must keep their order.
+	}
+	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens)
+	if errors.Is(mergeErr, graph.ErrOldTimeline) {
+		// The caller's token is not at fault, and a part of a write may have been applied.
+		mergeErr = graph.ErrNotFresh
+		if kind == kindWrite {
+			mergeErr = kv.ErrOutcomeUnknown
+		}
+		return "", nil, fmt.Errorf("a restore took effect during the request: %w", mergeErr)
+	}
+	if mergeErr != nil {
+		return "", nil, mergeErr
+	}
+	return token, remaining, err
+}
+
+func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf func(i int) uint32) []nodeBatch {
+	var batches []nodeBatch
+	batchOf := map[uint32]int{} // by shard, the index in batches plus one
+	for _, i := range items {
+		id := shardOf(i)
+		if batchOf[id] == 0 {
+			node := r.chooseNode(id, attempt, kind)
+			at := slices.IndexFunc(batches, func(s nodeBatch) bool { return s.node == node })
+			if at < 0 {
+				at = len(batches)
+				batches = append(batches, nodeBatch{node: node})
+			}
+			batches[at].shards = append(batches[at].shards, id)
+			batchOf[id] = at + 1
+		}
+		s := &batches[batchOf[id]-1]
+		s.indexes = append(s.indexes, i)
+	}
+	return batches
+}
+
+func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestKind,
+	call func(ctx context.Context, s Service, indexes []int) (string, []int, error),
+) {
+	var wg sync.WaitGroup
+	for i := range batches {
+		s := &batches[i]
+		do := func() {
+			svc, err := r.service(s.node)
+			if err != nil {
+				s.err = err
+				return
+			}
+			inner, step := r.startSpan(ctx, s.node)
+			defer step.End()
+			s.err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
+				s.token, s.retry, err = call(ctx, svc, s.indexes)
+				return err
+			})
+		}
+		if i == len(batches)-1 {
+			do()
+		} else {
+			wg.Go(do)
+		}
+	}
+	wg.Wait()
+}
+
+// selectItems returns the items at the given indexes, which must be ascending and distinct.
+func selectItems[T any](items []T, indexes []int) []T {
+	if len(indexes) == len(items) {
+		return items
+	}
+	out := make([]T, len(indexes))
+	for i, j := range indexes {
+		out[i] = items[j]
+	}
+	return out
+}

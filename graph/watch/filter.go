@@ -1,0 +1,67 @@
+package watch
+
+import (
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// Filter selects changes. A change must match every field that is not empty.
+type Filter struct {
+	Kinds       []graph.ChangeKind
+	EdgeTypes   []graph.EdgeType
+	VertexTypes []graph.VertexType // matches either endpoint of an edge, or a counter's vertex
+	Vertex      *graph.Vertex      // matches either endpoint of an edge, or a counter's vertex
+}
+
+// matches reports whether c is a change of a forward edge or counter that passes the filter.
+func (f *Filter) matches(s *graph.Schema, c *graph.Change) bool {
+	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired {
+		return false
+	}
+	if len(f.Kinds) > 0 && !slices.Contains(f.Kinds, c.Kind) {
+		return false
+	}
+	if c.Kind == graph.CounterChanged {
+		return f.matchesCounter(c)
+	}
+	def, ok := s.EdgeTypeByID(c.List.Type)
+	if ok && def.Symmetric && c.List.Vertex.ID > c.Edge.Peer || c.List.Dir == graph.In {
+		return false
+	}
+	if len(f.EdgeTypes) > 0 && !slices.Contains(f.EdgeTypes, c.List.Type) {
+		return false
+	}
+	other := graph.Vertex{Type: c.List.Vertex.Type, ID: c.Edge.Peer}
+	if ok {
+		other.Type = def.To
+	}
+	if len(f.VertexTypes) > 0 && !slices.Contains(f.VertexTypes, c.List.Vertex.Type) && !slices.Contains(f.VertexTypes, other.Type) {
+		return false
+	}
+	return f.Vertex == nil || *f.Vertex == c.List.Vertex || *f.Vertex == other
+}
+
+func (f *Filter) matchesCounter(c *graph.Change) bool {
+	if len(f.EdgeTypes) > 0 || c.Counter.Key != "" && len(f.VertexTypes) > 0 {
+		return false
+	}
+	if len(f.VertexTypes) > 0 && !slices.Contains(f.VertexTypes, c.Counter.Vertex.Type) {
+		return false
+	}
+	return f.Vertex == nil || c.Counter.Key == "" && *f.Vertex == c.Counter.Vertex
+}
+
+// ForwardChanges decodes the changes of forward edges and counters, and the splits, after a
+// position.
+func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, after uint64) ([]graph.Change, error) {
+	all, err := codec.DecodeChanges(r.Rows, after)
+	out := all[:0]
+	for i := range all {
+		if c := &all[i]; c.Kind == graph.SlotsMoved || (&Filter{}).matches(s, c) {
+			out = append(out, *c)
+		}
+	}
+	return out, err
+}

@@ -1,0 +1,165 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/wait"
+)
+
+// Hub serves the watches of one node. It runs one feed for each shard that is being watched.
+type Hub struct {
+	ctx  context.Context // canceled when the node shuts down
+	meta *graph.Metadata
+	read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
+
+	mu      sync.Mutex
+	feeds   map[uint32]*feed
+	origins map[uint32]*graph.SplitOrigin // the value is nil for a shard created at bootstrap
+}
+
+// NewHub returns a hub that reads change logs with read. Canceling ctx stops its feeds.
+func NewHub(ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)) *Hub {
+	return &Hub{ctx: ctx, meta: meta, read: read, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
+}
+
+// subscribe returns the feed of a shard and starts it if needed. The last unsubscribe stops it.
+func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f = h.feeds[id]
+	if f == nil {
+		ctx, cancel := context.WithCancel(h.ctx)
+		f = &feed{hub: h, shard: id, stop: cancel}
+		h.feeds[id] = f
+		if ctx.Err() == nil {
+			f.done.Go(func() { f.run(ctx) })
+		}
+	}
+	f.subscribers++
+	return f, sync.OnceFunc(func() {
+		h.mu.Lock()
+		f.subscribers--
+		last := f.subscribers == 0
+		if last {
+			delete(h.feeds, id)
+		}
+		h.mu.Unlock()
+		if last {
+			f.stop()
+			f.done.Wait()
+		}
+	})
+}
+
+// splitOrigin returns the origin of a shard, or nil. Origins never change, so they are cached.
+func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, error) {
+	h.mu.Lock()
+	b, known := h.origins[id]
+	h.mu.Unlock()
+	if known {
+		return b, nil
+	}
+	rows, err := h.read(ctx, graph.ChangesRequest{Shard: id, After: graph.ChangesNow})
+	if err != nil {
+		return nil, err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.origins[id] = rows.Origin
+	return rows.Origin, nil
+}
+
+// readBatch reads and decodes changes directly from a shard.
+func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeBatch, error) {
+	rows, err := h.read(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	h.meta.ObserveTimeline(rows.Timeline)
+	b := &changeBatch{after: req.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
+	if b.changes, err = codec.DecodeChanges(rows.Rows, req.After); err != nil {
+		return nil, fmt.Errorf("shard %d: decoding changes after position %d: %w", req.Shard, req.After, err)
+	}
+	b.size, b.full = len(b.changes)*changeOverhead+rows.Size(), rows.More()
+	return b, nil
+}
+
+// startPositions returns the ranges of the resume token, or one range per shard if there is no
+// token.
+func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, error) {
+	t, err := parseResumeToken(q.Token)
+	if err != nil {
+		return nil, err
+	}
+	if t != nil {
+		if err := h.meta.CheckTimeline(t.Timeline); err != nil {
+			return nil, err
+		}
+		// Each range costs a goroutine. A real token has one range per shard, so reject a token
+		// with many more. The margin allows for splits that this node has not seen yet.
+		if limit := 2*len(h.meta.Owners()) + 64; len(t.Ranges) > limit {
+			return nil, graph.Invalidf("resume_token", "an unmodified token from an earlier watch", "too many slot ranges (%d)", len(t.Ranges))
+		}
+		return t.Ranges, nil
+	}
+	if q.Start > StartOldest {
+		return nil, graph.Invalidf("start", "NOW, OLDEST", "%d", q.Start)
+	}
+	for start := time.Now(); ; {
+		ranges, err := h.logPositions(ctx, q.Start)
+		if err == nil || !errors.Is(err, errOwnersMoved) || time.Since(start) > 10*time.Second {
+			return ranges, err
+		}
+		if err := wait.Sleep(ctx, retryDelay); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// errOwnersMoved means that a shard was split while the start positions were being read.
+var errOwnersMoved = fmt.Errorf("slots are moving: %w", graph.ErrUnreachable)
+
+// logPositions returns the newest or oldest position of every shard.
+func (h *Hub) logPositions(ctx context.Context, start Start) ([]rangePosition, error) {
+	var ranges []rangePosition
+	for _, c := range h.meta.Owners() {
+		rows, err := h.read(ctx, graph.ChangesRequest{Shard: c.Shard, After: graph.ChangesNow})
+		if err != nil {
+			return nil, err
+		}
+		h.meta.ObserveOwners(rows.Owners)
+		if own := graph.Owners(rows.Owners).OfShard(c.Shard); own == nil || own.First != c.First || own.Last != c.Last {
+			return nil, errOwnersMoved
+		}
+		p := rangePosition{First: c.First, Last: c.Last, Pos: rows.Through}
+		if start == StartOldest {
+			if p.Pos, err = h.oldestPosition(ctx, rows); err != nil {
+				return nil, err
+			}
+		}
+		ranges = append(ranges, p)
+	}
+	return ranges, nil
+}
+
+// oldestPosition returns the position after which all changes of a shard's slots are retained. If
+// the shard's log is untrimmed since its split, the search continues in the parent's log.
+func (h *Hub) oldestPosition(ctx context.Context, rows graph.ChangeRows) (uint64, error) {
+	for rows.Origin != nil && rows.Floor == rows.Origin.Base {
+		parent, err := h.read(ctx, graph.ChangesRequest{Shard: rows.Origin.Parent, After: graph.ChangesNow})
+		if err != nil {
+			return 0, err
+		}
+		if parent.Floor >= rows.Floor {
+			break
+		}
+		rows = parent
+	}
+	return rows.Floor, nil
+}

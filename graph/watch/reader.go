@@ -1,0 +1,168 @@
+package watch
+
+import (
+	"context"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// rangeReader reads the changes of one slot range.
+type rangeReader struct {
+	*watch
+	target      *rangePosition // identifies the range in updates; the reader never dereferences it
+	at          rangePosition
+	feed        *feed
+	unsubscribe func()
+}
+
+func (s *rangeReader) run(ctx context.Context) error {
+	defer func() {
+		if s.unsubscribe != nil {
+			s.unsubscribe()
+		}
+	}()
+	for {
+		id, upTo, err := s.source(ctx)
+		if err != nil {
+			return err
+		}
+		s.switchFeed(id)
+		b, err := s.feed.next(ctx, s.at.Pos)
+		if err != nil {
+			return err
+		}
+		if b.timeline != s.hub.meta.Timeline() {
+			return graph.ErrOldTimeline
+		}
+		if b.floor > s.at.Pos {
+			return &graph.TrimmedError{Shard: id, Requested: s.at.Pos, Oldest: b.floor}
+		}
+		selected, err := s.selectChanges(b, upTo)
+		if err != nil {
+			return err
+		}
+		previous := s.at
+		s.at.Pos = min(b.through, upTo)
+		ranges := []rangePosition{s.at}
+		if upTo == graph.ChangesNow {
+			if ranges, err = s.splitRange(ctx, id, b, previous); err != nil {
+				return err
+			}
+		}
+		if err := s.send(ctx, selected, ranges); err != nil {
+			return err
+		}
+	}
+}
+
+// send blocks until the watch accepts an update. The reader continues with ranges[0].
+func (s *rangeReader) send(ctx context.Context, batch Batch, ranges []rangePosition) error {
+	s.at = ranges[0]
+	select {
+	case s.updates <- rangeUpdate{batch, s.target, ranges}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *rangeReader) switchFeed(id uint32) {
+	if s.feed != nil && s.feed.shard == id {
+		return
+	}
+	if s.unsubscribe != nil {
+		s.unsubscribe()
+	}
+	s.feed, s.unsubscribe = s.hub.subscribe(id)
+}
+
+// source returns the shard whose log has the range's next changes, and the last position to read
+// there. That shard is the current owner, or an ancestor if the range is still before a split.
+func (s *rangeReader) source(ctx context.Context) (id uint32, upTo uint64, err error) {
+	for {
+		c := s.hub.meta.Owners().OfSlot(s.at.First)
+		if c.Last < s.at.Last { // A split has divided the range.
+			rest := rangePosition{First: c.Last + 1, Last: s.at.Last, Pos: s.at.Pos}
+			if err := s.send(ctx, Batch{}, []rangePosition{{First: s.at.First, Last: c.Last, Pos: s.at.Pos}, rest}); err != nil {
+				return 0, 0, err
+			}
+			continue
+		}
+		id, upTo = c.Shard, graph.ChangesNow
+		for {
+			b, err := s.hub.splitOrigin(ctx, id)
+			if err != nil {
+				return 0, 0, err
+			}
+			if b == nil || s.at.Pos >= b.Base {
+				return id, upTo, nil
+			}
+			id, upTo = b.Parent, b.Base
+		}
+	}
+}
+
+// splitRange divides the range by owner if the batch shows that shard id has been split. A part
+// that moved continues no later than at the position of its split.
+func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch, previous rangePosition) ([]rangePosition, error) {
+	own := b.owners.OfShard(id)
+	if own != nil && own.First <= s.at.First && own.Last >= s.at.Last {
+		return []rangePosition{s.at}, nil
+	}
+	s.hub.meta.ObserveOwners(b.owners)
+	var ranges []rangePosition
+	for i := range b.owners {
+		c := &b.owners[i]
+		part := rangePosition{First: max(c.First, s.at.First), Last: min(c.Last, s.at.Last), Pos: s.at.Pos}
+		if part.First > part.Last {
+			continue
+		}
+		for owner := c.Shard; owner != id; {
+			origin, err := s.hub.splitOrigin(ctx, owner)
+			if err != nil {
+				return nil, err
+			}
+			if origin == nil { // The lineage is unknown, so repeat changes rather than lose any.
+				part.Pos = previous.Pos
+				break
+			}
+			// The batch may end before the split: the rest is in the parent's log.
+			part.Pos, owner = min(part.Pos, origin.Base), origin.Parent
+		}
+		ranges = append(ranges, part)
+	}
+	return ranges, nil
+}
+
+// selectChanges returns the changes of a batch that are new, in the range and match the filter.
+func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err error) {
+	from, _ := slices.BinarySearchFunc(b.changes, s.at.Pos+1, func(c graph.Change, pos uint64) int {
+		if c.Position < pos {
+			return -1
+		}
+		return 1
+	})
+	var converted []any
+	if s.convert != nil {
+		if converted, err = b.convert(s.convert); err != nil {
+			return out, err
+		}
+		out.Converted = make([]any, 0, len(converted)-from)
+	}
+	schema := s.hub.meta.Schema() // The schema can grow during a watch.
+	for i := from; i < len(b.changes); i++ {
+		c := &b.changes[i]
+		if c.Position > upTo {
+			break
+		}
+		if slot := c.Slot(); slot >= s.at.First && slot <= s.at.Last && s.filter.matches(schema, c) {
+			if s.convert != nil {
+				out.Converted = append(out.Converted, converted[i])
+			} else {
+				out.Changes = append(out.Changes, *c)
+			}
+		}
+	}
+	return out, nil
+}
