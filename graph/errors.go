@@ -72,7 +72,8 @@ type TrimmedError struct {
 }
 
 func (e *TrimmedError) Error() string {
-	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log is trimmed up to position %d", e.Shard, e.Requested, e.Oldest)
+	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log is trimmed up to position %d",
+		e.Shard, e.Requested, e.Oldest)
 }
 
 // Unwrap returns ErrTrimmed.
@@ -96,10 +97,6 @@ func (e *InvalidError) Error() string {
 func Invalidf(field, limit, format string, args ...any) error {
 	return &InvalidError{Field: field, Limit: limit, Msg: fmt.Sprintf(format, args...)}
 }
-
-// ErrUpgradeRequired: a node of the cluster runs a program that could not read the log entry
-// that a call would make.
-var ErrUpgradeRequired = errors.New("a node of the cluster runs an older program that does not know this yet, nothing was changed")
 
 // MovedError reports that a request went to the wrong node or shard.
 type MovedError struct {

@@ -53,11 +53,14 @@ type Fill struct {
 // ValidateFills checks a batch of cache fill requests against the limits.
 func ValidateFills(reqs []FillRequest) error {
 	if len(reqs) > MaxFills {
-		return Invalidf("wants", fmt.Sprintf("at most %d", MaxFills), "%d", len(reqs))
+		return Invalidf("wants", fmt.Sprintf("at most %d", MaxFills), "got %d", len(reqs))
 	}
 	for i := range reqs {
-		if req := &reqs[i]; req.Span > MaxFillSpan || req.Span%8 != 0 || req.First+req.Span < req.First && req.First+req.Span != 0 || req.Edges < 0 || req.Edges > maxFillEdges {
-			return Invalidf(fmt.Sprintf("wants[%d]", i), "a span that is a multiple of 8 up to 32768, and up to 1000 edges", "%d peers starting at %d, and %d edges", req.Span, req.First, req.Edges)
+		req := &reqs[i]
+		wraps := req.First+req.Span < req.First && req.First+req.Span != 0
+		if req.Span > MaxFillSpan || req.Span%8 != 0 || wraps || req.Edges < 0 || req.Edges > maxFillEdges {
+			return Invalidf(fmt.Sprintf("wants[%d]", i), "a span that is a multiple of 8 up to 32768, and up to 1000 edges",
+				"%d peers starting at %d, and %d edges", req.Span, req.First, req.Edges)
 		}
 	}
 	return nil

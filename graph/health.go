@@ -32,5 +32,6 @@ type StuckOutbox struct {
 
 // String describes the stream for operators.
 func (s *StuckOutbox) String() string {
-	return fmt.Sprintf("the outbox to shard %d has been stuck for %v: %v", s.To, s.For.Round(time.Second), cmp.Or(s.Err, errors.New("no response")))
+	return fmt.Sprintf("the outbox to shard %d has been stuck for %v: %v", s.To, s.For.Round(time.Second),
+		cmp.Or(s.Err, errors.New("no response")))
 }

@@ -16,7 +16,7 @@ const (
 const VertexNotLocal VertexState = 0xff
 
 func (s VertexState) String() string {
-	return [...]string{"plain", "deleting", "hiding", "hidden", "restoring"}[min(s, VertexRestoring)]
+	return [...]string{"active", "deleting", "hiding", "hidden", "restoring"}[min(s, VertexRestoring)]
 }
 
 // HidesEdges reports whether the edges of a vertex in this state must be hidden.

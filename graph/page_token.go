@@ -20,7 +20,7 @@ type PageCursor struct {
 
 const (
 	cursorVersion    = 1
-	PageTokenMACSize = 12
+	macSize          = 12
 	cursorHeaderSize = 1 + 8 + 8 + 8
 )
 
@@ -39,20 +39,24 @@ func queryFingerprint(q *ListQuery) uint64 {
 
 // Encode returns the signed page token for q.
 func (c PageCursor) Encode(key []byte, q *ListQuery) string {
-	b := make([]byte, 0, cursorHeaderSize+len(c.Token)+PageTokenMACSize)
+	b := make([]byte, 0, cursorHeaderSize+len(c.Token)+macSize)
 	b = append(b, cursorVersion)
 	b = binary.BigEndian.AppendUint64(b, queryFingerprint(q))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
 	b = append(b, c.Token...)
-	return base64.RawURLEncoding.EncodeToString(append(b, SignPageToken(key, b)...))
+	return SignPageToken(key, b)
 }
 
 // SignPageToken appends a truncated HMAC-SHA256 to a token's body and returns the result as text.
-func SignPageToken(key, b []byte) []byte {
+func SignPageToken(key, body []byte) string {
+	return base64.RawURLEncoding.EncodeToString(append(body, pageTokenMAC(key, body)...))
+}
+
+func pageTokenMAC(key, b []byte) []byte {
 	h := hmac.New(sha256.New, key)
 	h.Write(b)
-	return h.Sum(nil)[:PageTokenMACSize]
+	return h.Sum(nil)[:macSize]
 }
 
 // InvalidPageToken returns an *InvalidError for the page_token field.
@@ -67,11 +71,11 @@ func VerifyPageToken(key []byte, text string, version byte, headerSize int) ([]b
 		return nil, InvalidPageToken("too long")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(b) < headerSize+PageTokenMACSize || b[0] != version {
+	if err != nil || len(b) < headerSize+macSize || b[0] != version {
 		return nil, InvalidPageToken("malformed or truncated")
 	}
-	body, mac := b[:len(b)-PageTokenMACSize], b[len(b)-PageTokenMACSize:]
-	if !hmac.Equal(mac, SignPageToken(key, body)) {
+	body, mac := b[:len(b)-macSize], b[len(b)-macSize:]
+	if !hmac.Equal(mac, pageTokenMAC(key, body)) {
 		return nil, InvalidPageToken("modified, truncated or issued by another cluster")
 	}
 	return body, nil

@@ -26,7 +26,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	}
 	limit := fmt.Sprintf("at most %d bytes encoded", MaxProps)
 	if size > MaxProps {
-		return nil, Invalidf("properties", limit, "%d bytes", size)
+		return nil, Invalidf("properties", limit, "got %d bytes", size)
 	}
 	sort.Strings(names)
 	b := make([]byte, 0, size)
@@ -35,7 +35,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 		b = wire.AppendBytes(b, m[k])
 	}
 	if len(b) > MaxProps {
-		return nil, Invalidf("properties", limit, "%d bytes", len(b))
+		return nil, Invalidf("properties", limit, "got %d bytes", len(b))
 	}
 	return b, nil
 }

@@ -100,7 +100,10 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 	if m.Max != nil {
 		md.Max = *m.Max
 	}
-	if md.Min > 0 || md.Max < 0 || (md.Derived && (m.Min != nil || m.Max != nil)) {
+	if md.Derived && (m.Min != nil || m.Max != nil) {
+		return nil, fmt.Errorf("%w: %s: a derived metric cannot have min or max", ErrSchema, path)
+	}
+	if md.Min > 0 || md.Max < 0 {
 		return nil, fmt.Errorf("%w: %s: min must be at most 0 and max at least 0, because counters start at 0", ErrSchema, path)
 	}
 	return md, nil
@@ -145,7 +148,8 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	case sum == over:
 		return fmt.Errorf(`%w: %s: "sum" and "over" must be different edge types`, ErrSchema, path)
 	case over.From != VertexType(v.ID) || sum.To != over.To:
-		return fmt.Errorf(`%w: %s: the "over" edge type must start at %s and have the same destination type as "sum"`, ErrSchema, path, v.Name)
+		return fmt.Errorf(`%w: %s: the "over" edge type must start at %s and have the same destination type as "sum"`,
+			ErrSchema, path, v.Name)
 	}
 	d := &Derived{Vertex: VertexType(v.ID), Metric: Metric(m.ID), Sum: sum.ID, Over: over.ID}
 	s.derived = append(s.derived, d)
@@ -160,7 +164,8 @@ func validateNameAndID(path, name string, id uint32) error {
 		ok = ok && (c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '_')
 	}
 	if !ok {
-		return fmt.Errorf("%w: %s.name: must start with a letter and consist of at most %d characters from a-z, 0-9 and _", ErrSchema, path, maxNameSize)
+		return fmt.Errorf("%w: %s.name: must start with a letter and consist of at most %d characters from a-z, 0-9 and _",
+			ErrSchema, path, maxNameSize)
 	}
 	if id == 0 || id > MaxTypeID {
 		return fmt.Errorf("%w: %s.id: %d is out of range (allowed: 1 to %d)", ErrSchema, path, id, MaxTypeID)
@@ -202,12 +207,14 @@ func (s *Schema) Extends(old *Schema) error {
 	for _, e := range old.edges {
 		n, ok := s.edgeByID[e.ID]
 		if !ok || n.Name != e.Name || n.From != e.From || n.To != e.To || n.Symmetric != e.Symmetric {
-			return fmt.Errorf("%w: edge type %s (id %d) cannot be removed and must keep its name, id, endpoint types and symmetry", ErrSchema, e.Name, e.ID)
+			return fmt.Errorf("%w: edge type %s (id %d) cannot be removed and must keep its name, id, endpoint types and symmetry",
+				ErrSchema, e.Name, e.ID)
 		}
 	}
 	for _, d := range old.derived {
 		if !slices.ContainsFunc(s.derived, func(n *Derived) bool { return *n == *d }) {
-			return fmt.Errorf(`%w: derived metric: "sum" and "over" cannot change; add a new metric instead`, ErrSchema)
+			m, _ := old.MetricByID(d.Vertex, d.Metric)
+			return fmt.Errorf(`%w: derived metric %s must keep its "sum" and "over"; add a new metric instead`, ErrSchema, m.Name)
 		}
 	}
 	return nil

@@ -3,6 +3,7 @@ package graph
 import (
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 
@@ -152,8 +153,33 @@ func (t *Token) Encode() string {
 		b = binary.AppendUvarint(b, p.Pos)
 		b = binary.AppendUvarint(b, uint64(p.Dst))
 	}
+	return EncodeTokenText(b)
+}
+
+// EncodeTokenText appends a CRC-32C to a token's body and returns the result as unpadded base64url.
+func EncodeTokenText(b []byte) string {
 	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 	return base64.RawURLEncoding.EncodeToString(b)
+}
+
+// DecodeTokenText is the inverse of EncodeTokenText. It checks the length of the text, the checksum
+// and the leading version byte, and returns the rest of the body.
+func DecodeTokenText(text string, version byte, maxLen int) ([]byte, error) {
+	if len(text) > maxLen {
+		return nil, errors.New("too long")
+	}
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(b) <= crc32.Size {
+		return nil, errors.New("malformed or truncated")
+	}
+	body := b[:len(b)-crc32.Size]
+	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(b[len(body):]) {
+		return nil, errors.New("modified or truncated")
+	}
+	if body[0] != version {
+		return nil, errors.New("wrong kind or version of token")
+	}
+	return body[1:], nil
 }
 
 // ParseToken decodes a token. It returns nil for "" and an *InvalidError for malformed text.
@@ -164,23 +190,13 @@ func ParseToken(text string) (*Token, error) {
 	invalid := func(reason string) error {
 		return Invalidf("token", "an unmodified token from an earlier response", "%s", reason)
 	}
-	if len(text) > maxTokenTextBytes {
-		return nil, invalid("too long")
+	body, err := DecodeTokenText(text, tokenVersion, maxTokenTextBytes)
+	if err != nil {
+		return nil, invalid(err.Error())
 	}
-	b, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(b) < 16 {
-		return nil, invalid("not a token, or cut short")
-	}
-	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
-	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != sum {
-		return nil, invalid("cut or altered")
-	}
-	if body[0] != tokenVersion {
-		return nil, invalid("of another version")
-	}
-	t := &Token{Overflow: body[1]&tokenOverflow != 0, Timeline: binary.BigEndian.Uint64(body[2:])}
-	t.Undelivered = body[1]&tokenUndelivered != 0
-	d := wire.Decoder{Rest: body[10:]}
+	d := wire.Decoder{Rest: body}
+	flags := d.Byte()
+	t := &Token{Timeline: d.Fixed64(), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		t.Seen = append(t.Seen, SlotPosition{DecodeSlot(&d), d.Uvarint()})
 	}

@@ -71,7 +71,7 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 		return Invalidf(field("op"), "ADD, DELETE or UPDATE", "unknown operation %d", m.Op)
 	}
 	if len(m.Props) > MaxProps {
-		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "%d bytes", len(m.Props))
+		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", len(m.Props))
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 // ValidateBatchSize checks that a request has 1 to MaxBatch items.
 func ValidateBatchSize(field string, n int) error {
 	if n == 0 || n > MaxBatch {
-		return Invalidf(field, "1 to "+strconv.Itoa(MaxBatch), "%d items", n)
+		return Invalidf(field, "1 to "+strconv.Itoa(MaxBatch), "got %d items", n)
 	}
 	return nil
 }
@@ -123,7 +123,8 @@ func ValidateWindow(w Window) error {
 func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
-			return Invalidf(field+".key", fmt.Sprintf("1 to %d bytes, not combined with a vertex or metric", MaxCounterKey), "%d bytes", len(c.Key))
+			return Invalidf(field+".key", fmt.Sprintf("1 to %d bytes, not combined with a vertex or metric", MaxCounterKey),
+				"got %d bytes", len(c.Key))
 		}
 		return nil
 	}
@@ -132,7 +133,8 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	}
 	def, ok := s.MetricByID(c.Vertex.Type, c.Metric)
 	if !ok {
-		return Invalidf(field+".metric", "a metric declared for the vertex type", "unknown metric %d for vertex type %s", c.Metric, s.VertexTypeName(c.Vertex.Type))
+		return Invalidf(field+".metric", "a metric declared for the vertex type",
+			"unknown metric %d for vertex type %s", c.Metric, s.VertexTypeName(c.Vertex.Type))
 	}
 	if write && def.Derived {
 		return fmt.Errorf("%s: %s: %w", field+".metric", def.Name, ErrDerived)
@@ -146,7 +148,7 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 		return err
 	}
 	if len(requestID) > MaxRequestID {
-		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "%d bytes", len(requestID))
+		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "got %d bytes", len(requestID))
 	}
 	s, now := md.Schema(), md.NowMicros()
 	for i := range ins {
@@ -161,7 +163,8 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 		// A past expiry time is allowed with a request ID, because a retry must get the original
 		// result.
 		if in.ExpireAt < 0 || in.ExpireAt > 0 && in.ExpireAt <= now && requestID == "" {
-			return Invalidf(field("expire_at"), "a future time in microseconds since 1970, or 0 to leave the expiry unchanged", "%d", in.ExpireAt)
+			return Invalidf(field("expire_at"), "a future time in microseconds since 1970, or 0 to leave the expiry unchanged",
+				"got %d", in.ExpireAt)
 		}
 	}
 	return nil
@@ -184,7 +187,7 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err erro
 			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
 		}
 		if e.ExpireAt < 0 {
-			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "microseconds since 1970, or 0 for never", "%d", e.ExpireAt)
+			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "microseconds since 1970, or 0 for never", "got %d", e.ExpireAt)
 		}
 		needsNoSpace = needsNoSpace && (e.Kind == counter.Read || e.Kind == counter.Remove)
 	}
@@ -199,7 +202,7 @@ func ValidateListReads(reads []ListRead) error {
 	for i := range reads {
 		q := &reads[i]
 		if q.Limit < 1 || q.Limit > MaxRunEdges {
-			return Invalidf(fmt.Sprintf("reads[%d].limit", i), fmt.Sprintf("1 to %d", MaxRunEdges), "%d", q.Limit)
+			return Invalidf(fmt.Sprintf("reads[%d].limit", i), fmt.Sprintf("1 to %d", MaxRunEdges), "got %d", q.Limit)
 		}
 		if err := ValidateOrder(q.Order, q.Window); err != nil {
 			return err
@@ -211,10 +214,11 @@ func ValidateListReads(reads []ListRead) error {
 // ValidateOrder validates a sort order and a window. Only the orders by time support a window.
 func ValidateOrder(o Order, w Window) error {
 	if o > IDDescending {
-		return Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING or ID_DESCENDING", "%d", o)
+		return Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING or ID_DESCENDING", "got %d", o)
 	}
 	if o >= IDAscending && !w.IsAll() {
-		return Invalidf("window", "no window, or the order NEWEST_FIRST or OLDEST_FIRST", "a time window cannot be combined with ordering by ID")
+		return Invalidf("window", "no window, or the order NEWEST_FIRST or OLDEST_FIRST",
+			"a time window cannot be combined with ordering by ID")
 	}
 	return ValidateWindow(w)
 }
@@ -225,7 +229,7 @@ func ValidateLookups(lists []ListKey, peers []uint64) error {
 		return err
 	}
 	if len(lists)*len(peers) > MaxLookups || len(peers) > MaxRunEdges {
-		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "%d", len(peers))
+		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "got %d", len(peers))
 	}
 	if !slices.IsSorted(peers) {
 		return Invalidf("peers", "ascending", "not sorted")
@@ -239,7 +243,7 @@ func ValidatePairs(srcs, dsts []uint64) error {
 		return err
 	}
 	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return Invalidf("src_ids", "one id, or as many as dst_ids", "%d ids for %d destinations", len(srcs), len(dsts))
+		return Invalidf("src_ids", "one id, or as many as dst_ids", "got %d ids for %d destinations", len(srcs), len(dsts))
 	}
 	for i, id := range srcs {
 		if id < MinID || id > MaxID {
@@ -257,13 +261,13 @@ func ValidatePairs(srcs, dsts []uint64) error {
 // NormalizeListQuery validates the paging options of q and fills in the default page size.
 func NormalizeListQuery(q *ListQuery) error {
 	if q.PageSize < 0 || q.PageSize > MaxPageSize {
-		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for %d", MaxPageSize, DefaultPageSize), "%d", q.PageSize)
+		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for %d", MaxPageSize, DefaultPageSize), "got %d", q.PageSize)
 	}
 	if q.PageSize == 0 {
 		q.PageSize = DefaultPageSize
 	}
 	if q.Skip > 0 && q.PageToken != "" {
-		return Invalidf("skip", "0 if page_token is set", "%d", q.Skip)
+		return Invalidf("skip", "0 if page_token is set", "got %d", q.Skip)
 	}
 	return ValidateOrder(q.Order, q.Window)
 }

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -62,7 +63,10 @@ type SetPage struct {
 
 // Combine returns one page of the intersection, difference or union of two lists.
 func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q SetQuery) (SetPage, error) {
-	from, err := setStart(meta, &q)
+	if err := normalizeSetQuery(meta.Schema(), &q); err != nil {
+		return SetPage{}, err
+	}
+	from, err := parseSetCursor(meta.PageKey(), &q)
 	if err != nil {
 		return SetPage{}, err
 	}
@@ -115,10 +119,7 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 		return SetPage{}, err
 	}
 	if more {
-		first := c.firstToken
-		if first == "" {
-			first = c.page.Token
-		}
+		first := cmp.Or(c.firstToken, c.page.Token)
 		c.page.Next = setCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.Encode(meta.PageKey(), &c.q)
 	}
 	return c.page, nil

@@ -2,10 +2,10 @@ package query
 
 import (
 	"crypto/sha256"
-	"encoding/base64"
 	"encoding/binary"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // setCursor is the decoded page token of a set query. It is signed like a graph.PageCursor but has
@@ -40,18 +40,11 @@ func (q *SetQuery) fingerprint() uint64 {
 }
 
 func (c setCursor) Encode(key []byte, q *SetQuery) string {
-	b := make([]byte, 0, setCursorHeaderSize+len(c.Token)+graph.PageTokenMACSize)
-	b = append(b, setCursorVersion)
-	b = binary.BigEndian.AppendUint64(b, q.fingerprint())
-	if c.ByB {
-		b = append(b, 1)
-	} else {
-		b = append(b, 0)
-	}
+	b := append(make([]byte, 0, 64+len(c.Token)), setCursorVersion)
+	b = wire.AppendBool(binary.BigEndian.AppendUint64(b, q.fingerprint()), c.ByB)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
-	b = append(b, c.Token...)
-	return base64.RawURLEncoding.EncodeToString(append(b, graph.SignPageToken(key, b)...))
+	return graph.SignPageToken(key, append(b, c.Token...))
 }
 
 func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
@@ -69,13 +62,4 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),
 		Token: string(body[setCursorHeaderSize:]),
 	}, nil
-}
-
-// setStart checks a query, fills in what it leaves out, and returns where its page begins;
-// nil: at the beginning.
-func setStart(meta *graph.Metadata, q *SetQuery) (*setCursor, error) {
-	if err := normalizeSetQuery(meta.Schema(), q); err != nil {
-		return nil, err
-	}
-	return parseSetCursor(meta.PageKey(), q)
 }

@@ -39,7 +39,9 @@ type ManyResult struct {
 }
 
 // IntersectMany returns one result for each of q.Lists, and a consistency token.
-func IntersectMany(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q ManyQuery) ([]ManyResult, string, error) {
+func IntersectMany(
+	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q ManyQuery,
+) ([]ManyResult, string, error) {
 	if err := normalizeManyQuery(meta.Schema(), &q); err != nil {
 		return nil, "", err
 	}

@@ -92,7 +92,10 @@ func TestCombineMatchesModel(t *testing.T) {
 	short := 0
 	for range 150 {
 		op := query.SetOp(1 + g.Rand.Intn(3))
-		q := query.SetQuery{Op: op, A: randomSide(g, op), B: randomSide(g, op), PageSize: 1 + g.Rand.Intn(20), MaxEdges: 1 + g.Rand.Intn(60)}
+		q := query.SetQuery{
+			Op: op, A: randomSide(g, op), B: randomSide(g, op),
+			PageSize: 1 + g.Rand.Intn(20), MaxEdges: 1 + g.Rand.Intn(60),
+		}
 		got, n := readAllPages(g, t, q)
 		short += n
 		if want := modelSet(g, q); fmt.Sprint(got) != fmt.Sprint(want) {
@@ -108,7 +111,9 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 2000, 22)
 	full := 0
 	for i := range 60 {
-		q := query.ManyQuery{A: randomSide(g, query.Intersect), Window: graph.AllTime(), Limit: 1 + g.Rand.Intn(30), MaxEdges: query.MaxSetEdges}
+		q := query.ManyQuery{
+			A: randomSide(g, query.Intersect), Window: graph.AllTime(), Limit: 1 + g.Rand.Intn(30), MaxEdges: query.MaxSetEdges,
+		}
 		if g.Rand.Intn(3) == 0 {
 			q.Window.Since = int64(g.Rand.Intn(2000))
 		}

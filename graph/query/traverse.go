@@ -73,7 +73,9 @@ type TraverseResult struct {
 
 // Traverse runs a breadth-first search. It passes each vertex other than the start to emit once, in
 // order of depth. It stops if ctx ends or emit returns an error.
-func Traverse(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q TraverseQuery, emit func([]Reached) error) (TraverseResult, error) {
+func Traverse(
+	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q TraverseQuery, emit func([]Reached) error,
+) (TraverseResult, error) {
 	schema := meta.Schema()
 	if err := normalizeTraverseQuery(schema, &q); err != nil {
 		return TraverseResult{}, err
@@ -196,7 +198,9 @@ func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCurs
 }
 
 // processRound emits the new vertices of a round and appends unfinished cursors to the queue.
-func (w *traversal) processRound(depth int, from graph.VertexType, requested []listCursor, runs []graph.ListRun, queue []listCursor) ([]listCursor, error) {
+func (w *traversal) processRound(
+	depth int, from graph.VertexType, requested []listCursor, runs []graph.ListRun, queue []listCursor,
+) ([]listCursor, error) {
 	var batch []Reached
 	for i := range requested {
 		s, run := requested[i], &runs[i]

@@ -152,7 +152,9 @@ type countingLister struct {
 	n int
 }
 
-func (r *countingLister) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (r *countingLister) ReadLists(
+	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+) (string, error) {
 	r.n++
 	return r.Lister.ReadLists(ctx, ro, reads, runs)
 }
@@ -178,7 +180,10 @@ func TestHopOverShortListsTakesOneRound(t *testing.T) {
 		}
 		w.MutateAll(ms)
 		lister := &countingLister{Lister: w.Store}
-		q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: c.start}, Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}}}
+		q := query.TraverseQuery{
+			Start: graph.Vertex{Type: user, ID: c.start},
+			Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}},
+		}
 		reached := 0
 		end, err := query.Traverse(context.Background(), w.Store.Meta(), lister, graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
 		graphtest.Must(t, err)
@@ -229,7 +234,10 @@ func TestTraverseReportsTruncatedLongList(t *testing.T) {
 		w.MutateAll(ms)
 		l := graph.ListKey{Vertex: graph.Vertex{Type: user, ID: hub}, Type: follow, Dir: graph.Out}
 		for _, limit := range []int{10, 1000, 0, query.MaxStepLimit} {
-			q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: hub}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: limit}}}
+			q := query.TraverseQuery{
+				Start: graph.Vertex{Type: user, ID: hub},
+				Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: limit}},
+			}
 			reached := 0
 			end, err := w.Router().Traverse(context.Background(), graph.ReadOptions{}, q, func(rs []query.Reached) error { reached += len(rs); return nil })
 			graphtest.Must(t, err)
@@ -306,7 +314,10 @@ func TestTraversalIsBounded(t *testing.T) {
 	// Cancellation stops the traversal after the current batch.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	q := query.TraverseQuery{Start: graph.Vertex{Type: user, ID: 2000}, Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}}, Limit: query.MaxReached}
+	q := query.TraverseQuery{
+		Start: graph.Vertex{Type: user, ID: 2000},
+		Steps: []query.Step{{Type: follow, Window: graph.AllTime(), Limit: query.MaxStepLimit}}, Limit: query.MaxReached,
+	}
 	reported := 0
 	_, err := w.Router().Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error {
 		reported++

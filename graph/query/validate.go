@@ -9,7 +9,7 @@ import (
 
 func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	if len(q.Steps) == 0 || len(q.Steps) > MaxDepth {
-		return graph.Invalidf("steps", fmt.Sprintf("1 to %d", MaxDepth), "%d steps", len(q.Steps))
+		return graph.Invalidf("steps", fmt.Sprintf("1 to %d", MaxDepth), "got %d steps", len(q.Steps))
 	}
 	if err := normalizeLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
 		return err
@@ -46,20 +46,23 @@ func stepError(i, steps int, err error) error {
 	if !errors.As(err, &invalid) {
 		return err
 	}
+	e, step := *invalid, fmt.Sprintf("steps[%d].", min(i, steps-1))
 	switch {
-	case invalid.Field == "vertex.id":
-		return &graph.InvalidError{Field: "start.id", Limit: invalid.Limit, Msg: invalid.Msg}
-	case i == 0 && invalid.Field == "vertex.type":
-		return &graph.InvalidError{Field: "start.type", Limit: invalid.Limit, Msg: invalid.Msg}
-	case invalid.Field == "vertex.type":
-		return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].type", min(i, steps-1)), Limit: invalid.Limit, Msg: fmt.Sprintf("hop %d: %s", i+1, invalid.Msg)}
+	case e.Field == "vertex.id":
+		e.Field = "start.id"
+	case e.Field == "vertex.type" && i == 0:
+		e.Field = "start.type"
+	case e.Field == "vertex.type":
+		e.Field, e.Msg = step+"type", fmt.Sprintf("hop %d: %s", i+1, e.Msg)
+	default:
+		e.Field = step + e.Field
 	}
-	return &graph.InvalidError{Field: fmt.Sprintf("steps[%d].%s", min(i, steps-1), invalid.Field), Limit: invalid.Limit, Msg: invalid.Msg}
+	return &e
 }
 
 func normalizeSetQuery(s *graph.Schema, q *SetQuery) error {
 	if q.Op < Intersect || q.Op > Union {
-		return graph.Invalidf("op", "intersect, difference or union", "%d", q.Op)
+		return graph.Invalidf("op", "intersect, difference or union", "got %d", q.Op)
 	}
 	if err := normalizeSides(s, q); err != nil {
 		return err
@@ -84,7 +87,8 @@ func normalizeSides(s *graph.Schema, q *SetQuery) error {
 	}
 	a, b := peerType(s, q.A.List.Type, q.A.List.Dir), peerType(s, q.B.List.Type, q.B.List.Dir)
 	if a != b {
-		return graph.Invalidf("b.type", "an edge type that leads to "+s.VertexTypeName(a), "list b contains vertices of type %s, which differs from list a", s.VertexTypeName(b))
+		return graph.Invalidf("b.type", "an edge type that leads to "+s.VertexTypeName(a),
+			"list b contains vertices of type %s, which differs from list a", s.VertexTypeName(b))
 	}
 	if err := graph.ValidateWindow(q.A.Window); err != nil {
 		return prefixField("a", err)
@@ -97,7 +101,7 @@ func normalizeSides(s *graph.Schema, q *SetQuery) error {
 
 func normalizeManyQuery(s *graph.Schema, q *ManyQuery) error {
 	if len(q.Lists) == 0 || len(q.Lists) > MaxManyLists {
-		return graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "%d", len(q.Lists))
+		return graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "got %d", len(q.Lists))
 	}
 	for i, l := range q.Lists {
 		both := SetQuery{A: q.A, B: SetSide{List: l, Window: q.Window}}
@@ -116,7 +120,7 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) error {
 // normalizeLimit validates *n and replaces 0 with the default.
 func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
 	if *n < 0 || *n > upperBound {
-		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", upperBound, defaultValue), "%d", *n)
+		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", upperBound, defaultValue), "got %d", *n)
 	}
 	if *n == 0 {
 		*n = defaultValue

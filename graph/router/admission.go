@@ -99,7 +99,9 @@ func (t *throttledLister) startRound(ctx context.Context, cost int) (err error) 
 	return err
 }
 
-func (t *throttledLister) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (t *throttledLister) ReadLists(
+	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+) (string, error) {
 	if err := t.startRound(ctx, len(reads)*openListCost); err != nil {
 		return "", err
 	}
@@ -110,7 +112,9 @@ func (t *throttledLister) ReadLists(ctx context.Context, ro graph.ReadOptions, r
 	return token, err
 }
 
-func (t *throttledLister) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+func (t *throttledLister) FindPeers(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+) (string, error) {
 	if err := t.startRound(ctx, len(lists)*(openListCost+len(peers))); err != nil {
 		return "", err
 	}

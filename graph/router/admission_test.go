@@ -87,7 +87,10 @@ func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
 	_, _, err := r.Mutate(t.Context(), edgesFromOneSource(follow.ID, 500), graph.WaitBoth)
 	graphtest.Must(t, err)
 	traverse := func(ctx context.Context, depth int) error {
-		q := query.TraverseQuery{Start: graph.Vertex{Type: follow.From, ID: 1}, Steps: []query.Step{{Type: follow.ID, Window: graph.AllTime()}}, Depth: depth}
+		q := query.TraverseQuery{
+			Start: graph.Vertex{Type: follow.From, ID: 1},
+			Steps: []query.Step{{Type: follow.ID, Window: graph.AllTime()}}, Depth: depth,
+		}
 		_, err := r.Traverse(ctx, graph.ReadOptions{}, q, func([]query.Reached) error { return nil })
 		return err
 	}

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 )
+
+// batchFunc sends the items at the given indexes to a node. It returns the consistency token and the
+// indexes to retry. A retryable error retries all of them.
+type batchFunc func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error)
 
 // nodeBatch is the part of a batch that is sent to one node.
 type nodeBatch struct {
@@ -26,8 +29,7 @@ type nodeBatch struct {
 // returns the merged consistency token. If retries run out, remaining lists the unfinished items,
 // and err is set if a whole group failed in the last attempt. An error without remaining items
 // fails the whole batch.
-func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32,
-	call func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error),
+func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32, call batchFunc,
 ) (token string, remaining []int, err error) {
 	permit, err := r.admit(ctx, kind, n)
 	if err != nil {
@@ -39,9 +41,9 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 		remaining[i] = i
 	}
 	var tokens []string
-	begun := time.Now()
-	for attempt := 0; ; attempt++ {
-		batches := r.groupByNode(remaining, attempt, kind, shardOf)
+	retries := newRetrier(r.cfg.Timeout)
+	for {
+		batches := r.groupByNode(remaining, retries.attempt, kind, shardOf)
 		r.sendAll(ctx, batches, kind, call)
 		// Items that wait for a leader must not use up the capacity of the healthy shards.
 		permit.Release()
@@ -65,7 +67,7 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 				}
 			}
 		}
-		if len(remaining) == 0 || !r.pause(ctx, begun, attempt) {
+		if len(remaining) == 0 || !retries.next(ctx) {
 			break
 		}
 		slices.Sort(remaining) // Mutations of one source must keep their order.
@@ -83,6 +85,22 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 		return "", nil, mergeErr
 	}
 	return token, remaining, err
+}
+
+// routeReads is routeBatch for a read with one result per item. It stores the result of items[i] in results[i].
+func routeReads[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, results []R, vertexOf func(*I) graph.Vertex,
+	read func(context.Context, Service, []I, []R) (string, error),
+) (string, error) {
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(vertexOf(&items[i]))) }
+	token, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
+		part := make([]R, len(indexes))
+		token, err := read(ctx, s, selectItems(items, indexes), part)
+		for j, i := range indexes {
+			results[i] = part[j]
+		}
+		return token, nil, err
+	})
+	return token, err
 }
 
 func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf func(i int) uint32) []nodeBatch {
@@ -106,9 +124,7 @@ func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf
 	return batches
 }
 
-func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestKind,
-	call func(ctx context.Context, s Service, indexes []int) (string, []int, error),
-) {
+func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestKind, call batchFunc) {
 	var wg sync.WaitGroup
 	for i := range batches {
 		s := &batches[i]

@@ -21,12 +21,12 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 	if req.After == graph.ChangesNow {
 		kind = kindLeaderRead
 	}
-	begun := time.Now()
+	retries := newRetrier(r.cfg.Timeout)
 	if req.Wait > 0 {
-		begun = begun.Add(watchGrace)
+		retries.deadline = retries.deadline.Add(watchGrace)
 	}
-	for attempt := 0; ; attempt++ {
-		node := r.chooseNode(req.Shard, attempt, kind)
+	for {
+		node := r.chooseNode(req.Shard, retries.attempt, kind)
 		var s Service
 		if s, err = r.service(node); err == nil {
 			err = runAttempt(ctx, kind, func(ctx context.Context) (err error) {
@@ -37,7 +37,7 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 		if err != nil || kind == kindLeaderRead {
 			r.observeResponse(req.Shard, node, err)
 		}
-		if !canRetry(err, kind) || !r.pause(ctx, begun, attempt) {
+		if !canRetry(err, kind) || !retries.next(ctx) {
 			return rows, err
 		}
 	}
@@ -68,10 +68,12 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(
 }
 
 // lastChangesOf handles the slots of one shard. It regroups them if a split has moved some.
-func (r *Router) lastChangesOf(ctx context.Context, id uint32, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64)) error {
-	begun := time.Now()
-	for attempt := 0; ; attempt++ {
-		node := r.chooseNode(id, attempt, kindLeaderRead)
+func (r *Router) lastChangesOf(
+	ctx context.Context, id uint32, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64),
+) error {
+	retries := newRetrier(r.cfg.Timeout)
+	for {
+		node := r.chooseNode(id, retries.attempt, kindLeaderRead)
 		positions := make([]uint64, len(slots))
 		timeline, err := r.lastChangesAt(ctx, node, id, slots, positions)
 		r.observeResponse(id, node, err)
@@ -81,7 +83,7 @@ func (r *Router) lastChangesOf(ctx context.Context, id uint32, slots []graph.Slo
 			}
 			return nil
 		}
-		if !canRetry(err, kindLeaderRead) || !r.pause(ctx, begun, attempt) {
+		if !canRetry(err, kindLeaderRead) || !retries.next(ctx) {
 			return err
 		}
 		for _, s := range slots {
@@ -92,7 +94,9 @@ func (r *Router) lastChangesOf(ctx context.Context, id uint32, slots []graph.Slo
 	}
 }
 
-func (r *Router) lastChangesAt(ctx context.Context, node string, id uint32, slots []graph.Slot, positions []uint64) (timeline uint64, err error) {
+func (r *Router) lastChangesAt(
+	ctx context.Context, node string, id uint32, slots []graph.Slot, positions []uint64,
+) (timeline uint64, err error) {
 	s, err := r.service(node)
 	if err != nil {
 		return 0, err

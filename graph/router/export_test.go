@@ -20,6 +20,8 @@ func (r *Router) NodeForWrite(shard uint32) string { return r.chooseNode(shard, 
 func (r *Router) ExpireMarkCheck(shard uint32)     { r.noMarksUntil[shard].Store(1) }
 func (r *Router) AssumeLocalLeader(shard uint32)   { r.leaders[shard].Store(&r.cfg.Self) }
 
-func (r *Router) WriteToShardZero(ctx context.Context, items int, call func(context.Context, Service, []int) (string, []int, error)) (string, []int, error) {
+func (r *Router) WriteToShardZero(
+	ctx context.Context, items int, call func(context.Context, Service, []int) (string, []int, error),
+) (string, []int, error) {
 	return r.routeBatch(ctx, items, kindWrite, func(int) uint32 { return 0 }, call)
 }

@@ -22,7 +22,9 @@ func (r *Router) IntersectMany(ctx context.Context, ro graph.ReadOptions, q quer
 }
 
 // Traverse runs [query.Traverse] under admission control.
-func (r *Router) Traverse(ctx context.Context, ro graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error) (query.TraverseResult, error) {
+func (r *Router) Traverse(
+	ctx context.Context, ro graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error,
+) (query.TraverseResult, error) {
 	lists := r.admission.throttle(r)
 	defer lists.yield()
 	return query.Traverse(ctx, r.meta, lists, ro, q, func(rs []query.Reached) error {

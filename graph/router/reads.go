@@ -36,17 +36,11 @@ type Service interface {
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }
 
-// unanswered is the error of a batch of which items were left.
-func unanswered(remaining []int, err error) error {
-	if err == nil && len(remaining) > 0 {
-		return graph.ErrUnreachable
-	}
-	return err
-}
-
 // HasEdges sets exists[i] to whether the edge from srcs[i] to dsts[i] exists. A single source
 // applies to all destinations.
-func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {
+func (r *Router) HasEdges(
+	ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool,
+) (string, error) {
 	if r.leadsAllShards() {
 		inner, step := r.startSpan(ctx, r.cfg.Self)
 		token, err := r.cfg.Local.HasEdges(inner, ro, t, srcs, dsts, exists)
@@ -69,11 +63,8 @@ func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 		return srcs[i]
 	}
 	shardOf := func(i int) uint32 {
-		id := src(i)
-		if def.Symmetric {
-			id = min(id, dsts[i])
-		}
-		return r.meta.ShardOf(graph.SlotOf(def.ForwardList(id).Vertex))
+		l, _ := def.Locate(src(i), dsts[i])
+		return r.meta.ShardOf(graph.SlotOf(l.Vertex))
 	}
 	token, _, err := r.routeBatch(ctx, len(dsts), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
 		from := make([]uint64, len(indexes))
@@ -91,16 +82,15 @@ func (r *Router) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 }
 
 // GetEdge returns an edge with its properties, or graph.ErrNoEdge.
-func (r *Router) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (e edgelist.Edge, token string, err error) {
+func (r *Router) GetEdge(
+	ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64,
+) (e edgelist.Edge, token string, err error) {
 	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
 		return e, "", graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", t)
 	}
-	at := src
-	if def.Symmetric {
-		at = min(src, dst)
-	}
-	err = r.routeOne(ctx, graph.SlotOf(def.ForwardList(at).Vertex), readKind(ro), func(ctx context.Context, s Service) error {
+	l, _ := def.Locate(src, dst)
+	err = r.routeOne(ctx, graph.SlotOf(l.Vertex), readKind(ro), func(ctx context.Context, s Service) error {
 		e, token, err = s.GetEdge(ctx, ro, t, src, dst)
 		return err
 	})
@@ -108,30 +98,25 @@ func (r *Router) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.Edge
 }
 
 // CountEdges sets counts[i] to the number of edges of lists[i] in the window.
-func (r *Router) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
+func (r *Router) CountEdges(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64,
+) (string, error) {
 	if err := graph.ValidateBatchSize("lists", len(lists)); err != nil {
 		return "", err
 	}
 	if err := graph.ValidateWindow(w); err != nil {
 		return "", err
 	}
-	s, resolved := r.meta.Schema(), make([]graph.ListKey, len(lists))
-	for i, l := range lists {
-		var err error
-		if resolved[i], err = s.Resolve(l); err != nil {
+	schema := r.meta.Schema()
+	for _, l := range lists {
+		if _, err := schema.Resolve(l); err != nil {
 			return "", err
 		}
 	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(resolved[i].Vertex)) }
-	token, _, err := r.routeBatch(ctx, len(lists), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
-		found := make([]uint64, len(indexes))
-		token, err := svc.CountEdges(ctx, ro, selectItems(lists, indexes), w, found)
-		for j, i := range indexes {
-			counts[i] = found[j]
-		}
-		return token, nil, err
-	})
-	return token, err
+	return routeReads(ctx, r, readKind(ro), lists, counts, listVertex,
+		func(ctx context.Context, s Service, lists []graph.ListKey, counts []uint64) (string, error) {
+			return s.CountEdges(ctx, ro, lists, w, counts)
+		})
 }
 
 // ListEdges returns one page of a list.
@@ -151,7 +136,9 @@ func (r *Router) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 }
 
 // GetCounters returns the values of counters in request order.
-func (r *Router) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
+func (r *Router) GetCounters(
+	ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef,
+) ([]graph.CounterValue, string, error) {
 	if err := graph.ValidateBatchSize("counters", len(refs)); err != nil {
 		return nil, "", err
 	}
@@ -184,40 +171,24 @@ func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 	if err := graph.ValidateListReads(reads); err != nil {
 		return "", err
 	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reads[i].List.Vertex)) }
-	token, remaining, err := r.routeBatch(ctx, len(reads), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
-		got := make([]graph.ListRun, len(indexes))
-		token, err := svc.ReadLists(ctx, ro, selectItems(reads, indexes), got)
-		if err != nil {
-			return "", nil, err
-		}
-		for j, i := range indexes {
-			runs[i] = got[j]
-		}
-		return token, nil, nil
-	})
-	return token, unanswered(remaining, err)
+	return routeReads(ctx, r, readKind(ro), reads, runs, func(q *graph.ListRead) graph.Vertex { return q.List.Vertex },
+		func(ctx context.Context, s Service, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+			return s.ReadLists(ctx, ro, reads, runs)
+		})
 }
 
 // FindPeers looks up ascending peer IDs in each list and stores the matches for lists[i] in
 // found[i].
-func (r *Router) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error) {
+func (r *Router) FindPeers(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+) (string, error) {
 	if err := graph.ValidateLookups(lists, peers); err != nil {
 		return "", err
 	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(lists[i].Vertex)) }
-	token, remaining, err := r.routeBatch(ctx, len(lists), readKind(ro), shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
-		got := make([]graph.FoundPeers, len(indexes))
-		token, err := svc.FindPeers(ctx, ro, selectItems(lists, indexes), peers, got)
-		if err != nil {
-			return "", nil, err
-		}
-		for j, i := range indexes {
-			found[i] = got[j]
-		}
-		return token, nil, nil
-	})
-	return token, unanswered(remaining, err)
+	return routeReads(ctx, r, readKind(ro), lists, found, listVertex,
+		func(ctx context.Context, s Service, lists []graph.ListKey, found []graph.FoundPeers) (string, error) {
+			return s.FindPeers(ctx, ro, lists, peers, found)
+		})
 }
 
 // ReadFills reads cache fills from the shard leaders and stores the result of reqs[i] in fills[i].
@@ -225,14 +196,11 @@ func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills 
 	if err := graph.ValidateFills(reqs); err != nil {
 		return err
 	}
-	shardOf := func(i int) uint32 { return r.meta.ShardOf(graph.SlotOf(reqs[i].List.Vertex)) }
-	_, _, err := r.routeBatch(ctx, len(reqs), kindLeaderRead, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
-		found := make([]graph.Fill, len(indexes))
-		err := svc.ReadFills(ctx, selectItems(reqs, indexes), found)
-		for j, i := range indexes {
-			fills[i] = found[j]
-		}
-		return "", nil, err
-	})
+	_, err := routeReads(ctx, r, kindLeaderRead, reqs, fills, func(q *graph.FillRequest) graph.Vertex { return q.List.Vertex },
+		func(ctx context.Context, s Service, reqs []graph.FillRequest, fills []graph.Fill) (string, error) {
+			return "", s.ReadFills(ctx, reqs, fills)
+		})
 	return err
 }
+
+func listVertex(l *graph.ListKey) graph.Vertex { return l.Vertex }

@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/wait"
 )
 
 // canRetry reports whether a failed request is safe to repeat and may succeed on another node.
@@ -16,25 +19,27 @@ func canRetry(err error, kind requestKind) bool {
 	return graph.CanRetryRead(err)
 }
 
-// Pauses between attempts.
-const (
-	attemptFirst = 2 * time.Millisecond
-	attemptLast  = 100 * time.Millisecond
-)
+// retrier paces the attempts of one request. It is a value so that the first attempt allocates nothing.
+type retrier struct {
+	attempt  int
+	deadline time.Time
+	delay    backoff.ExponentialBackOff
+}
 
-// pause waits before the next attempt and reports whether there is time for one. The first attempt
+func newRetrier(timeout time.Duration) retrier {
+	return retrier{deadline: time.Now().Add(timeout), delay: backoff.ExponentialBackOff{
+		InitialInterval: 2 * time.Millisecond, MaxInterval: 80 * time.Millisecond, Multiplier: 2, RandomizationFactor: 0.25,
+	}}
+}
+
+// next waits before another attempt and reports whether there is time for one. The first attempt
 // is always retried, because it may have spent all the time on a former leader.
-func (r *Router) pause(ctx context.Context, begun time.Time, attempt int) bool {
-	d := min(attemptFirst<<min(attempt, 10), attemptLast)
-	if attempt > 0 && time.Since(begun) > r.cfg.Timeout {
+func (r *retrier) next(ctx context.Context) bool {
+	if r.attempt > 0 && time.Now().After(r.deadline) {
 		return false
 	}
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
+	r.attempt++
+	return wait.Sleep(ctx, r.delay.NextBackOff()) == nil
 }
 
 // readAttemptTimeout limits a read on one node, which may be stalled or partitioned.
@@ -42,7 +47,7 @@ const readAttemptTimeout = 3 * time.Second
 
 var errSlowRead = fmt.Errorf("%w: no response within %v", graph.ErrConnectionLost, readAttemptTimeout)
 
-// runAttempt makes one attempt of a call.
+// runAttempt makes one attempt. It applies readAttemptTimeout to reads.
 func runAttempt(ctx context.Context, kind requestKind, call func(context.Context) error) error {
 	if kind == kindWrite {
 		return call(ctx)

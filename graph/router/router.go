@@ -123,10 +123,12 @@ func (r *Router) service(node string) (Service, error) {
 
 // observeResponse updates the cached leader and slot owners from the result of a request.
 func (r *Router) observeResponse(id uint32, node string, err error) {
-	r.heed(err)
 	var moved *graph.MovedError
+	if errors.As(err, &moved) && len(moved.Owners) > 0 {
+		_ = r.meta.ObserveDescriptors(moved.Owners) // Invalid descriptors are ignored.
+	}
 	switch {
-	case errors.As(err, &moved) && moved.Shard == id && moved.Leader != "" && moved.Leader != node:
+	case moved != nil && moved.Shard == id && moved.Leader != "" && moved.Leader != node:
 		r.leaders[id].Store(&moved.Leader)
 	case err != nil:
 		r.leaders[id].Store(nil)
@@ -134,14 +136,6 @@ func (r *Router) observeResponse(id uint32, node string, err error) {
 		if old := r.leaders[id].Load(); old == nil || *old != node {
 			r.leaders[id].Store(&node)
 		}
-	}
-}
-
-// heed takes what an error says about the owners of slots.
-func (r *Router) heed(err error) {
-	var moved *graph.MovedError
-	if errors.As(err, &moved) && len(moved.Owners) > 0 {
-		_ = r.meta.ObserveDescriptors(moved.Owners) // of another version of the program, at worst
 	}
 }
 
@@ -160,10 +154,10 @@ func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind
 		return err
 	}
 	defer permit.Release()
-	begun := time.Now()
-	for attempt := 0; ; attempt++ {
+	retries := newRetrier(r.cfg.Timeout)
+	for {
 		id := r.meta.ShardOf(slot)
-		node := r.chooseNode(id, attempt, kind)
+		node := r.chooseNode(id, retries.attempt, kind)
 		s, err := r.service(node)
 		if err == nil {
 			inner, step := r.startSpan(ctx, node)
@@ -179,7 +173,7 @@ func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind
 			return err
 		}
 		r.observeResponse(id, node, err)
-		if !r.pause(ctx, begun, attempt) {
+		if !retries.next(ctx) {
 			return err
 		}
 	}

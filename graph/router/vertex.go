@@ -54,21 +54,21 @@ func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.M
 		return nil, nil
 	}
 	states := map[graph.Vertex]graph.VertexState{}
-	if err := r.confirm(ctx, local, states); err != nil {
+	if _, err := r.vertexStates(ctx, local, states); err != nil {
 		return nil, err
 	}
 	r.checkRemoteStates(ctx, remote, states)
 	var hidden []int
 	out := map[int]error{}
 	reject := func(i int, reason error) {
-		v := r.destination(s, &ms[i])
+		v := destination(s, &ms[i])
 		out[i] = fmt.Errorf("%s %d: %w", s.VertexTypeName(v.Type), v.ID, reason)
 	}
 	for i := range ms {
 		if ms[i].Op != graph.OpAdd {
 			continue
 		}
-		switch state := states[r.destination(s, &ms[i])]; {
+		switch state := states[destination(s, &ms[i])]; {
 		case state == graph.VertexDeleting:
 			reject(i, graph.ErrDeleting)
 		case state.HidesEdges():
@@ -81,7 +81,7 @@ func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.M
 	return out, nil
 }
 
-func (r *Router) destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
+func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 	def, _ := s.EdgeTypeByID(m.Type)
 	return def.InverseList(m.Dst).Vertex
 }
@@ -106,7 +106,7 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 		if ms[i].Op != graph.OpAdd {
 			continue
 		}
-		v := r.destination(s, &ms[i])
+		v := destination(s, &ms[i])
 		id := r.meta.ShardOf(graph.SlotOf(v))
 		here := r.cfg.Local.IsLeader(id) || r.cfg.Local.CanServeStale(id)
 		switch {
@@ -132,17 +132,6 @@ func (r *Router) shouldCheckShard(id uint32, now time.Time) bool {
 	return until == 0 || now.UnixNano() >= until && r.noMarksUntil[id].CompareAndSwap(until, now.Add(stateCheckTimeout).UnixNano())
 }
 
-// confirm puts the states of vertices that a replica here shows as not plain.
-func (r *Router) confirm(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) error {
-	resolved, err := r.vertexStates(ctx, vs, into)
-	for i, v := range vs {
-		if err == nil && !resolved[i] { // the leader has an older program
-			into[v] = r.cfg.Local.LocalVertexState(v)
-		}
-	}
-	return err
-}
-
 // checkRemoteStates is like vertexStates, but gives up on shards that do not respond quickly.
 func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) {
 	timeout := stateCheckTimeout
@@ -161,7 +150,9 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 
 // vertexStates reads vertex states from the leaders and stores those other than VertexActive in
 // into. resolved[i] reports whether the state of vs[i] was read, even if there is an error.
-func (r *Router) vertexStates(ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState) (resolved []bool, err error) {
+func (r *Router) vertexStates(
+	ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState,
+) (resolved []bool, err error) {
 	resolved = make([]bool, len(vs))
 	if len(vs) == 0 {
 		return resolved, nil
@@ -171,9 +162,6 @@ func (r *Router) vertexStates(ctx context.Context, vs []graph.Vertex, into map[g
 	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
 		got := make([]graph.VertexState, len(indexes))
 		unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
-		if err != nil && !canRetry(err, kindLeaderRead) && ctx.Err() == nil {
-			return "", nil, nil
-		}
 		if err != nil {
 			return "", nil, err
 		}

@@ -28,7 +28,9 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 }
 
 // mutateAccepted applies the mutations that are not in rejected and merges the results.
-func (r *Router) mutateAccepted(ctx context.Context, ms []graph.Mutation, wait graph.Wait, rejected map[int]error) ([]graph.MutationResult, string, error) {
+func (r *Router) mutateAccepted(
+	ctx context.Context, ms []graph.Mutation, wait graph.Wait, rejected map[int]error,
+) ([]graph.MutationResult, string, error) {
 	results := make([]graph.MutationResult, len(ms))
 	var rest []graph.Mutation
 	var indexes []int
@@ -53,7 +55,9 @@ func (r *Router) mutateAccepted(ctx context.Context, ms []graph.Mutation, wait g
 }
 
 // mutate sends each mutation to the leader of its source's shard.
-func (r *Router) mutate(ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
+func (r *Router) mutate(
+	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, string, error) {
 	results := make([]graph.MutationResult, len(ms))
 	shardOf := func(i int) uint32 {
 		def, _ := s.EdgeTypeByID(ms[i].Type)

@@ -72,7 +72,9 @@ type partialReader struct {
 	rng *rand.Rand
 }
 
-func (s partialReader) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
+func (s partialReader) ReadLists(
+	ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
+) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := 1 + s.rng.Intn(len(reads))

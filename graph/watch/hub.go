@@ -24,7 +24,9 @@ type Hub struct {
 }
 
 // NewHub returns a hub that reads change logs with read. Canceling ctx stops its feeds.
-func NewHub(ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)) *Hub {
+func NewHub(
+	ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error),
+) *Hub {
 	return &Hub{ctx: ctx, meta: meta, read: read, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
 }
 
@@ -109,7 +111,7 @@ func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, er
 		return t.Ranges, nil
 	}
 	if q.Start > StartOldest {
-		return nil, graph.Invalidf("start", "NOW, OLDEST", "%d", q.Start)
+		return nil, graph.Invalidf("start", "NOW, OLDEST", "got %d", q.Start)
 	}
 	for start := time.Now(); ; {
 		ranges, err := h.logPositions(ctx, q.Start)

@@ -2,14 +2,17 @@ package watch
 
 import (
 	"context"
-	"slices"
+	"sort"
 
 	"github.com/lianadb/liana/graph"
 )
 
 // rangeReader reads the changes of one slot range.
 type rangeReader struct {
-	*watch
+	hub     *Hub
+	query   *Query
+	updates chan<- rangeUpdate
+
 	target      *rangePosition // identifies the range in updates; the reader never dereferences it
 	at          rangePosition
 	feed        *feed
@@ -137,15 +140,10 @@ func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch,
 
 // selectChanges returns the changes of a batch that are new, in the range and match the filter.
 func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err error) {
-	from, _ := slices.BinarySearchFunc(b.changes, s.at.Pos+1, func(c graph.Change, pos uint64) int {
-		if c.Position < pos {
-			return -1
-		}
-		return 1
-	})
+	from := sort.Search(len(b.changes), func(i int) bool { return b.changes[i].Position > s.at.Pos })
 	var converted []any
-	if s.convert != nil {
-		if converted, err = b.convert(s.convert); err != nil {
+	if s.query.Convert != nil {
+		if converted, err = b.convert(s.query.Convert); err != nil {
 			return out, err
 		}
 		out.Converted = make([]any, 0, len(converted)-from)
@@ -156,8 +154,8 @@ func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err
 		if c.Position > upTo {
 			break
 		}
-		if slot := c.Slot(); slot >= s.at.First && slot <= s.at.Last && s.filter.matches(schema, c) {
-			if s.convert != nil {
+		if slot := c.Slot(); slot >= s.at.First && slot <= s.at.Last && s.query.Filter.matches(schema, c) {
+			if s.query.Convert != nil {
 				out.Converted = append(out.Converted, converted[i])
 			} else {
 				out.Changes = append(out.Changes, *c)

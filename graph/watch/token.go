@@ -1,9 +1,7 @@
 package watch
 
 import (
-	"encoding/base64"
 	"encoding/binary"
-	"hash/crc32"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wire"
@@ -35,8 +33,7 @@ func (t *resumeToken) Encode() string {
 		b = binary.AppendUvarint(b, uint64(p.Last-p.First)+1)
 		b = binary.AppendUvarint(b, p.Pos)
 	}
-	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
-	return base64.RawURLEncoding.EncodeToString(b)
+	return graph.EncodeTokenText(b)
 }
 
 // parseResumeToken decodes a token. It returns nil for "".
@@ -47,22 +44,12 @@ func parseResumeToken(text string) (*resumeToken, error) {
 	invalid := func(reason string) error {
 		return graph.Invalidf("resume_token", "an unmodified token from an earlier watch", "%s", reason)
 	}
-	if len(text) > maxWatchToken {
-		return nil, invalid("too long")
+	body, err := graph.DecodeTokenText(text, watchTokenVersion, maxWatchToken)
+	if err != nil {
+		return nil, invalid(err.Error())
 	}
-	b, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(b) < 1+8+4 {
-		return nil, invalid("not a token, or cut short")
-	}
-	body, sum := b[:len(b)-4], binary.BigEndian.Uint32(b[len(b)-4:])
-	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != sum {
-		return nil, invalid("cut or altered")
-	}
-	if body[0] != watchTokenVersion {
-		return nil, invalid("of another version")
-	}
-	t := &resumeToken{Timeline: binary.BigEndian.Uint64(body[1:])}
-	d := wire.Decoder{Rest: body[9:]}
+	d := wire.Decoder{Rest: body}
+	t := &resumeToken{Timeline: d.Fixed64()}
 	next := uint64(0)
 	for len(d.Rest) > 0 && d.Err == nil {
 		n, pos := d.Uvarint(), d.Uvarint()

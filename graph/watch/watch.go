@@ -61,17 +61,14 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 		q.Heartbeat = DefaultHeartbeat
 	}
 	if q.Heartbeat < 100*time.Millisecond || q.Heartbeat > time.Minute {
-		return graph.Invalidf("heartbeat", "100 ms to 1 min", "%v", q.Heartbeat)
+		return graph.Invalidf("heartbeat", "100 ms to 1 min", "got %v", q.Heartbeat)
 	}
 	ranges, err := h.startPositions(ctx, &q)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	w := &watch{
-		hub: h, filter: q.Filter, convert: q.Convert, emit: emit, heartbeat: q.Heartbeat,
-		updates: make(chan rangeUpdate), failed: make(chan error, 1),
-	}
+	w := &watch{hub: h, query: &q, emit: emit, updates: make(chan rangeUpdate), failed: make(chan error, 1)}
 	defer w.readers.Wait()
 	defer cancel()
 	for _, p := range ranges {
@@ -82,11 +79,9 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 
 // watch is the state of one Watch call.
 type watch struct {
-	hub       *Hub
-	filter    Filter
-	convert   func(*graph.Change) (any, error)
-	emit      func(Batch) error
-	heartbeat time.Duration
+	hub   *Hub
+	query *Query
+	emit  func(Batch) error
 
 	ranges  []*rangePosition // sorted by slot; only run's goroutine uses them
 	updates chan rangeUpdate
@@ -102,11 +97,11 @@ type rangeUpdate struct {
 }
 
 // startReader adds a range to the watch and starts a goroutine that reads it.
-func (w *watch) startReader(ctx context.Context, at rangePosition) *rangePosition {
+func (w *watch) startReader(ctx context.Context, at rangePosition) {
 	p := &at
 	w.ranges = append(w.ranges, p)
 	slices.SortFunc(w.ranges, func(a, b *rangePosition) int { return int(a.First) - int(b.First) })
-	s := rangeReader{watch: w, target: p, at: at}
+	s := rangeReader{hub: w.hub, query: w.query, updates: w.updates, target: p, at: at}
 	w.readers.Go(func() {
 		if err := s.run(ctx); err != nil && ctx.Err() == nil {
 			select {
@@ -115,7 +110,6 @@ func (w *watch) startReader(ctx context.Context, at rangePosition) *rangePositio
 			}
 		}
 	})
-	return p
 }
 
 // A message costs more than the changes in it, so a busy watch coalesces changes for up to
@@ -129,7 +123,7 @@ func (w *watch) run(ctx context.Context) error {
 	if err := w.emit(Batch{Token: w.token()}); err != nil {
 		return err
 	}
-	heartbeat := time.NewTimer(w.heartbeat)
+	heartbeat := time.NewTimer(w.query.Heartbeat)
 	defer heartbeat.Stop()
 	lastEmit := time.Now()
 	for {
@@ -152,7 +146,7 @@ func (w *watch) run(ctx context.Context) error {
 			return err
 		}
 		lastEmit = time.Now()
-		heartbeat.Reset(w.heartbeat)
+		heartbeat.Reset(w.query.Heartbeat)
 	}
 }
 

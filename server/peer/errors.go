@@ -47,7 +47,6 @@ func errorKinds() []errorKind {
 		{32, graph.ErrSplitRejected},
 		{33, graph.ErrTrimmed},
 		{34, graph.ErrUnreachable},
-		{35, graph.ErrUpgradeRequired},
 		{40, graph.ErrDeleting},
 		{41, graph.ErrHidden},
 		{42, graph.ErrTooManyJobs},

@@ -1,7 +1,6 @@
 package codec
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -65,8 +64,7 @@ func (b BackfillCursors) Find(n DerivedName) int {
 func (b BackfillCursors) Encode() []byte {
 	out := []byte{backfillVersion}
 	for i := range b {
-		out = binary.AppendUvarint(out, uint64(b[i].Vertex))
-		out = binary.AppendUvarint(out, uint64(b[i].Metric))
+		out = appendUvarints(out, uint64(b[i].Vertex), uint64(b[i].Metric))
 		out = append(out, b[i].UpTo[:]...)
 	}
 	return out
@@ -74,10 +72,7 @@ func (b BackfillCursors) Encode() []byte {
 
 // DecodeBackfills decodes a row of cursors.
 func DecodeBackfills(row []byte) (BackfillCursors, error) {
-	d := wire.Decoder{Rest: row}
-	if v := d.Byte(); v != backfillVersion && d.Err == nil {
-		d.Failf("backfills: version %d", v)
-	}
+	d := rowDecoder("backfill", backfillVersion, row)
 	var b BackfillCursors
 	for len(d.Rest) > 0 {
 		b = append(b, BackfillCursor{DerivedName{graph.VertexType(d.Uint16()), graph.Metric(d.Uint16())}, decodeVertexPrefix(&d)})
@@ -93,9 +88,7 @@ type BackfillStep struct {
 
 // Encode returns the command.
 func (s BackfillStep) Encode() []byte {
-	b := binary.AppendUvarint([]byte{CmdBackfill}, uint64(s.Vertex))
-	b = binary.AppendUvarint(b, uint64(s.Metric))
-	return append(append(b, s.From[:]...), s.To[:]...)
+	return slices.Concat(encodeUvarints(CmdBackfill, uint64(s.Vertex), uint64(s.Metric)), s.From[:], s.To[:])
 }
 
 // DecodeBackfillStep decodes the body of a CmdBackfill.

@@ -52,19 +52,14 @@ func appendCounter(b []byte, c *graph.CounterRef) []byte {
 	if c.Key != "" {
 		return wire.AppendBytes(append(b, counterIsKey), c.Key)
 	}
-	b = binary.AppendUvarint(append(b, 0), uint64(c.Vertex.Type))
-	b = binary.AppendUvarint(b, c.Vertex.ID)
-	return binary.AppendUvarint(b, uint64(c.Metric))
+	return appendUvarints(append(b, 0), uint64(c.Vertex.Type), c.Vertex.ID, uint64(c.Metric))
 }
 
 // DecodeCounterRef reads the counter field of a command.
 func DecodeCounterRef(d *wire.Decoder) graph.CounterRef {
 	switch f := d.Byte(); f {
 	case 0:
-		return graph.CounterRef{
-			Vertex: graph.Vertex{Type: graph.VertexType(d.Uint16()), ID: d.Uvarint()},
-			Metric: graph.Metric(d.Uint16()),
-		}
+		return graph.CounterRef{Vertex: decodeVertex(d), Metric: graph.Metric(d.Uint16())}
 	case counterIsKey:
 		return graph.CounterRef{Key: string(d.Bytes())}
 	default:

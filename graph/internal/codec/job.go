@@ -28,19 +28,14 @@ const markVersion = 1
 
 // Encode returns the row.
 func (m *Mark) Encode() []byte {
-	b := []byte{markVersion, byte(m.State), BoolByte(m.Scanned)}
-	for _, n := range []uint64{m.Job, uint64(m.StartTime), m.Total, m.Done, m.LastRequest, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Peer} {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
+	b := wire.AppendBool([]byte{markVersion, byte(m.State)}, m.Scanned)
+	b = appendUvarints(b, m.Job, uint64(m.StartTime), m.Total, m.Done, m.LastRequest)
+	return appendUvarints(b, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Peer)
 }
 
 // DecodeMark decodes the row.
 func DecodeMark(row []byte) (Mark, error) {
-	d := wire.Decoder{Rest: row}
-	if v := d.Byte(); v != markVersion && d.Err == nil {
-		d.Failf("mark: version %d", v)
-	}
+	d := rowDecoder("vertex mark", markVersion, row)
 	m := Mark{State: graph.VertexState(d.Byte()), Scanned: d.Byte() != 0}
 	m.Job, m.StartTime, m.Total, m.Done, m.LastRequest = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
 	m.Cursor = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
@@ -121,10 +116,7 @@ type JobStep struct {
 // Encode returns the command.
 func (c JobStep) Encode() []byte {
 	b := appendVertex([]byte{CmdJobStep}, c.Vertex)
-	for _, n := range []uint64{c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Peer, c.Edges} {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
+	return appendUvarints(b, c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Peer, c.Edges)
 }
 
 // DecodeJobStep decodes the body of a CmdJobStep.
@@ -152,11 +144,4 @@ func DecodeJobEnd(b []byte) (JobEnd, error) {
 	d := wire.Decoder{Rest: b}
 	c := JobEnd{decodeVertex(&d), d.Uvarint()}
 	return c, d.Finish()
-}
-
-func BoolByte(ok bool) byte {
-	if ok {
-		return 1
-	}
-	return 0
 }

@@ -41,8 +41,8 @@ const (
 
 // LocalFamilies lists all families of shard-local rows.
 var LocalFamilies = []byte{
-	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalRetention, LocalBackfills,
-	LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
+	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
+	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
 }
 
 // AppendVertexKey appends the prefix of all keys of a vertex.
@@ -90,7 +90,7 @@ func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
 	l.Vertex = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[2:])), ID: binary.BigEndian.Uint64(k[4:])}
 	l.Type = graph.EdgeType(binary.BigEndian.Uint16(k[13:]))
 	l.Dir = graph.Direction(k[15])
-	return l, k[HeadSize:], l.Dir <= graph.HiddenIn && binary.BigEndian.Uint16(k) < graph.NumSlots && graph.VertexType(l.Vertex.Type) <= graph.MaxTypeID
+	return l, k[HeadSize:], l.Dir <= graph.HiddenIn && binary.BigEndian.Uint16(k) < graph.NumSlots && l.Vertex.Type <= graph.MaxTypeID
 }
 
 // IsListKey reports whether key belongs to a list head or page.

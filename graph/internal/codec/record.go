@@ -189,10 +189,7 @@ type RowReader struct {
 
 // ReadRow returns a reader that is positioned before the first record.
 func ReadRow(row []byte) RowReader {
-	r := RowReader{in: wire.Decoder{Rest: row}}
-	if v := r.in.Byte(); v != rowVersion && r.in.Err == nil {
-		r.in.Err = kv.Corruptionf("row: version %d", v)
-	}
+	r := RowReader{in: rowDecoder("record", rowVersion, row)}
 	r.Rec.Pos = r.in.Uvarint()
 	return r
 }
@@ -210,7 +207,8 @@ func (r *RowReader) Next() bool {
 		rec.List.Dir = graph.In
 	}
 	switch rec.Kind {
-	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow, RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
+	case RecAdd, RecDelete, RecUpdate, RecRequestDelete, RecRequestHide, RecRequestShow,
+		RecHide, RecShow, RecDeleteHidden, RecSync, RecRepaired:
 		rec.List.Type = graph.EdgeType(in.Uint16())
 		rec.Peer = in.Uvarint()
 		rec.Time = r.time + in.Varint()

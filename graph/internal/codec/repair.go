@@ -13,11 +13,9 @@ import (
 // The records use the same stream as ordinary writes, so the repair is safe at any time and can be
 // repeated.
 func EncodeRepairInverse(edges []graph.EdgeName) []byte {
-	b := binary.AppendUvarint([]byte{CmdRepairInverse}, uint64(len(edges)))
-	for i := range edges {
-		e := &edges[i]
-		b = binary.AppendUvarint(b, uint64(e.Type))
-		b = binary.AppendUvarint(binary.AppendUvarint(b, e.Src), e.Dst)
+	b := encodeUvarints(CmdRepairInverse, uint64(len(edges)))
+	for _, e := range edges {
+		b = appendUvarints(b, uint64(e.Type), e.Src, e.Dst)
 	}
 	return b
 }

@@ -47,7 +47,7 @@ func (c *RestoreCommand) Encode() []byte {
 	case RestoreOpBegin:
 		b = wire.AppendBytes(binary.AppendUvarint(b, c.Position), c.Schema)
 	case RestoreOpStage:
-		b = append(append(binary.AppendUvarint(b, c.Part), BoolByte(c.Last)), c.Rows...)
+		b = append(wire.AppendBool(binary.AppendUvarint(b, c.Part), c.Last), c.Rows...)
 	}
 	return b
 }

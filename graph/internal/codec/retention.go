@@ -1,7 +1,6 @@
 package codec
 
 import (
-	"encoding/binary"
 	"math"
 	"time"
 
@@ -109,14 +108,10 @@ const retentionVersion = 1
 
 // Encode returns the row.
 func (r *LogRetention) Encode() []byte {
-	b := binary.AppendUvarint([]byte{retentionVersion}, r.Bounds.Entries)
-	b = binary.AppendUvarint(b, r.Bounds.Bytes)
-	b = binary.AppendUvarint(b, uint64(r.Bounds.Age.Microseconds()))
+	b := encodeUvarints(retentionVersion, r.Bounds.Entries, r.Bounds.Bytes, uint64(r.Bounds.Age.Microseconds()))
 	var last LogMark
 	for _, m := range r.Marks {
-		b = binary.AppendUvarint(b, m.Pos-last.Pos)
-		b = binary.AppendUvarint(b, uint64(m.Time-last.Time))
-		b = binary.AppendUvarint(b, m.Written-last.Written)
+		b = appendUvarints(b, m.Pos-last.Pos, uint64(m.Time-last.Time), m.Written-last.Written)
 		last = m
 	}
 	return b
@@ -124,10 +119,7 @@ func (r *LogRetention) Encode() []byte {
 
 // DecodeLogRetention decodes the row. It does not set Written.
 func DecodeLogRetention(row []byte) (r LogRetention, err error) {
-	d := wire.Decoder{Rest: row}
-	if v := d.Byte(); v != retentionVersion && d.Err == nil {
-		d.Failf("retained changes: version %d", v)
-	}
+	d := rowDecoder("retention", retentionVersion, row)
 	r.Bounds = DecodeRetention(&d)
 	var last LogMark
 	for len(d.Rest) > 0 {
@@ -153,7 +145,5 @@ func DecodeRetention(d *wire.Decoder) graph.Retention {
 
 // EncodeSetRetention returns the command that sets the bounds of the change log.
 func EncodeSetRetention(r graph.Retention) []byte {
-	b := binary.AppendUvarint([]byte{CmdSetRetention}, r.Entries)
-	b = binary.AppendUvarint(b, r.Bytes)
-	return binary.AppendUvarint(b, uint64(r.Age.Microseconds()))
+	return encodeUvarints(CmdSetRetention, r.Entries, r.Bytes, uint64(r.Age.Microseconds()))
 }

@@ -1,8 +1,6 @@
 package codec
 
 import (
-	"encoding/binary"
-
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wire"
 )
@@ -13,19 +11,14 @@ const ownersVersion = 1
 func EncodeOwners(o graph.Owners) []byte {
 	b := []byte{ownersVersion}
 	for _, c := range o {
-		b = binary.AppendUvarint(b, uint64(c.First))
-		b = binary.AppendUvarint(b, uint64(c.Shard))
-		b = binary.AppendUvarint(b, uint64(c.Gen))
+		b = appendUvarints(b, uint64(c.First), uint64(c.Shard), uint64(c.Gen))
 	}
 	return b
 }
 
 // DecodeOwners is the inverse of EncodeOwners.
 func DecodeOwners(b []byte) (graph.Owners, error) {
-	d := wire.Decoder{Rest: b}
-	if v := d.Byte(); v != ownersVersion && d.Err == nil {
-		d.Failf("owners: version %d", v)
-	}
+	d := rowDecoder("owners", ownersVersion, b)
 	var o graph.Owners
 	for len(d.Rest) > 0 {
 		c := graph.ShardDescriptor{First: graph.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
@@ -60,18 +53,12 @@ const lineageVersion = 1
 
 // Encode returns the row.
 func (f *Lineage) Encode() []byte {
-	b := binary.AppendUvarint([]byte{lineageVersion}, uint64(f.Root))
-	b = binary.AppendUvarint(b, uint64(f.First))
-	b = binary.AppendUvarint(b, uint64(f.Last))
-	return append(b, f.Base.Encode()...)
+	return append(encodeUvarints(lineageVersion, uint64(f.Root), uint64(f.First), uint64(f.Last)), f.Base.Encode()...)
 }
 
 // DecodeLineage decodes the row.
 func DecodeLineage(b []byte) (*Lineage, error) {
-	d := wire.Decoder{Rest: b}
-	if v := d.Byte(); v != lineageVersion && d.Err == nil {
-		d.Failf("family: version %d", v)
-	}
+	d := rowDecoder("lineage", lineageVersion, b)
 	f := &Lineage{Root: d.Uint32(), First: graph.DecodeSlot(&d), Last: graph.DecodeSlot(&d)}
 	if d.Err != nil {
 		return nil, d.Err
@@ -85,16 +72,12 @@ const splitOriginVersion = 1
 
 // EncodeSplitOrigin returns the row version [1] | parent | base.
 func EncodeSplitOrigin(b graph.SplitOrigin) []byte {
-	out := binary.AppendUvarint([]byte{splitOriginVersion}, uint64(b.Parent))
-	return binary.AppendUvarint(out, b.Base)
+	return encodeUvarints(splitOriginVersion, uint64(b.Parent), b.Base)
 }
 
 // DecodeSplitOrigin is the inverse of EncodeSplitOrigin.
 func DecodeSplitOrigin(row []byte) (*graph.SplitOrigin, error) {
-	d := wire.Decoder{Rest: row}
-	if v := d.Byte(); v != splitOriginVersion && d.Err == nil {
-		d.Failf("birth: version %d", v)
-	}
+	d := rowDecoder("split origin", splitOriginVersion, row)
 	b := &graph.SplitOrigin{Parent: d.Uint32(), Base: d.Uvarint()}
 	return b, d.Finish()
 }
@@ -110,7 +93,7 @@ type Split struct {
 
 // Encode returns the command.
 func (s Split) Encode() []byte {
-	return binary.AppendUvarint(binary.AppendUvarint([]byte{CmdSplit}, uint64(s.Child)), uint64(s.At))
+	return encodeUvarints(CmdSplit, uint64(s.Child), uint64(s.At))
 }
 
 // DecodeSplit decodes the body of a CmdSplit.

@@ -171,9 +171,7 @@ type Trim struct {
 
 // Encode returns the command.
 func (t Trim) Encode() []byte {
-	b := binary.AppendUvarint([]byte{CmdTrim}, uint64(t.To))
-	b = binary.AppendUvarint(b, t.Epoch)
-	return binary.AppendUvarint(b, t.Pos)
+	return encodeUvarints(CmdTrim, uint64(t.To), t.Epoch, t.Pos)
 }
 
 // DecodeTrim decodes the body of a CmdTrim.
@@ -212,10 +210,7 @@ type Skip struct {
 
 // Encode returns the command.
 func (s Skip) Encode() []byte {
-	b := binary.AppendUvarint([]byte{CmdSkip}, uint64(s.From))
-	b = binary.AppendUvarint(b, s.Epoch)
-	b = binary.AppendUvarint(b, s.Cursor)
-	return binary.AppendUvarint(b, s.To)
+	return encodeUvarints(CmdSkip, uint64(s.From), s.Epoch, s.Cursor, s.To)
 }
 
 // DecodeSkip decodes the body of a CmdSkip.

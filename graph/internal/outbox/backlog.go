@@ -79,7 +79,7 @@ func (s *Sender) recountBacklog() error {
 
 // readGroups summarizes the stored rows in (after, upTo].
 func (s *Sender) readGroups(after, upTo uint64, at time.Time) ([]rowGroup, error) {
-	v, err := s.o.views.Acquire()
+	v, err := s.views.Acquire()
 	if err != nil {
 		return nil, err
 	}

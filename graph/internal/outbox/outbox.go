@@ -64,7 +64,7 @@ const (
 	maxInflight      = 4                      // concurrent deliveries to a shard on the same node
 	trimInterval     = time.Second            // each trim costs a Raft command and a range tombstone
 	minBackoff       = 5 * time.Millisecond   // first delay after a failed delivery
-	maxBackoff       = 500 * time.Millisecond // jitter adds up to 25%
+	maxBackoff       = 400 * time.Millisecond // jitter adds up to 25%
 )
 
 // New returns an outbox that reads rows through views. It sends nothing before Start.
@@ -80,7 +80,7 @@ func (o *Outbox) Start(epoch uint64, streams []*codec.Stream) {
 	o.ctx, o.stop = context.WithCancel(context.Background())
 	for _, s := range streams {
 		if s.Last > 0 {
-			o.startSender(o.ctx, s.Peer, s)
+			o.ensureSender(s)
 		}
 	}
 }
@@ -101,21 +101,20 @@ func (o *Outbox) Stop() {
 func (o *Outbox) Append(s *codec.Stream, last uint64, row []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.stop == nil {
-		return
+	if o.stop != nil {
+		o.ensureSender(s).push(last, row)
 	}
-	snd, ok := o.senders[s.Peer]
-	if !ok {
-		snd = o.startSender(o.ctx, s.Peer, s)
-	}
-	snd.push(last, row)
 }
 
-// startSender starts to send at the trimmed position. If the receiver is further ahead, its first
-// response says so. o.mu must be held.
-func (o *Outbox) startSender(ctx context.Context, to uint32, s *codec.Stream) *Sender {
+// ensureSender returns the sender of a stream. A new one starts at the trimmed position, and the
+// first response corrects it if the receiver is further ahead. o.mu must be held.
+func (o *Outbox) ensureSender(s *codec.Stream) *Sender {
+	ctx, to := o.ctx, s.Peer
+	if snd := o.senders[to]; snd != nil {
+		return snd
+	}
 	snd := &Sender{
-		o: o, to: to, epoch: o.epoch,
+		views: o.views, transport: o.transport, to: to, epoch: o.epoch,
 		acked: s.Trimmed, trimmed: s.Trimmed, scanTo: s.Last, last: s.Last, reach: s.Reach, pred: s.Predecessor,
 		needsRecount: s.Last > s.Trimmed, wake: make(chan struct{}, 1),
 	}
@@ -130,14 +129,9 @@ func (o *Outbox) startSender(ctx context.Context, to uint32, s *codec.Stream) *S
 func (o *Outbox) Reroute(s *codec.Stream, routesVersion uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.stop == nil {
-		return
+	if o.stop != nil {
+		o.ensureSender(s).reroute(s, routesVersion)
 	}
-	snd, ok := o.senders[s.Peer]
-	if !ok {
-		snd = o.startSender(o.ctx, s.Peer, s)
-	}
-	snd.reroute(s, routesVersion)
 }
 
 // Sender returns the sender to a shard, or nil if the stream is unused or the outbox is stopped.
@@ -165,11 +159,7 @@ func (o *Outbox) Pending() (n uint64) {
 func (o *Outbox) Senders() map[uint32]*Sender {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	out := make(map[uint32]*Sender, len(o.senders))
-	for to, s := range o.senders {
-		out[to] = s
-	}
-	return out
+	return maps.Clone(o.senders)
 }
 
 // SortedSenders returns the senders, ordered by destination.

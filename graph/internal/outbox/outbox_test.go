@@ -16,7 +16,7 @@ import (
 
 // The sender's memory use must stay small while a receiver is down for hours.
 func TestBacklogGroupsRows(t *testing.T) {
-	s, row := &Sender{o: &Outbox{}, wake: make(chan struct{}, 1)}, make([]byte, 50)
+	s, row := &Sender{wake: make(chan struct{}, 1)}, make([]byte, 50)
 	const rows = 1_000_000
 	for i := range uint64(rows) {
 		s.push(i+1, row)
@@ -36,7 +36,7 @@ func TestBacklogGroupsRows(t *testing.T) {
 func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := New(&view.Publisher{}, nil)
-		s := &Sender{o: o, to: 1}
+		s := &Sender{to: 1}
 		o.senders[1] = s
 		expect := func(when string, stuck, noLeader bool) {
 			t.Helper()
@@ -68,7 +68,7 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 // After the receiver is split, its acknowledgments no longer cover the records that moved. A
 // waiting write must look up its stream again.
 func TestSplitReroutesWaiters(t *testing.T) {
-	snd := &Sender{o: New(&view.Publisher{}, nil), to: 1, wake: make(chan struct{}, 1), last: 5, scanTo: 5}
+	snd := &Sender{views: &view.Publisher{}, to: 1, wake: make(chan struct{}, 1), last: 5, scanTo: 5}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waits := make(chan error, 1)
@@ -97,11 +97,11 @@ func TestSplitReroutesWaiters(t *testing.T) {
 
 func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Sender{o: &Outbox{views: &view.Publisher{}}, to: 1}
+		s := &Sender{views: &view.Publisher{}, to: 1}
 		done := make(chan error, 1)
 		go func() { done <- s.WaitAcked(t.Context(), 1, 0) }()
 		failFor := func(d time.Duration) {
-			for start := time.Now(); time.Since(start) < d; time.Sleep(maxBackoff) {
+			for start := time.Now(); time.Since(start) < d; time.Sleep(maxBackoff * 5 / 4) {
 				s.recordError(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
 			}
 		}

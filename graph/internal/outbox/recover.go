@@ -15,7 +15,7 @@ func (s *Sender) shouldProbe(sent uint64) bool {
 		return false
 	}
 	before := s.probed
-	s.probed = s.o.views.Received(s.to) / codec.RecoveryGap
+	s.probed = s.views.Received(s.to) / codec.RecoveryGap
 	return s.probed > before
 }
 
@@ -29,8 +29,8 @@ func (s *Sender) handleLostRecords(ctx context.Context, cursor uint64) error {
 	if cursor >= s.trimmed {
 		return fmt.Errorf("shard %d lost acknowledged records; resending them", s.to)
 	}
-	k := codec.Skip{From: s.o.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}
-	p, _, err := s.o.transport.Send(ctx, s.to, k.Encode())
+	k := codec.Skip{From: s.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}
+	p, _, err := s.transport.Send(ctx, s.to, k.Encode())
 	if err != nil {
 		return err
 	}

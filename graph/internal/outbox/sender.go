@@ -7,16 +7,21 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/graph/internal/wait"
 )
 
 // Sender is the outgoing end of a stream.
 type Sender struct {
-	o     *Outbox
-	to    uint32
-	epoch uint64
-	wake  chan struct{}
+	views     *view.Publisher
+	transport Transport
+	to        uint32
+	epoch     uint64
+	wake      chan struct{}
 
 	mu         sync.Mutex
 	queue      []queuedRow // unsent rows after scanTo
@@ -99,7 +104,8 @@ type inflight struct {
 
 func (s *Sender) run(ctx context.Context) {
 	defer s.markStopped()
-	sent, backoff := s.ackedPosition(), minBackoff
+	sent := s.ackedPosition()
+	delay := backoff.ExponentialBackOff{InitialInterval: minBackoff, MaxInterval: maxBackoff, Multiplier: 2, RandomizationFactor: 0.25}
 	var pending []inflight
 	for {
 		err := s.recountBacklog()
@@ -112,7 +118,8 @@ func (s *Sender) run(ctx context.Context) {
 				return
 			case <-pending[0].Done():
 				if err = s.handleResult(ctx, pending[0]); err == nil {
-					pending, backoff = pending[1:], minBackoff
+					pending = pending[1:]
+					delay.Reset()
 				}
 			case <-s.wake:
 			}
@@ -131,12 +138,9 @@ func (s *Sender) run(ctx context.Context) {
 		s.recordError(err)
 		// Later deliveries will be resent, so their results do not matter.
 		pending, s.probed = nil, 0
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, delay.NextBackOff()) != nil {
 			return
-		case <-time.After(backoff):
 		}
-		backoff = min(2*backoff, maxBackoff)
 		sent = s.rewind()
 	}
 }
@@ -164,7 +168,7 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) 
 		if err != nil {
 			return sent, pending, err
 		}
-		d := codec.Delivery{From: s.o.views.Shard(), Epoch: s.epoch, After: sent, SchemaVersion: version, Rows: rows}
+		d := codec.Delivery{From: s.views.Shard(), Epoch: s.epoch, After: sent, SchemaVersion: version, Rows: rows}
 		if len(rows) == 0 {
 			if sent >= reach && !s.shouldProbe(sent) {
 				break
@@ -174,7 +178,7 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) 
 		if d.Predecessor = s.pred; s.ackedPosition() >= s.pred.Base {
 			d.Predecessor = codec.Predecessor{}
 		}
-		p, remote, err := s.o.transport.Send(ctx, s.to, d.Encode())
+		p, remote, err := s.transport.Send(ctx, s.to, d.Encode())
 		if err != nil {
 			return sent, pending, err
 		}
@@ -202,7 +206,7 @@ func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint
 		s.queueBytes -= size
 	}
 	s.mu.Unlock()
-	v, err := s.o.views.Acquire()
+	v, err := s.views.Acquire()
 	if err != nil {
 		return nil, 0, 0, 0, err
 	}
@@ -243,7 +247,7 @@ func (s *Sender) handleResult(ctx context.Context, f inflight) error {
 	s.ack(r.Cursor)
 	s.observeOwners(r.Owners)
 	if r.Rejected != "" {
-		return fmt.Errorf("delivery from shard %d to %d was rejected: %s", s.o.views.Shard(), s.to, r.Rejected)
+		return fmt.Errorf("delivery from shard %d to %d was rejected: %s", s.views.Shard(), s.to, r.Rejected)
 	}
 	if time.Since(s.trimTime) > trimInterval {
 		s.trim()
@@ -257,10 +261,10 @@ func (s *Sender) observeOwners(o graph.Owners) {
 	if o == nil {
 		return
 	}
-	s.o.transport.ObserveOwners(o)
-	if current := s.o.views.Routes(); current != nil && current.OlderThan(o) {
+	s.transport.ObserveOwners(o)
+	if current := s.views.Routes(); current != nil && current.OlderThan(o) {
 		// If the proposal fails, the next response triggers it again.
-		_ = s.o.transport.ProposeLocal(s.o.views.Shard(), codec.EncodeSetOwners(o))
+		_ = s.transport.ProposeLocal(s.views.Shard(), codec.EncodeSetOwners(o))
 	}
 }
 
@@ -294,7 +298,7 @@ func (s *Sender) trim() {
 	if acked <= s.trimmed {
 		return
 	}
-	if err := s.o.transport.ProposeLocal(s.o.views.Shard(), codec.Trim{To: s.to, Epoch: s.epoch, Pos: acked}.Encode()); err == nil {
+	if err := s.transport.ProposeLocal(s.views.Shard(), codec.Trim{To: s.to, Epoch: s.epoch, Pos: acked}.Encode()); err == nil {
 		s.trimmed = acked
 	}
 }

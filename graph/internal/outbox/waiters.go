@@ -51,7 +51,7 @@ func (s *Sender) waitResult(acked bool) error {
 	if acked {
 		return nil
 	}
-	return fmt.Errorf("shard %d changed leaders or shard %d is unavailable: %w", s.o.views.Shard(), s.to, graph.ErrInversePending)
+	return fmt.Errorf("shard %d changed leaders or shard %d is unavailable: %w", s.views.Shard(), s.to, graph.ErrInversePending)
 }
 
 // markStopped fails all current and future waits.

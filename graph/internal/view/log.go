@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -10,31 +11,55 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
+// scanRows calls fn with each row in [lower, upper) and its last position, which ends its key, until
+// fn returns false or an error. It reports whether it reached upper.
+func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (bool, error)) (bool, error) {
+	it, err := v.Snapshot.NewIter(kv.Span{Lower: lower, Upper: upper})
+	if err != nil {
+		return false, err
+	}
+	defer it.Close()
+	for ok := it.First(); ok; ok = it.Next() {
+		row, err := it.Value()
+		if err != nil {
+			return false, err
+		}
+		k := it.Key()
+		if more, err := fn(row, binary.BigEndian.Uint64(k[len(k)-8:])); !more || err != nil {
+			return false, err
+		}
+	}
+	return it.Error() == nil, it.Error()
+}
+
+// scanChanges calls fn with the change log rows after a position and returns the position reached.
+func (v *View) scanChanges(ctx context.Context, after uint64, fn func(row []byte) (more bool, err error)) (uint64, error) {
+	lower, upper := codec.ChangeKey(nil, v.Shard, after+1), codec.ChangeKey(nil, v.Shard, v.Position+1)
+	complete, err := v.scanRows(lower, upper, func(row []byte, last uint64) (bool, error) {
+		if err := ctx.Err(); err != nil {
+			return false, err
+		}
+		more, err := fn(row)
+		if err == nil {
+			after = last
+		}
+		return more, err
+	})
+	if complete {
+		return v.Position, nil
+	}
+	return after, err
+}
+
 // ChangeRows returns about graph.MaxChangeBytes of change log rows after a position, and the
 // position up to which they are complete.
 func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
-	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, after+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
-	if err != nil {
-		return nil, after, err
-	}
-	defer it.Close()
 	size := 0
-	for ok := it.First(); ok; ok = it.Next() {
-		if err := ctx.Err(); err != nil {
-			return nil, after, err
-		}
-		row, err := it.Value()
-		if err != nil {
-			return nil, after, err
-		}
-		rows = append(rows, append([]byte(nil), row...))
-		k := it.Key()
-		after = binary.BigEndian.Uint64(k[len(k)-8:]) // A row is keyed by its last position.
-		if size += len(row); size >= graph.MaxChangeBytes {
-			return rows, after, nil
-		}
-	}
-	return rows, v.Position, it.Error()
+	through, err = v.scanChanges(ctx, after, func(row []byte) (bool, error) {
+		rows, size = append(rows, slices.Clone(row)), size+len(row)
+		return size < graph.MaxChangeBytes, nil
+	})
+	return rows, through, err
 }
 
 // ReadChanges calls fn for the changes after a position and returns the position reached. It stops
@@ -43,60 +68,28 @@ func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func
 	if after >= v.Position {
 		return after, nil
 	}
-	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.ChangeKey(nil, v.Shard, after+1), Upper: codec.ChangeKey(nil, v.Shard, v.Position+1)})
-	if err != nil {
-		return after, err
-	}
-	defer it.Close()
-	count := 0
-	for ok := it.First(); ok; ok = it.Next() {
-		if err := ctx.Err(); err != nil {
-			return after, err
-		}
-		row, err := it.Value()
-		if err != nil {
-			return after, err
-		}
+	return v.scanChanges(ctx, after, func(row []byte) (bool, error) {
 		n, err := codec.ForEachChange(row, after, fn)
-		if err != nil {
-			return after, err
-		}
-		k := it.Key()
-		after = binary.BigEndian.Uint64(k[len(k)-8:]) // A row is keyed by its last position.
-		if count += n; count >= limit {
-			return after, nil
-		}
-	}
-	if err := it.Error(); err != nil {
-		return after, err
-	}
-	return v.Position, nil
+		limit -= n
+		return limit > 0, err
+	})
 }
 
 // OutboxRows returns the rows in (after, upTo] of the stream to a shard, and the position of the
 // last one returned. Only a single row may exceed maxBytes.
 func (v *View) OutboxRows(to uint32, after, upTo uint64, maxBytes int) (rows [][]byte, last uint64, err error) {
-	id := v.Shard
-	it, err := v.Snapshot.NewIter(kv.Span{Lower: codec.OutboxKey(nil, id, to, after+1), Upper: codec.OutboxKey(nil, id, to, upTo+1)})
+	lower, upper := codec.OutboxKey(nil, v.Shard, to, after+1), codec.OutboxKey(nil, v.Shard, to, upTo+1)
+	size := 0
+	_, err = v.scanRows(lower, upper, func(row []byte, pos uint64) (bool, error) {
+		if size += len(row); len(rows) == 0 || size <= maxBytes {
+			rows, last = append(rows, slices.Clone(row)), pos
+		}
+		return size < maxBytes, nil
+	})
 	if err != nil {
 		return nil, 0, err
 	}
-	size := 0
-	for ok := it.First(); ok && size < maxBytes; ok = it.Next() {
-		value, err := it.Value()
-		if err != nil || len(rows) > 0 && size+len(value) > maxBytes {
-			break
-		}
-		k := it.Key()
-		last = binary.BigEndian.Uint64(k[len(k)-8:])
-		rows = append(rows, append([]byte(nil), value...))
-		size += len(value)
-	}
-	if err := it.Error(); err != nil {
-		_ = it.Close()
-		return nil, 0, err
-	}
-	return rows, last, it.Close()
+	return rows, last, nil
 }
 
 // ChangeLogSize returns the size of the retained change log.

@@ -153,7 +153,7 @@ func (p *Publisher) Publish(v *View, snap kv.Snapshot, checkpoint uint64) {
 // PublishOverlay makes v the current view and lets it share the snapshot of the previous one. It
 // does nothing after Close.
 func (p *Publisher) PublishOverlay(v *View) {
-	if last := p.view.Load(); last != nil && last.Snapshot.tryRef() {
+	if last := p.view.Load(); last != nil && tryRef(&last.Snapshot.refs) {
 		v.Snapshot = last.Snapshot
 		p.install(v, 0)
 	}

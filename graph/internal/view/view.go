@@ -86,11 +86,12 @@ func (v *View) Validate() error {
 
 // List opens an edge list. It is valid until the view is released.
 func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
-	list, err := edgelist.Open(&pageSource{key: l, cache: v.publisher.cache, read: v.Snapshot, generation: v.generation, latest: &v.publisher.generation})
+	p := v.publisher
+	list, err := edgelist.Open(&pageSource{key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})
 	if err != nil {
 		return nil, v.ListError(err, l)
 	}
-	v.publisher.activity.longest.observe(l, list.Count())
+	p.activity.longest.observe(l, list.Count())
 	return list, nil
 }
 
@@ -119,7 +120,7 @@ func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
 	}
 	row, err := counter.ParseRow(b)
 	if err != nil {
-		return out, v.publisher.Fail(fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err))
+		return out, v.publisher.counterError(err, c)
 	}
 	got := row.Get(ref.Field, v.Now)
 	out.Value, out.Exists, out.ExpireAt = got.Value, got.Exists, got.ExpireAt
@@ -168,9 +169,6 @@ func newSnapshot(snap kv.Snapshot) *snapshot {
 	s.refs.Store(1)
 	return s
 }
-
-// tryRef adds a reference unless the snapshot is closed.
-func (s *snapshot) tryRef() bool { return tryRef(&s.refs) }
 
 // Close releases one reference.
 func (s *snapshot) Close() error {

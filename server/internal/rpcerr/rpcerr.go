@@ -87,7 +87,6 @@ var rules = []rule{
 	{target: graph.ErrDedupeFull, Code: codes.ResourceExhausted, Reason: "DEDUPE_FULL", retryAfter: later, fullText: true},
 	{target: graph.ErrDiskFull, Code: codes.ResourceExhausted, Reason: "DISK_FULL", retryAfter: 10 * time.Second,
 		fullText: true, respPrefix: "MISCONF"},
-	{target: graph.ErrUpgradeRequired, Code: codes.Unavailable, Reason: "UPGRADE_REQUIRED", retryAfter: later, fullText: true},
 	{target: graph.ErrSplitRejected, Code: codes.FailedPrecondition, Reason: "SPLIT_REJECTED", fullText: true},
 	{target: graph.ErrDeleting, Code: codes.FailedPrecondition, Reason: "VERTEX_DELETING", fullText: true},
 	{target: graph.ErrHidden, Code: codes.FailedPrecondition, Reason: "VERTEX_HIDDEN", fullText: true},

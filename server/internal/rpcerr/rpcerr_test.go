@@ -43,7 +43,6 @@ var expectedErrors = map[string]struct {
 	"graph.ErrRequestIDReused":     {graph.ErrRequestIDReused, codes.FailedPrecondition, "REQUEST_ID_REUSED", false},
 	"graph.ErrIDTooOld":            {graph.ErrIDTooOld, codes.FailedPrecondition, "REQUEST_ID_TOO_OLD", false},
 	"graph.ErrDiskFull":            {graph.ErrDiskFull, codes.ResourceExhausted, "DISK_FULL", true},
-	"graph.ErrUpgradeRequired":     {graph.ErrUpgradeRequired, codes.Unavailable, "UPGRADE_REQUIRED", true},
 	"graph.ErrDeleting":            {graph.ErrDeleting, codes.FailedPrecondition, "VERTEX_DELETING", false},
 	"graph.ErrHidden":              {graph.ErrHidden, codes.FailedPrecondition, "VERTEX_HIDDEN", false},
 	"graph.ErrTooManyJobs":         {graph.ErrTooManyJobs, codes.ResourceExhausted, "TOO_MANY_JOBS", true},
