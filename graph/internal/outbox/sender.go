@@ -98,7 +98,6 @@ func (s *Sender) reroute(st *codec.Stream, routesVersion uint64) {
 // inflight is a delivery that awaits its result.
 type inflight struct {
 	Future
-	last   uint64
 	remote bool
 }
 
@@ -183,7 +182,7 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) 
 			return sent, pending, err
 		}
 		sent = last
-		pending = append(pending, inflight{p, last, remote})
+		pending = append(pending, inflight{p, remote})
 	}
 	return sent, pending, nil
 }
