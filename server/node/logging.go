@@ -99,7 +99,8 @@ func (l *logLimiter) allow(message string, now time.Time) (suppressed int, ok bo
 	return suppressed, true
 }
 
-// warnFunc returns an error callback that logs a warning.
-func warnFunc(log *slog.Logger, message string) func(error) {
-	return func(err error) { log.Warn(message, "error", err) }
+// warnFunc returns a function that logs the errors of a retry loop, at most once per ten seconds.
+func warnFunc(log *slog.Logger, msg string) func(error) {
+	limit := rate.Sometimes{Interval: 10 * time.Second}
+	return func(err error) { limit.Do(func() { log.Warn(msg, "error", err) }) }
 }
