@@ -78,9 +78,6 @@ func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	case HiddenIn:
 		return d.ForwardList(peer).WithDir(HiddenOut)
 	}
-	if d.Symmetric {
-		return ListKey{Vertex: Vertex{d.From, peer}, Type: d.ID, Dir: Out}
-	}
 	return d.InverseList(peer)
 }
 

@@ -249,10 +249,5 @@ func (m *multiIntersection) add(res *ManyResult, x SetMember) bool {
 
 // full reports whether all the given results have reached the limit.
 func (m *multiIntersection) full(indexes []int) bool {
-	for _, j := range indexes {
-		if len(m.results[j].Members) < m.q.Limit {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(indexes, func(j int) bool { return len(m.results[j].Members) < m.q.Limit })
 }

@@ -47,12 +47,8 @@ type BackfillCursors []BackfillCursor
 
 // Includes reports whether the derived counter already includes the edges of v.
 func (b BackfillCursors) Includes(d *graph.Derived, v graph.Vertex) bool {
-	for i := range b {
-		if b[i].DerivedName == DerivedNameOf(d) {
-			return PrefixOf(v).Compare(b[i].UpTo) <= 0
-		}
-	}
-	return true
+	i := b.Find(DerivedNameOf(d))
+	return i < 0 || PrefixOf(v).Compare(b[i].UpTo) <= 0
 }
 
 // Find returns the index of a counter's cursor, or -1.

@@ -61,23 +61,16 @@ func (v *View) metrics(x graph.Vertex) ([]graph.CounterValue, error) {
 
 // Counts returns the lengths of all visible lists of a vertex.
 func (v *View) Counts(x graph.Vertex) (out []graph.ListCount, err error) {
-	add := func(l graph.ListKey) error {
-		list, err := v.List(l)
-		if err == nil {
-			out = append(out, graph.ListCount{List: l, Count: list.Count()})
-		}
-		return err
-	}
 	for _, d := range v.Schema.EdgeTypes() {
-		if d.From == x.Type {
-			if err := add(graph.ListKey{Vertex: x, Type: d.ID, Dir: graph.Out}); err != nil {
+		for i, l := range [...]graph.ListKey{d.ForwardList(x.ID), d.InverseList(x.ID)} {
+			if l.Vertex != x || d.Symmetric && i > 0 {
+				continue
+			}
+			list, err := v.List(l)
+			if err != nil {
 				return nil, err
 			}
-		}
-		if d.To == x.Type && !d.Symmetric {
-			if err := add(graph.ListKey{Vertex: x, Type: d.ID, Dir: graph.In}); err != nil {
-				return nil, err
-			}
+			out = append(out, graph.ListCount{List: l, Count: list.Count()})
 		}
 	}
 	return out, nil
