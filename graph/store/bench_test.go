@@ -13,13 +13,13 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// BenchmarkMutate measures durable adds, both directions, in process: callers
-// that each send batches. Users are uniform, notes Zipf.
+// BenchmarkMutate measures durable adds with WaitBoth from concurrent callers. Users follow a
+// uniform distribution and notes a Zipf distribution.
 func BenchmarkMutate(b *testing.B) {
 	for _, c := range []struct{ callers, batch int }{{64, 1}, {8, 1000}} {
 		b.Run(fmt.Sprintf("callers=%d/batch=%d", c.callers, c.batch), func(b *testing.B) {
-			w := storetest.NewNode(b, false, func(c *store.Config) {})
-			like := w.EdgeType("like")
+			node := storetest.NewNode(b, false, func(c *store.Config) {})
+			like := node.EdgeType("like")
 			var next atomic.Int64
 			b.ResetTimer()
 			var wg sync.WaitGroup
@@ -32,7 +32,7 @@ func BenchmarkMutate(b *testing.B) {
 						for j := range ms {
 							ms[j] = graph.Mutation{Op: graph.OpAdd, Type: like, Src: graph.Mix64(uint64(rng.Intn(1_000_000)))>>2 | 1, Dst: graph.Mix64(zipf.Uint64())>>2 | 1}
 						}
-						res, _, err := w.Store.Mutate(context.Background(), ms, graph.WaitBoth)
+						res, _, err := node.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 						if err != nil || res[0].Err != nil {
 							b.Error(err, res[0].Err)
 							return

@@ -17,22 +17,22 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // lastChange returns the position of the last change to a slot.
-func lastChange(w *storetest.Node, slot graph.Slot) uint64 {
-	return w.Store.Replicas.LastChange(w.Store.Meta().ShardOf(slot), slot)
+func lastChange(node *storetest.Node, slot graph.Slot) uint64 {
+	return node.Store.Replicas.LastChange(node.Store.Meta().ShardOf(slot), slot)
 }
 
 // incrBy applies a whole IncrBy request to one store.
-func incrBy(ctx context.Context, w *storetest.Node, increments []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
+func incrBy(ctx context.Context, node *storetest.Node, increments []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
 	ordinals := make([]uint32, len(increments))
 	for i := range ordinals {
 		ordinals[i] = uint32(i)
 	}
-	return w.Store.IncrPart(ctx, increments, ordinals, requestID)
+	return node.Store.IncrPart(ctx, increments, ordinals, requestID)
 }
 
 // setDelivering stops or resumes the delivery of inverse edges. No write may be in progress.
-func setDelivering(w *storetest.Node, on bool) {
-	for _, r := range w.Store.Replicas.All() {
+func setDelivering(node *storetest.Node, on bool) {
+	for _, r := range node.Store.Replicas.All() {
 		if on {
 			r.Machine.SetLeader(true)
 		} else {
@@ -42,14 +42,14 @@ func setDelivering(w *storetest.Node, on bool) {
 }
 
 // waitForDeliveries waits until all outbox records are acknowledged.
-func waitForDeliveries(t *testing.T, w *storetest.Node) {
+func waitForDeliveries(t *testing.T, node *storetest.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range 2 { // An inverse edge can cause one more delivery, for a derived counter.
-		for _, r := range w.Store.Replicas.All() {
+		for _, r := range node.Store.Replicas.All() {
 			for to, sender := range r.Outbox.Senders() {
-				streams, err := codec.ReadStreams(w.State, r.ID)
+				streams, err := codec.ReadStreams(node.State, r.ID)
 				graphtest.Must(t, err)
 				graphtest.Must(t, sender.WaitAcked(ctx, streams[to].Last, math.MaxUint64))
 			}

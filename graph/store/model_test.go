@@ -14,9 +14,8 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// variants are configurations under which the same operations must give the same
-// answers.
-func variants() map[string]func(*store.Config) {
+// configVariants returns configurations that must not affect the results of any operation.
+func configVariants() map[string]func(*store.Config) {
 	small := edgelist.DefaultOptions()
 	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
 	return map[string]func(*store.Config){
@@ -24,13 +23,13 @@ func variants() map[string]func(*store.Config) {
 		"one shard":        func(c *store.Config) { c.Shards = 1 },
 		"seven shards":     func(c *store.Config) { c.Shards = 7; c.Lists = small },
 		"small pages":      func(c *store.Config) { c.Lists = small },
-		"cache of nothing": func(c *store.Config) { c.CacheBytes = 1; c.Lists = small },
+		"no cache":         func(c *store.Config) { c.CacheBytes = 1; c.Lists = small },
 		"short change log": func(c *store.Config) { c.Retention = graph.Retention{Entries: 10} },
 	}
 }
 
-func TestGraphAnswersLikeTheModel(t *testing.T) {
-	for name, change := range variants() {
+func TestStoreMatchesModel(t *testing.T) {
+	for name, change := range configVariants() {
 		engines := []bool{true, false}
 		if graphtest.RaceEnabled && name != "default" {
 			engines = engines[:1] // `make test` runs the others on Pebble without the race detector
@@ -44,13 +43,13 @@ func TestGraphAnswersLikeTheModel(t *testing.T) {
 	}
 }
 
-func runModel(t *testing.T, w *storetest.Node, seed int64) {
+func runModel(t *testing.T, node *storetest.Node, seed int64) {
 	rng := rand.New(rand.NewSource(seed))
 	t.Logf("seed %d", seed)
 	m := graphtest.Model{}
-	types := []graph.EdgeType{w.EdgeType("like"), w.EdgeType("follow"), w.EdgeType("published")}
+	types := []graph.EdgeType{node.EdgeType("like"), node.EdgeType("follow"), node.EdgeType("published")}
 	steps := 120
-	if graphtest.RaceEnabled && !w.InMemory {
+	if graphtest.RaceEnabled && !node.InMemory {
 		steps = 40
 	}
 	for step := range steps {
@@ -62,33 +61,33 @@ func runModel(t *testing.T, w *storetest.Node, seed int64) {
 		for i, mu := range batch {
 			want[i] = m.Apply(mu)
 		}
-		got := w.Mutate(slices.Clone(batch)...)
+		got := node.Mutate(slices.Clone(batch)...)
 		for i := range batch {
 			if got[i].Outcome != want[i] {
 				t.Fatalf("step %d, mutation %d %+v: %v, want %v", step, i, batch[i], got[i].Outcome, want[i])
 			}
 		}
-		compareReads(t, w, m, rng, types)
+		compareReads(t, node, m, rng, types)
 		if step%40 == 39 {
-			w.Check()
-			w.Reopen()
+			node.Check()
+			node.Reopen()
 		}
 	}
-	compareDerived(t, w, m)
-	w.Check()
+	compareDerived(t, node, m)
+	node.Check()
 }
 
-func compareReads(t *testing.T, w *storetest.Node, m graphtest.Model, rng *rand.Rand, types []graph.EdgeType) {
+func compareReads(t *testing.T, node *storetest.Node, m graphtest.Model, rng *rand.Rand, types []graph.EdgeType) {
 	t.Helper()
 	for range 6 {
 		l := graph.ListKey{Type: types[rng.Intn(len(types))], Dir: graph.Direction(rng.Intn(2))}
-		def, _ := w.Store.Meta().Schema().EdgeTypeByID(l.Type)
+		def, _ := node.Store.Meta().Schema().EdgeTypeByID(l.Type)
 		l.Vertex = graph.Vertex{Type: def.From, ID: uint64(1 + rng.Intn(30))}
 		if l.Dir == graph.In {
 			l.Vertex.Type = def.To
 		}
 		want := m.List(l)
-		if got := w.Count(l, graph.AllTime()); got != uint64(len(want)) {
+		if got := node.Count(l, graph.AllTime()); got != uint64(len(want)) {
 			t.Fatalf("count %v: %d, want %d", l, got, len(want))
 		}
 		win := graph.Window{Since: int64(rng.Intn(50)), Until: int64(rng.Intn(60))}
@@ -96,18 +95,18 @@ func compareReads(t *testing.T, w *storetest.Node, m graphtest.Model, rng *rand.
 			win.Since, win.Until = win.Until, win.Since
 		}
 		inside := slices.DeleteFunc(slices.Clone(want), func(e edgelist.Edge) bool { return e.Time < win.Since || e.Time >= win.Until })
-		if got := w.Count(l, win); got != uint64(len(inside)) {
+		if got := node.Count(l, win); got != uint64(len(inside)) {
 			t.Fatalf("count %v in %v: %d, want %d", l, win, got, len(inside))
 		}
-		compareListings(t, w, l, want, inside, win, rng)
+		compareListings(t, node, l, want, inside, win, rng)
 		src, dst := uint64(1+rng.Intn(30)), uint64(1+rng.Intn(12))
-		if _, ok := m[graphtest.EdgeKey{Type: l.Type, Src: src, Dst: dst}]; ok != w.Has(l.Type, src, dst) {
+		if _, ok := m[graphtest.EdgeKey{Type: l.Type, Src: src, Dst: dst}]; ok != node.Has(l.Type, src, dst) {
 			t.Fatalf("has %d %d %d: want %v", l.Type, src, dst, ok)
 		}
 	}
 }
 
-func compareListings(t *testing.T, w *storetest.Node, l graph.ListKey, want, inside []edgelist.Edge, win graph.Window, rng *rand.Rand) {
+func compareListings(t *testing.T, node *storetest.Node, l graph.ListKey, want, inside []edgelist.Edge, win graph.Window, rng *rand.Rand) {
 	t.Helper()
 	size := 1 + rng.Intn(9)
 	same := func(what string, got, want []edgelist.Edge) {
@@ -117,47 +116,47 @@ func compareListings(t *testing.T, w *storetest.Node, l graph.ListKey, want, ins
 		}
 	}
 	q := graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: size, Window: graph.AllTime()}
-	same("oldest first", w.List(q), want)
+	same("oldest first", node.List(q), want)
 	newest := slices.Clone(want)
 	slices.Reverse(newest)
 	q.Order = graph.NewestFirst
-	same("newest first", w.List(q), newest)
+	same("newest first", node.List(q), newest)
 	skip := rng.Intn(len(want) + 2)
 	q.Skip = uint64(skip)
-	same("newest first with skip", w.List(q), newest[min(skip, len(newest)):])
+	same("newest first with skip", node.List(q), newest[min(skip, len(newest)):])
 	q = graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: size, Window: win}
-	same("window", w.List(q), inside)
+	same("window", node.List(q), inside)
 	byID := slices.Clone(want)
 	slices.SortFunc(byID, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
-	same("by id", w.List(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
+	same("by id", node.List(graph.ListQuery{List: l, Order: graph.IDAscending, PageSize: size, Window: graph.AllTime()}), byID)
 	slices.Reverse(byID)
-	same("by id, descending", w.List(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)
+	same("by id, descending", node.List(graph.ListQuery{List: l, Order: graph.IDDescending, PageSize: size, Window: graph.AllTime()}), byID)
 }
 
-// compareDerived recomputes likes_received of every user.
-func compareDerived(t *testing.T, w *storetest.Node, m graphtest.Model) {
+// compareDerived compares likes_received of every user with the model.
+func compareDerived(t *testing.T, node *storetest.Node, m graphtest.Model) {
 	t.Helper()
-	waitForDeliveries(t, w)
-	user, _ := w.Store.Meta().Schema().VertexType("user")
-	metric, _ := w.Store.Meta().Schema().Metric(user, "likes_received")
+	waitForDeliveries(t, node)
+	user, _ := node.Store.Meta().Schema().VertexType("user")
+	metric, _ := node.Store.Meta().Schema().Metric(user, "likes_received")
 	for id := uint64(1); id <= 30; id++ {
 		var want int64
 		for k := range m {
-			if k.Type != w.EdgeType("published") || k.Src != id {
+			if k.Type != node.EdgeType("published") || k.Src != id {
 				continue
 			}
-			want += int64(len(m.List(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: k.Dst}, Type: w.EdgeType("like"), Dir: graph.In})))
+			want += int64(len(m.List(graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: k.Dst}, Type: node.EdgeType("like"), Dir: graph.In})))
 		}
-		if got := w.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: user, ID: id}, Metric: metric.ID}); got != want {
+		if got := node.Counter(graph.CounterRef{Vertex: graph.Vertex{Type: user, ID: id}, Metric: metric.ID}); got != want {
 			t.Fatalf("likes_received of user %d: %d, want %d", id, got, want)
 		}
 	}
 }
 
-func TestWindowsAtTheEdgesOfTime(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
-	like := w.EdgeType("like")
-	w.Add(like, 1, 2, 5)
+func TestTimeWindowBoundaries(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	like := node.EdgeType("like")
+	node.Add(like, 1, 2, 5)
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: like}
 	for _, c := range []struct {
 		win  graph.Window
@@ -166,10 +165,10 @@ func TestWindowsAtTheEdgesOfTime(t *testing.T) {
 		{graph.Window{Since: 0, Until: 0}, 0}, {graph.Window{Since: 5, Until: 5}, 0}, {graph.Window{Since: 5, Until: 6}, 1}, {graph.Window{Since: 0, Until: 5}, 0},
 		{graph.Window{Since: math.MinInt64, Until: 6}, 1}, {graph.Window{Since: 5, Until: math.MaxInt64}, 1}, {graph.AllTime(), 1},
 	} {
-		if got := w.Count(l, c.win); got != c.want {
+		if got := node.Count(l, c.win); got != c.want {
 			t.Errorf("count in %v: %d, want %d", c.win, got, c.want)
 		}
-		got := w.List(graph.ListQuery{List: l, Window: c.win})
+		got := node.List(graph.ListQuery{List: l, Window: c.win})
 		if uint64(len(got)) != c.want {
 			t.Errorf("list in %v: %d edges, want %d", c.win, len(got), c.want)
 		}

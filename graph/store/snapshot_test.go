@@ -17,18 +17,17 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// An export has each edge and each counter once, whatever the form of their lists, and however
-// many parts it comes in.
-func TestAnExportHasEverythingOnce(t *testing.T) {
-	w := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 3 })
-	like, follow := w.EdgeType("like"), w.EdgeType("follow")
+// An export contains each edge and counter once, even if a list spans several pages.
+func TestExportContainsEverythingOnce(t *testing.T) {
+	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 3 })
+	like, follow := node.EdgeType("like"), node.EdgeType("follow")
 	var ms []graph.Mutation
 	long := mustPropsOf(t, map[string]string{"text": strings.Repeat("x", 900)})
-	for n := uint64(1); n <= 4000; n++ { // the list of user 7 is a tree of several parts
+	for n := uint64(1); n <= 4000; n++ { // The list of user 7 is a tree that spans several export pages.
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: 7, Dst: n, Time: int64(n), Props: long},
 			graph.Mutation{Op: graph.OpAdd, Type: follow, Src: n, Dst: 7, Time: int64(n)})
 	}
-	w.Mutate(ms...)
+	node.Mutate(ms...)
 	ctx := context.Background()
 	soon := time.Now().Add(time.Hour).UnixMicro()
 	counters := []graph.Increment{
@@ -37,10 +36,10 @@ func TestAnExportHasEverythingOnce(t *testing.T) {
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 3}, Delta: 4},
 	}
-	_, _, err := incrBy(ctx, w, counters, "")
+	_, _, err := incrBy(ctx, node, counters, "")
 	graphtest.Must(t, err)
 
-	all := exportAll(w, 1, snapshot.ExportQuery{})
+	all := exportAll(node, 1, snapshot.ExportQuery{})
 	if len(all.Edges) != len(ms) || len(all.Counters) != 0 {
 		t.Fatalf("%d edges and %d counters, want %d and none", len(all.Edges), len(all.Counters), len(ms))
 	}
@@ -50,13 +49,13 @@ func TestAnExportHasEverythingOnce(t *testing.T) {
 	}
 	for _, m := range ms {
 		if seen[fmt.Sprint(m.Type, m.Src, m.Dst, m.Time, len(m.Props))] != 1 {
-			t.Fatalf("edge %+v does not come once", m)
+			t.Fatalf("edge %+v was not exported exactly once", m)
 		}
 	}
-	if some := exportAll(w, 2, snapshot.ExportQuery{Edges: follow}).Edges; len(some) != 4000 || slices.ContainsFunc(some, func(e snapshot.ExportedEdge) bool { return e.Type != follow }) {
+	if some := exportAll(node, 2, snapshot.ExportQuery{Edges: follow}).Edges; len(some) != 4000 || slices.ContainsFunc(some, func(e snapshot.ExportedEdge) bool { return e.Type != follow }) {
 		t.Fatalf("%d edges of one type, want 4000", len(some))
 	}
-	got := exportAll(w, 3, snapshot.ExportQuery{Counters: true}).Counters
+	got := exportAll(node, 3, snapshot.ExportQuery{Counters: true}).Counters
 	for _, in := range counters {
 		want := graph.CounterValue{Counter: in.Counter, Value: in.Delta, Exists: true, ExpireAt: in.ExpireAt}
 		if !slices.Contains(got, want) {
@@ -66,32 +65,32 @@ func TestAnExportHasEverythingOnce(t *testing.T) {
 	if len(got) != len(counters) {
 		t.Errorf("%d counters, want %d", len(got), len(counters))
 	}
-	if _, err := w.Store.Snapshots.ReadExport(ctx, snapshot.ID{Backup: 3, Shard: 0}, snapshot.ExportQuery{}, snapshot.ExportCursor{}); !errors.Is(err, graph.ErrSnapshotExpired) {
-		t.Errorf("a state that was let go: %v", err)
+	if _, err := node.Store.Snapshots.ReadExport(ctx, snapshot.ID{Backup: 3, Shard: 0}, snapshot.ExportQuery{}, snapshot.ExportCursor{}); !errors.Is(err, graph.ErrSnapshotExpired) {
+		t.Errorf("released snapshot: got %v, want ErrSnapshotExpired", err)
 	}
 }
 
-// Some keys of counters are as long as those of a list's pages, and have their mark in its place.
-func TestAnExportPassesNothingByForAKey(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
+// The row key of a counter can have the same length and marker byte as the key of a list page.
+func TestExportOfCounterKeysThatResemblePages(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
 	ins := make([]graph.Increment, 200)
 	for i := range ins {
 		ins[i] = graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprintf("%08d\x10and more", i)}, Delta: 1}
 	}
-	_, _, err := incrBy(context.Background(), w, ins, "")
+	_, _, err := incrBy(context.Background(), node, ins, "")
 	graphtest.Must(t, err)
-	got := exportAll(w, 1, snapshot.ExportQuery{Counters: true}).Counters
+	got := exportAll(node, 1, snapshot.ExportQuery{Counters: true}).Counters
 	slices.SortFunc(got, func(a, b graph.CounterValue) int { return strings.Compare(a.Counter.Key, b.Counter.Key) })
 	if !slices.EqualFunc(got, ins, func(c graph.CounterValue, in graph.Increment) bool { return c.Counter == in.Counter }) {
 		t.Errorf("%d counters, want %d", len(got), len(ins))
 	}
 }
 
-// The last row of a shard may be a list that takes several parts.
-func TestAnExportEndsBehindTheLastList(t *testing.T) {
-	w := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
-	follow, user := w.EdgeType("follow"), uint64(1)
-	for id := uint64(1); id < 100_000; id++ { // of the users with the last slot
+// The last row of a shard may be a list that spans several export pages.
+func TestExportCompletesLastList(t *testing.T) {
+	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
+	follow, user := node.EdgeType("follow"), uint64(1)
+	for id := uint64(1); id < 100_000; id++ { // Find a user in the last slot.
 		if graph.SlotOf(graph.Vertex{Type: 1, ID: id}) > graph.SlotOf(graph.Vertex{Type: 1, ID: user}) {
 			user = id
 		}
@@ -103,31 +102,58 @@ func TestAnExportEndsBehindTheLastList(t *testing.T) {
 			ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: user, Dst: n, Time: int64(n), Props: long})
 		}
 	}
-	w.Mutate(ms...)
-	if all := exportAll(w, 1, snapshot.ExportQuery{}); len(all.Edges) != len(ms) {
+	node.Mutate(ms...)
+	if all := exportAll(node, 1, snapshot.ExportQuery{}); len(all.Edges) != len(ms) {
 		t.Fatalf("%d edges, want %d", len(all.Edges), len(ms))
 	}
 }
 
-// Writes rest as long as any backup needs it, and a view is only taken for one that they rest for.
-func TestWritesRestForEachBackup(t *testing.T) {
-	w := storetest.NewNode(t, false, nil)
+// Writes pause while any backup holds the barrier, and only a holder may pin a snapshot.
+func TestWriteBarrierIsHeldPerBackup(t *testing.T) {
+	node := storetest.NewNode(t, false, nil)
 	ctx := context.Background()
-	if _, err := w.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: 1, Shard: 0}); !errors.Is(err, snapshot.ErrWritesNotPaused) {
-		t.Fatalf("a view while writes go on: %v", err)
+	if _, err := node.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: 1, Shard: 0}); !errors.Is(err, snapshot.ErrWritesNotPaused) {
+		t.Fatalf("PinSnapshot = %v, want ErrWritesNotPaused", err)
 	}
-	graphtest.Must(t, w.Store.Snapshots.PauseWrites(ctx, 1, replica.MaxPause))
-	graphtest.Must(t, w.Store.Snapshots.PauseWrites(ctx, 2, replica.MaxPause))
-	graphtest.Must(t, w.Store.Snapshots.PauseWrites(ctx, 2, 0))
-	if !w.Store.Barrier().HeldBy(1) || w.Store.Barrier().HeldBy(2) {
-		t.Fatal("the end of one backup's rest ended that of another")
+	graphtest.Must(t, node.Store.Snapshots.PauseWrites(ctx, 1, replica.MaxPause))
+	graphtest.Must(t, node.Store.Snapshots.PauseWrites(ctx, 2, replica.MaxPause))
+	graphtest.Must(t, node.Store.Snapshots.PauseWrites(ctx, 2, 0))
+	if !node.Store.Barrier().HeldBy(1) || node.Store.Barrier().HeldBy(2) {
+		t.Fatal("want the barrier to be held by backup 1 only")
 	}
 	short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
-	if _, _, err := incrBy(short, w, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, ""); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("a write that rests: %v", err)
+	if _, _, err := incrBy(short, node, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, ""); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("write behind the barrier: got %v, want DeadlineExceeded", err)
 	}
-	graphtest.Must(t, w.Store.Snapshots.PauseWrites(ctx, 1, 0))
-	_, _, err := incrBy(ctx, w, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, "")
+	graphtest.Must(t, node.Store.Snapshots.PauseWrites(ctx, 1, 0))
+	_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: graph.CounterRef{Key: "k"}, Delta: 1}}, "")
 	graphtest.Must(t, err)
+}
+
+// An export contains a prefix of any sequence of writes, even if they go to different shards.
+func TestExportIsPointInTime(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	ctx, stop := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() {
+		for i := uint64(1); ctx.Err() == nil; i++ {
+			if _, _, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: i, Dst: 1, Time: 1}}, graph.WaitForward); err != nil {
+				done <- err
+				return
+			}
+		}
+		done <- nil
+	}()
+	for name := range uint64(100) {
+		var n, last uint64
+		for _, e := range exportAll(node, name, snapshot.ExportQuery{Edges: 1}).Edges {
+			n, last = n+1, max(last, e.Src)
+		}
+		if n != last {
+			t.Errorf("the export has a gap: it has %d edges, but includes write %d", n, last)
+		}
+	}
+	stop()
+	graphtest.Must(t, <-done)
 }

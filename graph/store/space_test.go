@@ -10,8 +10,8 @@ import (
 )
 
 func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
-	w := storetest.NewNode(t, false, nil)
-	db := w.State
+	node := storetest.NewNode(t, false, nil)
+	db := node.State
 	commit := func(write func(kv.Batch) error) {
 		b := db.NewBatch()
 		defer b.Close()
@@ -22,25 +22,25 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 	key, value := []byte("\xf0other"), make([]byte, 1<<20)
 	rand.Read(value)
 	commit(func(b kv.Batch) error { return b.Set(key, value) })
-	like := w.EdgeType("like")
-	w.Add(like, 1, 2, 1)
+	like := node.EdgeType("like")
+	node.Add(like, 1, 2, 1)
 	commit(func(b kv.Batch) error { return b.Delete(key) })
 
-	w.Store.Replicas.Space().RenewSnapshots()
+	node.Store.Replicas.Space().RenewSnapshots()
 	graphtest.Must(t, db.Compact(kv.Span{}))
 	size, err := db.EstimateDiskUsage(kv.Span{})
 	graphtest.Must(t, err)
 	if size >= uint64(len(value)) {
 		t.Errorf("the tables take %d bytes", size)
 	}
-	if !w.Has(like, 1, 2) {
+	if !node.Has(like, 1, 2) {
 		t.Error("the edge is missing from the new view")
 	}
-	if n := w.Store.Replicas.Space().DeletedBytes(); n != 0 {
+	if n := node.Store.Replicas.Space().DeletedBytes(); n != 0 {
 		t.Errorf("%d bytes count as deleted after an insert", n)
 	}
-	w.Delete(like, 1, 2)
-	if n := w.Store.Replicas.Space().DeletedBytes(); n != 2*16 {
+	node.Delete(like, 1, 2)
+	if n := node.Store.Replicas.Space().DeletedBytes(); n != 2*16 {
 		t.Errorf("%d bytes count as deleted, want 16 for each end of the edge", n)
 	}
 }

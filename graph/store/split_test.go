@@ -17,27 +17,26 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-func TestNoShardIsSplitPastTheLastSlot(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
-	if err := w.Store.Replicas.Split(t.Context(), 0, 9, graph.NumSlots); !errors.Is(err, graph.ErrSplitRejected) {
+func TestSplitRejectsInvalidSlot(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	if err := node.Store.Replicas.Split(t.Context(), 0, 9, graph.NumSlots); !errors.Is(err, graph.ErrSplitRejected) {
 		t.Error(err)
 	}
-	graphtest.Must(t, w.Store.Ready())
+	graphtest.Must(t, node.Store.Ready())
 }
 
-// Shards are split while writers add, change and delete edges of their own vertices:
-// every answer is the model's, both ends are equal afterwards, derived counters are the
-// sums, and a restart finds it all. A BOTH write waits through splits of its receiver.
-func TestSplitsUnderLoadAnswerLikeTheModel(t *testing.T) {
+// Shards split during writes. Results, inverse edges and derived counters must match the model,
+// before and after a restart. A WaitBoth write keeps waiting when its destination shard splits.
+func TestSplitsUnderLoadMatchModel(t *testing.T) {
 	for seed := range int64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { splitUnderLoad(t, seed) })
 	}
 }
 
 func splitUnderLoad(t *testing.T, seed int64) {
-	w := storetest.NewNode(t, seed%2 == 0, func(c *store.Config) { c.Shards = 1 + int(seed) })
-	r := w.Router()
-	types := []graph.EdgeType{w.EdgeType("like"), w.EdgeType("published"), w.EdgeType("follow")}
+	node := storetest.NewNode(t, seed%2 == 0, func(c *store.Config) { c.Shards = 1 + int(seed) })
+	r := node.Router()
+	types := []graph.EdgeType{node.EdgeType("like"), node.EdgeType("published"), node.EdgeType("follow")}
 	const writers, splits = 4, 10
 	models := make([]graphtest.Model, writers)
 	var wg sync.WaitGroup
@@ -52,7 +51,7 @@ func splitUnderLoad(t *testing.T, seed int64) {
 					return
 				default:
 				}
-				if err := splitStep(r, rng, models[i], i, types, step); err != nil {
+				if err := writeAndVerify(r, rng, models[i], i, types, step); err != nil {
 					t.Error(err)
 					return
 				}
@@ -60,32 +59,32 @@ func splitUnderLoad(t *testing.T, seed int64) {
 		})
 	}
 	rng := rand.New(rand.NewSource(seed))
-	for child := uint32(w.Config.Shards); child < uint32(w.Config.Shards+splits); child++ {
-		w.SplitRandomShard(rng, child)
+	for child := uint32(node.Config.Shards); child < uint32(node.Config.Shards+splits); child++ {
+		node.SplitRandomShard(rng, child)
 		time.Sleep(time.Duration(rng.Intn(40)) * time.Millisecond)
 	}
 	time.Sleep(50 * time.Millisecond)
 	close(stop)
 	wg.Wait()
 	for range 2 {
-		w.WaitReady()
-		waitForDeliveries(t, w)
-		w.Check()
-		compareSplit(t, w, models)
-		if n := len(w.Store.Replicas.All()); n != w.Config.Shards+splits {
-			t.Errorf("%d shards", n)
+		node.WaitReady()
+		waitForDeliveries(t, node)
+		node.Check()
+		compareExport(t, node, models)
+		if n := len(node.Store.Replicas.All()); n != node.Config.Shards+splits {
+			t.Errorf("got %d shards, want one more per split", n)
 		}
 		ids := []uint32{}
-		for _, rep := range w.Store.Replicas.All() {
+		for _, rep := range node.Store.Replicas.All() {
 			ids = append(ids, rep.ID)
 		}
-		w.Config.Replicas = ids
-		w.Reopen()
+		node.Config.Replicas = ids
+		node.Reopen()
 	}
 }
 
-// splitStep makes a batch of writes of one writer, and reads some of it.
-func splitStep(r *router.Router, rng *rand.Rand, m graphtest.Model, writer int, types []graph.EdgeType, step int) error {
+// writeAndVerify applies one random batch and reads it back.
+func writeAndVerify(r *router.Router, rng *rand.Rand, m graphtest.Model, writer int, types []graph.EdgeType, step int) error {
 	ms := make([]graph.Mutation, 1+rng.Intn(10))
 	want := make([]graph.Outcome, len(ms))
 	for i := range ms {
@@ -102,16 +101,16 @@ func splitStep(r *router.Router, rng *rand.Rand, m graphtest.Model, writer int, 
 			return fmt.Errorf("step %d, %+v: %+v, want %v", step, ms[i], res[i], want[i])
 		}
 	}
-	// Both ends, under the token of the write.
+	// Read both directions with the write's token.
 	for i := range ms {
-		_, there := m[graphtest.EdgeKey{Type: ms[i].Type, Src: ms[i].Src, Dst: ms[i].Dst}]
+		_, exists := m[graphtest.EdgeKey{Type: ms[i].Type, Src: ms[i].Src, Dst: ms[i].Dst}]
 		def, _ := r.Meta().Schema().EdgeTypeByID(ms[i].Type)
 		var has [1]bool
 		if _, err := r.HasEdges(context.Background(), graph.ReadOptions{Level: graph.ReadLevel(rng.Intn(3)), Token: token}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
 			return fmt.Errorf("step %d: has: %w", step, err)
 		}
-		if has[0] != there {
-			return fmt.Errorf("step %d, %+v: has is %v", step, ms[i], has[0])
+		if has[0] != exists {
+			return fmt.Errorf("step %d, %+v: exists = %v, which differs from the model", step, ms[i], has[0])
 		}
 		page, err := r.ListEdges(context.Background(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, graph.ListQuery{List: def.InverseList(ms[i].Dst), Window: graph.AllTime()})
 		if err != nil {
@@ -121,15 +120,15 @@ func splitStep(r *router.Router, rng *rand.Rand, m graphtest.Model, writer int, 
 		for _, e := range page.Edges {
 			found = found || e.Peer == ms[i].Src
 		}
-		if found != there {
-			return fmt.Errorf("step %d, %+v: the inverse is there: %v, want %v", step, ms[i], found, there)
+		if found != exists {
+			return fmt.Errorf("step %d, %+v: inverse exists = %v, want %v", step, ms[i], found, exists)
 		}
 	}
 	return nil
 }
 
-// compareSplit compares the edges of all writers with what is stored.
-func compareSplit(t *testing.T, w *storetest.Node, models []graphtest.Model) {
+// compareExport compares the stored edges with the models of all writers.
+func compareExport(t *testing.T, node *storetest.Node, models []graphtest.Model) {
 	t.Helper()
 	want := graphtest.Model{}
 	for _, m := range models {
@@ -137,7 +136,7 @@ func compareSplit(t *testing.T, w *storetest.Node, models []graphtest.Model) {
 			want[k] = e
 		}
 	}
-	edges := exportAll(w, 1, snapshot.ExportQuery{}).Edges
+	edges := exportAll(node, 1, snapshot.ExportQuery{}).Edges
 	for _, e := range edges {
 		if got, ok := want[graphtest.EdgeKey{Type: e.Type, Src: e.Src, Dst: e.Dst}]; !ok || got.Time != e.Time {
 			t.Errorf("edge %+v, the model has %+v, %v", e, got, ok)
@@ -145,5 +144,50 @@ func compareSplit(t *testing.T, w *storetest.Node, models []graphtest.Model) {
 	}
 	if len(edges) != len(want) || len(edges) == 0 {
 		t.Errorf("%d edges, the model has %d", len(edges), len(want))
+	}
+}
+
+// A child shard satisfies the parent's tokens from before the split. The parent's later positions
+// do not apply to the child's slots.
+func TestParentTokenIsValidOnChild(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	like := node.EdgeType("like")
+	low, high := graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1)
+	add := func(src, dst uint64) string {
+		t.Helper()
+		for {
+			_, token, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: src, Dst: dst, Time: 1}}, graph.WaitForward)
+			if err == nil {
+				return token
+			}
+			if ctx.Err() != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Millisecond)
+		}
+	}
+	note := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
+	before := add(high, note)
+	graphtest.Must(t, node.Store.Replicas.Split(ctx, 0, 1, graphtest.HalfSlot))
+	node.WaitReady()
+	for i := range 500 { // The child never reaches these positions.
+		add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, i+2))
+	}
+	after := add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 600))
+	for name, token := range map[string]string{"before": before, "after": after} {
+		var has [1]bool
+		_, err := node.Router().HasEdges(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{high}, []uint64{note}, has[:])
+		if err != nil || !has[0] {
+			t.Errorf("token from %s the split: got %v, %v, want true", name, has[0], err)
+		}
+	}
+	// The parent no longer owns the slot.
+	r, err := node.Store.NewReadTxn(graph.ReadOptions{}, "")
+	graphtest.Must(t, err)
+	defer r.Close()
+	if v, err := store.ShardView(r, ctx, 0, graph.SlotOf(graph.Vertex{Type: 1, ID: high})); err != nil || v.Descriptor.Owns(graph.SlotOf(graph.Vertex{Type: 1, ID: high})) {
+		t.Errorf("want a view of the parent that excludes the slot (error: %v)", err)
 	}
 }

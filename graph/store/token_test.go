@@ -9,155 +9,152 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 )
 
-// across returns a user and a note that lie in different shards of w.
-func across(w *storetest.Node) (user, note uint64) {
+// crossShardPair returns a user and a note in different shards.
+func crossShardPair(node *storetest.Node) (user, note uint64) {
 	user, note = 1, 1
-	for w.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == w.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) {
+	for node.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == node.Store.Meta().ShardOf(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) {
 		note++
 	}
 	return user, note
 }
 
-// CACHE T1: the token of a BOTH write covers both ends.
-func TestTokenOfBothCoversBothEnds(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
-	user, note := across(w)
-	_, text, err := w.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
+func TestWaitBothTokenCoversBothDirections(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	user, note := crossShardPair(node)
+	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
 	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
 	graphtest.Must(t, err)
 	if tok.Position(graph.SlotOf(graph.Vertex{Type: 1, ID: user})) == 0 || tok.Position(graph.SlotOf(graph.Vertex{Type: 2, ID: note})) == 0 || len(tok.Pending) != 0 {
-		t.Errorf("token %+v", tok)
+		t.Errorf("unexpected token %+v", tok)
 	}
 	var n [1]uint64
-	_, err = w.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+	_, err = node.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 	graphtest.Must(t, err)
 	if n[0] != 1 {
-		t.Errorf("count %d under the token", n[0])
+		t.Errorf("got count %d with the token, want 1", n[0])
 	}
 }
 
-// CACHE T2: the token of a FORWARD write makes a read of the other end wait
-// for the delivery.
-func TestTokenOfForwardWaitsForTheInverse(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
-	user, note := across(w)
+func TestWaitForwardTokenWaitsForInverse(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	user, note := crossShardPair(node)
 	for i := range 200 {
 		op := graph.OpAdd
 		if i%2 == 1 {
 			op = graph.OpDelete
 		}
-		_, text, err := w.Store.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
+		_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: op, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
 		graphtest.Must(t, err)
 		tok, err := graph.ParseToken(text)
 		graphtest.Must(t, err)
 		if len(tok.Pending) != 1 {
-			t.Fatalf("token %+v: the inverse is pending", tok)
+			t.Fatalf("got token %+v, want one pending inverse edge", tok)
 		}
 		var n [1]uint64
-		_, err = w.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+		_, err = node.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 		graphtest.Must(t, err)
 		if n[0] != uint64(1-i%2) {
-			t.Fatalf("step %d: count %d under the token", i, n[0])
+			t.Fatalf("step %d: got stale count %d with the token", i, n[0])
 		}
 	}
 }
 
-// CACHE T3: an answer with changed = false has a token too, of positions that
-// a quiet slot has reached.
-func TestTokenOfUnchangedIsReached(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
-	user, note := across(w)
-	w.Add(1, user, note, 5)
+// A write that changes nothing returns a token that even an idle slot already satisfies.
+func TestNoOpWriteTokenIsSatisfied(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	user, note := crossShardPair(node)
+	node.Add(1, user, note, 5)
 	for i := range uint64(20) {
-		w.Add(1, user+100+i, note+100, 5) // others move on
+		node.Add(1, user+100+i, note+100, 5) // Other slots advance.
 	}
-	_, text, err := w.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
+	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
 	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
 	graphtest.Must(t, err)
 	slot := graph.SlotOf(graph.Vertex{Type: 1, ID: user})
-	if p := tok.Position(slot); p == 0 || p > lastChange(w, slot) {
-		t.Errorf("position %d of slot %d, its last change is %d", p, slot, lastChange(w, slot))
+	if p := tok.Position(slot); p == 0 || p > lastChange(node, slot) {
+		t.Errorf("got position %d for slot %d, want 1 to %d", p, slot, lastChange(node, slot))
 	}
 }
 
-// CACHE T4: reads return tokens, and a token ahead of the shard waits and then fails.
-func TestTokensOfReadsAndOfTheFuture(t *testing.T) {
-	w := storetest.NewNode(t, true, func(c *store.Config) { c.TokenWaitTimeout = 50 * time.Millisecond })
-	w.Add(1, 1, 2, 5)
+// Reads return tokens. A read whose token is ahead of the shard waits, and fails after a timeout.
+func TestReadTokens(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.TokenWaitTimeout = 50 * time.Millisecond })
+	node.Add(1, 1, 2, 5)
 	ctx := context.Background()
 	var has [1]bool
-	text, err := w.Store.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, has[:])
+	text, err := node.Store.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{2}, has[:])
 	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
 	graphtest.Must(t, err)
 	slot := graph.SlotOf(graph.Vertex{Type: 1, ID: 1})
 	if tok.Position(slot) == 0 {
-		t.Errorf("a read's token: %+v", tok)
+		t.Errorf("the read's token %+v does not cover its slot", tok)
 	}
 	tok.Seen[0].Pos += 1000
-	_, err = w.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:])
+	_, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:])
 	if !errors.Is(err, graph.ErrNotFresh) {
-		t.Errorf("a token from the future: %v", err)
+		t.Errorf("token ahead of the shard: got %v, want ErrNotFresh", err)
 	}
-	w.Store.SetTokenWaitTimeout(time.Minute)
+	node.Store.SetTokenWaitTimeout(time.Minute)
 	var writer sync.WaitGroup
 	defer writer.Wait()
-	writer.Go(func() { // the shard catches up with it
+	writer.Go(func() { // The shard catches up with the token.
 		for from := range uint64(15) {
 			var ms []graph.Mutation
 			for i := range uint64(100) {
 				ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: from*100 + i + 10})
 			}
-			_, _, _ = w.Store.Mutate(context.Background(), ms, graph.WaitForward)
+			_, _, _ = node.Store.Mutate(context.Background(), ms, graph.WaitForward)
 		}
 	})
-	if _, err = w.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:]); err != nil {
-		t.Errorf("a token that the shard reaches: %v", err)
+	if _, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:]); err != nil {
+		t.Errorf("read while the shard catches up: %v", err)
 	}
 	tok.Timeline++
-	if _, err = w.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.Is(err, graph.ErrOldTimeline) {
-		t.Errorf("a token of another timeline: %v", err)
+	if _, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: tok.Encode()}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.Is(err, graph.ErrOldTimeline) {
+		t.Errorf("token from another timeline: got %v, want ErrOldTimeline", err)
 	}
 	text = tok.Encode()
 	for _, bad := range []string{"x", text[:len(text)-2], "B" + text[1:], string(make([]byte, 1<<16))} {
 		var inv *graph.InvalidError
-		if _, err = w.Store.HasEdges(ctx, graph.ReadOptions{Token: bad}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.As(err, &inv) {
-			t.Errorf("token %.20q: %v", bad, err)
+		if _, err = node.Store.HasEdges(ctx, graph.ReadOptions{Token: bad}, 1, []uint64{1}, []uint64{2}, has[:]); !errors.As(err, &inv) {
+			t.Errorf("token %.20q: got %v, want an InvalidError", bad, err)
 		}
 	}
 }
 
-// A token has room for 32 slots; past that it asks for linearizable reads.
-func TestTokenOverflowAsksForLinearizableReads(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
+// A token holds at most 32 slots. One that overflows makes reads linearizable.
+func TestOverflowedTokenForcesLinearizableReads(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
 	var ms []graph.Mutation
 	for i := range uint64(200) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: i + 1000})
 	}
-	_, text, err := w.Store.Mutate(context.Background(), ms, graph.WaitBoth)
+	_, text, err := node.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 	graphtest.Must(t, err)
 	tok, err := graph.ParseToken(text)
 	graphtest.Must(t, err)
 	if !tok.Overflow || len(tok.Seen) > graph.MaxTokenSlots {
-		t.Fatalf("token %+v", tok)
+		t.Fatalf("unexpected token %+v", tok)
 	}
-	before := w.Store.Replicas.Status()
+	before := node.Store.Replicas.Status()
 	var has [1]bool
 	for i := range uint64(200) {
-		_, err = w.Store.HasEdges(context.Background(), graph.ReadOptions{Token: text}, 1, []uint64{i + 1}, []uint64{i + 1000}, has[:])
+		_, err = node.Store.HasEdges(context.Background(), graph.ReadOptions{Token: text}, 1, []uint64{i + 1}, []uint64{i + 1000}, has[:])
 		graphtest.Must(t, err)
 		if !has[0] {
-			t.Fatalf("edge of %d is not seen", i+1)
+			t.Fatalf("the edge from user %d is missing", i+1)
 		}
 	}
 	rounds := uint64(0)
-	for i, st := range w.Store.Replicas.Status() {
+	for i, st := range node.Store.Replicas.Status() {
 		rounds += st.Raft.ReadIndexRounds - before[i].Raft.ReadIndexRounds
 	}
 	if rounds == 0 {
@@ -166,30 +163,30 @@ func TestTokenOverflowAsksForLinearizableReads(t *testing.T) {
 }
 
 func TestLinearizableReadsSeeAcknowledgedWrites(t *testing.T) {
-	w := storetest.NewNode(t, true, nil)
+	node := storetest.NewNode(t, true, nil)
 	var has [1]bool
 	for i := range uint64(50) {
-		w.Add(1, 1, i+1, 5)
-		_, err := w.Store.HasEdges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 1, []uint64{1}, []uint64{i + 1}, has[:])
+		node.Add(1, 1, i+1, 5)
+		_, err := node.Store.HasEdges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 1, []uint64{1}, []uint64{i + 1}, has[:])
 		graphtest.Must(t, err)
 		if !has[0] {
-			t.Fatalf("edge %d is not seen", i+1)
+			t.Fatalf("edge %d is missing", i+1)
 		}
 	}
 }
 
-// Positions go on after a restart, so tokens from before it still hold.
-func TestTokensHoldAcrossARestart(t *testing.T) {
-	w := storetest.NewNode(t, false, nil)
-	user, note := across(w)
-	_, text, err := w.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
+// Positions continue after a restart, so earlier tokens remain valid.
+func TestTokensSurviveRestart(t *testing.T) {
+	node := storetest.NewNode(t, false, nil)
+	user, note := crossShardPair(node)
+	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
 	graphtest.Must(t, err)
-	w.Reopen()
+	node.Reopen()
 	var n [1]uint64
-	_, err = w.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
+	_, err = node.Store.CountEdges(context.Background(), graph.ReadOptions{Token: text}, []graph.ListKey{{Vertex: graph.Vertex{Type: 2, ID: note}, Type: 1, Dir: graph.In}}, graph.AllTime(), n[:])
 	graphtest.Must(t, err)
 	if n[0] != 1 {
-		t.Errorf("count %d", n[0])
+		t.Errorf("got count %d, want 1", n[0])
 	}
 }
 
@@ -204,46 +201,197 @@ edges: [{name: like, id: 1, from: user, to: note}]
 		graphtest.Must(t, err)
 		return s
 	}
-	w := storetest.NewNode(t, false, func(c *store.Config) { c.Schema = parse(base) })
-	w.Add(1, 1, 2, 5)
-	res, _, err := incrBy(context.Background(), w, []graph.Increment{{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 1}, Delta: 11}}, "")
+	node := storetest.NewNode(t, false, func(c *store.Config) { c.Schema = parse(base) })
+	node.Add(1, 1, 2, 5)
+	res, _, err := incrBy(context.Background(), node, []graph.Increment{{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: 1}, Metric: 1}, Delta: 11}}, "")
 	graphtest.Must(t, err)
 	if res[0].Changed || res[0].Err != nil {
-		t.Errorf("past the metric's cap: %+v", res[0])
+		t.Errorf("increment above the metric's max: got %+v, want no change", res[0])
 	}
 	// update applies a schema as the cluster does, and waits until every shard has stored it.
 	update := func(text string) {
-		next, err := w.Store.Meta().Schema().Successor(parse(text))
+		next, err := node.Store.Meta().Schema().Successor(parse(text))
 		graphtest.Must(t, err)
-		w.Store.Meta().ObserveSchema(next)
-		for _, r := range w.Store.Replicas.All() {
+		node.Store.Meta().ObserveSchema(next)
+		for _, r := range node.Store.Replicas.All() {
 			storetest.Eventually(t, "the shard has the schema", func() bool { return r.Views.Peek().Schema.Version == next.Version })
 		}
 	}
 	update(base)
-	w.Reopen()
-	if v := w.Store.Meta().Schema().Version; v != 1 {
-		t.Errorf("the same schema again made version %d", v)
+	node.Reopen()
+	if v := node.Store.Meta().Schema().Version; v != 1 {
+		t.Errorf("unchanged schema: got version %d, want 1", v)
 	}
 	update(`
 vertices: [{name: user, id: 1, metrics: [{name: score, id: 1, max: 20}]}, {name: note, id: 2}]
 edges: [{name: like, id: 1, from: user, to: note}, {name: follow, id: 2, from: user, to: user}]
 `)
-	w.Reopen()
-	if v := w.Store.Meta().Schema().Version; v != 2 {
-		t.Errorf("a larger schema made version %d", v)
+	node.Reopen()
+	if v := node.Store.Meta().Schema().Version; v != 2 {
+		t.Errorf("extended schema: got version %d, want 2", v)
 	}
-	w.Add(2, 1, 3, 5)
-	w.Reopen()
-	if _, ok := w.Store.Meta().Schema().EdgeType("follow"); !ok || !w.Has(2, 1, 3) {
-		t.Error("the stored schema is not kept")
+	node.Add(2, 1, 3, 5)
+	node.Reopen()
+	if _, ok := node.Store.Meta().Schema().EdgeType("follow"); !ok || !node.Has(2, 1, 3) {
+		t.Error("the stored schema was lost in a restart")
 	}
 	for _, bad := range []string{
 		base,
 		`{vertices: [{name: user, id: 1}, {name: note, id: 2}], edges: [{name: like, id: 1, from: user, to: user}, {name: follow, id: 2, from: user, to: user}]}`,
 	} {
-		if _, err := w.Store.Meta().Schema().Successor(parse(bad)); !errors.Is(err, graph.ErrSchema) {
-			t.Errorf("schema %q: %v", bad, err)
+		if _, err := node.Store.Meta().Schema().Successor(parse(bad)); !errors.Is(err, graph.ErrSchema) {
+			t.Errorf("schema %q: got %v, want ErrSchema", bad, err)
 		}
+	}
+}
+
+// Every read of several lists must wait for a pending inverse edge, even if an earlier list of the
+// same request has already acquired a view of that shard.
+func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
+	ctx := context.Background()
+	user, note := graphtest.DistantPair()
+	other := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)
+	const author = 9000
+	node.Add(node.EdgeType("published"), author, note, 1)
+	node.Add(node.EdgeType("published"), author, other, 2)
+	node.Add(node.EdgeType("follow"), author, user, 3)
+	lists := []graph.ListKey{graphtest.LikesOfNote(other), graphtest.LikesOfNote(note)}
+	side := func(l graph.ListKey) query.SetSide { return query.SetSide{List: l, Window: graph.AllTime()} }
+	node.Add(1, user, other, 4)
+
+	// Each read reports whether it saw the like.
+	reads := map[string]func(graph.ReadOptions) (bool, error){
+		"CountEdges": func(ro graph.ReadOptions) (bool, error) {
+			counts := make([]uint64, 2)
+			_, err := node.Store.CountEdges(ctx, ro, lists, graph.AllTime(), counts)
+			return counts[1] == 1, err
+		},
+		"ReadLists": func(ro graph.ReadOptions) (bool, error) {
+			runs := make([]graph.ListRun, 2)
+			_, err := node.Store.ReadLists(ctx, ro, []graph.ListRead{
+				{List: lists[0], Window: graph.AllTime(), Limit: 5}, {List: lists[1], Window: graph.AllTime(), Limit: 5},
+			}, runs)
+			return len(runs[1].Peers) == 1, err
+		},
+		"Intersect": func(ro graph.ReadOptions) (bool, error) {
+			page, err := node.Router().Combine(ctx, ro, query.SetQuery{Op: query.Intersect, A: side(lists[0]), B: side(lists[1])})
+			return len(page.Members) == 1, err
+		},
+		"Union": func(ro graph.ReadOptions) (bool, error) {
+			page, err := node.Router().Combine(ctx, ro, query.SetQuery{Op: query.Union, A: side(lists[0]), B: side(lists[1])})
+			return len(page.Members) == 1 && page.Members[0].InB, err
+		},
+		"IntersectMany": func(ro graph.ReadOptions) (bool, error) {
+			follows := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: author}, Type: node.EdgeType("follow")}
+			res, _, err := node.Router().IntersectMany(ctx, ro, query.ManyQuery{A: side(follows), Lists: lists, Window: graph.AllTime()})
+			return err == nil && len(res[1].Members) == 1, err
+		},
+		"Traverse": func(ro graph.ReadOptions) (bool, error) {
+			end, err := node.Router().Traverse(ctx, ro, query.TraverseQuery{Start: graph.Vertex{Type: 1, ID: author}, Steps: []query.Step{
+				{Type: node.EdgeType("published"), Window: graph.AllTime()}, {Type: 1, Dir: graph.In, Window: graph.AllTime()},
+			}}, func([]query.Reached) error { return nil })
+			return end.Edges == 4, err
+		},
+	}
+
+	setDelivering(node, false)
+	_, token, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitForward)
+	graphtest.Must(t, err)
+	node.Store.SetTokenWaitTimeout(time.Millisecond)
+	for name, read := range reads {
+		for _, level := range []graph.ReadLevel{graph.MinimizeLatency, graph.AtLeastAsFresh, graph.Linearizable} {
+			if _, err := read(graph.ReadOptions{Level: level, Token: token}); !errors.Is(err, graph.ErrNotFresh) {
+				t.Errorf("%s at level %d before the delivery: got %v, want ErrNotFresh", name, level, err)
+			}
+		}
+	}
+	node.Store.SetTokenWaitTimeout(time.Minute)
+	setDelivering(node, true)
+	for name, read := range reads {
+		if seen, err := read(graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}); err != nil || !seen {
+			t.Errorf("%s after the delivery: saw the like: %v, error: %v", name, seen, err)
+		}
+	}
+}
+
+// A token cannot list every pending inverse edge of a large batch. Reads must wait for them anyway.
+func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
+	ctx := context.Background()
+	user, note := graphtest.DistantPair()
+	var ms []graph.Mutation
+	for i := range 4 * graph.MaxTokenSlots {
+		note = graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, i+1)
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note})
+	}
+	setDelivering(node, false)
+	session := graph.NewSession(node.Store.Meta().Timeline())
+	var singles []string
+	for i := range ms {
+		_, token, err := node.Store.Mutate(ctx, ms[i:i+1], graph.WaitForward)
+		graphtest.Must(t, err)
+		graphtest.Must(t, session.Join(token))
+		singles = append(singles, token)
+	}
+	merged, err := graph.MergeTokens(node.Store.Meta().Timeline(), singles)
+	graphtest.Must(t, err)
+	_, batch, err := node.Store.Mutate(ctx, ms, graph.WaitForward)
+	graphtest.Must(t, err)
+	tokens := map[string]string{"batch": batch, "merged": merged, "session": session.Token()}
+	count := func(token string) (uint64, error) {
+		var n [1]uint64
+		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
+		_, err := node.Store.CountEdges(ctx, ro, []graph.ListKey{graphtest.LikesOfNote(note)}, graph.AllTime(), n[:])
+		return n[0], err
+	}
+
+	node.Store.SetTokenWaitTimeout(50 * time.Millisecond)
+	for name, token := range tokens {
+		if n, err := count(token); !errors.Is(err, graph.ErrNotFresh) {
+			t.Errorf("%s token before the delivery: got %d, %v, want ErrNotFresh", name, n, err)
+		}
+	}
+	node.Store.SetTokenWaitTimeout(time.Minute)
+	setDelivering(node, true)
+	for name, token := range tokens {
+		if n, err := count(token); n != 1 || err != nil {
+			t.Errorf("%s token after the delivery: got %d, %v, want 1", name, n, err)
+		}
+	}
+}
+
+// An overflowed token may have dropped a newer position of a slot that it also lists. Every read
+// must therefore confirm leadership, but only once per shard.
+func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	node.Add(1, 1, 1, 5)
+	token := graph.Token{Timeline: node.Store.Meta().Timeline(), Overflow: true, Seen: []graph.SlotPosition{{graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), 1}}}
+	for _, n := range []uint64{1, 100} {
+		var lists []graph.ListKey
+		for id := range n {
+			lists = append(lists, graphtest.LikesOfNote(id+1))
+		}
+		before := node.Store.Replicas.Status()[0].Raft.ReadIndexRounds
+		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token.Encode()}
+		_, err := node.Store.CountEdges(context.Background(), ro, lists, graph.AllTime(), make([]uint64, n))
+		graphtest.Must(t, err)
+		// A round is repeated if the process was paused during it.
+		if rounds := node.Store.Replicas.Status()[0].Raft.ReadIndexRounds - before; rounds == 0 || rounds > 10 {
+			t.Errorf("reading %d lists took %d confirmation rounds, want 1", n, rounds)
+		}
+	}
+}
+
+// A node learns of a restore from its first replica that applies it. Its other replicas must not
+// return the old data with a token of the new timeline.
+func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	node.Add(1, 1, 1, 5)
+	node.Store.Meta().ObserveTimeline(graph.NextTimeline(node.Store.Meta().Timeline()))
+	ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()}).Encode()}
+	_, err := node.Store.CountEdges(context.Background(), ro, []graph.ListKey{graphtest.LikesOfNote(1)}, graph.AllTime(), make([]uint64, 1))
+	if !errors.Is(err, graph.ErrNotFresh) {
+		t.Errorf("got %v, want ErrNotFresh", err)
 	}
 }

@@ -18,8 +18,11 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/snapshot"
+	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 )
@@ -32,60 +35,60 @@ type savedShard struct {
 
 // pinSnapshots takes a backup snapshot of every shard behind a write barrier. It retries until
 // validate accepts the snapshots.
-func pinSnapshots(w *storetest.Node, name uint64, validate func(map[uint32]snapshot.Info) error) (states map[uint32]snapshot.Info) {
-	w.T.Helper()
+func pinSnapshots(node *storetest.Node, name uint64, validate func(map[uint32]snapshot.Info) error) (states map[uint32]snapshot.Info) {
+	node.T.Helper()
 	ctx := context.Background()
 	for try := 0; ; try++ {
 		states = map[uint32]snapshot.Info{}
-		began := time.Now()
-		graphtest.Must(w.T, w.Store.Snapshots.PauseWrites(ctx, name, replica.MaxPause))
-		for _, c := range w.Store.Meta().Owners() {
-			f, err := w.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard})
-			graphtest.Must(w.T, err)
+		start := time.Now()
+		graphtest.Must(node.T, node.Store.Snapshots.PauseWrites(ctx, name, replica.MaxPause))
+		for _, c := range node.Store.Meta().Owners() {
+			f, err := node.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard})
+			graphtest.Must(node.T, err)
 			states[c.Shard] = f
 		}
-		expired := time.Since(began) >= replica.MaxPause
-		graphtest.Must(w.T, w.Store.Snapshots.PauseWrites(ctx, name, 0))
+		expired := time.Since(start) >= replica.MaxPause
+		graphtest.Must(node.T, node.Store.Snapshots.PauseWrites(ctx, name, 0))
 		err := validate(states)
 		if err == nil && !expired {
 			return states
 		}
 		if try == 20 {
-			w.T.Fatal(err, expired)
+			node.T.Fatal(err, expired)
 		}
 	}
 }
 
 // exportAll takes a backup snapshot and exports all of it.
-func exportAll(w *storetest.Node, name uint64, q snapshot.ExportQuery) (all snapshot.ExportPage) {
-	w.T.Helper()
+func exportAll(node *storetest.Node, name uint64, q snapshot.ExportQuery) (all snapshot.ExportPage) {
+	node.T.Helper()
 	ctx := context.Background()
 	// Shards may disagree about slot ownership right after a split, which does not affect an
 	// export.
-	pinSnapshots(w, name, func(map[uint32]snapshot.Info) error { return nil })
-	for _, c := range w.Store.Meta().Owners() {
+	pinSnapshots(node, name, func(map[uint32]snapshot.Info) error { return nil })
+	for _, c := range node.Store.Meta().Owners() {
 		for part := (snapshot.ExportPage{}); !part.Done; {
 			var err error
-			part, err = w.Store.Snapshots.ReadExport(ctx, snapshot.ID{Backup: name, Shard: c.Shard}, q, part.Next)
-			graphtest.Must(w.T, err)
+			part, err = node.Store.Snapshots.ReadExport(ctx, snapshot.ID{Backup: name, Shard: c.Shard}, q, part.Next)
+			graphtest.Must(node.T, err)
 			all.Edges, all.Counters = append(all.Edges, part.Edges...), append(all.Counters, part.Counters...)
 		}
 	}
-	graphtest.Must(w.T, w.Store.Snapshots.KeepSnapshots(ctx, name, false))
+	graphtest.Must(node.T, node.Store.Snapshots.KeepSnapshots(ctx, name, false))
 	return all
 }
 
 // takeBackup takes a backup of all shards.
-func takeBackup(w *storetest.Node, name uint64) []savedShard {
-	w.T.Helper()
+func takeBackup(node *storetest.Node, name uint64) []savedShard {
+	node.T.Helper()
 	ctx := context.Background()
-	states := pinSnapshots(w, name, snapshot.CheckCut)
+	states := pinSnapshots(node, name, snapshot.CheckCut)
 	var out []savedShard
-	for _, c := range w.Store.Meta().Owners() {
+	for _, c := range node.Store.Meta().Owners() {
 		s := savedShard{Shard: archive.Shard{ID: c.Shard, First: c.First, Last: c.Last, Time: states[c.Shard].Time}}
 		for after := []byte(nil); ; {
-			b, err := w.Store.Snapshots.ReadSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard}, after, backup.Digest{})
-			graphtest.Must(w.T, err)
+			b, err := node.Store.Snapshots.ReadSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard}, after, backup.Digest{})
+			graphtest.Must(node.T, err)
 			if b.Rows == 0 {
 				break
 			}
@@ -93,7 +96,7 @@ func takeBackup(w *storetest.Node, name uint64) []savedShard {
 		}
 		out = append(out, s)
 	}
-	graphtest.Must(w.T, w.Store.Snapshots.KeepSnapshots(ctx, name, false))
+	graphtest.Must(node.T, node.Store.Snapshots.KeepSnapshots(ctx, name, false))
 	return out
 }
 
@@ -170,8 +173,8 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 	if os.Getenv("LIANA_LONG") != "" {
 		rounds = 100
 	}
-	w := storetest.NewNode(t, true, nil)
-	like, published := w.EdgeType("like"), w.EdgeType("published")
+	node := storetest.NewNode(t, true, nil)
+	like, published := node.EdgeType("like"), node.EdgeType("published")
 	var acked [4]atomic.Uint64
 	stop := make(chan struct{})
 	var load sync.WaitGroup
@@ -194,7 +197,7 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 					{Op: graph.OpDelete, Type: published, Src: 1 + r.Uint64()%9, Dst: 1 + r.Uint64()%50},
 				}
 				pause.RLock()
-				_, _, err := w.Store.Mutate(context.Background(), ms, graph.Wait(r.Intn(2)))
+				_, _, err := node.Store.Mutate(context.Background(), ms, graph.Wait(r.Intn(2)))
 				pause.RUnlock()
 				if err != nil {
 					t.Errorf("writing: %v", err)
@@ -210,7 +213,7 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 		for i := range acked {
 			before[i] = acked[i].Load()
 		}
-		saved := takeBackup(w, name)
+		saved := takeBackup(node, name)
 		func() {
 			pause.Lock()
 			defer pause.Unlock()
@@ -230,24 +233,24 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 }
 
 func TestBackupMatchesIdleStore(t *testing.T) {
-	w := storetest.NewNode(t, false, nil)
-	like, follow := w.EdgeType("like"), w.EdgeType("follow")
+	node := storetest.NewNode(t, false, nil)
+	like, follow := node.EdgeType("like"), node.EdgeType("follow")
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 3000; n++ { // one list becomes a tree
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: n, Dst: 7, Time: int64(n)}, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1 + n%50, Dst: n, Time: 5})
 	}
 	ms[1].Props = mustProps(t)
-	w.Mutate(ms...)
-	_, _, err := incrBy(context.Background(), w, []graph.Increment{
+	node.Mutate(ms...)
+	_, _, err := incrBy(context.Background(), node, []graph.Increment{
 		{Counter: graph.CounterRef{Key: "a key"}, Delta: 5, ExpireAt: time.Now().Add(time.Hour).UnixMicro()},
 		{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}, Delta: 3},
 	}, "a request")
 	graphtest.Must(t, err)
-	a := verifiedArchive(t, takeBackup(w, 1))
-	if got, want := dumpContent(t, a.store), dumpContent(t, w.State); got != want {
+	a := verifiedArchive(t, takeBackup(node, 1))
+	if got, want := dumpContent(t, a.store), dumpContent(t, node.State); got != want {
 		t.Fatalf("backup content:\n%.2000s\nwant:\n%.2000s", got, want)
 	}
-	if _, err := w.Store.Snapshots.ReadSnapshot(context.Background(), snapshot.ID{Backup: 1, Shard: 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
+	if _, err := node.Store.Snapshots.ReadSnapshot(context.Background(), snapshot.ID{Backup: 1, Shard: 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {
 		t.Fatalf("read of a released snapshot: got %v, want ErrSnapshotExpired", err)
 	}
 }
@@ -265,4 +268,61 @@ func mustPropsOf(t testing.TB, props map[string]string) []byte {
 type testArchive struct {
 	*archive.Archive
 	store kv.Store
+}
+
+func TestCheckCutRequiresSameSchemaAndTimeline(t *testing.T) {
+	all := []graph.ShardDescriptor{{Last: graphtest.HalfSlot - 1}, {First: graphtest.HalfSlot, Last: graph.NumSlots - 1, Shard: 1}}
+	cut := func(other snapshot.Info) error {
+		other.Owners = all
+		return snapshot.CheckCut(map[uint32]snapshot.Info{0: {Owners: all, Schema: 2, Timeline: 7}, 1: other})
+	}
+	graphtest.Must(t, cut(snapshot.Info{Schema: 2, Timeline: 7}))
+	if cut(snapshot.Info{Schema: 3, Timeline: 7}) == nil || cut(snapshot.Info{Schema: 2, Timeline: 8}) == nil {
+		t.Error("CheckCut accepted snapshots with different schemas or timelines")
+	}
+}
+
+// Draining the outboxes of a backup can be canceled at any point.
+func TestDrainOutboxesCanBeCanceled(t *testing.T) {
+	node := storetest.NewNode(t, true, nil)
+	var ms []graph.Mutation
+	for n := uint64(1); n <= 2000; n++ {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: node.EdgeType("like"), Src: n, Dst: 3 * n, Time: 5})
+	}
+	graphtest.Must(t, node.Store.Snapshots.PauseWrites(context.Background(), 1, replica.MaxPause))
+	node.Store.MutateWithoutAdmission(t.Context(), ms) // The barrier keeps the inverse edges in the outboxes.
+	saved := takeBackup(node, 1)
+	for try := range 20 {
+		a := loadArchive(t, saved)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(try)*time.Millisecond/2)
+		if err := a.DrainOutboxes(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			t.Error(err)
+		}
+		cancel()
+	}
+}
+
+// A restarted gateway knows only the initial timeline, and receives a token issued after a restore.
+func TestWatchResumesOnGatewayAfterRestore(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
+	initialTimeline := node.Store.Meta().Timeline()
+	stageRestore(node, 5, verifiedArchive(t, takeBackup(node, 1)), 1<<20)
+	graphtest.Must(t, node.Store.Restorer.CommitRestore(context.Background(), 5))
+	waitForRestore(node, 5)
+	r := router.New(router.Config{Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} }})
+	errStop := errors.New("stop")
+	token := ""
+	first := func(x watch.Batch) error { token = x.Token; return errStop }
+	if err := r.Watch(context.Background(), watch.Query{}, first); !errors.Is(err, errStop) {
+		t.Fatal(err)
+	}
+	gateway := storetest.NewNode(t, true, func(c *store.Config) { c.Timeline, c.Replicas = initialTimeline, []uint32{} })
+	r = router.New(router.Config{
+		Local: gateway.Store, Self: gateway.Raft.ID(),
+		Replicas: func(uint32) []string { return []string{node.Raft.ID()} },
+		Service:  func(string) (router.Service, error) { return node.Store, nil },
+	})
+	if err := r.Watch(context.Background(), watch.Query{Token: token}, first); !errors.Is(err, errStop) {
+		t.Error(err)
+	}
 }

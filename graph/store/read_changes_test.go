@@ -1,0 +1,278 @@
+package store_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// logReader rebuilds the state from the change log alone.
+type logReader struct {
+	lists    map[graph.ListKey]map[uint64]edgelist.Edge
+	counters map[graph.CounterRef]int64
+	through  map[uint32]uint64
+}
+
+// follow reads the log of each shard to its end, in steps of random size.
+func (f *logReader) follow(t *testing.T, node *storetest.Node, rng *rand.Rand) {
+	t.Helper()
+	for id := range uint32(len(node.Store.Replicas.All())) {
+		for {
+			bounds, err := node.Store.ChangeBounds(id)
+			graphtest.Must(t, err)
+			last := f.through[id]
+			f.through[id], err = node.Store.ReadChanges(context.Background(), id, f.through[id], 1+rng.Intn(50), func(c *graph.Change) {
+				if c.Position <= last || c.Position > bounds.Last {
+					t.Fatalf("shard %d: change %d after %d, the log ends at %d", id, c.Position, last, bounds.Last)
+				}
+				if got := node.Store.Meta().ShardOf(c.Slot()); got != id {
+					t.Fatalf("shard %d returned a change for a slot of shard %d", id, got)
+				}
+				last = c.Position
+				f.apply(t, c)
+			})
+			graphtest.Must(t, err)
+			if f.through[id] == bounds.Last {
+				break
+			}
+		}
+	}
+}
+
+func (f *logReader) apply(t *testing.T, c *graph.Change) {
+	t.Helper()
+	if c.Kind == graph.CounterChanged {
+		if c.Deleted {
+			delete(f.counters, c.Counter)
+		} else {
+			f.counters[c.Counter] = c.Value
+		}
+		return
+	}
+	list := f.lists[c.List]
+	if list == nil {
+		list = map[uint64]edgelist.Edge{}
+		f.lists[c.List] = list
+	}
+	old, exists := list[c.Edge.Peer]
+	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time ||
+		exists && c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
+		t.Fatalf("change %+v does not match the previous edge %+v (exists: %v)", *c, old, exists)
+	}
+	e := c.Edge
+	e.Props = slices.Clone(e.Props)
+	if c.Kind == graph.EdgeDeleted {
+		delete(list, e.Peer)
+	} else {
+		list[e.Peer] = e
+	}
+}
+
+// compare verifies that the rebuilt state matches the store.
+func (f *logReader) compare(t *testing.T, node *storetest.Node) {
+	t.Helper()
+	ends := uint64(0)
+	for l, list := range f.lists {
+		want := node.List(graph.ListQuery{List: l, Order: graph.IDAscending, Window: graph.AllTime(), PageSize: graph.MaxPageSize})
+		got := make([]edgelist.Edge, 0, len(list))
+		for _, e := range list {
+			got = append(got, e)
+		}
+		slices.SortFunc(got, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
+		if !graphtest.SameEdges(got, want) {
+			t.Fatalf("list %v: replay gave %v, want %v", l, got, want)
+		}
+		ends += uint64(len(got))
+	}
+	if exists := node.Check().Edges; ends != exists {
+		t.Errorf("replay gave %d list entries, want %d", ends, exists)
+	}
+	for c, v := range f.counters {
+		values, _, err := node.Store.GetCounters(context.Background(), graph.ReadOptions{}, []graph.CounterRef{c})
+		graphtest.Must(t, err)
+		if !values[0].Exists || values[0].Value != v {
+			t.Errorf("counter %+v: replay gave %d, want %+v", c, v, values[0])
+		}
+	}
+}
+
+// Replaying the change log reproduces all lists and counters, including inverse and derived ones.
+func TestChangeLogReproducesState(t *testing.T) {
+	for seed := range int64(4) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			rng := rand.New(rand.NewSource(seed))
+			node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 + 2*int(seed) })
+			types := []graph.EdgeType{node.EdgeType("like"), node.EdgeType("published")}
+			f := &logReader{map[graph.ListKey]map[uint64]edgelist.Edge{}, map[graph.CounterRef]int64{}, map[uint32]uint64{}}
+			ctx := context.Background()
+			for step := range 60 {
+				batch := make([]graph.Mutation, 1+rng.Intn(30))
+				for i := range batch {
+					batch[i] = graphtest.RandomMutation(rng, types)
+				}
+				node.Mutate(batch...)
+				key := graph.CounterRef{Key: fmt.Sprintf("k%d", rng.Intn(5))}
+				switch rng.Intn(3) {
+				case 0:
+					_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: key, Delta: 3}, {Counter: key, Delta: -1}}, "")
+					graphtest.Must(t, err)
+				case 1:
+					_, err := node.Store.SetCounter(ctx, key, int64(step), 0)
+					graphtest.Must(t, err)
+				default:
+					_, _, err := node.Store.DeleteCounter(ctx, key)
+					graphtest.Must(t, err)
+				}
+				if step%20 == 19 {
+					node.Check()
+					storetest.Eventually(t, "the outboxes are empty", func() bool {
+						return !slices.ContainsFunc(node.Store.Replicas.Status(), func(s replica.Status) bool { return s.OutboxPending > 0 })
+					})
+					f.follow(t, node, rng)
+					f.compare(t, node)
+					node.Reopen()
+				}
+			}
+		})
+	}
+}
+
+// A reader can resume in the middle of a log entry without receiving duplicates.
+func TestChangeLogResumesAtAnyPosition(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	ctx := context.Background()
+	_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: graph.CounterRef{Key: "a"}, Delta: 1}, {Counter: graph.CounterRef{Key: "b"}, Delta: 1}, {Counter: graph.CounterRef{Key: "c"}, Delta: 1}}, "")
+	graphtest.Must(t, err)
+	node.Add(node.EdgeType("like"), 1, 2, 3)
+	var all []uint64
+	end, err := node.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) { all = append(all, c.Position) })
+	graphtest.Must(t, err)
+	if len(all) != 5 {
+		t.Fatalf("got changes at positions %d, want 5 changes", all)
+	}
+	for after := uint64(0); after <= end; after++ {
+		var got []uint64
+		_, err := node.Store.ReadChanges(ctx, 0, after, 100, func(c *graph.Change) { got = append(got, c.Position) })
+		graphtest.Must(t, err)
+		want := slices.DeleteFunc(slices.Clone(all), func(p uint64) bool { return p <= after })
+		if !slices.Equal(got, want) {
+			t.Errorf("after position %d: got %d, want %d", after, got, want)
+		}
+	}
+}
+
+// Expiry itself produces no change, so each change must say whether the counter has an expiry.
+func TestChangeLogFlagsExpiringCounters(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	ctx := context.Background()
+	a, b := graph.CounterRef{Key: "a"}, graph.CounterRef{Key: "b"}
+	expireAt := node.Store.Meta().NowMicros() + 3_600_000_000
+	_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: a, Delta: 1, ExpireAt: expireAt}, {Counter: b, Delta: 1}}, "")
+	graphtest.Must(t, err)
+	_, _, err = incrBy(ctx, node, []graph.Increment{{Counter: a, Delta: 1}}, "") // This keeps the expiry.
+	graphtest.Must(t, err)
+	_, err = node.Store.SetCounter(ctx, a, 9, 0) // This clears the expiry.
+	graphtest.Must(t, err)
+	_, _, err = node.Store.DeleteCounter(ctx, b)
+	graphtest.Must(t, err)
+	var got []string
+	_, err = node.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
+		got = append(got, fmt.Sprintf("%s=%d expires:%v deleted:%v", c.Counter.Key, c.Value, c.Expires, c.Deleted))
+	})
+	graphtest.Must(t, err)
+	want := []string{"a=1 expires:true deleted:false", "b=1 expires:false deleted:false", "a=2 expires:true deleted:false", "a=9 expires:false deleted:false", "b=0 expires:false deleted:true"}
+	if !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestTrimmedChangeLog(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 10} })
+	storetest.Eventually(t, "the shard has its retention limits", func() bool {
+		v, err := node.Store.Replicas.View(0)
+		graphtest.Must(t, err)
+		defer v.Release()
+		return v.Retention.Marks != nil
+	})
+	for range 4 {
+		var batch []graph.Increment
+		for j := range 1000 {
+			batch = append(batch, graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint(j)}, Delta: 1})
+		}
+		_, _, err := incrBy(context.Background(), node, batch, "")
+		graphtest.Must(t, err)
+	}
+	bounds, err := node.Store.ChangeBounds(0)
+	graphtest.Must(t, err)
+	if bounds.Floor == 0 || bounds.Last < bounds.Floor+10 {
+		t.Fatalf("bounds %+v", bounds)
+	}
+	if _, err := node.Store.ReadChanges(context.Background(), 0, bounds.Floor-1, 10, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
+		t.Errorf("reading below the floor: got %v, want ErrTrimmed", err)
+	}
+	n := 0
+	through, err := node.Store.ReadChanges(context.Background(), 0, bounds.Floor, 1<<30, func(c *graph.Change) {
+		n++
+		if c.Position <= bounds.Floor {
+			t.Errorf("change %d is below the floor", c.Position)
+		}
+	})
+	graphtest.Must(t, err)
+	if through != bounds.Last || n == 0 {
+		t.Errorf("%d changes, through %d, want %d", n, through, bounds.Last)
+	}
+	if again, err := node.Store.ReadChanges(context.Background(), 0, through, 10, func(*graph.Change) { t.Error("unexpected change") }); err != nil || again != through {
+		t.Errorf("at the end of the log: got %d, %v, want the same position", again, err)
+	}
+}
+
+// Shard IDs come from clients and peers, so an out-of-range ID must return an error.
+func TestUnknownShardIsRejected(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	ctx := t.Context()
+	for _, id := range []uint32{1, graph.MaxShards - 1, graph.MaxShards, 1<<32 - 1} {
+		_, changes := node.Store.ReadChanges(ctx, id, 0, 1, func(*graph.Change) {})
+		_, bounds := node.Store.ChangeBounds(id)
+		_, checksum := node.Store.Checker.Checksum(ctx, id, 1)
+		_, sums := node.Store.Checker.SumEdges(ctx, id, 1)
+		_, ends := node.Store.Checker.ObserveEdges(ctx, id, 1, nil)
+		_, point := node.Store.Replicas.SplitPoint(id)
+		for call, err := range map[string]error{"changes": changes, "bounds": bounds, "checksum": checksum, "sums": sums, "edges": ends, "split point": point} {
+			if !errors.Is(err, kv.ErrNotLeader) {
+				t.Errorf("%s of shard %d: got %v, want ErrNotLeader", call, id, err)
+			}
+		}
+	}
+}
+
+// The leader trims old changes even without writes, and stops once the log is empty.
+func TestIdleChangeLogIsTrimmed(t *testing.T) {
+	t.Parallel()
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Age: time.Second} })
+	node.Add(node.EdgeType("like"), 1, 2, 3)
+	storetest.Eventually(t, "the log is empty", func() bool {
+		b, err := node.Store.ChangeBounds(0)
+		graphtest.Must(t, err)
+		return b.Last > 0 && b.Floor == b.Last
+	})
+	v, err := node.Store.Replicas.View(0)
+	graphtest.Must(t, err)
+	defer v.Release()
+	if at := v.Retention.NextTrimTime(v.Position); at != counter.Never {
+		t.Errorf("next trim time of an empty log = %d, want never", at)
+	}
+}
