@@ -233,6 +233,7 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 }
 
 func TestBackupMatchesIdleStore(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, false, nil)
 	like, follow := node.EdgeType("like"), node.EdgeType("follow")
 	var ms []graph.Mutation
@@ -304,6 +305,7 @@ func TestDrainOutboxesCanBeCanceled(t *testing.T) {
 
 // A restarted gateway knows only the initial timeline, and receives a token issued after a restore.
 func TestWatchResumesOnGatewayAfterRestore(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
 	initialTimeline := node.Store.Meta().Timeline()
 	stageRestore(node, 5, verifiedArchive(t, takeBackup(node, 1)), 1<<20)

@@ -246,6 +246,7 @@ func TestDailyLikeLimit(t *testing.T) {
 }
 
 func TestRequestIDsApplyOnce(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, false, nil)
 	ctx := context.Background()
 	ins := []graph.Increment{

@@ -47,6 +47,7 @@ func loadRatings(t *testing.T) (likes []graph.Mutation) {
 }
 
 func TestLikesReceivedWithRealData(t *testing.T) {
+	t.Parallel()
 	if graphtest.RaceEnabled {
 		t.Skip("`make test` runs it without the race detector; the generated stream runs with it")
 	}
@@ -61,6 +62,7 @@ func TestLikesReceivedWithRealData(t *testing.T) {
 }
 
 func TestLikesReceivedWithGeneratedData(t *testing.T) {
+	t.Parallel()
 	rng := rand.New(rand.NewSource(5))
 	notes := rand.NewZipf(rng, 1.2, 8, 4000)
 	likes := make([]graph.Mutation, 20_000)
@@ -224,6 +226,7 @@ func testLikesReceived(t *testing.T, likes []graph.Mutation) {
 
 // A derived counter is added during writes. Its backfill resumes after a restart.
 func TestBackfillResumesAfterRestart(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, true, nil)
 	const notes = 3000
 	ms := make([]graph.Mutation, 0, 2*notes)

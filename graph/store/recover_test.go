@@ -108,6 +108,7 @@ func tryAdd(node *storetest.Node, n int, within time.Duration) bool {
 // A receiver has lost records that the sender has trimmed. The stream stalls until the receiver is
 // recovered, and then resumes after the gap.
 func TestRecoveredReceiverSkipsGap(t *testing.T) {
+	t.Parallel()
 	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor uint64) (key, row []byte) {
 
 		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor - 5}).EncodeIncoming()
@@ -130,6 +131,7 @@ func TestRecoveredReceiverSkipsGap(t *testing.T) {
 // A recovered sender has lost records that the receiver has applied. It must not reuse their
 // positions, or the receiver would drop new records as duplicates.
 func TestRecoveredSenderDoesNotReusePositions(t *testing.T) {
+	t.Parallel()
 	advanceReceiver := func(node *storetest.Node, cursor uint64) (key, row []byte) {
 
 		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor + 500}).EncodeIncoming()
@@ -176,6 +178,7 @@ func TestDeliveryWithNewerSchemaIsRejected(t *testing.T) {
 
 // Repairs wait until every stream has arrived, so an idle stream must catch up as well.
 func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
+	t.Parallel()
 	var want uint64
 	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor uint64) (key, row []byte) {
 		want = cursor

@@ -96,6 +96,7 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 // A backup is restored to a cluster with a different number of shards. The old state remains until
 // the commit, which replaces it completely and starts a new timeline.
 func TestRestoreReplacesAllShards(t *testing.T) {
+	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
 	node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) { c.Shards, c.MaxStaleness = 3, 10*time.Millisecond })
 	like := node.EdgeType("like")
@@ -177,6 +178,7 @@ func waitForJobs(node *storetest.Node) {
 
 // A restore cannot be committed until every shard has its rows, and aborting it changes nothing.
 func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
+	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })
 	ctx := context.Background()
@@ -292,6 +294,7 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 // Backups of a growing store restore to equal states, and a flipped or missing byte is detected.
 // The store grows geometrically, so that most of the 200 rounds of a long run are cheap.
 func TestBackupRestoreRoundTrip(t *testing.T) {
+	t.Parallel()
 	rounds := 3
 	if os.Getenv("LIANA_LONG") != "" {
 		rounds = 200
@@ -337,6 +340,7 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 
 // A restart at any point of a restore leaves either the old state or the new one.
 func TestInterruptedRestoreIsAtomic(t *testing.T) {
+	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
 	want := dumpContent(t, a.store)
 	seeds := int64(1)
@@ -399,6 +403,7 @@ func TestAbortReopensShardThatClosedLate(t *testing.T) {
 }
 
 func TestRestoreRespectsDiskReserve(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Admit = func(bool) error { return graph.ErrDiskFull } })
 	ctx := context.Background()
 	_, err := node.Store.Restorer.BeginRestore(ctx, 5, 1, node.Store.Meta().Schema().Encode())

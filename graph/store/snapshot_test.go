@@ -19,6 +19,7 @@ import (
 
 // An export contains each edge and counter once, even if a list spans several pages.
 func TestExportContainsEverythingOnce(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 3 })
 	like, follow := node.EdgeType("like"), node.EdgeType("follow")
 	var ms []graph.Mutation
@@ -88,6 +89,7 @@ func TestExportOfCounterKeysThatResemblePages(t *testing.T) {
 
 // The last row of a shard may be a list that spans several export pages.
 func TestExportCompletesLastList(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	follow, user := node.EdgeType("follow"), uint64(1)
 	for id := uint64(1); id < 100_000; id++ { // Find a user in the last slot.

@@ -191,6 +191,7 @@ func TestTokensSurviveRestart(t *testing.T) {
 }
 
 func TestSchemaGrowsAndNeverShrinks(t *testing.T) {
+	t.Parallel()
 	base := `
 vertices: [{name: user, id: 1, metrics: [{name: score, id: 1, max: 10}]}, {name: note, id: 2}]
 edges: [{name: like, id: 1, from: user, to: note}]
@@ -275,20 +276,20 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 			return len(runs[1].Peers) == 1, err
 		},
 		"Intersect": func(ro graph.ReadOptions) (bool, error) {
-			page, err := node.Router().Combine(ctx, ro, query.SetQuery{Op: query.Intersect, A: side(lists[0]), B: side(lists[1])})
+			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro, query.SetQuery{Op: query.Intersect, A: side(lists[0]), B: side(lists[1])})
 			return len(page.Members) == 1, err
 		},
 		"Union": func(ro graph.ReadOptions) (bool, error) {
-			page, err := node.Router().Combine(ctx, ro, query.SetQuery{Op: query.Union, A: side(lists[0]), B: side(lists[1])})
+			page, err := query.Combine(ctx, node.Store.Meta(), node.Store, ro, query.SetQuery{Op: query.Union, A: side(lists[0]), B: side(lists[1])})
 			return len(page.Members) == 1 && page.Members[0].InB, err
 		},
 		"IntersectMany": func(ro graph.ReadOptions) (bool, error) {
 			follows := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: author}, Type: node.EdgeType("follow")}
-			res, _, err := node.Router().IntersectMany(ctx, ro, query.ManyQuery{A: side(follows), Lists: lists, Window: graph.AllTime()})
+			res, _, err := query.IntersectMany(ctx, node.Store.Meta(), node.Store, ro, query.ManyQuery{A: side(follows), Lists: lists, Window: graph.AllTime()})
 			return err == nil && len(res[1].Members) == 1, err
 		},
 		"Traverse": func(ro graph.ReadOptions) (bool, error) {
-			end, err := node.Router().Traverse(ctx, ro, query.TraverseQuery{Start: graph.Vertex{Type: 1, ID: author}, Steps: []query.Step{
+			end, err := query.Traverse(ctx, node.Store.Meta(), node.Store, ro, query.TraverseQuery{Start: graph.Vertex{Type: 1, ID: author}, Steps: []query.Step{
 				{Type: node.EdgeType("published"), Window: graph.AllTime()}, {Type: 1, Dir: graph.In, Window: graph.AllTime()},
 			}}, func([]query.Reached) error { return nil })
 			return end.Edges == 4, err

@@ -40,6 +40,7 @@ func waitForVertexState(t *testing.T, node *storetest.Node, v graph.Vertex, want
 // Deleting a vertex removes all its edges in both directions, leaves other edges alone, and logs each
 // deletion once.
 func TestDeleteVertex(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, true, nil)
 	a := graph.Vertex{Type: 1, ID: 77}
 	like, follow, published := node.EdgeType("like"), node.EdgeType("follow"), node.EdgeType("published")
@@ -180,6 +181,7 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 // An edge to a hidden or deleting vertex in another shard is rejected before it is proposed. After
 // the deletion, the vertex ID can be used again.
 func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
+	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2; c.JobEdgesPerSecond = 40 })
 	r := router.New(router.Config{Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} }})
 	x, n := graphtest.DistantPair()
@@ -229,6 +231,7 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 
 // The edge is also rejected if the routing node has no replica of the destination's shard.
 func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
+	t.Parallel()
 	pair := storetest.NewPair(t)
 	ctx, like := context.Background(), pair.Nodes[0].EdgeType("like")
 	isRemote := func(id uint64) bool {
@@ -278,6 +281,7 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 
 // A note with many likes from all shards is deleted during other writes. Each liker loses one edge.
 func TestDeleteHighDegreeVertex(t *testing.T) {
+	t.Parallel()
 	const likers = 20_000
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.JobEdgesPerSecond = 1 << 20 })
 	note := graph.Vertex{Type: 2, ID: 5}
@@ -346,6 +350,7 @@ func (s *unreachableNode) Deliver(ctx context.Context, _ uint32, _ []byte) ([]by
 
 // Deletions wait for an unreachable shard, but back off so that they do not block other jobs.
 func TestJobsBackOffFromUnreachableShard(t *testing.T) {
+	t.Parallel()
 	other, start := &unreachableNode{}, time.Now()
 	node := storetest.NewNode(t, true, func(c *store.Config) {
 		c.Shards, c.Replicas, c.Remote = 2, []uint32{0}, other
@@ -398,6 +403,7 @@ func (n *fakePeer) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, err
 // therefore queries other shards only after its requests are acknowledged, and again after each
 // split.
 func TestDeletionQueriesAgainAfterSplit(t *testing.T) {
+	t.Parallel()
 	other := &fakePeer{}
 	before := graph.InitialOwners(2)
 	other.owners.Store(&before)
