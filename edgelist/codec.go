@@ -30,7 +30,8 @@ const (
 	leafRowBytes   = 8 + 8         // id, time
 	branchRowBytes = 8 + 8 + 4 + 8 // id, time, child, count
 	propsRowBytes  = 4             // end offset of an edge's properties
-	// kind, weight, version, n, four column headers, endlen
+	// pageOverhead covers kind, weight, version, row count, four column headers and property offset
+	// width.
 	pageOverhead = 1 + 3*binary.MaxVarintLen64 + 4*9 + 1
 )
 

@@ -20,7 +20,7 @@ type Writer struct {
 	pages      map[uint64]*pageState // modified tree pages, keyed by PageID.pack
 	headState  pageState
 	headStored bool
-	err        error  // sticky
+	err        error  // first error; later modifications return it
 	deleted    uint64 // see DeletedBytes
 	*Scratch
 }
@@ -124,11 +124,11 @@ func (w *Writer) Delete(peer uint64) (old Edge, ok bool, err error) {
 	return Edge{Peer: peer, Time: r.time, Props: r.props}, true, nil
 }
 
-// edgeBytes is the unpacked size of an edge's peer and time.
+// edgeBytes is the unencoded size of an edge's peer and time.
 const edgeBytes = 16
 
-// DeletedBytes returns the unpacked size of the edges that the writer has deleted and of the
-// properties that it has shortened.
+// DeletedBytes returns the unencoded size of the edges that the writer has deleted, plus the bytes
+// by which updates have shortened properties.
 func (w *Writer) DeletedBytes() uint64 { return w.deleted }
 
 // Update replaces the time and properties of the edge to e.Peer and returns the previous edge. If
@@ -393,8 +393,8 @@ func (w *Writer) collectChanges(p *Page) int {
 	return max(1, w.puts.n+w.drops.n)
 }
 
-// A page is written in full if it is at most putRatio times the size of its operand, because full
-// pages are cheaper to read. This always holds up to smallPage bytes.
+// A page is written in full if it is at most putRatio times the size of its merge operand, because
+// full pages are cheaper to read. Pages of up to smallPage bytes are always written in full.
 const (
 	putRatio  = 2
 	smallPage = pageOverhead + 2*leafRowBytes

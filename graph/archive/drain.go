@@ -55,7 +55,7 @@ type replica struct {
 // A network connects the outboxes of an archive's shards. It applies commands synchronously.
 type network struct {
 	replicas          map[uint32]*replica
-	started, finished atomic.Uint64 // numbers of commands
+	started, finished atomic.Uint64 // commands that apply has started and finished
 }
 
 // setLeader starts or stops all outboxes.

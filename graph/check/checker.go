@@ -23,7 +23,7 @@ type Replica struct {
 	Outbox *outbox.Outbox
 	// Acquire returns a view whose snapshot contains all applied writes. The caller releases it.
 	Acquire func() (*view.View, error)
-	// Fail stops the replica because it is corrupt. It returns false if the shard cannot spare it.
+	// Fail stops a corrupt replica. It returns false if the other replicas do not form a majority.
 	Fail func(error) bool
 }
 

@@ -32,12 +32,12 @@ type Comparison struct {
 	Shards  []uint32
 	ShardOf func(graph.Slot) uint32
 	Schema  *graph.Schema
-	Seed    uint64 // should be random
+	Seed    uint64 // hash seed; should be random
 	Report  *Report
 }
 
-// A suspect is an edge whose entries differed when they were last read. Its arrays are indexed by
-// forward and inverse.
+// A suspect is an edge whose forward and inverse copies differed when they were last read. Its
+// arrays are indexed by the constants forward and inverse.
 type suspect struct {
 	name   graph.EdgeName
 	at     [2]location
@@ -148,8 +148,8 @@ func caughtUp(prev, cur map[uint32]*Observation, from, to uint32) bool {
 	return cur[to].Received[from] >= prev[from].Sent[to] && cur[from].Sent[to] >= prev[to].Received[from]
 }
 
-// observe reads the forward and inverse entry of each edge into edges[i].states,
-// with one request per shard and returns the responses.
+// observe reads the forward and inverse entry of each edge into edges[i].states. It sends one
+// request per shard and returns the responses.
 func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*Observation, error) {
 	requests, targets := map[uint32][]Entry{}, map[uint32][]*EntryState{}
 	for i := range edges {

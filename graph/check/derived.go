@@ -21,8 +21,8 @@ const (
 	// maxDerivedBuckets limits the buckets that one check examines. The next check has a different
 	// seed and therefore examines different counters.
 	maxDerivedBuckets = 4096
-	// slowDerivedAttempt is the duration above which an inconclusive attempt is not repeated. The
-	// outboxes would be trimmed during the next attempt too.
+	// slowDerivedAttempt is the duration above which an inconclusive comparison is not retried. The
+	// outbox records that it needs would again be trimmed before it reads them.
 	slowDerivedAttempt = 2 * time.Second
 )
 
@@ -102,8 +102,8 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 	if err != nil {
 		return err
 	}
-	// Unexamined buckets must not yield a clean report. They are not counted if there are faults,
-	// because skipped items postpone the repair of counters.
+	// Count unexamined buckets as skipped, so that the report is not clean. Do not do so if wrong
+	// counters were found, because Repair leaves counters alone while items are skipped.
 	if !conclusive || len(wrong) == 0 && len(buckets) > maxDerivedBuckets {
 		c.Report.Skipped++
 	}

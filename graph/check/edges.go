@@ -17,7 +17,7 @@ const maxResults = 50_000
 type Entry struct {
 	graph.EdgeName
 	Forward bool
-	Hash    uint64 // of the edge's name, time and properties
+	Hash    uint64 // hash of the edge's name, time and properties
 }
 
 // newEntry describes the element e of list l. The source of a symmetric edge is the vertex with the
@@ -131,7 +131,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		obs.Entries[i].Before = r.Views.LastChange(graph.SlotOf(locations[i].list.Vertex))
 		latest = max(latest, obs.Entries[i].Before)
 	}
-	// LastChange advances before the view that contains the change is published.
+	// Wait for the view, because LastChange advances before the change is published.
 	v, err := r.Views.AcquireAt(ctx, catchUpTimeout, view.Freshness{Pos: latest})
 	if err != nil {
 		return nil, err

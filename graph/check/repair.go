@@ -22,7 +22,8 @@ const (
 
 // Repairs lists the faults that can be repaired.
 type Repairs struct {
-	// Lists are unreadable inverse lists. They should be cleared only if the shard has one replica.
+	// Lists are unreadable inverse lists, which Repair empties. That is appropriate only if the
+	// shard has no other replica to rebuild from.
 	Lists []graph.ListKey
 	// Edges are the edges whose inverse must be rewritten from the forward edge.
 	Edges   []graph.EdgeName

@@ -20,7 +20,7 @@ type totalsCheck struct {
 // edges, so only the sum of their totals is exact.
 type splitFamily struct {
 	lineage *codec.Lineage
-	slots   int // owned by the shards added so far
+	slots   int // number of slots that the members seen so far own
 	deltas  totalDeltas
 }
 
@@ -60,8 +60,8 @@ func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
 	}
 }
 
-// family finds or creates a family. The slot range is part of its identity, because a shard that
-// lost a split in a quorum recovery can become the ancestor of a second family.
+// family finds or creates the splitFamily of a lineage. It also compares slot ranges, because a
+// shard whose split entry was lost in a quorum recovery can become the ancestor of a second family.
 func (c *totalsCheck) family(l *codec.Lineage) *splitFamily {
 	for _, f := range c.families {
 		if f.lineage.Root == l.Root && f.lineage.First == l.First && f.lineage.Last == l.Last {

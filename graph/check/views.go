@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A viewSet holds one view of each local replica. The views do not form a consistent cut.
+// A viewSet holds one view of each local replica. The views are acquired at different times.
 type viewSet struct {
 	all    []*view.View
 	bySlot [graph.NumSlots]*view.View

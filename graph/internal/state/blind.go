@@ -44,7 +44,8 @@ func treeKey(rows shardRows, l graph.ListKey) []byte {
 	return codec.AppendHeadKey(rows.key(codec.LocalTree), l)
 }
 
-// allow reports whether the next add to a list may be blind, and counts it.
+// allow reports whether the next add may skip reading the list. If so, it counts toward
+// maxBlindAdds.
 func (bw *blindWrites) allow(l *graph.ListKey) bool {
 	h := hashList(l)
 	n := &bw.adds[h%blindTableSize]
@@ -86,7 +87,7 @@ func (bw *blindWrites) setTree(b kv.Batch, l graph.ListKey, isTree bool) error {
 	return b.Delete(treeKey(bw.rows, l))
 }
 
-// moveTrees moves the rows of the trees in the slots from at upward to a child shard.
+// moveTrees gives a child shard the rows that mark lists as trees, for all slots >= at.
 func (bw *blindWrites) moveTrees(b kv.Batch, child shardRows, at graph.Slot) error {
 	trees := map[graph.ListKey]bool{}
 	err := bw.forEachStoredTree(func(l graph.ListKey) { trees[l] = true })

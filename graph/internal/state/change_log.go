@@ -19,7 +19,7 @@ type changeLog struct {
 	timeline  uint64
 	pos       uint64             // last position assigned
 	floor     uint64             // changes up to this position are trimmed
-	retention codec.LogRetention // has no marks until the leader has proposed limits
+	retention codec.LogRetention // Marks is nil until the leader has proposed limits
 
 	records        codec.RowWriter // records of the current entry
 	unwritten      []kv.Row
@@ -32,7 +32,7 @@ func newChangeLog(rows shardRows, activity *view.Activity) *changeLog {
 	return &changeLog{rows: rows, activity: activity, records: codec.RowWriter{WithPrev: true}}
 }
 
-// load reports whether the shard has ever written a batch.
+// load reads the log's stored state. found is false if the shard has never written a batch.
 func (l *changeLog) load() (found bool, err error) {
 	var meta *codec.Meta
 	if err := loadRow(l.rows, codec.LocalMeta, &meta, codec.DecodeMeta); err != nil || meta == nil {
@@ -117,7 +117,8 @@ func (l *changeLog) finishRow() {
 	l.records.Reset()
 }
 
-// applySetRetention sets the limits. Changes that precede the first limits count as new and empty.
+// applySetRetention sets the retention limits. Changes that were logged before any limits were set
+// are treated as if they were written now and had size zero.
 func (l *changeLog) applySetRetention(body []byte, now int64) error {
 	d := wire.Decoder{Rest: body}
 	limits := codec.DecodeRetention(&d)

@@ -22,8 +22,8 @@ type counterSet struct {
 	log       *changeLog
 
 	state   *counter.State     // nil until the shard owns slots
-	changed []graph.CounterRef // by the current entry; may contain duplicates
-	entries uint64             // number of entries applied; used to detect those duplicates
+	changed []graph.CounterRef // counters that the current entry has changed; may contain duplicates
+	entries uint64             // number of entries applied; lets finishEntry skip duplicates in changed
 	keyBuf  []byte
 }
 
@@ -140,7 +140,8 @@ func (cs *counterSet) remove(c graph.CounterRef) (existed bool, err error) {
 	return existed, err
 }
 
-// removeMetrics removes the writable counters of a vertex. Derived counters follow its edges.
+// removeMetrics removes the writable counters of a vertex. Its derived counters decrease as its
+// edges are deleted.
 func (cs *counterSet) removeMetrics(v graph.Vertex) error {
 	for _, def := range cs.meta.schema.Metrics(v.Type) {
 		if def.Derived {

@@ -108,7 +108,7 @@ func (dc *derivedCounters) add(d *graph.Derived, owner uint64, delta int64) {
 	dc.deltas[c] += delta
 }
 
-// finishEntry applies or sends one delta per counter.
+// finishEntry applies the entry's net delta to each counter, or sends it to the counter's shard.
 func (dc *derivedCounters) finishEntry() error {
 	for _, c := range dc.order {
 		delta := dc.deltas[c]
@@ -132,8 +132,8 @@ func (dc *derivedCounters) setBackfills(b codec.BackfillCursors) {
 	dc.backfills, dc.backfillsDirty = b, true
 }
 
-// startBackfills starts a backfill for each derived counter that the schema has gained since old,
-// unless the shard lacks one of its two edge types.
+// startBackfills starts a backfill for each derived counter that is not in the old schema, unless
+// the shard has no incoming edges of the counter's Sum type or none of its Over type.
 func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 	next := slices.Clone(dc.backfills)
 	for _, d := range dc.meta.schema.DerivedAddedSince(old) {

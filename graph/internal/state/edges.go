@@ -51,8 +51,8 @@ func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 		if res.Outcomes[i], err = ew.mutate(f, &mu); err != nil {
 			return nil, err
 		}
-		// A mutation that changed nothing waits too. It may be the retry of one whose inverse edge
-		// is still in the outbox.
+		// Even if the mutation changed nothing, the caller must wait for the outbox. It may be a
+		// retry of a mutation whose inverse edge has not been delivered yet.
 		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
 		if res.InverseShards[i] = shard; !local {
 			res.AddWait(shard, ew.streams.get(shard).Last)
@@ -131,7 +131,8 @@ func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) e
 
 // logChange logs a change of an open list and returns its position, which is the list's new version.
 func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
-	// Another replica may add an inverse edge blindly and so cannot log the previous version.
+	// Omit PrevVersion for an added inverse edge. Another replica may add it without reading the
+	// list, and all replicas must log the same record.
 	if rec.Kind != codec.RecAdd || l.key.Dir != graph.In {
 		rec.PrevVersion = l.w.Version()
 	}
@@ -181,7 +182,8 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 			if err := ew.lists.tolerate(rec.List, err); err != nil {
 				return err
 			}
-			// Whether corruption is noticed depends on the cache, so it must not affect positions.
+			// Log the change although the list is corrupt. Whether corruption is noticed depends on
+			// the cache, so it must not affect positions.
 			ew.logRecord(rec)
 		}
 	}
@@ -202,8 +204,8 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	case codec.RecAdd:
 		matched, err = l.w.Insert(edgeOf(rec))
 		if err == nil && !matched && rec.List.Dir == graph.In && len(rec.Props) == 0 {
-			// A replica that adds this edge blindly cannot notice the duplicate, and this one must
-			// reach the same state. A check corrects the totals later.
+			// The edge already exists. A replica that adds it without reading the list overwrites
+			// it, so this one must too. A repair corrects the edge totals later.
 			ew.lists.reportMismatch(rec)
 			_, _, err = l.w.Update(edgeOf(rec))
 			matched = true

@@ -26,8 +26,8 @@ func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, e edgelist.Edge, fo
 	return ew.lists.get(f.list().WithDir(graph.HiddenOut), f.dst)
 }
 
-// checkAdd returns the outcome of an add that involves a hidden edge or a marked vertex. It returns 0
-// if the add may proceed.
+// checkAdd returns the outcome of an add if the edge is hidden or an endpoint is hidden or being
+// deleted. It returns 0 if the add may proceed.
 func (ew *edgeWriter) checkAdd(f forwardEdge) (graph.Outcome, error) {
 	src, dst := ew.marks.state(f.list().Vertex), ew.marks.state(f.inverseList().Vertex)
 	if src == graph.VertexDeleting || dst == graph.VertexDeleting {
@@ -65,12 +65,13 @@ func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint
 	return pos
 }
 
-// setHiddenBits sets and clears the bits that hide a forward edge. The mark of the source vertex takes
-// precedence over the arguments.
+// setHiddenBits sets and clears the HiddenBy bits of a forward edge. Regardless of the arguments,
+// the edge is hidden if its source is hidden, and deleted if its source is being deleted.
 func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	switch state := ew.marks.state(f.list().Vertex); {
 	case state == graph.VertexDeleting:
-		// The job scans hidden edges first, so it would miss an edge that is hidden now.
+		// Delete the edge now. The delete job scans hidden lists first and could miss it if it
+		// moved there.
 		_, err := ew.delete(f)
 		return err
 	case state.HidesEdges():
@@ -179,8 +180,9 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 	return ew.derived.edgeChanged(rec.List, rec.Peer, visibleDelta(rec.Kind))
 }
 
-// enforceMark requests the change that the destination's mark requires of an edge that has just arrived
-// or been hidden. Because of this, a job has to scan each list only once.
+// enforceMark asks the source's shard to delete, hide or restore an edge whose inverse has just
+// changed, if the state of the destination vertex requires it. A job thus scans each list only
+// once.
 func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
 	switch state := ew.marks.state(rec.List.Vertex); {
@@ -195,7 +197,8 @@ func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	return nil
 }
 
-// request sends a request for the forward edge that corresponds to an edge in the inverse list l.
+// request asks the shard of src to delete, hide or restore its edge to the vertex of inverse list
+// l.
 func (ew *edgeWriter) request(kind codec.RecordKind, l graph.ListKey, src uint64) error {
 	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
 	rec := codec.Record{Kind: kind, Pos: ew.log.reserve(), List: def.ForwardList(src), Peer: l.Vertex.ID}
@@ -219,7 +222,8 @@ func (ew *edgeWriter) applyRequest(rec *codec.Record) error {
 	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec.Kind, forwardEdge{def, rec.List.Vertex.ID, rec.Peer})
 }
 
-// changeOnBehalfOf deletes, hides or restores a forward edge for the vertex that bit stands for.
+// changeOnBehalfOf deletes, hides or restores a forward edge. bit identifies the endpoint that
+// wants the change: HiddenBySource or HiddenByDestination.
 func (ew *edgeWriter) changeOnBehalfOf(bit byte, request codec.RecordKind, f forwardEdge) error {
 	switch request {
 	case codec.RecRequestHide:

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	maxStepEdges   = 512  // per step of a job
+	maxStepEdges   = 512  // edges that one step of a job processes
 	maxRunningJobs = 1000 // per shard
 )
 

@@ -43,7 +43,7 @@ type openList struct {
 	cleared bool             // the batch deletes all stored pages first
 
 	blindAdds    []edgelist.Edge // edges that were added while w was nil
-	blindVersion uint64          // position of the last of them
+	blindVersion uint64          // position of the last edge in blindAdds
 }
 
 // wrap adds the list's key to a non-nil error.
@@ -188,7 +188,7 @@ func (ls *listSet) tolerate(key graph.ListKey, err error) error {
 	if err == nil || !key.IsInverse() || !ls.views.Tolerate(err) {
 		return err
 	}
-	// The writers may hold half of a change.
+	// Discard the open lists, because the failed change may be partly applied.
 	delete(ls.opened, key)
 	delete(ls.opened, key.WithDir(graph.HiddenIn))
 	ls.reportMismatch(&codec.Record{Kind: codec.RecSync, List: key})
@@ -233,7 +233,7 @@ func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 	return ls.blind.setTree(b, l.key, l.w.IsTree())
 }
 
-// updateCache applies a committed batch to the page cache. It must precede the next view.
+// updateCache applies a committed batch to the page cache. Call it before publishing the next view.
 func (ls *listSet) updateCache() {
 	generation := ls.views.Generation()
 	for _, p := range ls.writtenPages {

@@ -47,7 +47,8 @@ type Machine struct {
 	views  *view.Publisher
 	outbox OutboxListener
 
-	// load replaces all components, so nothing survives the installation of a snapshot.
+	// The load method recreates these components, so no stale state survives a snapshot
+	// installation.
 	restore  *restoreState
 	meta     *metadata
 	log      *changeLog
@@ -287,7 +288,7 @@ func (m *Machine) finishEntry() error {
 	}
 	m.log.finishEntry(m.meta.clock.Now)
 	m.streams.finishEntry()
-	// A checkpoint and the next step of a restore both read the store.
+	// Force a write for a checkpoint or a restore step, because what follows them reads the store.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
 	if m.entry.owners != nil {
 		if err := m.adoptOwners(m.entry.owners); err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// markSet holds the marks of the vertices that are hidden or have a running job. A mark is stored
-// under the slot of its vertex, so a split does not have to move it.
+// markSet holds a mark (vertex state and job progress) for each vertex that is hidden or has a
+// running job. A mark is stored under the slot of its vertex, so a split does not have to move it.
 type markSet struct {
 	byVertex map[graph.Vertex]codec.Mark
 	running  map[graph.Vertex]struct{} // indexed separately, because hidden vertices can be numerous

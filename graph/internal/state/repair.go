@@ -100,7 +100,8 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	return ew.sendInverse(f, rec)
 }
 
-// repairMismatch puts an inverse edge into the state that should follow a record that did not match.
+// repairMismatch handles a record that conflicts with its inverse list, such as a delete of a
+// missing edge. It forces the inverse edge into the state that the record should have produced.
 func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
 	ew.lists.reportMismatch(rec)
 	want := *rec

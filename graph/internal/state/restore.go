@@ -38,7 +38,7 @@ func (m *Machine) applyRestore(body []byte) (res codec.DeliverResult, err error)
 	case cmd.Op == codec.RestoreOpStatus:
 	case cmd.Op == codec.RestoreOpBegin:
 		res.Rejected = r.begin(&cmd, m.meta.schema)
-	case r.id == cmd.ID && r.phase == graph.RestoreNone && cmd.Op >= codec.RestoreOpOpen: // It has already ended.
+	case r.id == cmd.ID && r.phase == graph.RestoreNone && cmd.Op >= codec.RestoreOpOpen: // The restore has already ended.
 	case r.id != cmd.ID || r.phase == graph.RestoreNone:
 		res.Rejected = "the restore is unknown to the shard or was canceled"
 	case cmd.Op == codec.RestoreOpStage:
@@ -106,7 +106,8 @@ func (m *Machine) deleteOldData() {
 	// No position may be reused, and no restored list may have a version ahead of the shard.
 	m.log.restartAt(max(m.log.pos, r.position)+1, m.meta.clock.Now)
 	if l := m.meta.lineage; l != nil {
-		// The totals are counted from the restored rows, so nothing in them is inherited.
+		// Clear Lineage.Base, the totals inherited in a split, because the restore recounts all
+		// edges.
 		m.meta.setLineage(&codec.Lineage{Root: l.Root, First: l.First, Last: l.Last})
 	}
 }
@@ -119,7 +120,7 @@ func (m *Machine) installRow(key, value []byte) error {
 		if err != nil {
 			return err
 		}
-		if mark.Running() { // The ID of a job must be a position of its new shard.
+		if mark.Running() { // A job ID is a position in the job's shard, so assign a new one.
 			mark.Job, mark.LastRequest = m.log.reserve(), 0
 			value = mark.Encode()
 		}
@@ -162,8 +163,8 @@ func (m *Machine) reload() error {
 	return nil
 }
 
-// ignoredDuringRestore reports whether a closed shard ignores a command. These commands have no
-// result, and their proposers repeat them.
+// ignoredDuringRestore reports whether a command is dropped while a restore has stopped the shard
+// from serving. These commands have no result, and their proposers retry them.
 func ignoredDuringRestore(kind byte) bool {
 	switch kind {
 	case codec.CmdInit, codec.CmdTrim, codec.CmdExpire, codec.CmdSetOwners, codec.CmdBackfill, codec.CmdJobStep, codec.CmdJobEnd:

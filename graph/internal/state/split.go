@@ -118,7 +118,8 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 	}
 	next := m.meta.owners.Merge(owners)
 	own := next.OfShard(m.cfg.ID)
-	// Only a shard's own log splits it. The exception is a recovery, which may have lost that entry.
+	// Ignore owners that change this shard's slots, which only a split entry in its own log may do.
+	// The exception is a quorum recovery, which may have lost that entry.
 	if own == nil || m.meta.own == nil || *own != *m.meta.own && !m.entry.recovered {
 		return nil
 	}
@@ -126,7 +127,8 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 	delete(children, m.cfg.ID)
 	parents := slices.Sorted(maps.Keys(children))
 	for _, parent := range parents {
-		// A shard never gains slots. If a supposed child is already in use, the owners are inconsistent.
+		// Slots move only to new shards. If records were already sent to a child, the update is
+		// inconsistent.
 		if slices.ContainsFunc(children[parent], func(id uint32) bool { return m.streams.get(id).Last > 0 }) {
 			return nil
 		}

@@ -97,8 +97,8 @@ func (ss *streamSet) send(peer uint32, rec *codec.Record) {
 	s.records.Add(rec)
 }
 
-// trimmedUpTo reports whether all records up to pos are trimmed, which implies that their receivers
-// have applied them.
+// trimmedUpTo reports whether all outbox records up to pos have been deleted, which implies that
+// their receivers have applied them.
 func (ss *streamSet) trimmedUpTo(pos uint64) bool {
 	return !slices.ContainsFunc(ss.streams, func(s *stream) bool { return s.Trimmed < min(pos, s.Last) })
 }
