@@ -2,7 +2,7 @@ package cache
 
 import "sync/atomic"
 
-// minLongWindowEdges is the length at which a window becomes larger than a chunk.
+// minLongWindowEdges is the number of edges at which a window takes as many bytes as a chunk.
 const minLongWindowEdges = ChunkBytes / 16
 
 // chunkRetryInterval is the number of window reads after which a missing chunk is tried again.
@@ -24,7 +24,7 @@ func (h *chunkHints) cell(hash uint64) *atomic.Uint64 {
 
 func (h *chunkHints) preferChunk(hash uint64) bool { return h.cell(hash).Load() == hash|1 }
 
-// observe updates a hint after a membership query has loaded e.
+// observe updates the hint for the chunk with the given key hash after a HasEdge query loaded e.
 func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
 	if kind == KindWindow && (e.IsZero() || len(e.Window.Edges) < minLongWindowEdges && e.Window.Complete()) {
 		return

@@ -58,9 +58,9 @@ type Key struct {
 	Slot   graph.Slot
 	Kind   Kind
 	Vertex graph.Vertex
-	Type   graph.EdgeType  // windows and chunks
-	Dir    graph.Direction // windows and chunks
-	Chunk  uint64          // chunks: peer / ChunkPeers
+	Type   graph.EdgeType  // set only for windows and chunks
+	Dir    graph.Direction // set only for windows and chunks
+	Chunk  uint64          // peer ID / ChunkPeers; set only for chunks
 }
 
 // RowKey returns the key of a vertex's row.

@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// MemoryTier caches frequently read entries in process memory. Its entries pass the same position
-// check as those of any other tier, so it adds no staleness.
+// MemoryTier caches frequently read entries in process memory. Like every tier, it serves an entry
+// only if it is at or after the request's minimum position, so it adds no staleness.
 type MemoryTier struct {
 	flights       *SingleFlight
 	top           *TopK

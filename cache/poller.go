@@ -89,8 +89,8 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 	return &(*block)[slot%slotsPerBlock]
 }
 
-// setMinPositions sets each query's minimum position from the poll history, or makes it bypass the
-// cache if there is no poll within the bound. It also marks the slots as active.
+// setMinPositions sets each query's minimum position from the poll history. A query bypasses the
+// cache if its slot has no poll within the staleness bound. The slots are marked as recently read.
 func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,7 +114,7 @@ func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	}
 }
 
-// minPosition returns the position from the oldest poll within the bound.
+// minPosition returns the position from the oldest poll within the staleness bound, if any.
 func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // Write rarely to avoid cache line contention.
 		s.lastRead = now

@@ -36,7 +36,7 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 	b.setMinPositions()
 	for _, first := range [...]bool{true, false} {
 		if err := b.readFromCache(ctx, first); err != nil {
-			break // Loads need a leader, but a follower may still serve the queries.
+			break // Fall back to storage. Loading entries needs a leader, but queries can use a follower.
 		}
 	}
 	return b.readFromStorage(ctx)
@@ -91,7 +91,8 @@ func (b *batch) setMinPositions() {
 	b.r.stats.FreshnessUnknown.Add(bypassed)
 }
 
-// key returns the entry to try for query i in the first or second pass, if there is one.
+// key returns the entry to try for query i, if any. Read makes two passes over the cache, so that a
+// HasEdge query can try both the list's window and its chunk. first is true in the first pass.
 func (b *batch) key(i int, first bool) (Key, bool) {
 	q := &b.qs[i]
 	switch q.Kind {
@@ -195,7 +196,7 @@ func (b *batch) readFromStorage(ctx context.Context) (graph.Token, error) {
 	}
 	b.r.stats.StorageReads.Add(uint64(len(qs)))
 	results := make([]Result, len(qs))
-	// Pass the request's token. The positions of cache hits need not constrain the other queries.
+	// Pass the request's token, not b.token: these results need not be as new as the cache hits.
 	t, err := b.r.storage.Read(ctx, *b.opt, qs, results)
 	if err != nil {
 		return graph.Token{}, err

@@ -64,7 +64,7 @@ func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, re
 		if remaining, err = f.loadOrJoin(ctx, reqs, got, remaining, shared); err != nil || len(remaining) == 0 {
 			return err
 		}
-		shared = nil // Only shared loads are retried.
+		shared = nil // Every request that is left to retry may share a load.
 	}
 	return loadSubset(ctx, f.next, reqs, got, remaining)
 }
@@ -108,8 +108,8 @@ func (f *SingleFlight) loadOrJoin(ctx context.Context, reqs []Request, got []Ent
 	return retry, nil
 }
 
-// join returns the flight for req. If isOwner is true, the flight is new and the caller must
-// complete it.
+// join returns the load in progress for req. If there is none, it registers one and sets isOwner,
+// and the caller must then perform the load with loadOwned.
 func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 	p := f.stripe(req.Key)
 	p.mu.Lock()

@@ -134,8 +134,8 @@ const (
 	// SlotInvalidated is a change that the log does not describe edge by edge, such as a list
 	// repair. All entries of the slot must be invalidated.
 	SlotInvalidated
-	// UncachedChange advances the slot's position without affecting any entry. Updates of free-form
-	// counters have this kind.
+	// UncachedChange advances the slot's position without affecting any entry. It is used for
+	// counters that are identified by a string key instead of a vertex.
 	UncachedChange
 )
 

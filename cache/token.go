@@ -13,8 +13,8 @@ func Observe(t *graph.Token, slot graph.Slot, at Position) {
 	}
 }
 
-// tokenMinPosition returns the position that t requires for slot. It returns false if an inverse
-// edge is pending there, because only storage can wait for its delivery.
+// tokenMinPosition returns the position that t requires for slot. It returns false if t lists an
+// inverse edge that is still on its way to slot, because only storage can wait for it to arrive.
 func tokenMinPosition(t *graph.Token, slot graph.Slot) (number uint64, cacheable bool) {
 	for i := range t.Pending {
 		if t.Pending[i].Dst == slot {

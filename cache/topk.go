@@ -14,7 +14,7 @@ import (
 // count and inherits that count as its overestimate. Counts halve every second.
 type TopK struct {
 	threshold uint64
-	weight    uint64 // one in weight reads is sampled
+	weight    uint64 // sampling interval; each sampled read counts as this many reads
 	now       func() time.Time
 
 	mu        sync.Mutex

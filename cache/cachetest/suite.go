@@ -16,11 +16,11 @@ type Stack struct {
 	Source cache.Source
 	// Feed, if non-nil, applies all outstanding changes to the tiers.
 	Feed func(t *testing.T)
-	// Dense marks peer IDs as dense, which enables chunks.
+	// Dense sets cache.Query.Dense on every query, so that HasEdge may use bitmap chunks.
 	Dense bool
 }
 
-// stalenessBound is long enough that no poll expires during a test.
+// stalenessBound is so long that no polled position becomes too old to use during a test.
 const stalenessBound = time.Hour
 
 // Run checks that reads through the tiers returned by build match reads from the model.

@@ -22,8 +22,8 @@ type admission struct {
 
 const (
 	trackedKeys = 1 << 14
-	// Redis is considered full if evictions cause more than 1/fullEvictionDivisor of a sample of
-	// missesPerSample misses.
+	// Misses are counted in samples of missesPerSample. Redis is considered full if evictions cause
+	// more than 1/fullEvictionDivisor of the misses in a sample.
 	missesPerSample     = 512
 	fullEvictionDivisor = 32
 	// halfAdmissionBytes is the value size at which the admission probability is 50%.

@@ -19,8 +19,8 @@ const (
 	// probe that times out delays the slots of every other server.
 	readerCooldown = 250 * time.Millisecond
 	feederCooldown = 2 * time.Second
-	// breakerExpiry is how long a breaker is kept after its last failure. A server that lost its
-	// keys in a failover is never probed again, so its breaker would otherwise stay open.
+	// breakerExpiry is how long a breaker is kept after its last failure. A server that was
+	// replaced in a failover gets no more calls, so its breaker would otherwise stay open.
 	breakerExpiry = time.Minute
 )
 

@@ -208,8 +208,8 @@ func (c *redisConn) serverFor(key string) string {
 	return master.Options().Addr
 }
 
-// isMigrating reports whether err indicates that the hash slot is moving to another server. Updates
-// may have missed some of its keys.
+// isMigrating reports whether err indicates that a Redis Cluster hash slot is moving to another
+// server. Updates sent during the move may not have reached all of its keys.
 func isMigrating(err error) bool {
 	if err == nil {
 		return false

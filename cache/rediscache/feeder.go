@@ -19,8 +19,8 @@ type FeederConfig struct {
 	// Tick is the interval between syncs. It should be at most a tenth of the staleness bound. The
 	// default is 100 ms.
 	Tick time.Duration
-	// IdleAdvanceInterval is how often unchanged slots are advanced to the shard's position, so
-	// that log trimming does not overtake them. The default is 1 minute.
+	// IdleAdvanceInterval is how often the position in Redis of an unchanged slot is advanced to
+	// the shard's, so that it stays within the retained change log. The default is 1 minute.
 	IdleAdvanceInterval time.Duration
 	// Timeout limits each round trip to Redis. The default is 500 ms.
 	Timeout time.Duration
@@ -77,7 +77,7 @@ type FeederStats struct {
 func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *Feeder {
 	f := newFeeder(cfg, newRedisConn(client), log)
 	if c, ok := client.(*redis.ClusterClient); ok {
-		f.reloadTopology = c.ReloadState // Redirects normally trigger this, but they are disabled.
+		f.reloadTopology = c.ReloadState // go-redis reloads on redirects, which FeederOptions disables.
 	}
 	return f
 }

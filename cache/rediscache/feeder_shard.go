@@ -313,7 +313,8 @@ func (s *shardFeeder) countSuccess(c *call) {
 	}
 }
 
-// advanceIdleSlots advances the headers of idle or newly acquired slots to the given position.
+// advanceIdleSlots moves the headers of slots with no changes to push forward to the given
+// position. It does so on the first sync and periodically afterward.
 func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	var calls []call
 	var indexes []int

@@ -97,7 +97,8 @@ type entryDecoder struct {
 	chunks []cache.Chunk
 }
 
-// allocFrom takes one element from slab, first allocating n more if it is empty.
+// allocFrom removes one element from slab and returns it. An empty slab is refilled with n
+// elements.
 func allocFrom[T any](slab *[]T, n int) *T {
 	if len(*slab) == 0 {
 		*slab = make([]T, max(n, 1))

@@ -14,11 +14,11 @@ type outcome uint8
 
 const (
 	hit           outcome = iota
-	absent                // load the entry and store it
-	stale                 // the feeder will update the entry
+	absent                // the entry must be loaded from storage and written to Redis
+	stale                 // the entry is too old; it is not reloaded, because the feeder will update it
 	uninitialized         // the slot has no header, so nothing can be stored
 	unavailable           // Redis could not be reached
-	corrupt               // load the entry and store it
+	corrupt               // the entry must be loaded from storage and written to Redis
 	throttled             // not looked up because of cache.MaxWindows
 	numOutcomes
 )
@@ -61,7 +61,7 @@ type slotGroup struct {
 	first      int // first request; lookup.next links the others
 	last       int
 	call       int // index of the MGET that fetches this group
-	numKeys    int // this group's share of that MGET
+	numKeys    int // how many keys of that MGET belong to this group
 
 	// Results of the fetch.
 	headerRead  bool   // gen and minEntryPos are up to date
@@ -115,7 +115,7 @@ func (l *lookup) fetchAll(ctx context.Context) {
 		groups = l.fetch(ctx, groups)
 	}
 	for i := range groups {
-		l.setOutcome(&groups[i], uninitialized) // The generation keeps changing.
+		l.setOutcome(&groups[i], uninitialized) // The generation changed on every attempt; report a miss.
 	}
 }
 
@@ -265,13 +265,13 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
-		// Rows are exempt because loading one costs no more than the query itself.
+		// Rows are not rate limited, because loading one costs no more than an uncached query.
 		if l.reqs[i].Key.Kind != cache.KindRow && !l.t.rebuilds.Allow(l.reqs[i].Key) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
 		if m == unavailable {
-			indexes = append(indexes, i) // The memory tier can still cache it.
+			indexes = append(indexes, i) // Load it without a lease, for the memory tier to cache.
 			continue
 		}
 		key := leaseKey(l.headers[i].gen, &l.reqs[i].Key)

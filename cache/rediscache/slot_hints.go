@@ -24,8 +24,8 @@ type slotHint struct {
 	minEntryPos, stalePos uint64
 }
 
-// maxHeaderAge is how long lookups may skip the header. It bounds the time to notice an
-// invalidation by an operator.
+// maxHeaderAge is how long lookups may go without rereading a slot header. It bounds the time to
+// notice that an operator has invalidated the slot.
 const maxHeaderAge = time.Second
 
 // canSkipHeader predicts whether the positions stored in the entries will satisfy min. That is the
@@ -36,7 +36,7 @@ func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
 
 func (k *slotHint) matches(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
 
-// apply copies hints into groups before a fetch.
+// emit tells each group its slot's last known generation and whether the fetch may skip the header.
 func (s *slotHints) emit(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()

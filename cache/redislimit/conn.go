@@ -47,7 +47,7 @@ func (c socketConn) SyscallConn() (syscall.RawConn, error) { return c.socket.Sys
 
 type conn struct {
 	net.Conn
-	wrote atomic.Bool // A subscriber writes and reads concurrently.
+	wrote atomic.Bool // whether a command was sent since the last read; atomic because pub/sub reads concurrently
 
 	scanner scanner
 	held    net.Buffers // received and not yet delivered
@@ -93,7 +93,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// minChunk keeps a reply that arrives byte by byte from taking a slice header for each byte.
+// minChunk is the size up to which small reads are merged into one buffer, to limit memory
+// overhead.
 const minChunk = 4 << 10
 
 func (c *conn) hold(b []byte) {

@@ -76,7 +76,7 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 	if n == -1 {
 		return true, nil
 	}
-	n = min(n, s.limit) // This still exceeds the limit, but cannot overflow below.
+	n = min(n, s.limit) // Prevent overflow below. The clamped length is still rejected as too large.
 	switch line[0] {
 	case '$', '!', '=':
 		s.payload = n + 2

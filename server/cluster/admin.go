@@ -23,7 +23,8 @@ type admin struct {
 // Bootstrapped implements backend.Cluster.
 func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 
-// Overview polls all nodes. It returns the cluster's layout and the input of the health model.
+// Overview polls all nodes. It returns the cluster's layout and the state that package health
+// evaluates.
 func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
@@ -105,14 +106,16 @@ func (a *admin) Drain(ctx context.Context, node string) error {
 	})
 }
 
-// clusterStatus polls all nodes and returns the planner's input.
+// clusterStatus polls all nodes and returns the map and status that catalog.MakePlan needs.
 func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.ClusterStatus) {
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
 	status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(raftGroups(reports))}
 	for _, n := range mp.Nodes {
 		status.Unreachable[n.ID] = reports[n.ID] == nil
-		status.Dead[n.ID] = reports[n.ID] == nil && !hasReplicas(mp, n.ID) // An empty unreachable node is not spare capacity.
+		// Treat an unreachable node without replicas as dead, so that it does not count as spare
+		// capacity.
+		status.Dead[n.ID] = reports[n.ID] == nil && !hasReplicas(mp, n.ID)
 	}
 	return mp, status
 }

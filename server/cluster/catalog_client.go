@@ -28,7 +28,7 @@ type catalogClient struct {
 
 const (
 	watchRetryDelay    = 500 * time.Millisecond
-	remoteWatchTimeout = time.Second // for a node that has its own catalog replica
+	remoteWatchTimeout = time.Second // how long a node with its own catalog replica watches another node
 	registerRetryDelay = time.Second
 	proposeTimeout     = 5 * time.Second
 	saveInterval       = 100 * time.Millisecond
@@ -41,7 +41,7 @@ func (c *catalogClient) follow(ctx context.Context) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		timeout := time.Duration(math.MaxInt64)
 		if local := c.replica.mapCache(); local != nil {
-			timeout = remoteWatchTimeout // The local replica may regain contact.
+			timeout = remoteWatchTimeout // Watch another node only briefly, then try the local replica again.
 			c.copyFromReplica(ctx, local)
 			if c.replica.hasLeaderContact() {
 				continue
@@ -63,7 +63,7 @@ func (c *catalogClient) copyFromReplica(ctx context.Context, local *catalog.MapC
 	case <-local.NewerThan(have):
 	case <-ctx.Done():
 		return
-	case <-time.After(watchRetryDelay): // The replica may have been destroyed.
+	case <-time.After(watchRetryDelay): // Do not wait forever: the replica may have been destroyed.
 		return
 	}
 	if err := c.maps.Apply(local.Map().Since(have)); err != nil {
@@ -207,9 +207,9 @@ func (c *catalogClient) proposeAt(ctx context.Context, node string, cmd []byte) 
 	return resultFromProto(res), nil
 }
 
-// checkBootstrapped returns nil once every shard has had all its voters. Until then it returns
-// backend.ErrBootstrapping with what the cluster is waiting for. The node must then report that it
-// is not ready and reject data writes, which would be stored on too few nodes.
+// checkBootstrapped returns nil once a new cluster has fully replicated every shard. Until then it
+// returns backend.ErrBootstrapping with the reason, and the node must report that it is not ready
+// and reject data writes, which would be stored on too few nodes.
 func (c *catalogClient) checkBootstrapped() error {
 	mp := c.maps.Map()
 	if mp.Version == 0 {

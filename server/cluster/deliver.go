@@ -20,10 +20,10 @@ type Deliverer struct {
 	leaders sync.Map // shard ID to the node that accepted the last delivery
 }
 
-// deliveryTimeout is how long a delivery waits for a node before it queries other nodes for the
-// leader. A node can respond to liveness probes while its disk is stalled and its shards have new
-// leaders. If no other leader is known, the delivery waits for slowDeliveryTimeout, because a retry
-// would lose its place in the queue. Deliveries are idempotent.
+// After deliveryTimeout, a delivery tries the shard's other replicas, because a node that appears
+// alive may have a stalled disk and have lost its leadership. If they name no other leader, the
+// same node is tried again with slowDeliveryTimeout, because every further retry would go to the
+// back of that node's queue. Retries are safe because deliveries are idempotent.
 const (
 	deliveryTimeout     = 3 * time.Second
 	slowDeliveryTimeout = time.Minute
@@ -66,7 +66,7 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 		if errors.As(err, &moved) {
 			tryNext(moved.Leader)
 			leaderChanged = moved.Leader != timedOut
-		} else if time.Since(start) > timeout/2 { // The remote deadline can expire before the local one.
+		} else if time.Since(start) > timeout/2 { // Count this as a timeout: the remote deadline can expire first.
 			timedOut, leaderChanged = node, false
 		}
 	}

@@ -14,7 +14,7 @@ type replicaLocation struct {
 }
 
 // failureTracker decides when failed replicas are rebuilt. A corrupt replica is rebuilt
-// immediately. Any other failure waits for the dead node delay, because a restart may fix it.
+// immediately. Any other failure waits for Config.DeadAfter, because a restart may fix it.
 type failureTracker struct {
 	since map[string]time.Time // when each replica was first seen to have failed
 }
@@ -48,8 +48,8 @@ func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup
 	return due, warnings
 }
 
-// remainingDelay returns the time until a failed replica is replaced. A new replica that is already
-// corrupt also waits, because the cause probably persists.
+// remainingDelay returns the time until a failed replica is replaced. A corrupt replica waits only
+// if it was created less than delay ago, because its replacement would probably be corrupted too.
 func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, now time.Time) time.Duration {
 	switch {
 	case !s.corrupt:

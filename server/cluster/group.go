@@ -13,7 +13,7 @@ type raftMember struct {
 	voter         bool
 	lag           uint64 // applied entries behind the leader
 	failed        bool
-	empty         bool // it has applied nothing yet, so a small lag may still be a large snapshot
+	empty         bool // has applied nothing yet, so it may need a large snapshot even if lag is small
 }
 
 // caughtUp reports whether m, a learner, can be promoted.
@@ -157,7 +157,7 @@ func (s raftGroup) removalRank(m raftMember, alive func(string) bool) int {
 	return 3
 }
 
-// memberOn returns the member on a node, preferring a voter to a superseded learner.
+// memberOn returns the member on a node. If the node has several, it prefers a voter.
 func (s raftGroup) memberOn(node string) (found raftMember, ok bool) {
 	for _, m := range s.members {
 		if m.node == node && (!ok || m.voter) {

@@ -11,10 +11,12 @@ import (
 )
 
 const (
-	// firstPollInterval doubles after each poll. A starting node changes quickly.
+	// The poll interval starts at firstPollInterval and doubles, because health changes quickly at
+	// startup.
 	firstPollInterval = 50 * time.Millisecond
 	minPollInterval   = time.Second
-	// pollIntervalPerNode limits a node to 10 requests per second in a cluster of any size.
+	// pollIntervalPerNode scales the interval with the cluster, so a node sends about 10 requests
+	// per second at most.
 	pollIntervalPerNode = 100 * time.Millisecond
 	// pollGrace is how overdue a poll may be before the previous result is discarded.
 	pollGrace = 5 * time.Second
@@ -26,7 +28,8 @@ type pollResult struct {
 	expires time.Time
 }
 
-// healthPoller polls all nodes in the background for the health model.
+// healthPoller polls all nodes in the background to collect the state that package health
+// evaluates.
 type healthPoller struct {
 	catalog  *catalogClient
 	nodes    *nodeClients
@@ -53,8 +56,8 @@ func (h *healthPoller) LastPoll() *health.Cluster {
 	return nil
 }
 
-// clusterHealth converts the responses of the nodes to the input of the health model. It returns nil
-// if the cluster has no map yet.
+// clusterHealth summarizes the nodes' reports for package health. It returns nil if the cluster has
+// no map yet.
 func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cluster {
 	if mp.Version == 0 {
 		return nil

@@ -119,13 +119,13 @@ func (m *Member) Attach(shards Shards) {
 	}
 }
 
-// Admin returns the cluster administration API. It requires Attach.
+// Admin returns the cluster administration API. Attach must be called first.
 func (m *Member) Admin() backend.Cluster { return m.api }
 
-// Backup returns the backup, export and restore API. It requires Attach.
+// Backup returns the backup, export and restore API. Attach must be called first.
 func (m *Member) Backup() backend.Backup { return m.backup }
 
-// Service returns the handlers for the peer port. It requires Attach.
+// Service returns the handlers for requests from other nodes. Attach must be called first.
 func (m *Member) Service() peerv1.ClusterServer { return m.service }
 
 // Bootstrapped returns backend.ErrBootstrapping until a new cluster is fully replicated.

@@ -10,8 +10,8 @@ import (
 // moveLimits caps the background load of copying replicas.
 func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} }
 
-// clusterStatus returns the planner's input. If too many nodes are dead, it reports them only as
-// unreachable, so that they are not replaced.
+// clusterStatus returns the status that catalog.MakePlan needs. If too many nodes are dead, it
+// reports them only as unreachable, so that they are not replaced.
 func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
 	status := catalog.ClusterStatus{
 		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(groups), Blocked: l.tasks.blockedShards(now),
@@ -137,8 +137,8 @@ func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalo
 	return edits
 }
 
-// waitsForLostNode reports whether the map expects a missing replica on a node that is now lost.
-// That entry blocks all moves of the shard until it is removed from the map.
+// waitsForLostNode reports whether the map lists a replica that is not in the Raft group and whose
+// node is dead, or leaving and unreachable. Such a replica blocks all moves of the shard.
 func waitsForLostNode(s *catalog.Shard, group raftGroup, mp *catalog.Map, status catalog.ClusterStatus) bool {
 	return slices.ContainsFunc(s.Replicas, func(r catalog.Replica) bool {
 		_, isMember := group.memberOn(r.Node)

@@ -49,7 +49,8 @@ func (m *schemaManager) PutSchema(ctx context.Context, next *graph.Schema) (curr
 func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
 	s, err := graph.ParseSchema(mp.Schema)
 	if err != nil {
-		// Do not wrap err, which would be reported as an invalid request.
+		// Use %v, not %w: a wrapped schema error would be reported to the client as an invalid
+		// request.
 		return nil, fmt.Errorf("invalid schema in cluster map version %d: %v", mp.Version, err)
 	}
 	return s, nil

@@ -28,7 +28,7 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err != nil {
 		return nil, err
 	}
-	// The caller does not require the returned map to include its registration.
+	// The returned map may not list the joining node yet, which that node tolerates.
 	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode()}, nil
 }
 

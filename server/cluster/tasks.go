@@ -42,7 +42,8 @@ const (
 	taskTimeout = 30 * time.Second
 	// The first retry is immediate, because the usual cause is a new map or a new leader.
 	minTaskBackoff, maxTaskBackoff = 500 * time.Millisecond, 30 * time.Second
-	// blockAfterFailures is how often adding a replica may fail before the planner skips the shard.
+	// blockAfterFailures is the number of failures to add a replica after which the planner skips
+	// the shard.
 	blockAfterFailures = 5
 )
 
@@ -85,7 +86,8 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 	defer w.mu.Unlock()
 	delete(w.busy, t.shard)
 	if err == nil {
-		// Only adding a replica successfully clears earlier failures to add one.
+		// A success clears the shard's failures, except that failures to add a replica remain until
+		// one is added.
 		maps.DeleteFunc(w.failed, func(f task, _ failure) bool { return f.shard == t.shard && (t.addsReplica || !f.addsReplica) })
 	} else {
 		f := w.failed[t]

@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-// progress records when a stream last advanced. Lag cannot serve that purpose, because it also grows
-// while a working sink catches up.
+// progress records when a stream last advanced, to detect a stalled sink. The lag metric cannot
+// show that, because it also grows while a working sink catches up.
 type progress struct {
 	mu  sync.Mutex
 	at  time.Time

@@ -146,7 +146,8 @@ func (w *worker) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// If consumers have deleted all entries, only the position can reveal a different timeline.
+	// An emptied stream has no entry that names its timeline. If its last ID is beyond the end of
+	// the log, it must come from another timeline.
 	if timeline == "" && last.pos > 0 {
 		now, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: graph.ChangesNow})
 		if err != nil {
@@ -195,7 +196,7 @@ func (w *worker) write(ctx context.Context) error {
 		if !rows.More() {
 			w.markCaughtUp(readAt)
 		}
-		if rows.Through > w.furthest { // Some changes, such as inverse edges, need no entries.
+		if rows.Through > w.furthest { // This is progress even if nothing was published, as with inverse edges.
 			w.furthest = rows.Through
 			w.progress.advanced()
 		}

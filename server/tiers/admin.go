@@ -45,7 +45,7 @@ type peerService struct{ admin *Admin }
 // Local returns the handler for cache requests from other nodes.
 func (a *Admin) Local() peer.CacheAdmin { return &peerService{a} }
 
-// HotKeys implements peer.Copies.
+// HotKeys implements peer.CacheAdmin.
 func (l *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
 	out := &peerv1.HotKeysResponse{}
 	if l.admin.Memory == nil {
@@ -59,7 +59,7 @@ func (l *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*p
 	return out, nil
 }
 
-// CacheStats implements peer.Copies.
+// CacheStats implements peer.CacheAdmin.
 func (l *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*peerv1.CacheStatsResponse, error) {
 	out := &peerv1.CacheStatsResponse{}
 	for _, f := range l.admin.LocalStats() {
@@ -68,7 +68,7 @@ func (l *peerService) CacheStats(context.Context, *peerv1.CacheStatsRequest) (*p
 	return out, nil
 }
 
-// InvalidateVertex implements peer.Copies.
+// InvalidateVertex implements peer.CacheAdmin.
 func (l *peerService) InvalidateVertex(_ context.Context, req *peerv1.InvalidateVertexRequest) (*peerv1.InvalidateVertexResponse, error) {
 	if l.admin.Memory != nil {
 		l.admin.Memory.Invalidate(graph.Vertex{Type: graph.VertexType(req.GetVertexType()), ID: req.GetVertexId()})
@@ -121,7 +121,7 @@ func (a *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unreach
 	return top[:min(n, len(top))], unreachable
 }
 
-// HotKeys implements server.Cache.
+// HotKeys implements backend.Cache.
 func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
 	top, unreachable := a.hottest(ctx, n)
 	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
@@ -147,7 +147,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 	return out, nil
 }
 
-// Warm implements server.Cache.
+// Warm implements backend.Cache.
 func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
 	if a.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)
@@ -161,7 +161,7 @@ func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 	return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}, err
 }
 
-// Stats implements server.Cache.
+// Stats implements backend.Cache.
 func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	out := &pb.GetCacheStatsResponse{}
 	out.UnreachableNodes = callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.CacheStatsResponse, error) {

@@ -84,7 +84,7 @@ func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 	case graph.CounterChanged:
 		return convertCounterChange(c), true
 	case graph.SlotsMoved:
-		return out, false // Bounds detects splits.
+		return out, false // This records a split, which Log.Bounds already reports as an error.
 	}
 	out = cache.Change{
 		Number: c.Position, Slot: graph.SlotOf(c.List.Vertex), List: c.List,

@@ -176,8 +176,8 @@ func (r *Reader) buildPage(q *graph.ListQuery, a *cache.Result, token, first str
 	return page
 }
 
-// GetCounters is the cached version of the router's GetCounters. Requests that include free-form
-// counters bypass the cache.
+// GetCounters is the cached version of the router's GetCounters. A request bypasses the cache if
+// any of its counters is identified by a string key instead of a vertex.
 func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
 	opt, ok := r.options(ro, "", len(refs))
 	qs := r.buildMetricQueries(refs)

@@ -90,7 +90,7 @@ func rowOf(x *graph.Fill) *cache.Row {
 	for _, m := range x.Metrics {
 		f := cache.Absent
 		switch {
-		case m.ExpireAt != 0: // The change log has no record at the moment of expiry.
+		case m.ExpireAt != 0: // Do not cache it: no change is logged at the moment that it expires.
 			f = cache.Unknown
 		case m.Exists:
 			f = cache.FieldOf(m.Value)

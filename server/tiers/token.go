@@ -38,8 +38,8 @@ func mergeToken(dst, src *graph.Token) {
 	}
 }
 
-// mergeResponseToken merges a token returned by storage into dst. Storage waits for a slot's pending
-// inverse edges before reading it, so they are removed.
+// mergeResponseToken merges a token returned by storage into dst. It drops dst's pending inverse
+// edges for the slots that were read, because storage waited for those edges to arrive.
 func mergeResponseToken(dst, response *graph.Token) {
 	for _, s := range response.Seen {
 		dst.Pending = slices.DeleteFunc(dst.Pending, func(p graph.PendingInverse) bool { return p.Dst == s.Slot })

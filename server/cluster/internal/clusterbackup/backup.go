@@ -196,7 +196,7 @@ func (c *Coordinator) retain(ctx context.Context, backupID uint64, keep bool) {
 			nodes[n.ID] = true
 		}
 	}
-	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepSnapshots(ctx, backupID, keep) }) // Renewal is best effort.
+	_ = c.forEachNode(nodes, func(source peer.BackupSource) error { return source.KeepSnapshots(ctx, backupID, keep) }) // Renewing and releasing are best effort.
 }
 
 // KeepBackup renews the snapshots of a backup, or releases them if the backup is done.

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	renewInterval     = 15 * time.Second // for the snapshots of a running export
+	renewInterval     = 15 * time.Second // how often a running export renews its snapshots
 	maxExportAttempts = 4                // per page
 	exportRetryDelay  = 200 * time.Millisecond
 )

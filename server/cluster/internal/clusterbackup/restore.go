@@ -50,7 +50,7 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 		}
 	}
 	for start := time.Now(); ; sleep(ctx, restoreRetryDelay) {
-		id := rand.Uint64() // A rejected ID cannot be reused.
+		id := rand.Uint64() // Each attempt needs a new restore ID, because a rejected one cannot be reused.
 		shards, err := c.shards.BeginRestore(ctx, id, req.GetPosition(), req.GetSchema())
 		if err == nil {
 			return &pb.BeginRestoreResponse{Restore: id, Shards: restoreShardsToProto(shards)}, nil
@@ -61,7 +61,8 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	}
 }
 
-// Shards apply a new schema shortly after the catalog does, so a rejected start is retried.
+// Shards apply a new schema shortly after the catalog does, so BeginRestore retries if they reject
+// it.
 const (
 	restoreRetryTimeout = 5 * time.Second
 	restoreRetryDelay   = 200 * time.Millisecond
@@ -80,8 +81,8 @@ func (c *Coordinator) StageRestore(ctx context.Context, req *pb.StageRestoreRequ
 	return c.shards.StageRestore(ctx, req.GetRestore(), req.GetShard(), req.GetPart(), req.GetLast(), req.GetRows())
 }
 
-// CommitRestore makes the staged data visible. It drops a rejected restore, which could never
-// succeed.
+// CommitRestore makes the staged data visible. If the commit is rejected, it aborts the restore,
+// because a retry could not succeed.
 func (c *Coordinator) CommitRestore(ctx context.Context, req *pb.CommitRestoreRequest) error {
 	restore := req.GetRestore()
 	if noSpace := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtCommit); noSpace != nil {

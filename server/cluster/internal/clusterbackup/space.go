@@ -17,11 +17,13 @@ const (
 	// the last copy is written after the commit.
 	copiesAtBegin  = 3
 	copiesAtCommit = 1
-	// copyOverhead limits the allowance for the write-ahead logs and compactions of each copy.
+	// copyOverhead is the most extra space budgeted per copy for write-ahead logs and compactions.
 	copyOverhead = 192 << 20
-	// minRestoreReserve stays free on a node that is configured with a smaller reserve.
+	// minRestoreReserve is the disk space that a restore leaves free even if disk.reserve_bytes is
+	// lower.
 	minRestoreReserve = 16 << 20
-	// maxSlotBytes keeps the sums from overflowing.
+	// maxSlotBytes is the largest accepted size of one slot. It keeps the total size from
+	// overflowing.
 	maxSlotBytes = 1 << 48
 	// spaceAttempts is how many times a node is polled before it counts as unreachable.
 	spaceAttempts = 3

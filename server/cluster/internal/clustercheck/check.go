@@ -87,7 +87,7 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 			return c.report, err
 		}
 		if c.report.Faults < minFaults && attempt > 1 {
-			attempt-- // Refilling a long list can take many passes.
+			attempt-- // Do not count a pass that made progress: repairing a long list can take many.
 		}
 		minFaults = min(minFaults, c.report.Faults)
 		if repair && c.report.Faults > 0 && attempt < maxPasses {
