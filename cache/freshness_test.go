@@ -366,8 +366,8 @@ func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit func
 	return ctx.Err()
 }
 
-// Extra polls would push older ones out of the history, so entries of healthy slots would have to
-// be fresher than the bound requires.
+// An unresponsive leader must not trigger extra polls. They would push older polls out of the
+// history, forcing entries of healthy slots to be fresher than the staleness bound requires.
 func TestLeaderlessSlotDoesNotSpeedUpPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, l := NewPoller(time.Second), &partialLeaders{}

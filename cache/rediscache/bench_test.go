@@ -132,7 +132,7 @@ func (w *benchEnv) read(b *testing.B, r *cache.Reader, qs []cache.Query) {
 	}
 }
 
-// note returns a note that the user likes half of the time, and a random note otherwise.
+// note returns one of the user's liked notes with probability 1/2, and a random note otherwise.
 func (w *benchEnv) note(user int, r *rand.Rand) uint64 {
 	if likes := w.likes[user]; len(likes) > 0 && r.IntN(2) == 0 {
 		return likes[r.IntN(len(likes))]

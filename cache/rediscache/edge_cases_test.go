@@ -22,7 +22,8 @@ import (
 
 // These tests check common cache failure modes against a real Redis.
 
-// hookedSource runs a hook once between a load and its fill.
+// hookedSource runs a hook once, after an entry is read from storage and before it is written to
+// Redis.
 type hookedSource struct {
 	cache.Source
 	afterLoad atomic.Pointer[func()]

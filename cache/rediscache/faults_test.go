@@ -223,7 +223,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 		}
 	}
 	w := newRedisEnv(t, cfg, s.client(far), s.client(withFeederOptions))
-	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // This has a longer timeout.
+	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // InvalidateSlot has a longer timeout than reads.
 	for range 2 {
 		eventually(t, "a read hits Redis", func() error {
 			if err := w.feeder.Sync(t.Context()); err != nil { // Initialize the slots.

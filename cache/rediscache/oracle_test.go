@@ -32,7 +32,7 @@ type oracle struct {
 
 const oracleBound = time.Second
 
-// dialer creates a client, applying each change to its options.
+// dialer creates a client. The given functions modify its options.
 type dialer func(change ...func(*redis.UniversalOptions)) redis.UniversalClient
 
 func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dial dialer) *oracle {

@@ -66,7 +66,7 @@ func (s *server) kill() {
 func (s *server) pause()  { _ = s.cmd.Process.Signal(syscall.SIGSTOP) }
 func (s *server) resume() { _ = s.cmd.Process.Signal(syscall.SIGCONT) }
 
-// client returns a client for s, applying each change to its options.
+// client returns a client for s. The given functions modify its options.
 func (s *server) client(change ...func(*redis.UniversalOptions)) redis.UniversalClient {
 	return newClient(s.t, redis.UniversalOptions{Addrs: []string{s.addr()}}, change...)
 }

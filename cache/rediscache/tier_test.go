@@ -114,7 +114,7 @@ func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 		for _, step := range []struct {
 			desc  string
 			do    func()
-			first int // header reads by the first lookup; then is for the second
+			first int // expected header reads in the first lookup
 			then  int
 		}{
 			{"the slot is seen for the first time", func() {}, 2, 1},
@@ -175,7 +175,7 @@ func TestExcessLoadsAreNotPostponed(t *testing.T) {
 	})
 }
 
-// Without this limit, a very large reply would time out and open the circuit breaker for all
+// Without cache.MaxWindows, a very large reply would time out and open the circuit breaker for all
 // callers.
 func TestWindowsPerCallAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -230,7 +230,7 @@ func (c *windowCounter) do(ctx context.Context, calls []call) []reply {
 	return c.modelRedis.do(ctx, calls)
 }
 
-// interleavingConn runs between once, after reading entries and before returning them.
+// interleavingConn calls its between hook once, after reading entries and before returning them.
 type interleavingConn struct {
 	*modelRedis
 	between func()

@@ -54,7 +54,8 @@ func TestFailedReplicasAreReplaced(t *testing.T) {
 	}
 }
 
-// The learner may be the replacement for the dead node. Keeping it would block all repairs.
+// A failed learner must be rebuilt even while a node is dead, because it may be that node's
+// replacement.
 func TestFailedLearnerIsReplacedDespiteDeadNodeLimit(t *testing.T) {
 	const delay = time.Minute
 	reports := reportsWithFailures(false, "b")

@@ -96,7 +96,7 @@ func countTrue(m map[string]bool) (n int) {
 	return n
 }
 
-// Nodes without replicas do not count either.
+// Nodes without replicas do not count toward the limit on dead nodes.
 func TestDrainingNodesDoNotCountTowardMaxDead(t *testing.T) {
 	now, m := time.Now(), testMap(t, 8)
 	m.Nodes[0].State, m.Nodes[1].State = catalog.Leaving, catalog.Draining

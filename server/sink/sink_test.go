@@ -338,7 +338,7 @@ func TestMaxLenTrimsStream(t *testing.T) {
 		got = streamEntries(t, c, 0)
 		return len(got) > 0 && got[len(got)-1] == want[len(want)-1]
 	})
-	// Redis trims whole nodes of a hundred entries.
+	// Redis trims a stream only in blocks of 100 entries.
 	if len(got) > 200 || len(got) < 50 || !slices.Equal(got, want[len(want)-len(got):]) {
 		t.Errorf("got %d entries, want the last 50 to 200 of %d", len(got), len(want))
 	}

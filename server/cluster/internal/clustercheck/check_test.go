@@ -49,7 +49,7 @@ func (s *checkpointRecorder) Checkpoint(_ context.Context, id uint32, _ uint64) 
 // A replica that differs from the majority is corrupt. Without a majority, none is marked corrupt.
 func TestReplicasAreComparedAtTheSameEntry(t *testing.T) {
 	for name, c := range map[string]struct {
-		says            []uint64 // 0 makes the request fail
+		says            []uint64 // each replica's checksum; 0 makes the request fail
 		faults, skipped uint64
 		damaged         string
 	}{
