@@ -40,7 +40,7 @@ type entry struct {
 	suffix []byte
 }
 
-// openQueue reads the oldest entry of each slot.
+// openQueue opens the queue stored in view and loads the time of each slot's oldest entry.
 func openQueue(keys keySpace, kind byte, view kv.Reader) (*queue, error) {
 	q := &queue{
 		keys: keys, kind: kind, view: view,
@@ -53,8 +53,8 @@ func openQueue(keys keySpace, kind byte, view kv.Reader) (*queue, error) {
 	return q, nil
 }
 
-// loadBounds sets the exact bound of every slot. It shares one iterator, because creating an
-// iterator costs much more than a seek.
+// loadBounds sets q.bounds to the time of each slot's oldest entry. It uses one iterator for all
+// slots, because creating an iterator costs much more than a seek.
 func (q *queue) loadBounds() (err error) {
 	it, err := q.view.NewIter(kv.Span{
 		Lower: q.keys.appendPrefix(nil, q.keys.first, q.kind), Upper: q.keys.appendPrefix(nil, q.keys.end-1, q.kind+1),
@@ -96,7 +96,7 @@ func (q *queue) add(slot uint16, time int64, suffix ...[]byte) {
 	*b = min(*b, time)
 }
 
-// remove deletes an entry. The slot's bound remains a valid lower bound.
+// remove deletes an entry. q.bounds needs no update, because it holds only lower bounds.
 func (q *queue) remove(slot uint16, time int64, suffix ...[]byte) {
 	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, suffix...), deleted: true})
 }
@@ -152,7 +152,7 @@ func (q *queue) minBound() (i int, bound int64) {
 	return i, bound
 }
 
-// refreshBound makes the bound of slot exact and returns it.
+// refreshBound reads the time of the oldest entry of slot, stores it in q.bounds and returns it.
 func (q *queue) refreshBound(slot uint16) (int64, error) {
 	keys, err := q.scan(slot, 1)
 	if err != nil {
@@ -165,7 +165,7 @@ func (q *queue) refreshBound(slot uint16) (int64, error) {
 	return *b, nil
 }
 
-// scan returns the first n keys of slot at or after its bound, in order.
+// scan returns the keys of the n oldest entries of slot, in order, including pending writes.
 func (q *queue) scan(slot uint16, n int) ([][]byte, error) {
 	q.lower = q.keys.appendPrefix(q.lower[:0], slot, q.kind)
 	q.lower = binary.BigEndian.AppendUint64(q.lower, uint64(*q.bound(slot)))

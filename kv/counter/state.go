@@ -196,8 +196,8 @@ func (s *State) Get(ref Ref, now int64) (Counter, error) {
 	return row.at(ref.Field, now), nil
 }
 
-// GetAndMark is like Get, and also reports whether this is the first call for the counter in epoch.
-// It lets the caller emit one change per counter. An epoch must not span a batch.
+// GetAndMark is like Get, and also reports whether this is the first call for the counter with this
+// epoch, so that the caller can emit one change per counter. Use a new epoch after each batch.
 func (s *State) GetAndMark(ref Ref, now int64, epoch uint64) (c Counter, first bool, err error) {
 	if err := s.checkRef(ref); err != nil {
 		return Counter{}, false, err

@@ -41,7 +41,7 @@ func newCorruptTableError(i pebble.DataCorruptionInfo) *CorruptTableError {
 	d := &CorruptTableError{Path: i.Path, Span: kv.Span{Lower: bytes.Clone(i.Bounds.Start)}, Err: i.Details}
 	if end := i.Bounds.End; end.Key != nil {
 		d.Span.Upper = bytes.Clone(end.Key)
-		if end.IsUpperBoundFor(bytes.Compare, end.Key) { // inclusive
+		if end.IsUpperBoundFor(bytes.Compare, end.Key) { // Convert an inclusive bound to an exclusive one.
 			d.Span.Upper = append(d.Span.Upper, 0)
 		}
 	}

@@ -66,7 +66,7 @@ func (g *gate) wait(timeout time.Duration) error {
 	defer t.Stop()
 	select {
 	case <-g.drained:
-		g.signal() // for the next wait
+		g.signal() // Put the token back, so that a later wait also returns.
 		return nil
 	case <-t.C:
 		return fmt.Errorf("%d calls or iterators still open after %v", g.n.Load()-closedBit, timeout)

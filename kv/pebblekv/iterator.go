@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// iterator holds the store's gate until it is closed.
+// iterator implements kv.Iterator. Store.Close waits until it is closed.
 type iterator struct {
 	s   *Store
 	it  *pebble.Iterator // nil after Close

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// chainMagic is the prefix of an unfolded merge chain; see the package comment.
+// chainMagic marks an unfolded chain: a stored list of values and operands that failed to merge.
 const chainMagic = "\xfdliana.unfolded\x01"
 
 // escapeMagic is prepended to values that start with either magic string. Clients control some

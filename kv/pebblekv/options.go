@@ -118,7 +118,7 @@ func (o Options) pebble() *pebble.Options {
 		L0StopWritesThreshold:       24,
 		MaxOpenFiles:                2048,
 	}
-	// Pebble adds compactions only to clear a backlog. They may use half of the cores.
+	// Pebble runs concurrent compactions only to clear a backlog. They may use half of the cores.
 	p.CompactionConcurrencyRange = func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) }
 	if o.Profile == Log {
 		o.logProfile(p)
@@ -138,7 +138,7 @@ func (o Options) stateProfile(p *pebble.Options) {
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // 1% false positives
 		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.SnappyCompression }
 	}
-	// Deleting a large list frees its space without waiting for other writes.
+	// Flush soon after a range deletion, so that its space is freed even if no other writes follow.
 	p.FlushDelayDeleteRange = flushDelay
 }
 

@@ -119,7 +119,7 @@ func (s *Store) Get(dst, key []byte) ([]byte, error) {
 	return s.get(s.db, dst, key)
 }
 
-// get reads from the database or a snapshot. The caller must have entered the gate.
+// get reads from the database or a snapshot. The caller must have called s.gate.enter.
 func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 	if len(key) == 0 {
 		return dst, kv.ErrNotFound

@@ -18,7 +18,8 @@ const (
 	// syncMarksFile is the file in a store's directory that holds its syncMarks.
 	syncMarksFile    = "SYNCED"
 	syncMarksVersion = 1
-	// syncMarksInterval bounds how far the marks lag behind after a power loss.
+	// syncMarksInterval is how often syncMarksFile is synced, which bounds what a power loss drops
+	// from it.
 	syncMarksInterval = time.Second
 )
 
@@ -180,7 +181,7 @@ func (fs *markingFS) sync() {
 	}
 }
 
-// close syncs the marks. Pebble must not write any more.
+// close syncs and closes syncMarksFile. It must be called after Pebble's last write.
 func (fs *markingFS) close() {
 	close(fs.stop)
 	fs.done.Wait()

@@ -100,7 +100,8 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 	return marks, writeSyncMarks(fs, dir, marks)
 }
 
-// verifyNewestWAL leaves older WALs to Pebble, which requires them to end cleanly.
+// verifyNewestWAL checks the newest WAL against mark. Pebble itself detects corruption in older
+// ones.
 func verifyNewestWAL(fs vfs.FS, dir string, mark syncMark, log *slog.Logger) error {
 	names, err := fs.List(dir)
 	if err != nil {

@@ -22,7 +22,7 @@ type watchFS struct {
 	onFatal func(error)
 	// zeroFill enables zeroFilledFile for WAL files.
 	zeroFill bool
-	// noReuse is positive while old logs are deleted instead of being reused.
+	// noReuse is positive during ShrinkWAL, which deletes old WAL files instead of recycling them.
 	noReuse atomic.Int32
 }
 

@@ -70,7 +70,7 @@ func localOffset(read Clock) int64 {
 	return min(max(0, w.UnixMicro()), maxMicroseconds) - m.Microseconds()
 }
 
-// advanceTo records that log time has already reached now.
+// advanceTo ensures that later timestamps are at least now, a time already recorded in the log.
 func (c *leaderClock) advanceTo(now int64) { c.last = max(c.last, now) }
 
 // timestamp returns the log time and the time since the term opened.

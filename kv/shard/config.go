@@ -38,9 +38,9 @@ type NodeConfig struct {
 	// becomes leader one to two timeouts after it starts. The default is 50 ms and the minimum 10
 	// ms.
 	Heartbeat time.Duration
-	// PeerHeartbeat replaces Heartbeat if Dial is set, and must not be smaller. The default of 1 s
-	// tolerates GC and scheduler pauses. A leader whose process exits is replaced without this
-	// wait.
+	// PeerHeartbeat is used instead of Heartbeat if Dial is set, and must be at least Heartbeat.
+	// The default of 1 s tolerates GC and scheduler pauses. A leader whose process exits is
+	// replaced without waiting for this timeout.
 	PeerHeartbeat time.Duration
 	// OnFault is called once for each replica that fails. It runs on a goroutine of that shard and
 	// must not close the shard or the node.

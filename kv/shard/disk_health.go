@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 )
 
-// slowDiskCooldown is the minimum time, in store timeouts, between a replica's leadership transfers
-// for a slow disk. It keeps leadership from circulating when all disks are slow.
+// A replica waits slowDiskCooldown*Limits.StoreTimeout between leadership transfers caused by a
+// slow disk. This keeps leadership from circulating when all disks are slow.
 const slowDiskCooldown = 30
 
 // diskTransfers tracks the leadership transfers of one replica that were caused by its disk.
@@ -20,7 +20,7 @@ type diskTransfers struct {
 	count atomic.Uint64
 
 	mu   sync.Mutex // held during a transfer
-	last int64      // a value of diskmon.Monitor.Now, or 0
+	last int64      // time of the last transfer, from diskmon.Monitor.Now, or 0
 }
 
 // watchDisk moves all leaders off this node while its disk is unhealthy. That includes idle
@@ -70,7 +70,7 @@ func (s *Shard) transferForDisk(problem string, stalled bool) {
 	now := s.node.disk.Now()
 	switch {
 	case stalled && (s.fsm.timers.Log.Running() || s.fsm.timers.Stable.Running()):
-		return // Raft itself is blocked. The replica fails if the call times out.
+		return // Raft is blocked in a store call. The replica fails if that call times out.
 	case !stalled && transfers.last > 0 && now-transfers.last < int64(slowDiskCooldown*s.storeTimeout()):
 		return
 	}

@@ -15,7 +15,7 @@ type freshness struct {
 
 	mu      sync.Mutex
 	applied uint64
-	marks   []freshnessMark // marks not reached yet, oldest first
+	marks   []freshnessMark // leader indexes that this replica has not applied yet, oldest first
 }
 
 // freshnessMark states that an applied index covers all writes acknowledged before a given time.

@@ -20,11 +20,12 @@ import (
 
 // writePolicy decides when applied entries are written to the state store.
 type writePolicy struct {
-	minEntries  int // publish once this many entries are unwritten
+	minEntries  int // number of unwritten entries that triggers a write or publish
 	maxDeferred int // maximum number of entries that a DeferredWriter may leave unwritten
 }
 
-// maxDeferredEntries limits the replay after a restart, and the entries that MaySplit then reads.
+// maxDeferredEntries limits the entries that are applied in memory but not yet written to the
+// store. After a restart they must be replayed, and MaySplit must scan them.
 const maxDeferredEntries = 1024
 
 // fsm adapts a statemachine.Machine to raft.BatchingFSM. It stores configuration entries itself,
@@ -46,7 +47,8 @@ type fsm struct {
 	unwritten int // entries applied since the last write
 	isLeader  bool
 	children  []pendingChild // splits applied since the last write
-	// installedAt caches the installed row. It is zero once a later entry has been written.
+	// installedAt is the last entry of the latest installed snapshot, or zero once a later entry
+	// has been written.
 	installedAt installedRow
 
 	written      atomic.Pointer[snapshot.Position]
@@ -113,7 +115,8 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		return err
 	}
 	defer s.recoverPanic(&err)
-	configChanged := false // Startup reads the configuration from the store, so it is never deferred.
+	// A configuration change is written immediately, because startup reads it from the store.
+	configChanged := false
 	for i, log := range logs {
 		if log.Index <= s.applied.Index {
 			continue
@@ -127,7 +130,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		s.unwritten++
 		s.entries.Add(1)
 		if log.Type != raft.LogCommand {
-			continue // The machine did not see this entry and would repeat its last request.
+			continue // The machine did not see this entry, so AfterEntry would describe the previous one.
 		}
 		if err := s.handleEffects(); err != nil {
 			return err
@@ -139,7 +142,8 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 	return s.writeBatch()
 }
 
-// publishUnwritten tries to publish the applied entries without writing them.
+// publishUnwritten tries to make the applied entries visible to readers without writing them to the
+// store, and reports whether it did.
 func (s *fsm) publishUnwritten() bool {
 	m, ok := s.machine.(statemachine.DeferredWriter)
 	if !ok || s.unwritten > s.policy.maxDeferred || s.installedAt != (installedRow{}) || !m.PublishUnwritten(s.applied.Index) {
@@ -149,7 +153,7 @@ func (s *fsm) publishUnwritten() bool {
 	return true
 }
 
-// flush writes all deferred entries and calls do before anything else is applied.
+// flush writes all applied entries to the store and calls do before anything else is applied.
 func (s *fsm) flush(do func()) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,7 +167,7 @@ func (s *fsm) flush(do func()) error {
 	return nil
 }
 
-// flushLocked writes all deferred entries. The caller must hold s.mu.
+// flushLocked writes all applied entries to the store. The caller must hold s.mu.
 func (s *fsm) flushLocked() (err error) {
 	if s.unwritten == 0 {
 		return nil
@@ -218,8 +222,8 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 	return applyResult{results: results, term: log.Term, now: next.Now}, nil
 }
 
-// advanceClocks advances the log time and the deduplication clock of p to entry e. The latter
-// ignores an entry whose timestamp is from another term, because its inTerm has a different origin.
+// advanceClocks advances p.Now and p.Elapsed to the timestamps of e. Elapsed does not advance if e
+// was timestamped in another term, because e.inTerm counts from the start of that term.
 func advanceClocks(p *snapshot.Position, term uint64, e logEntry) {
 	p.Now = max(p.Now, e.wall)
 	switch {
@@ -258,7 +262,7 @@ func (s *fsm) writeBatch() error {
 	}
 	s.unwritten, s.installedAt, s.children = 0, installedRow{}, nil
 	at := s.applied
-	s.updateWasSplit() // This must come first, because MaySplit ignores written entries.
+	s.updateWasSplit() // Do this before updating s.written, because MaySplit skips written entries.
 	s.written.Store(&at)
 	s.machine.Publish(at.Index)
 	s.freshness.setApplied(at.Index)

@@ -17,7 +17,8 @@ import (
 // Snapshot implements raft.FSM. Raft never needs to take a snapshot, because the state is stored.
 func (s *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
 
-// OpenSnapshot captures the written state for a transfer and pins the log after it.
+// OpenSnapshot captures the stored state for sending to another replica, and protects later log
+// entries from truncation.
 func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,7 +35,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		State: s.fsm, Log: s.log, Stable: n.stable, Timers: s.fsm.timers, Host: n.host, Throttle: n.throttle,
 		Notify: s.proposer.notify, OpenTerm: s.proposer.openTerm.Load, OnStored: s.proposer.onStored,
 	}
-	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // It was validated when it was read.
+	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodePosition has validated it.
 	soleMember := len(members.Servers) == 1 && string(members.Servers[0].ID) == s.replica
 	if row.origin == replicaBootstrapping {
 		soleMember = true
@@ -46,7 +46,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		return fmt.Errorf("shard %v: start: %w", ids.Shard(s.id), err)
 	}
 	s.instance.Store(r)
-	if soleMember && n.cfg.Dial != nil { // Without Dial, the election timeout is short anyway.
+	if soleMember && n.cfg.Dial != nil { // A standalone node has a short election timeout anyway.
 		r.ForceElection()
 	}
 	return nil
@@ -112,10 +112,10 @@ func (s *Shard) serve() error {
 	}
 }
 
-// restartRaft replaces an instance that was retired by the snapshot at index.
+// restartRaft starts a new Raft instance after the snapshot at index replaced a divergent log.
 func (s *Shard) restartRaft(index uint64) error {
 	old := s.raft()
-	// Let it acknowledge the snapshot, or the leader would send it again.
+	// Let the old instance acknowledge the snapshot, or the leader would send it again.
 	pollUntil(time.Second, func() bool { return old.AppliedIndex() >= index })
 	closed := make(chan struct{})
 	go func() {
@@ -131,7 +131,7 @@ func (s *Shard) restartRaft(index uint64) error {
 	return s.startRaft(replicaRow{origin: replicaJoined})
 }
 
-// transferBeforeClose spares the group an election timeout if this replica is the leader.
+// transferBeforeClose hands off leadership, if held, so that the group avoids an election timeout.
 func (s *Shard) transferBeforeClose() {
 	if s.proposer.openTerm.Load() == 0 {
 		return

@@ -27,7 +27,7 @@ type Node struct {
 	host        *transport.Host
 	throttle    snapshot.Throttle
 	disk        *diskmon.Monitor
-	diskProblem atomic.Value // string
+	diskProblem atomic.Value // the string that DiskProblem returns
 	committer   *raftlog.Committer
 	pauses      *pauseDetector
 
@@ -35,7 +35,7 @@ type Node struct {
 	logBytes       atomic.Int64  // size of all logs
 	wake           chan struct{} // wakes truncateLoop
 	flushNeeded    atomic.Bool   // whether the logs have exceeded flushThreshold
-	flushThreshold atomic.Int64  // Limits.LogBytes, or more while pins prevent truncation
+	flushThreshold atomic.Int64  // log size that forces a flush; at least Limits.LogBytes
 	stop           chan struct{}
 	wg             sync.WaitGroup
 

@@ -27,7 +27,7 @@ func (p *pauseDetector) run(stop <-chan struct{}) {
 		select {
 		case <-t.C:
 			p.lastPause()
-			p.lastTick.Store(p.now()) // This must follow the check above.
+			p.lastTick.Store(p.now()) // Updating this before lastPause would hide a pause.
 		case <-stop:
 			return
 		}

@@ -16,11 +16,11 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
-// openTermRetryDelay is how long a leader waits after a failed attempt to open its term.
+// openTermRetryDelay is how long a new leader waits to retry if it fails to commit its first entry.
 const openTermRetryDelay = 20 * time.Millisecond
 
-// minPipelinedCommands is the minimum size of a second in-flight entry in a replicated group.
-// There, the messages and syncs for one entry cost as much as dozens of commands.
+// minPipelinedCommands is how many commands must be queued before a group with several replicas
+// proposes an entry while another is in flight. Each entry costs as much as dozens of commands.
 const minPipelinedCommands = 64
 
 // proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership and
@@ -48,7 +48,7 @@ type proposer struct {
 	isLeader    bool         // as last reported by Raft
 	termClock   *leaderClock // non-nil once the term is being opened
 	open        bool         // whether the term's first entry has been applied
-	currentTerm uint64       // the open term
+	currentTerm uint64       // the Raft term; valid while open is set
 	numInflight int
 	storing     []*inflightEntry // in-flight entries that are not in the local log yet, oldest first
 	retry       *time.Timer      // schedules the next attempt to open the term
@@ -56,7 +56,7 @@ type proposer struct {
 	awaitedSync uint64 // see raftlog.Committer.ShouldWait
 
 	stored   atomic.Int64  // entries appended to the log since run last checked
-	openTerm atomic.Uint64 // the open term or 0, for other goroutines
+	openTerm atomic.Uint64 // currentTerm while open is set, or 0; read by other goroutines
 
 	inflight inflightSet
 	awaiting sync.WaitGroup
@@ -66,7 +66,7 @@ type proposer struct {
 	latency                           latencyRecorder
 }
 
-// openTermResult is the outcome of the entry that opens a term.
+// openTermResult is the outcome of proposing a new leader's first entry.
 type openTermResult struct {
 	epoch uint64
 	term  uint64
@@ -154,7 +154,8 @@ func (p *proposer) onStored(n int) {
 	p.queue.wakeProposer()
 }
 
-// becomeLeader starts to open a term. The first step is to sample the clocks.
+// becomeLeader starts sampling the voters' clocks, which is needed to timestamp the term's first
+// entry.
 func (p *proposer) becomeLeader() {
 	p.epoch++
 	p.isLeader, p.open, p.termClock = true, false, nil
@@ -172,7 +173,8 @@ func (p *proposer) startClockSample() {
 	})
 }
 
-// handleClockSample opens the term, or corrects the clock if the term is already open.
+// handleClockSample proposes the term's first entry, or corrects the clock if that was already
+// done.
 func (p *proposer) handleClockSample(sample clockSample) {
 	switch {
 	case sample.epoch != p.epoch || !p.isLeader:
@@ -233,7 +235,7 @@ func (p *proposer) dispatch() {
 	p.queue.setWakeOnPush(true)
 	for p.open {
 		if len(p.storing) > 0 || p.numInflight >= p.limits.MaxInflight {
-			p.queue.setWakeOnPush(false) // Progress on those entries wakes the proposer.
+			p.queue.setWakeOnPush(false) // The proposer wakes when an in-flight entry is stored or applied.
 			return
 		}
 		if p.queue.length() == 0 {

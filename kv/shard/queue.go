@@ -33,7 +33,7 @@ const (
 // Proposal is a pending command, returned by Submit or ProposeAsync.
 type Proposal struct {
 	queue  *queue
-	cmd    []byte // nil for a tick
+	cmd    []byte // nil for Shard.Tick
 	class  Class
 	ctx    context.Context // if it ends while the command is queued, the command is dropped
 	queued time.Time

@@ -94,8 +94,9 @@ func (c *readIndexer) running() bool {
 	return c.busy
 }
 
-// checkLeadership runs one round. It need not wait for the commit index. This leader applies writes
-// before it acknowledges them, and it applied those of earlier leaders before it opened its term.
+// checkLeadership confirms leadership with a quorum. Unlike standard ReadIndex, it need not wait
+// for the commit index to be applied: a leader applies writes before it acknowledges them, and
+// applies those of earlier leaders before it sets openTerm.
 func (s *Shard) checkLeadership() error {
 	if err := s.fault.get(); err != nil {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)

@@ -42,7 +42,7 @@ func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 	for _, id := range shards {
 		r, err := n.openOffline(id)
 		if errors.Is(err, ErrNoReplica) {
-			continue // Its bootstrap was interrupted.
+			continue // Skip a replica whose bootstrap was interrupted.
 		}
 		if err != nil {
 			return nil, err
@@ -190,11 +190,11 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
 	}}
 	if len(commands) > 0 {
-		// The entry has no timestamp term, so it does not advance the clocks.
+		// The entry has term 0 and reuses the last timestamp, so it does not advance the clocks.
 		e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
 		logs = append(logs, &raft.Log{Index: r.LastIndex + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 	}
-	// Keep the installed row. If this write fails, the row is still needed to explain an empty log.
+	// Keep any installedRow. If this write fails, checkLog needs it to accept an empty log.
 	return true, r.log.StoreLogs(logs)
 }
 

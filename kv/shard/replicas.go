@@ -108,7 +108,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 		return fmt.Errorf("shard %v: destroy: %w", ids.Shard(shard), err)
 	}
 	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
-	// Delete the state first. Without the replica row, the rest is never used again.
+	// Delete the state first. Once the replica row is gone, a leftover log or vote is never used.
 	parts.Local = slices.Clone(parts.Local)
 	for _, row := range []byte{stateApplied, stateReplica, stateInstalled} {
 		key := stateRowKey(row, shard)

@@ -40,7 +40,7 @@ func logIdentityKey() []byte { return []byte{logIdentity} }
 type Applied struct {
 	Index, Term uint64
 	Now         int64 // log time, in µs since the Unix epoch
-	Elapsed     int64 // deduplication clock, in µs
+	Elapsed     int64 // clock that measures the request deduplication window, in µs
 }
 
 // ReadApplied reads a shard's applied row from r. It returns the zero value if nothing has been

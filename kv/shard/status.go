@@ -12,7 +12,7 @@ type Status struct {
 	Age time.Duration
 
 	IsLeader bool // whether this replica is the leader and accepts proposals
-	// CaughtUp is the result of Shard.CaughtUp.
+	// CaughtUp reports whether the replica has been up to date at some point since it started.
 	CaughtUp bool
 	Term     uint64
 

@@ -20,8 +20,8 @@ func (n *Node) StateFlushed() {
 	}
 }
 
-// maintenanceInterval is how often the node closes unused connections and truncates logs whose pins
-// are no longer needed.
+// maintenanceInterval is how often the node closes unused connections and truncates log entries
+// that snapshot recipients no longer need.
 const maintenanceInterval = 30 * time.Second
 
 // checkLogSize requests a flush if the logs have grown too large.
@@ -50,7 +50,7 @@ func (n *Node) truncateLoop() {
 		switch {
 		case left <= bound:
 			n.flushThreshold.Store(bound)
-		case forced: // The rest is pinned, so flushing again would not help.
+		case forced: // Snapshot recipients need the remaining entries, so another flush would not help.
 			n.flushThreshold.Store(left + bound/2)
 		}
 		if !forced {
@@ -131,7 +131,7 @@ func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
 // These constants limit the log when a replica joins. Replaying a long log costs much more CPU than
 // copying a snapshot.
 const (
-	joinBytes   = 1 << 20 // A smaller log is sent as it is.
+	joinBytes   = 1 << 20 // A smaller log is not truncated.
 	joinEntries = 128
 )
 
@@ -152,7 +152,7 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 		}
 	}
 	durable, err := readPosition(s.node.cfg.State.GetDurable, s.id)
-	if err == nil && durable.Index+keep < last { // Shards that move together can share one flush.
+	if err == nil && durable.Index+keep < last { // Skip the flush if a recent one, perhaps for another shard, suffices.
 		if err = s.Flush(func() {}); err == nil {
 			err = s.node.cfg.State.Flush()
 		}
@@ -163,7 +163,8 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	return s.truncate(keep, joinBytes)
 }
 
-// advancePins probes the recipients of snapshots and moves their pins forward.
+// advancePins probes the recipients of snapshots and allows truncation of the entries they now
+// have.
 func (s *Shard) advancePins(kept uint64) {
 	replicas := s.fsm.pins.Recipients()
 	responses := s.raft().Probe(replicas...)

@@ -33,11 +33,11 @@ type Monitor struct {
 	start   time.Time
 
 	mu          sync.Mutex
-	lastReading time.Duration // since start
+	lastReading time.Duration // time of the last call to Now, relative to start
 	paused      time.Duration // total length of process pauses
 
-	slowSince    atomic.Int64 // a value of Now, or 0 if the disk is not slow
-	lastSync     atomic.Int64 // a value of Now
+	slowSince    atomic.Int64 // when syncs became slow, from Now, or 0 if they are not slow
+	lastSync     atomic.Int64 // when the last sync ended, from Now
 	syncDuration atomic.Int64
 }
 
@@ -113,13 +113,13 @@ func (m *Monitor) NewTimers(shard uint32) *Timers {
 	}
 }
 
-// Timer times one call at a time.
+// Timer measures how long a store call has been running. Calls must not overlap.
 type Timer struct {
 	monitor      *Monitor
 	name         string
 	limit        time.Duration
 	samplesSyncs bool         // whether its calls decide if the disk is slow
-	start        atomic.Int64 // a value of Monitor.Now, or 0 between calls
+	start        atomic.Int64 // start of the current call, from Monitor.Now, or 0 between calls
 }
 
 // Start marks the start of a call.
@@ -144,7 +144,8 @@ func (t *Timer) Do(call func() error, onTimeout func(error)) error {
 	return err
 }
 
-// watch polls instead of setting one deadline, so that process pauses do not count.
+// watch calls onTimeout if the call that began at start exceeds the store timeout. It polls, so
+// that process pauses do not count toward the timeout.
 func (t *Timer) watch(start int64, onTimeout func(error)) *time.Timer {
 	return time.AfterFunc(t.monitor.CheckInterval(), func() {
 		switch m := t.monitor; {

@@ -14,7 +14,8 @@ const (
 	// preVoteInterval is the delay between pre-vote rounds. Other voters may notice a failure or
 	// apply a split later than this one.
 	preVoteInterval = 20 * time.Millisecond
-	// Voters campaign Config.Timeout/staggerDivisor apart, to avoid split votes.
+	// Voters start their campaigns at intervals of Config.Timeout/staggerDivisor, to avoid split
+	// votes.
 	staggerDivisor = 5
 )
 
@@ -95,8 +96,8 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	_, leader := r.LeaderWithID()
 	term := r.CurrentTerm()
 	if leader == "" || string(leader) == r.cfg.Replica || ids.Node(string(leader)) != node {
-		// Also continue if the library's own pre-vote came too early. It would not retry until
-		// the next election timeout.
+		// The leader is not known to be on node. Campaign anyway if this replica is stuck as a
+		// candidate after a failed pre-vote, which Raft retries only after an election timeout.
 		if _, lastTerm := r.transport.lastEntry(); r.State() != raft.Candidate || lastTerm != term {
 			return
 		}
@@ -111,7 +112,7 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	turn := (rank + int(r.cfg.Shard)) % (len(others) + 1)
 
 	r.transport.forgetLeader(term)
-	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout) // The library's timers take over then.
+	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout) // After that, Raft's election timer takes over.
 	defer cancel()
 	if r.campaign(ctx, others, need, delay+time.Duration(turn)*r.cfg.Timeout/staggerDivisor) {
 		r.cfg.Logger.Info("started an election because the leader's node is unreachable", "peer", node, "term", term+1)

@@ -55,8 +55,9 @@ func (g *guard) isReleased() bool {
 	}
 }
 
-// filter returns err if the library may see it. Otherwise it does not return. Not-found errors
-// pass unwrapped, because the library compares them by identity or by text.
+// filter returns err during startup. Afterward it returns only nil and not-found errors, the latter
+// unwrapped because Raft compares them directly. Any other error fails the replica. If the replica
+// has failed or is retired, filter blocks until release and then ends the goroutine.
 func (g *guard) filter(err error) error {
 	if !g.started.Load() {
 		return err

@@ -30,7 +30,8 @@ func (t *raftTransport) sendHeartbeat(
 			t.quiescer.peerTerm.Store(result.Term)
 			t.quiescer.wake()
 		}
-		// A restarted follower has forgotten the commit index, and only a send detects a broken pipeline.
+		// Force an append. It resends the commit index to a restarted follower and detects a broken
+		// pipeline.
 		if result.Behind || result.Err != nil {
 			t.follower(target).needsAppend.Store(true)
 			t.quiescer.wake()

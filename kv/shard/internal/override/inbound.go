@@ -18,11 +18,11 @@ func (t *raftTransport) deliver(rpc raft.RPC) {
 		t.skipCompacted(req)
 	case *raft.RequestVoteRequest:
 		if t.admitCandidate(req.ID, req.LastLogIndex, req.LastLogTerm) != nil {
-			req.ID = nil // This skips the membership check. The vote is recorded by address.
+			req.ID = nil // Raft skips its membership check if the ID is nil, and records the vote by address.
 		}
 	case *raft.RequestPreVoteRequest:
 		if voter := t.admitCandidate(req.ID, req.LastLogIndex, req.LastLogTerm); voter != nil {
-			req.ID = voter // A pre-vote requires an ID, but records nothing.
+			req.ID = voter // Raft requires a voter's ID. Borrowing one is safe, as pre-votes are not recorded.
 		}
 	case *raft.InstallSnapshotRequest:
 		rpc.Reader = stallReader{rpc.Reader, t.conns.AbortIncoming}

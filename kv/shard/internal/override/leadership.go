@@ -33,7 +33,7 @@ func (r *Raft) CheckLeadership(term uint64) error {
 			need--
 		}
 	}
-	if r.CurrentTerm() != term { // This replica is part of the majority.
+	if r.CurrentTerm() != term { // This replica counts toward the majority, so check its term too.
 		return kv.ErrNotLeader
 	}
 	return nil

@@ -51,7 +51,7 @@ func errorLevel(msg string) slog.Level {
 		"failed to decode incoming command", "failed to flush response":
 		return slog.LevelDebug // The transport reports an unreachable node once, not per shard and attempt.
 	case "failed to get log":
-		return slog.LevelDebug // A snapshot follows. The guard reports real read errors.
+		return slog.LevelDebug // Raft falls back to a snapshot. guardedLog reports real read errors.
 	case "peer has newer term, stopping replication":
 		return slog.LevelInfo
 	case "failed to make requestVote RPC", "failed to send snapshot to", "failed to install snapshot":

@@ -30,7 +30,8 @@ type State interface {
 	MaySplit(*raftlog.Log) bool
 	OpenSnapshot() (*snapshot.Outgoing, error)
 	ReceiveSnapshot(conn net.Conn, term func() uint64) error
-	// ObserveLeader records that the index applied covers all writes acknowledged before a time.
+	// ObserveLeader records that the leader's applied index covers all writes that were
+	// acknowledged before the given time.
 	ObserveLeader(applied uint64, before time.Time)
 	// Fail stops the replica. Fault returns the first error that did so, or nil.
 	Fail(error)

@@ -98,8 +98,9 @@ func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 	return &pipeline{AppendPipeline: inner, follower: t.follower(target), quiescer: &t.quiescer}, nil
 }
 
-// pipeline quiesces an idle group. It drops appends that carry no news and parks their goroutine.
-// A pipeline closes on its first failure, so the follower has received everything sent on it.
+// pipeline quiesces an idle group. It drops appends that have no entries and no new commit index,
+// and blocks the sending goroutine. This is safe because a pipeline closes on its first failure, so
+// the follower of an open one receives everything sent on it.
 //
 // Idle cost: the library resends the commit index to each follower 20 to 40 times per second.
 type pipeline struct {

@@ -22,8 +22,8 @@ const (
 	// stateSnapshotID names the state store itself, and receivedSnapshotID the last received handle.
 	stateSnapshotID    = "state"
 	receivedSnapshotID = "received"
-	// The library allows one network timeout per snapshotTimeoutScale bytes. This value gives a
-	// handle more than a minute, because installing it may wait for a slow disk.
+	// Raft allows InstallSnapshot one network timeout per snapshotTimeoutScale bytes of data. This
+	// value gives even a small snapshot.Handle over a minute, in case the receiver's disk is slow.
 	snapshotTimeoutScale = 4
 )
 
@@ -54,7 +54,8 @@ func (t *raftTransport) InstallSnapshot(
 	return t.NetworkTransport.InstallSnapshot(id, target, req, resp, bytes.NewReader(body))
 }
 
-// dialForSnapshot retries for the same reason as AppendEntries.
+// dialForSnapshot connects to target. It retries, because an error would trigger Raft's long
+// backoff.
 func (t *raftTransport) dialForSnapshot(target string) (net.Conn, error) {
 	for deadline := time.Now().Add(snapshot.StallTimeout); ; {
 		ctx, cancel := context.WithTimeout(t.ctx, transport.Timeout)
@@ -87,8 +88,8 @@ type snapshotStore struct {
 	received atomic.Pointer[handleSink] // The library installs one snapshot at a time.
 }
 
-// List returns the written position. It returns nothing before the first entry, because the
-// library does not bootstrap a group that has a snapshot.
+// List describes the stored state as a single snapshot. It returns nothing before the first entry,
+// because Raft does not bootstrap a group that has a snapshot.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	written := s.state.Written()
 	if written.Index == 0 {

@@ -25,9 +25,9 @@ type splitFence struct {
 // hides reports whether an entry must appear truncated, which makes the library send a snapshot.
 func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.WasSplit() }
 
-// allowsReplay reports whether the leader of term may send the log from entry 1. Until its term is
-// open, it may have a split in its log that it has not applied. It cannot simply wait, because
-// opening the term may need this very follower.
+// allowsReplay reports whether the leader of term may send the log from entry 1. Until a leader has
+// applied an entry of its own term, its log may hold an unapplied split. It cannot simply wait,
+// because committing that entry may require this follower.
 func (f splitFence) allowsReplay(term uint64) bool {
 	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.WasSplit()
 }

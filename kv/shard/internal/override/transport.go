@@ -26,10 +26,10 @@ type raftTransport struct {
 	tasks    sync.WaitGroup
 
 	raft              atomic.Pointer[raft.Raft] // set before any message can arrive
-	heartbeatHandler  func(raft.RPC)            // bypasses the main goroutine
+	heartbeatHandler  func(raft.RPC)            // Raft's heartbeat fast path, which bypasses its main goroutine
 	failedTimeoutNows atomic.Uint64
 
-	mu        sync.Mutex // also orders tasks.Go before Close
+	mu        sync.Mutex // guards followers and keeps tasks from starting during Close
 	followers map[raft.ServerAddress]*follower
 }
 

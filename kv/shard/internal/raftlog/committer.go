@@ -11,8 +11,8 @@ import (
 const (
 	// maxBatchBytes limits one batch. Further writes go into the next one.
 	maxBatchBytes = 16 << 20
-	// A batch waits for more writes for at most maxYields yields after the latest write, and for at
-	// most maxGatherTime in total.
+	// A batch stops collecting writes after maxYields calls to runtime.Gosched without a new write,
+	// or after maxGatherTime in total.
 	maxYields     = 6
 	maxGatherTime = 100 * time.Microsecond
 	// maxSyncWait is how long a sync may block other writers before they proceed concurrently.

@@ -254,7 +254,7 @@ func (l *Log) DiscardStale(index, term uint64) (discarded bool, last uint64, err
 func (l *Log) sync() error {
 	b := l.store.NewBatch()
 	defer b.Close()
-	// An empty batch would not be synced.
+	// Delete a nonexistent key, because an empty batch would not be synced.
 	if err := b.Delete(l.Key(0)); err != nil {
 		return l.wrapError("sync", err)
 	}

@@ -3,7 +3,7 @@ package raftlog
 // sizeStep is the granularity of size estimates, in bytes.
 const sizeStep = 256 << 10
 
-// sizeEstimate tracks the approximate size of a log with one mark per sizeStep.
+// sizeEstimate tracks the approximate size of a log by recording an offset every sizeStep bytes.
 type sizeEstimate struct {
 	end   int64 // bytes ever added
 	start int64 // bytes truncated from the front

@@ -15,8 +15,8 @@ const positionVersion = 1
 type Position struct {
 	Index, Term uint64
 	Now         int64 // log time, µs
-	Elapsed     int64 // deduplication clock, µs
-	TermBase    int64 // Elapsed when the current term opened
+	Elapsed     int64 // clock that measures the request deduplication window, µs
+	TermBase    int64 // value of Elapsed at the start of the current term
 
 	// Configuration is the latest applied configuration in the format of raft.EncodeConfiguration.
 	// It is empty before the first one.

@@ -20,7 +20,7 @@ type Outgoing struct {
 	Replaced func() bool
 }
 
-// Close releases the view. The pin remains until the recipient has caught up.
+// Close releases o.View. The log is not truncated past o.Pin until the recipient has caught up.
 func (o *Outgoing) Close() error {
 	o.Pin.release()
 	return o.closeView()

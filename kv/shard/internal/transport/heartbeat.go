@@ -128,7 +128,7 @@ func (s *heartbeatSender) roundTrip(ctx context.Context, batch []pendingHeartbea
 	heartbeats := make([]Heartbeat, len(batch))
 	for i, p := range batch {
 		heartbeats[i] = p.heartbeat
-		heartbeats[i].Progress = p.progress(p.heartbeat.Term) // This must be newer than s.timestamp.
+		heartbeats[i].Progress = p.progress(p.heartbeat.Term) // The follower assumes this was read after s.timestamp.
 	}
 	if err := writeFrame(s.conn, encodeHeartbeats(s.timestamp, heartbeats)); err != nil {
 		return nil, err
@@ -172,7 +172,7 @@ func (h *Host) serveHeartbeats(conn net.Conn) error {
 func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 	defer conn.Close()
 	defer interruptOnDone(h.ctx, conn)()
-	var silence *time.Timer // It outlives the connection, which a partition may break.
+	var silence *time.Timer // Never stopped: it must still fire if a partition breaks the connection.
 	for {
 		frame, err := readFrame(conn)
 		if err != nil {

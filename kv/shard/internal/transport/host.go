@@ -67,7 +67,7 @@ type Host struct {
 
 	handshakes, heartbeatConns *semaphore.Weighted
 
-	mu      sync.Mutex // also orders wg.Go before Close
+	mu      sync.Mutex // guards senders and keeps goroutines from starting during Close
 	senders map[string]*heartbeatSender
 }
 
@@ -155,7 +155,7 @@ func (h *Host) acceptForReplica(raw net.Conn, req handshake) error {
 		}
 	}
 	go func() {
-		defer conn.Close() // Conns.Wait waits for this.
+		defer conn.Close() // Conns.Wait blocks until conn is closed.
 		if req.purpose == ForProbes {
 			h.serveProbes(conn, replica)
 		} else {

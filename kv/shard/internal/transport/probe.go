@@ -25,7 +25,7 @@ const (
 
 // Status is a replica's response to a probe.
 type Status struct {
-	Term         uint64 // the replica has not voted in a later term
+	Term         uint64 // current Raft term
 	OpenTerm     uint64 // the term in which it accepts proposals, or 0
 	AppliedIndex uint64
 	LastIndex    uint64
@@ -159,7 +159,7 @@ func (c *probeClient) run(ctx context.Context) {
 	}
 }
 
-// probe retries once on a new connection, because an idle one may have broken unnoticed.
+// probe requests the replica's status. If a reused connection fails, it retries once on a new one.
 func (c *probeClient) probe(ctx context.Context) Status {
 	if time.Now().Before(c.redialAt) {
 		return Status{Err: c.lastErr}
