@@ -62,19 +62,20 @@ var layers = []layer{
 	{"graph", []string{"edgelist", "kv", "kv/counter", "kv/wire"}},
 	{"graph/internal/codec", []string{"edgelist", "graph", "kv", "kv/backup", "kv/counter", "kv/wire"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph"}},
-	{"graph/query", []string{"edgelist", "graph"}},
+	{"graph/query", []string{"edgelist", "graph", "kv/wire"}},
 	{"graph/internal/view", []string{
 		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/internal/codec",
 		"graph/internal/pagecache", "graph/internal/wait", "kv", "kv/counter",
 	}},
 	{"graph/watch", []string{"graph", "graph/internal/codec", "graph/internal/wait", "kv", "kv/wire"}},
-	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
+	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "graph/internal/wait", "kv"}},
 	{"graph/internal/state", []string{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/statemachine", "kv/wire",
 	}},
 	{"graph/router", []string{
-		"edgelist", "graph", "graph/admission", "graph/calltrace", "graph/query", "graph/watch", "kv",
+		"edgelist", "graph", "graph/admission", "graph/calltrace", "graph/internal/wait", "graph/query",
+		"graph/watch", "kv",
 	}},
 	{"graph/check", []string{
 		"edgelist", "graph", "graph/background", "graph/internal/codec", "graph/internal/outbox",
@@ -85,15 +86,23 @@ var layers = []layer{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
 		"graph/internal/state", "graph/internal/view", "kv", "kv/statemachine",
 	}},
+	{"graph/replica", []string{
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
+		"graph/internal/state", "graph/internal/view", "graph/internal/wait", "kv", "kv/shard",
+	}},
 	{"graph/archive", []string{
 		"edgelist", "graph", "graph/check", "graph/internal/codec", "graph/internal/outbox",
 		"graph/internal/pagecache", "graph/internal/state", "graph/internal/wait", "kv", "kv/shard",
 		"kv/statemachine",
 	}},
+	{"graph/snapshot", []string{
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/view", "graph/internal/wait",
+		"graph/replica", "kv", "kv/backup", "kv/counter",
+	}},
 	{"graph/store", []string{
 		"edgelist", "graph", "graph/calltrace", "graph/check", "graph/internal/codec", "graph/internal/outbox",
-		"graph/internal/pagecache", "graph/internal/state", "graph/internal/view", "graph/internal/wait", "kv",
-		"kv/backup", "kv/counter", "kv/shard",
+		"graph/internal/view", "graph/internal/wait", "graph/replica", "graph/snapshot", "kv", "kv/counter",
+		"kv/shard",
 	}},
 	{"graph/storetest", []string{
 		"edgelist", "graph", "graph/check", "graph/internal/graphtest", "graph/router", "graph/store", "kv",
@@ -121,15 +130,15 @@ var layers = []layer{
 	{"server/internal/resp", []string{"graph", "kv/counter", "server/auth", "server/internal/connlimit"}},
 	{"server/sink", []string{"graph", "graph/watch", "server/health"}},
 	{"server/internal/backend", []string{
-		"graph", "graph/check", "graph/store", "proto/liana/v1", "server/auth", "server/health",
+		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
 	}},
 	{"server/peer", []string{
-		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/check", "graph/router", "graph/store",
-		"kv", "kv/backup", "kv/counter", "kv/shard", "proto/liana/v1", "proto/peer/v1",
+		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/check", "graph/router",
+		"graph/snapshot", "kv", "kv/backup", "kv/counter", "kv/shard", "proto/liana/v1", "proto/peer/v1",
 		"server/internal/connlimit",
 	}},
 	{"server/cluster/internal/clusterbackup", []string{
-		"graph", "graph/store", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/peer",
+		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/peer",
 	}},
 	{"server/cluster/internal/clustercheck", []string{
 		"graph", "graph/background", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",
@@ -148,12 +157,12 @@ var layers = []layer{
 		"server/internal/backend", "server/internal/diskspace", "server/peer",
 	}},
 	{"server/internal/api", []string{
-		"edgelist", "graph", "graph/check", "graph/query", "graph/store", "graph/watch", "kv", "proto/liana/v1",
-		"server/auth", "server/health", "server/internal/activity", "server/internal/backend",
-		"server/internal/rpcerr",
+		"edgelist", "graph", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
+		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
+		"server/internal/backend", "server/internal/rpcerr",
 	}},
 	{"server", []string{
-		"graph", "graph/admission", "graph/calltrace", "graph/store", "kv", "kv/shard", "proto/liana/v1",
+		"graph", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard", "proto/liana/v1",
 		"server/auth", "server/health", "server/internal/activity", "server/internal/api",
 		"server/internal/backend", "server/internal/connlimit", "server/internal/console",
 		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",

@@ -140,7 +140,7 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 	// A result that MaxEdges truncates must set More.
 	q := query.ManyQuery{
 		A: query.SetSide{List: graph.ListKey{Vertex: g.Vertex("user", 1), Type: g.Follow, Dir: graph.In}, Window: graph.AllTime()}, Window: graph.AllTime(), MaxEdges: 1,
-		Lists: []graph.ListKey{{g.Vertex("note", 1), g.Like, graph.In}},
+		Lists: []graph.ListKey{{Vertex: g.Vertex("note", 1), Type: g.Like, Dir: graph.In}},
 	}
 	got, _, err := g.Routers[0].IntersectMany(context.Background(), linearizable, q)
 	graphtest.Must(t, err)

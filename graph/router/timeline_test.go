@@ -75,7 +75,7 @@ func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(keys)}, keys); err != nil {
 		t.Errorf("reading the session's own write: %v", err)
 	}
-	current := graph.Token{Timeline: graph.NextTimeline(old), Seen: []graph.SlotPosition{{1, 1}}}
+	current := graph.Token{Timeline: graph.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Pos: 1}}}
 	if err := graph.NewSession(old).Join(current.Encode()); err != nil {
 		t.Errorf("joining a token from after the restore: %v", err)
 	}

@@ -367,7 +367,7 @@ func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	node.Add(1, 1, 1, 5)
-	token := graph.Token{Timeline: node.Store.Meta().Timeline(), Overflow: true, Seen: []graph.SlotPosition{{graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), 1}}}
+	token := graph.Token{Timeline: node.Store.Meta().Timeline(), Overflow: true, Seen: []graph.SlotPosition{{Slot: graph.SlotOf(graph.Vertex{Type: 2, ID: 1}), Pos: 1}}}
 	for _, n := range []uint64{1, 100} {
 		var lists []graph.ListKey
 		for id := range n {

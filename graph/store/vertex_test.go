@@ -66,7 +66,7 @@ func TestDeleteVertex(t *testing.T) {
 	startJob(node, graph.VertexDelete, a)
 	waitForVertexState(t, node, a, graph.VertexActive)
 	waitForDeliveries(t, node)
-	for _, l := range []graph.ListKey{{a, like, graph.Out}, {a, published, graph.Out}, {a, follow, graph.Out}, {a, follow, graph.In}} {
+	for _, l := range []graph.ListKey{{Vertex: a, Type: like, Dir: graph.Out}, {Vertex: a, Type: published, Dir: graph.Out}, {Vertex: a, Type: follow, Dir: graph.Out}, {Vertex: a, Type: follow, Dir: graph.In}} {
 		if n := node.Count(l, graph.AllTime()); n != 0 {
 			t.Errorf("got %d edges in %v, want 0", n, l)
 		}
@@ -161,8 +161,8 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 	}
 	for id := uint64(1); id <= 60; id++ {
 		for _, l := range []graph.ListKey{
-			{graph.Vertex{Type: 1, ID: id}, 1, graph.Out}, {graph.Vertex{Type: 1, ID: id}, 3, graph.Out}, {graph.Vertex{Type: 1, ID: id}, 4, graph.Out},
-			{graph.Vertex{Type: 2, ID: id}, 1, graph.In}, {graph.Vertex{Type: 1, ID: id}, 3, graph.In}, {graph.Vertex{Type: 2, ID: id}, 4, graph.In},
+			{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 1, Dir: graph.Out}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.Out}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 4, Dir: graph.Out},
+			{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1, Dir: graph.In}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.In}, {Vertex: graph.Vertex{Type: 2, ID: id}, Type: 4, Dir: graph.In},
 		} {
 			got := node.List(graph.ListQuery{List: l, Order: graph.OldestFirst, PageSize: 100, Window: graph.AllTime()})
 			if want := all.List(l); !graphtest.SameEdges(got, want) {
@@ -274,7 +274,7 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	}
 	change(graph.VertexRestore, graph.VertexActive)
 	graphtest.Must(t, add(5)[0])
-	if _, err := r.CountEdges(ctx, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{{note, like, graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
+	if _, err := r.CountEdges(ctx, graph.ReadOptions{Level: graph.Linearizable}, []graph.ListKey{{Vertex: note, Type: like, Dir: graph.In}}, graph.AllTime(), []uint64{0}); err != nil {
 		t.Error(err)
 	}
 }

@@ -72,7 +72,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd edit", codec.EncodeEdits(sampleEdits(), []int{0, 1, 2}))
 	line("cmd init", codec.EncodeInit(99, graph.DefaultSchema(), 4))
 	line("cmd backfill", codec.BackfillStep{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, From: codec.BeforeSlot(3), To: codec.AfterSlot(700)}.Encode())
-	line("backfills", codec.BackfillCursors{{codec.DerivedName{Vertex: 1, Metric: 2}, codec.PrefixOf(note)}, {codec.DerivedName{Vertex: 3, Metric: 4}, codec.VertexPrefix{}}}.Encode())
+	line("backfills", codec.BackfillCursors{{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, UpTo: codec.PrefixOf(note)}, {DerivedName: codec.DerivedName{Vertex: 3, Metric: 4}, UpTo: codec.VertexPrefix{}}}.Encode())
 	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
 	line("cmd step", codec.JobStep{Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Peer: 1 << 40}, Edges: 128}.Encode())
 	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())

@@ -48,9 +48,9 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			node.run("edge update user:4 like note:1 --time 2013-01-01")
 			v := verifyJSON(t, exitFaults, append(verify, "--full")...)
 			want := []migrate.Difference{
-				{"missing", "user:2 like note:1", "2017-07-14T02:40:01Z", "-"},
-				{"extra", "user:3 like note:777", "-", ""},
-				{"time", "user:4 like note:1", "2017-07-14T02:40:03Z", "2013-01-01T00:00:00Z"},
+				{Kind: "missing", Item: "user:2 like note:1", Source: "2017-07-14T02:40:01Z", Liana: "-"},
+				{Kind: "extra", Item: "user:3 like note:777", Source: "-", Liana: ""},
+				{Kind: "time", Item: "user:4 like note:1", Source: "2017-07-14T02:40:03Z", Liana: "2013-01-01T00:00:00Z"},
 			}
 			if len(v.Differences) == 3 {
 				want[1].Liana = v.Differences[1].Liana // The server chose this time.
