@@ -298,12 +298,12 @@ func TestInlineCleanupIsBounded(t *testing.T) {
 	}
 }
 
-// Replicas can have different cached bounds, but must sweep the same entries.
+// Replicas can cache different values in queue.bounds, but must sweep the same entries.
 func TestSweepIsIndependentOfCachedBounds(t *testing.T) {
 	dumps := map[bool]string{}
 	for _, restarted := range []bool{false, true} {
 		r := newHarness(t, testConfig())
-		r.incr(Increment{Ref: ref(5, 0), Delta: 1, ExpireAt: 10}, at(1)) // leaves a stale bound in slot 5
+		r.incr(Increment{Ref: ref(5, 0), Delta: 1, ExpireAt: 10}, at(1)) // leaves queue.bounds stale for slot 5
 		r.incr(Increment{Ref: ref(13, 0), Delta: 1, ExpireAt: 40}, at(1))
 		r.incr(Increment{Ref: ref(6, 0), Delta: 1, ExpireAt: 30}, at(1))
 		if _, err := r.Delete(ref(5, 0), at(2)); err != nil {
@@ -342,7 +342,7 @@ func TestInlineCleanupWaitsForGracePeriod(t *testing.T) {
 	incrAndCheck(Clock{Now: 705 * sec, Elapsed: 705 * sec}, Never, Never)
 }
 
-// A stale bound must not make one replica start its cleanup earlier than the others.
+// A stale value in queue.bounds must not make one replica remove expired entries before the others.
 func TestInlineCleanupIsIndependentOfCachedBounds(t *testing.T) {
 	dumps := map[bool]string{}
 	for _, restarted := range []bool{false, true} {

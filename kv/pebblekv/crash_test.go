@@ -153,7 +153,7 @@ func (r *crashRun) write() {
 	}
 }
 
-// check compares the store just opened with the script.
+// check verifies that a reopened store holds the expected content for the batches that survived.
 func (r *crashRun) check(durable uint64) {
 	got := lastBatch(r.T, r.s.Get)
 	if got < r.synced || got < durable || got > r.n {

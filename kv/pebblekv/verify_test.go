@@ -71,7 +71,7 @@ func TestOpenRejectsCorruptSyncedRecords(t *testing.T) {
 			t.Run(fmt.Sprint(c, name), func(t *testing.T) {
 				dir := copyDir(t, image)
 				editNewest(t, dir, c.pattern, edit)
-				for range 2 { // a failed Open must keep the evidence
+				for range 2 { // A failed Open must leave the corruption in place, so a second one fails too.
 					s, err := Open(dir, Options{Profile: c.profile})
 					if err == nil {
 						s.Close()

@@ -271,7 +271,7 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 
 		tc.makeFirstLeader()
 		old := tc.nodes[0].shards[1]
-		for _, voter := range []int{2, 3} { // n1 keeps the learner
+		for _, voter := range []int{2, 3} { // n1 stays connected to the learner.
 			for _, lost := range []int{1, 4} {
 				tc.setBlocked(true, lost, voter)
 				tc.setBlocked(true, voter, lost)

@@ -113,7 +113,8 @@ func TestClockBefore1970ReadsAs1970(t *testing.T) {
 	}
 }
 
-// The leader's clock is an hour ahead for one entry. Neither log clock may jump or stall.
+// The leader's clock is an hour ahead for one entry. Entry.Now and Entry.Elapsed must not jump or
+// stall.
 func TestBriefClockJumpDoesNotAffectEntries(t *testing.T) {
 	h := newManualClock()
 	r := newMemNode(t, func(c *NodeConfig) { c.Clock = h.read }).start(1)

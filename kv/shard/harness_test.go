@@ -305,7 +305,7 @@ func withFakeClock(t *testing.T, test func(*testing.T)) {
 // checkDuration fails the test if do takes longer than limit. It requires withFakeClock.
 func checkDuration(t *testing.T, what string, limit time.Duration, do func()) {
 	t.Helper()
-	synctest.Wait() // This panics on a real clock.
+	synctest.Wait() // This panics unless the test runs under withFakeClock.
 	start := time.Now()
 	do()
 	if elapsed := time.Since(start); elapsed > limit {

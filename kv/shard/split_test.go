@@ -262,7 +262,7 @@ func (tc *splitCluster) values(shard uint32) (values map[string]int64) {
 	return values
 }
 
-// victims randomly picks one node or all nodes.
+// victims picks the nodes that will lose power: one random node or all of them.
 func (tc *splitCluster) victims() []int {
 	if tc.rng.IntN(2) == 0 {
 		return []int{0, 1, 2}

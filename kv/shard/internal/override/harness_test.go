@@ -61,7 +61,7 @@ type fixture struct {
 
 	// start sets the remaining fields.
 	lib              *raft.Raft
-	r                *Raft // nil if unmodified
+	r                *Raft // nil when testing Raft without overrides
 	transport        raft.Transport
 	heartbeatHandler func(raft.RPC)
 }

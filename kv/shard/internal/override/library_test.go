@@ -176,7 +176,8 @@ func TestUnknownCandidate(t *testing.T) {
 	})
 }
 
-// slowDispatch uses a metric to delay the leader's main goroutine after it has dispatched an entry.
+// slowDispatch is a metrics sink that delays the leader's main goroutine after it dispatches an
+// entry.
 type slowDispatch struct{ metrics.BlackholeSink }
 
 func (*slowDispatch) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {

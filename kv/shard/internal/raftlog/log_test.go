@@ -171,7 +171,7 @@ func TestTruncate(t *testing.T) {
 			first, last := l.Bounds()
 			slack := int64(0)
 			if c.keepBytes == 3<<20 {
-				slack = 3 // One size step covers three entries.
+				slack = 3 // Sizes are tracked in units of sizeStep, which is three entries here.
 			}
 			if d := int64(first) - int64(c.wantFirst); d < -slack || d > slack || last != c.entries {
 				t.Errorf("log begins at %d, want %d", first, c.wantFirst)

@@ -18,7 +18,7 @@ import (
 
 // scriptedConn returns fixed input and records its output.
 type scriptedConn struct {
-	net.Conn // nil
+	net.Conn // nil; embedded only to satisfy the interface
 	io.Reader
 	written bytes.Buffer
 }

@@ -13,7 +13,7 @@ func TestThrottle(t *testing.T) {
 		bytes int
 		want  time.Duration
 	}{
-		{0, 100, 0}, // The burst is free.
+		{0, 100, 0}, // The initial burst is not delayed.
 		{0, 100, 100 * ms},
 		{0, 500, 600 * ms}, // Concurrent transfers share the rate.
 		{700 * ms, 50, 0},
