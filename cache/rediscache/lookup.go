@@ -100,7 +100,7 @@ func (l *lookup) groupBySlot() []slotGroup {
 		index[groups[i].id.slot] = 0
 	}
 	l.groups = groups
-	l.t.slots.emit(groups)
+	l.t.slots.apply(groups)
 	return groups
 }
 

@@ -36,8 +36,8 @@ func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
 
 func (k *slotHint) matches(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
 
-// emit tells each group its slot's last known generation and whether the fetch may skip the header.
-func (s *slotHints) emit(groups []slotGroup) {
+// apply tells each group its slot's last known generation and whether the fetch may skip the header.
+func (s *slotHints) apply(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -41,7 +41,7 @@ func TestShardRestartsAfterListRecovery(t *testing.T) {
 	f := faultFixture{t: t, node: n, store: n.State}
 	friends := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: user}, Type: graphtest.FriendType, Dir: graph.Out}
 	lists := []graph.ListKey{like.ForwardList(user), like.ForwardList(user).WithDir(graph.HiddenOut), friends}
-	_, original := graphtest.FactLists(t, n.State)
+	_, original := graphtest.ForwardLists(t, n.State)
 	for _, l := range lists {
 		rows := f.rows(n.State, l)
 		f.write(func(b kv.Batch) { graphtest.Must(t, b.Set(rows[0][0], []byte("no head"))) })
@@ -91,7 +91,7 @@ func recoverAndCompare(t *testing.T, n *storetest.Node, original map[graph.ListK
 		l, got := lost[i].Key, lost[i].Edges
 		before := original[l]
 		if l.Dir == graph.HiddenOut {
-			got, before = graphtest.Bare(got), graphtest.Bare(before)
+			got, before = graphtest.WithoutProps(got), graphtest.WithoutProps(before)
 		}
 		if !slices.Contains(want, l) || !graphtest.SameEdges(got, before) {
 			t.Errorf("list %v: got %+v, want %+v", l, got, before)

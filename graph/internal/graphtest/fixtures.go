@@ -82,8 +82,8 @@ func CrossShardPair() (src, dst uint64) {
 	return src, dst
 }
 
-// FactLists returns the keys and edges of all forward lists in store.
-func FactLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map[graph.ListKey][]edgelist.Edge) {
+// ForwardLists returns the keys and edges of all forward lists in store.
+func ForwardLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map[graph.ListKey][]edgelist.Edge) {
 	t.Helper()
 	edges = map[graph.ListKey][]edgelist.Edge{}
 	it, err := store.NewIter(kv.Span{})
@@ -105,8 +105,8 @@ func FactLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map[gr
 	return keys, edges
 }
 
-// Bare returns a copy of edges without their properties.
-func Bare(edges []edgelist.Edge) (out []edgelist.Edge) {
+// WithoutProps returns a copy of edges without their properties.
+func WithoutProps(edges []edgelist.Edge) (out []edgelist.Edge) {
 	for _, e := range edges {
 		out = append(out, edgelist.Edge{Peer: e.Peer, Time: e.Time})
 	}
@@ -128,7 +128,7 @@ func IDInSlots(t graph.VertexType, first, last graph.Slot, n int) uint64 {
 // These constants divide the slots into quarters. In a two-shard cluster, shard 1 starts at
 // HalfSlot. QuarterSlot is the midpoint of shard 0, and Upper is the midpoint of shard 1.
 const (
-	QuarterSlot = graph.Slot(graph.NumSlots / 4)
-	HalfSlot    = 2 * QuarterSlot
-	Upper       = 3 * QuarterSlot
+	QuarterSlot      = graph.Slot(graph.NumSlots / 4)
+	HalfSlot         = 2 * QuarterSlot
+	ThreeQuarterSlot = 3 * QuarterSlot
 )

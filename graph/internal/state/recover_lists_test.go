@@ -131,7 +131,7 @@ func runRandomListLoss(t *testing.T, seed int64) {
 	}
 	own := s.machines[lagging.id].Applied().Descriptor
 	s.stopAndRollBack(lagging)
-	keys, original := graphtest.FactLists(t, s.store)
+	keys, original := graphtest.ForwardLists(t, s.store)
 	corrupted := map[graph.ListKey]bool{}
 	for range 4 {
 		l := keys[rng.Intn(len(keys))]
@@ -156,13 +156,13 @@ func runRandomListLoss(t *testing.T, seed int64) {
 	for i := range lost {
 		l, got := lost[i].Key, lost[i].Edges
 		if l.Dir == graph.HiddenOut { // Hidden inverse edges have no properties to recover.
-			got = graphtest.Bare(got)
+			got = graphtest.WithoutProps(got)
 			for _, e := range original[l] {
 				if k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer}); s.model[k].Time == e.Time {
 					s.model[k] = edgelist.Edge{Time: e.Time}
 				}
 			}
-			original[l] = graphtest.Bare(original[l])
+			original[l] = graphtest.WithoutProps(original[l])
 		}
 		if !graphtest.SameEdges(got, original[l]) {
 			t.Errorf("rebuilt list %v = %+v, want %+v", l, got, original[l])

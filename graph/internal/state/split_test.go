@@ -73,12 +73,12 @@ func (s *testCluster) hasInverse(m graph.Mutation) bool {
 // all of them, including small lists, large lists and counters.
 func TestSplitIncludesUnwrittenChanges(t *testing.T) {
 	s := newTestCluster(t, 1)
-	hot := graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
+	hot := graphtest.IDInSlots(2, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
 	for i := range 3000 { // These are enough edges to make the list a tree.
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), hot), false)
 	}
 	for i := range 200 {
-		s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.Upper, graph.NumSlots-1, 1), uint64(i+1)), false)
+		s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1), uint64(i+1)), false)
 		s.mutate(s.like(graph.OpDelete, uint64(i+1), hot), false)
 	}
 	inc := graph.Increment{Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: hot}, Metric: viewsMetric}, Delta: 7}
@@ -118,7 +118,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2), codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
 	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))
 	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
-	s.split(1, 2, graphtest.Upper)
+	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
 	for _, c := range []codec.RestoreCommand{{Op: codec.RestoreOpBegin, ID: 1, Schema: graph.DefaultSchema().Encode()}, {Op: codec.RestoreOpStage, ID: 1, Rows: backupRowsWithMark(graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1))}} {
 		if res := s.apply(s.machines[0], true, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
@@ -223,12 +223,12 @@ func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
 	s := newTestCluster(t, 2) // Shard 1 is the unreachable receiver.
 	src := graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, 1)
 	moved := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1)
-	unreachableDst, childDst := graphtest.IDInSlots(2, graphtest.HalfSlot, graphtest.Upper-1, 1), graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
+	unreachableDst, childDst := graphtest.IDInSlots(2, graphtest.HalfSlot, graphtest.ThreeQuarterSlot-1, 1), graphtest.IDInSlots(2, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
 	s.mutate(s.like(graph.OpAdd, src, unreachableDst), true)
 	s.mutate(s.like(graph.OpAdd, src, childDst), true)
 	s.mutate(s.like(graph.OpAdd, moved, unreachableDst), true)
 	s.mutate(s.like(graph.OpAdd, moved, childDst), true)
-	s.split(1, 2, graphtest.Upper)
+	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
 	s.split(0, 3, graphtest.QuarterSlot)
 	s.mutate(s.like(graph.OpDelete, moved, childDst), true) // Shard 3 now owns the source.
@@ -262,15 +262,15 @@ func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
 // add, the inverse edge would remain forever.
 func TestRecordsStayOrderedWhenSenderAndReceiverSplit(t *testing.T) {
 	s := newTestCluster(t, 2)
-	x, n := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.Upper, graph.NumSlots-1, 1)
+	x, n := graphtest.IDInSlots(1, graphtest.QuarterSlot, graphtest.HalfSlot-1, 1), graphtest.IDInSlots(2, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
 	edge := s.like(graph.OpAdd, x, n)
 	s.mutate(edge, true)                 // Shard 0 queues the add for shard 1.
 	s.split(0, 2, graphtest.QuarterSlot) // The user moves to shard 2.
 	del := edge
 	del.Op = graph.OpDelete
-	s.mutate(del, true)            // Shard 2 queues the delete for shard 1.
-	s.split(1, 3, graphtest.Upper) // The note moves to shard 3.
-	s.updateOwners(0, 2)           // Both senders reroute their records to shard 3.
+	s.mutate(del, true)                       // Shard 2 queues the delete for shard 1.
+	s.split(1, 3, graphtest.ThreeQuarterSlot) // The note moves to shard 3.
+	s.updateOwners(0, 2)                      // Both senders reroute their records to shard 3.
 	for _, restart := range []bool{false, true} {
 		if restart {
 			s.restart(2) // The ordering dependency must survive a restart.
