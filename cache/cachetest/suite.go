@@ -106,7 +106,7 @@ func (w *harness) read(qs ...cache.Query) {
 		}
 		for i := range qs {
 			if !equalResults(&results[i], &want[i]) {
-				w.t.Fatalf("%s, round %d: got %+v, want %+v", describe(&qs[i]), round, results[i], want[i])
+				w.t.Fatalf("Read of %s in round %d = %+v, want %+v", describe(&qs[i]), round, results[i], want[i])
 			}
 		}
 	}
@@ -285,7 +285,7 @@ func testProperties(t *testing.T, w *harness) {
 	_, reads := w.m.Calls()
 	w.read(page(l, 5))
 	if _, now := w.m.Calls(); now < reads+3 {
-		t.Errorf("got %d storage reads for pages with properties (%d loads), want 3", now-reads, loads)
+		t.Errorf("reading pages with properties caused %d storage reads (%d loads), want at least 3", now-reads, loads)
 	}
 	w.read(has(l, 3), count(l))
 }

@@ -40,7 +40,7 @@ func testBatch(t *testing.T, open New) {
 			must(t, b.Set(a, make([]byte, 1000)))
 			must(t, b.Delete(a))
 			if b.Count() != 2 || b.Len() < before+1000 {
-				t.Errorf("got Count %d, Len %d; want 2 and at least 1000", b.Count(), b.Len())
+				t.Errorf("after Set and Delete: Count = %d, Len = %d; want 2 and at least 1000", b.Count(), b.Len())
 			}
 			must(t, b.Close())
 		},
@@ -84,7 +84,7 @@ func laterWritesWin(t *testing.T, s kv.Store) {
 			}
 		})
 		if got := get(t, s, "a"); got != c.want {
-			t.Errorf("batch of %d: a = %q, want %q", n, got, c.want)
+			t.Errorf("Get(a) after a batch of %d operations = %q, want %q", n, got, c.want)
 		}
 	}
 }
@@ -113,6 +113,6 @@ func batchMisuse(t *testing.T, s kv.Store) {
 		wantErr(t, what+" after close", err, kv.ErrClosed)
 	}
 	if v, err := s.Get(nil, a); err != nil || !bytes.Equal(v, a) {
-		t.Errorf("a = %q, error %v", v, err)
+		t.Errorf("Get(a) after misusing the committed batch = %q, %v; want a, nil", v, err)
 	}
 }

@@ -82,7 +82,7 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 		}
 		n := binary.BigEndian.Uint64(v)
 		if count > 0 && n != number {
-			return 0, fmt.Errorf("torn batch: %d and %d", number, n)
+			return 0, fmt.Errorf("scan saw values from batches %d and %d, want a single batch", number, n)
 		}
 		count, number = count+1, n
 	}
@@ -115,7 +115,7 @@ func manyWriters(t *testing.T, s kv.Store) {
 	}
 	wg.Wait()
 	if got := len(get(t, s, "log")) - 1; got != writers*each {
-		t.Errorf("got %d merges, want %d", got, writers*each)
+		t.Errorf("Get after concurrent merges returned %d operands, want %d", got, writers*each)
 	}
 	it, err := s.NewIter(kv.PrefixSpan([]byte("k")))
 	must(t, err)
@@ -125,6 +125,6 @@ func manyWriters(t *testing.T, s kv.Store) {
 	}
 	must(t, it.Close())
 	if n != writers*each {
-		t.Errorf("got %d keys, want %d", n, writers*each)
+		t.Errorf("scan after concurrent writes returned %d keys, want %d", n, writers*each)
 	}
 }

@@ -54,7 +54,7 @@ func testIsolation(t *testing.T, open New) {
 				got += string(it.Key())
 			}
 			if got != "abc" {
-				t.Errorf("got keys %q, want abc", got)
+				t.Errorf("iterator opened before the writes returned keys %q, want abc", got)
 			}
 			must(t, it.Close())
 			wantPairs(t, s, kv.Span{}, "bb=2")
@@ -115,7 +115,7 @@ func closedStore(t *testing.T, s kv.Store) {
 		wantErr(t, "close of a snapshot", err, kv.ErrClosed)
 	}
 	if st := s.Stats(); st != (kv.Stats{}) {
-		t.Errorf("unexpected stats: %+v", st)
+		t.Errorf("Stats after Close = %+v, want all zeros", st)
 	}
 	b = s.NewBatch()
 	wantErr(t, "commit of a batch made after close", b.Commit(kv.NoSync), kv.ErrClosed)
@@ -132,7 +132,7 @@ func closeEndsIterators(t *testing.T, s kv.Store) {
 	started := make(chan struct{}, 4)
 	stop := func(what string, err error) bool {
 		if err != nil && !errors.Is(err, kv.ErrClosed) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s during Close: got error %v, want nil or ErrClosed", what, err)
 		}
 		return err != nil
 	}

@@ -49,7 +49,7 @@ func iterScript(t *testing.T, s kv.Store) {
 			got = append(got, iterStep(t, it, step))
 		}
 		if g := strings.Join(got, " "); g != script.want {
-			t.Errorf("%s: %s, want %s", script.steps, g, script.want)
+			t.Errorf("iterator steps %s returned %s, want %s", script.steps, g, script.want)
 		}
 		must(t, it.Error())
 		must(t, it.Close())
@@ -78,7 +78,7 @@ func iterStep(t *testing.T, it kv.Iterator, step string) string {
 		t.Fatalf("unknown step %q", step)
 	}
 	if ok != (it.Key() != nil) {
-		t.Errorf("%s returned %v at key %q", step, ok, it.Key())
+		t.Errorf("%s returned %v with Key = %q, want true exactly when Key is non-nil", step, ok, it.Key())
 	}
 	if !ok {
 		return "."
@@ -109,12 +109,12 @@ func iterSpans(t *testing.T, s kv.Store) {
 			reverse[i], reverse[j] = reverse[j], reverse[i]
 		}
 		if got := strings.Join(reverse, " "); got != c.want {
-			t.Errorf("span %q backward = %q, want %q", c.span, got, c.want)
+			t.Errorf("reverse scan of span %q = %q, want %q", c.span, got, c.want)
 		}
 		it, err := s.NewIter(c.span)
 		must(t, err)
 		if c.want == "" && (it.First() || it.Last() || it.SeekGE(nil) || it.SeekGE(key("a")) || it.SeekLT(key("z"))) {
-			t.Errorf("empty span %q returned key %q", c.span, it.Key())
+			t.Errorf("iterator over empty span %q returned key %q, want none", c.span, it.Key())
 		}
 		must(t, it.Close())
 	}
@@ -128,7 +128,7 @@ func iterUnpositioned(t *testing.T, s kv.Store) {
 		t.Error("a new iterator is already positioned")
 	}
 	if v, err := it.Value(); v != nil || err != nil {
-		t.Errorf("Value = %q, %v; want nil, nil", v, err)
+		t.Errorf("Value of an unpositioned iterator = %q, %v; want nil, nil", v, err)
 	}
 	if !it.First() {
 		t.Error("First = false, want true")
@@ -143,14 +143,14 @@ func iterOwnsBounds(t *testing.T, s kv.Store) {
 	must(t, err)
 	lower[0], upper[0] = 'z', 'z'
 	if !it.SeekGE(seek) {
-		t.Fatal("b not found")
+		t.Fatal("SeekGE(b) after overwriting the caller's bounds = false, want true")
 	}
 	seek[0] = 'z'
 	if string(it.Key()) != "b" || it.Next() {
-		t.Errorf("at %q, want the end of the span", it.Key())
+		t.Errorf("Key after overwriting the seek key = %q, want b and then the end of the span", it.Key())
 	}
 	if !it.First() || string(it.Key()) != "a" {
-		t.Errorf("first key = %q, want a", it.Key())
+		t.Errorf("Key after First = %q, want a", it.Key())
 	}
 	must(t, it.Close())
 }
@@ -170,17 +170,17 @@ func iterManyKeys(t *testing.T, s kv.Store) {
 	i := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if string(it.Key()) != key(i) {
-			t.Fatalf("key %d is %q", i, it.Key())
+			t.Fatalf("forward scan: key at index %d = %q, want k followed by that index", i, it.Key())
 		}
 		i++
 	}
 	for ok := it.Last(); ok; ok = it.Prev() {
 		i--
 		if string(it.Key()) != key(i) {
-			t.Fatalf("backward: key %d is %q", i, it.Key())
+			t.Fatalf("reverse scan: key at index %d = %q, want k followed by that index", i, it.Key())
 		}
 	}
 	if i != 0 {
-		t.Errorf("%d more keys forward than backward", i)
+		t.Errorf("forward scan returned %d more keys than reverse scan, want the same number", i)
 	}
 }

@@ -45,7 +45,7 @@ func runCases(t *testing.T, open New, tests map[string]func(*testing.T, kv.Store
 			s := open(t, Merger())
 			t.Cleanup(func() {
 				if err := s.Close(); err != nil && !errors.Is(err, kv.ErrClosed) {
-					t.Errorf("close: %v", err)
+					t.Errorf("Close = %v, want nil or ErrClosed", err)
 				}
 			})
 			test(t, s)
@@ -63,7 +63,7 @@ func must(t *testing.T, err error) {
 func wantErr(t *testing.T, what string, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
-		t.Errorf("%s: error %v, want %v", what, err, want)
+		t.Errorf("%s: got error %v, want %v", what, err, want)
 	}
 }
 
@@ -101,7 +101,7 @@ func valueOrAbsent(t *testing.T, key string, v []byte, err error) string {
 		return absent
 	}
 	if err != nil {
-		t.Fatalf("get %q: %v", key, err)
+		t.Fatalf("Get(%q): got error %v, want nil or ErrNotFound", key, err)
 	}
 	return string(v)
 }
@@ -109,7 +109,7 @@ func valueOrAbsent(t *testing.T, key string, v []byte, err error) string {
 func wantGet(t *testing.T, r kv.Reader, key, want string) {
 	t.Helper()
 	if got := get(t, r, key); got != want {
-		t.Errorf("get %q = %q, want %q", key, got, want)
+		t.Errorf("Get(%q) = %q, want %q", key, got, want)
 	}
 }
 
@@ -136,7 +136,7 @@ func pairs(t *testing.T, r kv.Reader, span kv.Span, reverse bool) string {
 func wantPairs(t *testing.T, r kv.Reader, span kv.Span, want string) {
 	t.Helper()
 	if got := pairs(t, r, span, false); got != want {
-		t.Errorf("span %q = %q, want %q", span, got, want)
+		t.Errorf("scan of span %q = %q, want %q", span, got, want)
 	}
 }
 

@@ -112,7 +112,7 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 		snaps, want = append(snaps, snap), append(want, get(t, snap, "a"))
 	}
 	if got := strings.Join(want, " "); got != "v0 v01 v012 <absent> v4 v45" {
-		t.Fatalf("unexpected snapshot values before flush: %s", got)
+		t.Fatalf("snapshot values before Flush = %s, want v0 v01 v012 <absent> v4 v45", got)
 	}
 	for range 2 {
 		must(t, s.Flush())
@@ -149,7 +149,7 @@ func mergeCorruptOperand(t *testing.T, s kv.Store) {
 		dst, err := s.Get([]byte("dst"), []byte(key))
 		wantErr(t, "get "+key, err, kv.ErrCorruption)
 		if string(dst) != "dst" {
-			t.Errorf("dst = %q, want it unchanged", dst)
+			t.Errorf("Get of a corrupt value returned %q, want dst unchanged", dst)
 		}
 	}
 	wantCorrupt("based")

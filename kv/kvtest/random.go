@@ -39,7 +39,7 @@ func RandomOps(t *testing.T, open New, seed uint64, steps int) {
 	for range steps {
 		r.step()
 		if t.Failed() {
-			t.Fatalf("failed with seed %d", seed)
+			t.Fatalf("random operations diverged from the model with seed %d", seed)
 		}
 	}
 	r.compare(r.s, r.model)
@@ -183,7 +183,7 @@ func (r *randomRun) compare(s kv.Reader, model map[string]string) {
 		want = append(want, k+"="+model[k])
 	}
 	if got := pairs(r.T, s, kv.Span{}, false); got != strings.TrimSpace(strings.Join(want, " ")) {
-		r.Errorf("store %q\nmodel %q", got, want)
+		r.Errorf("full scan differs from the model:\n got %q\nwant %q", got, want)
 	}
 }
 
@@ -200,12 +200,12 @@ func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 		var what string
 		at, ok, what = r.move(it, keys, at)
 		if want := at >= 0 && at < len(keys); ok != want {
-			r.Errorf("%s in %q: %v, want %v", what, span, ok, want)
+			r.Errorf("iterator %s in span %q returned %v, want %v", what, span, ok, want)
 		} else if ok {
 			v, err := it.Value()
 			must(r.T, err)
 			if string(it.Key()) != keys[at] || string(v) != model[keys[at]] {
-				r.Errorf("%s in %q: %q=%q, want %q=%q", what, span, it.Key(), v, keys[at], model[keys[at]])
+				r.Errorf("iterator %s in span %q returned %q=%q, want %q=%q", what, span, it.Key(), v, keys[at], model[keys[at]])
 			}
 		} else {
 			at = -1

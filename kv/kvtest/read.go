@@ -16,7 +16,7 @@ func testRead(t *testing.T, open New) {
 			dst, err := s.Get([]byte("dst"), []byte("a"))
 			wantErr(t, "get", err, kv.ErrNotFound)
 			if string(dst) != "dst" {
-				t.Errorf("dst = %q, want it unchanged", dst)
+				t.Errorf("Get of an absent key returned %q, want dst unchanged", dst)
 			}
 		},
 		"GetAppendsToDst": func(t *testing.T, s kv.Store) {
@@ -24,7 +24,7 @@ func testRead(t *testing.T, open New) {
 			dst, err := s.Get([]byte("dst"), []byte("a"))
 			must(t, err)
 			if string(dst) != "dst1" {
-				t.Errorf("got %q", dst)
+				t.Errorf("Get(dst, a) = %q, want dst1 (the value appended to dst)", dst)
 			}
 		},
 		"EmptyValue": func(t *testing.T, s kv.Store) {
@@ -42,7 +42,7 @@ func testRead(t *testing.T, open New) {
 			must(t, b.Close())
 			wantGet(t, s, "", absent)
 			if _, err := s.GetDurable(nil, nil); !errors.Is(err, kv.ErrNotFound) {
-				t.Errorf("get durable: %v", err)
+				t.Errorf("GetDurable of the empty key: got error %v, want ErrNotFound", err)
 			}
 		},
 		"BinaryKeysAreOrderedAsBytes": testBinaryKeys,
@@ -50,7 +50,7 @@ func testRead(t *testing.T, open New) {
 			key := strings.Repeat("\xff", kv.MaxKeySize)
 			set(t, s, key, strings.Repeat("x", 1<<20))
 			if got := get(t, s, key); len(got) != 1<<20 {
-				t.Errorf("got %d bytes", len(got))
+				t.Errorf("Get of the longest key returned %d bytes, want 1 MiB", len(got))
 			}
 			write(t, s, func(b kv.Batch) { must(t, b.DeleteRange(kv.Span{})) })
 			wantGet(t, s, key, absent)
@@ -76,12 +76,12 @@ func testBinaryKeys(t *testing.T, s kv.Store) {
 	n := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if n >= len(keys) || string(it.Key()) != keys[n] {
-			t.Fatalf("key %d is %q", n, it.Key())
+			t.Fatalf("scan: key at index %d = %q, want the written keys in byte order", n, it.Key())
 		}
 		n++
 	}
 	if n != len(keys) {
-		t.Errorf("got %d keys, want %d", n, len(keys))
+		t.Errorf("scan returned %d keys, want %d", n, len(keys))
 	}
 	must(t, it.Close())
 	for i, key := range keys {
@@ -89,7 +89,7 @@ func testBinaryKeys(t *testing.T, s kv.Store) {
 	}
 	for prefix, want := range map[string]int{"\x00": 3, "\xff": 3, "a": 4, "a\x00": 2, "\xff\xff": 1, "": len(keys)} {
 		if got := strings.Count(pairs(t, s, kv.PrefixSpan([]byte(prefix)), false), "="); got != want {
-			t.Errorf("%d keys begin with %q, want %d", got, prefix, want)
+			t.Errorf("scan returned %d keys with prefix %q, want %d", got, prefix, want)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func testStats(t *testing.T, s kv.Store) {
 	n, err := s.EstimateDiskUsage(kv.Span{})
 	must(t, err)
 	if n == 0 {
-		t.Error("EstimateDiskUsage = 0 after writing 100 keys")
+		t.Error("EstimateDiskUsage after writing 100 keys = 0, want a positive size")
 	}
 	if n, err = s.EstimateDiskUsage(kv.Span{Lower: []byte("b"), Upper: []byte("a")}); n != 0 || err != nil {
 		t.Errorf("EstimateDiskUsage of an empty span = %d, %v; want 0", n, err)
@@ -114,12 +114,12 @@ func testStats(t *testing.T, s kv.Store) {
 	it, err := s.NewIter(kv.Span{})
 	must(t, err)
 	if st := s.Stats(); st.OpenSnapshots != 1 || st.OpenIterators != 1 || st.Flushes == 0 || st.BytesIn < 100_000 {
-		t.Errorf("unexpected stats: %+v", st)
+		t.Errorf("Stats = %+v, want 1 open snapshot, 1 open iterator, Flushes > 0 and BytesIn >= 100000", st)
 	}
 	must(t, it.Close())
 	must(t, snap.Close())
 	if st := s.Stats(); st.OpenSnapshots != 0 || st.OpenIterators != 0 {
-		t.Errorf("unexpected stats: %+v", st)
+		t.Errorf("Stats after closing the iterator and snapshot = %+v, want none open", st)
 	}
 }
 
@@ -135,19 +135,19 @@ func testDurable(t *testing.T, open New) {
 			must(t, s.Flush())
 			set(t, s, "a", "2", "ab", "x")
 			if got := durable(t, s, "a"); got != "1" && got != "2" {
-				t.Errorf("durable a = %q", got)
+				t.Errorf("GetDurable(a) before Flush = %q, want 1 or 2", got)
 			}
 			must(t, s.Flush())
 			if got := durable(t, s, "a"); got != "2" {
-				t.Errorf("after the flush: durable a = %q", got)
+				t.Errorf("GetDurable(a) after Flush = %q, want 2", got)
 			}
 			dst, err := s.GetDurable([]byte("dst"), []byte("a"))
 			must(t, err)
 			if !bytes.Equal(dst, []byte("dst2")) {
-				t.Errorf("got %q", dst)
+				t.Errorf("GetDurable(dst, a) = %q, want dst2 (the value appended to dst)", dst)
 			}
 			if got := durable(t, s, "aa"); got != absent {
-				t.Errorf("durable aa = %q", got)
+				t.Errorf("GetDurable(aa) = %q, want the key to be absent", got)
 			}
 		},
 		"IncludesMergesAndDeletes": func(t *testing.T, s kv.Store) {

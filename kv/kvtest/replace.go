@@ -108,7 +108,7 @@ func testReplaceSpans(t *testing.T, open New) {
 			}
 			err, want := replace(t, s, c.parts, c.rows, pairs...), c.want
 			if !errors.Is(err, c.err) || c.err == nil && err != nil {
-				t.Errorf("error %v, want %v", err, c.err)
+				t.Errorf("Replace: got error %v, want %v", err, c.err)
 			}
 			if c.err != nil {
 				want = initialContent
@@ -154,7 +154,7 @@ func replaceMerges(t *testing.T, s kv.Store) {
 	v, err := s.GetDurable(nil, []byte("m"))
 	must(t, err)
 	if string(v) != "v8" {
-		t.Errorf("GetDurable = %q, want v8", v)
+		t.Errorf("GetDurable(m) after Replace = %q, want v8", v)
 	}
 }
 
@@ -193,7 +193,7 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 		}
 		must(t, it.Error())
 		if got != "acdlmz" {
-			t.Errorf("%s: keys %q", what, got)
+			t.Errorf("%s opened before Replace returned keys %q, want acdlmz", what, got)
 		}
 		must(t, it.Close())
 	}
@@ -262,7 +262,7 @@ func replaceRandom(t *testing.T, open New, seed uint64) {
 		}
 		r.compare(r.s, r.model)
 		if t.Failed() {
-			t.Fatalf("failed with seed %d", seed)
+			t.Fatalf("random replacements diverged from the model with seed %d", seed)
 		}
 	}
 }
