@@ -33,7 +33,8 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 		return context.WithValue(ctx, callerKey{}, caller), nil
 	}
 	if !c.earlyRejections.allow(ctx) {
-		// The interceptor rejects the call instead, or it ends with its connection.
+		// Too many calls that were rejected here still hold memory. Let the interceptor reject this
+		// one, or close the connection if it has too many open calls.
 		if conn.admitCall(method) != nil {
 			_ = conn.limited.Close()
 		}
@@ -146,7 +147,8 @@ func isEdgeType(f protoreflect.FieldDescriptor) bool {
 type authorizedStream struct {
 	grpc.ServerStream
 	caller *auth.Caller
-	// If audited is set, firstRequest is kept for the audit record, which is written at the end.
+	// If audited is set, firstRequest is kept for the audit record, which is written when the
+	// stream ends.
 	audited      bool
 	firstRequest any
 }

@@ -34,7 +34,7 @@ type fakeBackend struct {
 	counters map[graph.CounterRef]graph.CounterValue
 	calls    int
 
-	// Tests may set these fields with hook.
+	// Tests may set these fields through the hook method.
 	onMutate func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error)
 	onRead   func(ctx context.Context) error // called before every read
 	onCheck  func(ctx context.Context, progress func(check.Progress)) (check.Report, error)

@@ -20,7 +20,7 @@ func (a *Attachment) NodeHealth() health.Node {
 	return n
 }
 
-// recentHealth evaluates the present state of this node and the last poll of the others.
+// recentHealth evaluates this node's current state and the last polled state of the other nodes.
 func (s *Server) recentHealth() health.Report {
 	a := s.attached.Load()
 	switch {

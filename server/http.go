@@ -163,7 +163,8 @@ func (s *Server) newGateway() (*web.Gateway, error) {
 type readyzResponse struct {
 	Ready  bool   `json:"ready"`
 	Reason string `json:"reason,omitempty"`
-	// Health and Conditions describe the whole cluster. The details require an API key.
+	// Health and Conditions summarize the whole cluster. They omit details because /readyz is
+	// public.
 	Health     string             `json:"health"`
 	Conditions []health.Condition `json:"conditions,omitempty"`
 	Shards     []readyzShard      `json:"shards"`

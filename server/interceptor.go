@@ -98,7 +98,9 @@ func (c *interceptor) unary(
 	c.inFlight.Add(1)
 	size, overBudget := c.ReserveBytes(req)
 	ctx, trace := c.startTrace(ctx, start)
-	callCtx := ctx // The timeout that is added below is canceled before the deferred function runs.
+	// The deferred function needs a live context, but ctx gets a deadline below and is canceled
+	// first.
+	callCtx := ctx
 	defer func() {
 		c.inFlight.Add(-1)
 		c.ReleaseBytes(size)
@@ -300,7 +302,7 @@ func (c *interceptor) logSlow(method string, from func() string, elapsed time.Du
 	}, attrs...)...)
 }
 
-// lazyString defers formatting a log value, because the handler drops most records under load.
+// lazyString defers formatting a log value, because the logger drops most records under load.
 type lazyString func() string
 
 func (f lazyString) LogValue() slog.Value { return slog.StringValue(f()) }

@@ -21,8 +21,8 @@ const (
 	respCommandBytes = 32
 )
 
-// maxCalls returns the number of calls in flight beyond which a call of method is rejected.
-// Writes leave an eighth of the limit to reads and operators.
+// maxCalls returns the number of calls in flight beyond which a call of method is rejected. Writes
+// may use only 7/8 of the limit, which reserves the rest for reads and admin calls.
 func (c *interceptor) maxCalls(method string) int {
 	if c.methods.requiredRole(method) == auth.Write {
 		return c.limits.MaxCalls - c.limits.MaxCalls/8
@@ -30,8 +30,8 @@ func (c *interceptor) maxCalls(method string) int {
 	return c.limits.MaxCalls
 }
 
-// PaceRejection delays the response to a write that err rejects because of load, if such
-// rejections are frequent. It clears req, which may be nil, to free its memory during the delay.
+// PaceRejection delays the response to a write if err is an overload error and such rejections are
+// frequent. It clears req, which may be nil, to free its memory during the delay.
 func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, size int64) {
 	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, rpcerr.ErrTooManyCalls) {
 		return
@@ -45,7 +45,7 @@ func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, siz
 	c.rejections.Wait(ctx, int(size))
 }
 
-// pacedRESPBackend paces the rejected writes of the Redis-protocol port.
+// pacedRESPBackend applies PaceRejection to writes on the Redis-protocol port.
 type pacedRESPBackend struct {
 	resp.Backend
 	interceptor *interceptor

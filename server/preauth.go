@@ -17,13 +17,14 @@ import (
 
 // Limits of an unauthenticated gRPC connection, which may use health and reflection.
 const (
-	// maxPreAuthCalls limits its open calls.
+	// maxPreAuthCalls limits the open calls on the connection.
 	maxPreAuthCalls = 16
-	// maxPreAuthBytes limits the requests of its open calls together.
+	// maxPreAuthBytes limits the total request size of the connection's open calls.
 	maxPreAuthBytes = 32 << 10
-	// preAuthCallCost is reserved for the metadata and the goroutine of a call.
+	// preAuthCallCost is the memory in bytes reserved for a call's metadata and goroutine.
 	preAuthCallCost = 24 << 10
-	// reflectionCost is reserved for a reflection call, whose responses are large and many.
+	// reflectionCost is the memory reserved for a reflection call, which sends many large
+	// responses.
 	reflectionCost = 1 << 20
 )
 
@@ -37,7 +38,7 @@ type preAuthConn struct {
 
 	mu           sync.Mutex
 	newest       uint32                 // stream of the last HEADERS frame received
-	open         map[uint32]preAuthCall // by stream
+	open         map[uint32]preAuthCall // keyed by HTTP/2 stream ID
 	requestBytes int                    // total for all open calls
 }
 
@@ -95,7 +96,8 @@ func (c *preAuthConn) endLocked(stream uint32) {
 	c.limited.Release(call.cost + call.requestBytes)
 }
 
-// admitCall admits a call without a key whose headers have just arrived.
+// admitCall reserves memory for the call whose headers just arrived on an unauthenticated
+// connection. It fails if the connection has too many open calls.
 func (c *preAuthConn) admitCall(method string) error {
 	if c.limited.Authenticated() {
 		return nil
@@ -114,15 +116,15 @@ func (c *preAuthConn) admitCall(method string) error {
 	return nil
 }
 
-// earlyRejections counts the calls that were rejected by their headers and still hold memory.
-// gRPC does not cancel the context of such a call, so its timer lives until a deadline that the
-// client chose, even after the connection is closed.
+// earlyRejections counts the calls that checkHeaders rejected and that still hold memory. gRPC does
+// not cancel the context of such a call, so its timer lives until a deadline that the client chose,
+// even after the connection is closed.
 type earlyRejections struct{ live atomic.Int64 }
 
-// maxEarlyRejections is small because each context also keeps the buffers of its connection.
+// maxEarlyRejections is small because each rejected call's context pins its connection's buffers.
 const maxEarlyRejections = 256
 
-// allow reports whether the call of ctx may be rejected by its headers, and counts it if so.
+// allow reports whether checkHeaders may reject a call. If so, the call counts until its deadline.
 func (r *earlyRejections) allow(ctx context.Context) bool {
 	if _, ok := ctx.Deadline(); !ok {
 		return true

@@ -9,11 +9,13 @@ import (
 )
 
 const (
-	// httpRequestCost is reserved for the headers, buffers and goroutine of a request.
+	// httpRequestCost is the memory in bytes reserved for a request's headers, buffers and
+	// goroutine.
 	httpRequestCost = 128 << 10
 	// http2BodyBuffer is how much of a body net/http buffers before the handler reads it.
 	http2BodyBuffer = 1 << 20
-	// http2FrameSize limits frames, for which net/http allocates the announced length.
+	// http2FrameSize limits the frame size, because net/http allocates the length a client
+	// declares.
 	http2FrameSize = 16 << 10
 )
 
@@ -46,7 +48,7 @@ func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
 		defer conn.Release(cost)
 		next.ServeHTTP(w, r)
 		if r.ProtoMajor == 2 {
-			// Wait for flow control here, while the memory is still reserved.
+			// Flush now, so that the memory stays reserved while flow control blocks the response.
 			_ = http.NewResponseController(w).Flush()
 		}
 	})

@@ -19,13 +19,14 @@ import (
 
 // Admission is the admission control of the backend. graph.Router implements it.
 type Admission interface {
-	// AdmissionStats returns its state for small writes and for batches.
+	// AdmissionStats returns the admission statistics of small writes and of batches.
 	AdmissionStats() (small, batch admission.Stats)
-	// Shed returns admission.ErrOverloaded if a write of that many items is rejected on arrival.
+	// Shed returns admission.ErrOverloaded if a write of that size must be rejected without
+	// queuing.
 	Shed(ctx context.Context, items int) error
 }
 
-// batchItemsField is the number of the repeated field in the requests of batch writes.
+// batchItemsField is the protobuf field number of the items in every batch write request.
 const batchItemsField = 1
 
 // sheddingRegistrar makes an overloaded server reject batch writes before it decodes them, because
@@ -55,7 +56,7 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 			return next(srv, ctx, decode, interceptor)
 		}
 		start := time.Now()
-		var raw emptypb.Empty // It keeps all fields as unknown bytes.
+		var raw emptypb.Empty // Empty keeps all fields as undecoded bytes.
 		if err := decode(&raw); err != nil {
 			return nil, err
 		}
@@ -66,7 +67,7 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 		}
 		return next(srv, ctx, func(req any) error {
 			if err := proto.Unmarshal(encoded, req.(proto.Message)); err != nil {
-				return status.Errorf(codes.Internal, "cannot decode the request: %v", err) // gRPC uses this code.
+				return status.Errorf(codes.Internal, "cannot decode the request: %v", err) // as gRPC does
 			}
 			return nil
 		}, interceptor)

@@ -19,15 +19,16 @@ type FeederConfig struct {
 	// Tick is the interval between syncs. It should be at most a tenth of the staleness bound. The
 	// default is 100 ms.
 	Tick time.Duration
-	// IdleAdvanceInterval is how often the position in Redis of an unchanged slot is advanced to
-	// the shard's, so that it stays within the retained change log. The default is 1 minute.
+	// IdleAdvanceInterval is how often the change log position that Redis stores for an idle slot
+	// is advanced, so that the log is not trimmed past it. The default is 1 minute.
 	IdleAdvanceInterval time.Duration
 	// Timeout limits each round trip to Redis. The default is 500 ms.
 	Timeout time.Duration
-	// Rand generates slot generations. The default is rand.Uint64.
+	// Rand generates the generation IDs in slot headers. The default is rand.Uint64.
 	Rand func() uint64
-	// Windows are trimmed to MaxWindowEdges, and partial windows are deleted if they shrink below
-	// MinWindowEdges. The defaults are cache.WindowEdges and half of that.
+	// A window (the cached part of an edge list) is trimmed to MaxWindowEdges. It is deleted if it
+	// shrinks below MinWindowEdges and is not the whole list. The defaults are cache.WindowEdges
+	// and half of that.
 	MaxWindowEdges, MinWindowEdges int
 }
 
@@ -77,7 +78,8 @@ type FeederStats struct {
 func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log cache.Log) *Feeder {
 	f := newFeeder(cfg, newRedisConn(client), log)
 	if c, ok := client.(*redis.ClusterClient); ok {
-		f.reloadTopology = c.ReloadState // go-redis reloads on redirects, which FeederOptions disables.
+		// go-redis refreshes the cluster topology on redirects, but FeederOptions disables those.
+		f.reloadTopology = c.ReloadState
 	}
 	return f
 }

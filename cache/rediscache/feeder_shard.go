@@ -16,7 +16,7 @@ const (
 	// maxPushChanges limits the changes per push so that the script does not block Redis. Changes
 	// that share a position are never split, even if they exceed the limit.
 	maxPushChanges = 64
-	// logBatchSize is the number of changes per read of the log.
+	// logBatchSize is the number of changes per read of the shard's change log.
 	logBatchSize = 4096
 	// headerCheckInterval is how often the header of an idle slot is checked. If Redis loses the
 	// header, it rejects fills until the feeder creates a new one.
@@ -26,7 +26,7 @@ const (
 // uncachedAdvanceInterval is how often a slot is advanced past changes that affect no cached entry.
 const uncachedAdvanceInterval = time.Second
 
-// shardFeeder feeds the slots of one shard.
+// shardFeeder applies one shard's change log to the cache entries in Redis.
 type shardFeeder struct {
 	cache.Shard
 	cfg      *FeederConfig
@@ -80,15 +80,15 @@ func (s *shardFeeder) isSynced(to uint64) bool {
 	return true
 }
 
-// refreshHeaders reads the slot headers that are unknown or due for a check. It creates missing
-// headers and resets slots that the log can no longer bring up to date.
+// refreshHeaders reads the slot headers that are unknown or due for a check from Redis. It creates
+// missing headers, and resets slots that need changes that were trimmed from the change log.
 func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error {
 	var keys []string
 	var indexes []int
 	now := time.Now()
 	for i := range s.slots {
 		sl := &s.slots[i]
-		sl.known = sl.known && sl.readThrough+1 >= b.First // The log may have been trimmed past the slot.
+		sl.known = sl.known && sl.readThrough+1 >= b.First // Unread changes may have been trimmed.
 		if !sl.known || now.Sub(sl.checkedAt) >= headerCheckInterval {
 			keys, indexes = append(keys, s.headerKey(i)), append(indexes, i)
 		}
@@ -164,7 +164,8 @@ func (s *shardFeeder) recordFailure(i int, err, first error) error {
 	return first
 }
 
-// pushLog reads and pushes the log, starting at the slot that is furthest behind.
+// pushLog reads the shard's change log up to position last and applies the changes in Redis. It
+// starts at the position of the slot that is furthest behind.
 func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
 	from := last
 	for i := range s.slots {
@@ -204,7 +205,7 @@ func (s *shardFeeder) enqueue(c *cache.Change) {
 	}
 }
 
-// pushPending pushes the queued changes, which cover the log up to through.
+// pushPending sends the queued changes to Redis. through is the last change log position read.
 func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 	var calls []call
 	var indexes []int
@@ -226,8 +227,8 @@ func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }
 
-// buildPushes returns the calls that advance slot i to through. Each call expects the header that
-// the previous one writes.
+// buildPushes returns the script calls that apply cs to slot i and advance it to position through.
+// Each call expects the header that the previous one writes.
 func (s *shardFeeder) buildPushes(i int, cs []cache.Change, through uint64) (calls []call) {
 	header := s.slots[i].header
 	for len(cs) > 0 {
@@ -322,7 +323,8 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	for i := range s.slots {
 		sl := &s.slots[i]
 		interval := s.cfg.IdleAdvanceInterval
-		if sl.lastUncached > sl.header.applied { // Readers miss until the header reaches this change.
+		// Reads miss the cache until the header's position reaches lastUncached, so advance sooner.
+		if sl.lastUncached > sl.header.applied {
 			interval = min(interval, uncachedAdvanceInterval)
 		}
 		if !sl.known || sl.header.applied >= to || sl.readThrough < to || !sl.advancedAt.IsZero() && now.Sub(sl.advancedAt) < interval {

@@ -50,7 +50,8 @@ func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot i
 
 func saturatingAdd(a uint32, b uint64) uint32 { return uint32(min(uint64(a)+b, math.MaxUint32)) }
 
-// HeatMap returns the given number of minutes, ending with the current one.
+// HeatMap returns the reads and writes per slot range for the last minutes, including the current
+// one.
 func (r *Recorder) HeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	out := NewHeatMap(now, minutes)
 	r.mu.Lock()

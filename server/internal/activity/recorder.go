@@ -13,15 +13,15 @@ const SampleInterval = 10 * time.Second
 
 const (
 	maxPoints = int(time.Hour / SampleInterval)
-	// samplesPerMinute is the window of the per-method stats.
+	// samplesPerMinute is the number of sample intervals that Recorder.Methods covers.
 	samplesPerMinute = int(time.Minute / SampleInterval)
 )
 
 // Kind selects the chart series that a method counts toward.
 type Kind uint8
 
-// Administrative methods are Other and are not charted, so that viewing the console does not affect
-// its charts.
+// Read and Write methods are charted. Administrative methods have the kind Other and are not
+// charted, so that the console's own requests do not appear in its charts.
 const (
 	Other Kind = iota
 	Read

@@ -23,8 +23,8 @@ type activityService struct {
 	local *localActivity
 }
 
-// gather merges the local response, then those of the other nodes. It stops at a local error, which
-// usually means that the request is invalid.
+// gather sends req to this node and then to the others, and passes each response to merge. It stops
+// if this node returns an error, which usually means that the request is invalid.
 func gather[Req, R any](
 	ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
 	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(R),

@@ -63,10 +63,10 @@ func (s *clusterService) SetReplication(ctx context.Context, req *pb.SetReplicat
 	return &pb.SetReplicationResponse{}, s.cluster.SetReplication(ctx, int(n))
 }
 
-// addHealth adds a report to an overview of the cluster.
+// addHealth sets the health of the cluster and of each node in overview.
 func addHealth(overview *pb.GetClusterResponse, report health.Report) {
 	overview.Health = report.Proto()
-	shards := map[string]map[uint32]bool{} // by node
+	shards := map[string]map[uint32]bool{} // node ID to the shards that it hosts
 	for _, s := range overview.GetShards() {
 		for _, r := range s.GetReplicas() {
 			if shards[r.GetNode()] == nil {

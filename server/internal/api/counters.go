@@ -27,7 +27,7 @@ type counterService struct {
 	log     *slog.Logger
 }
 
-// Field mappings for requests with a single counter.
+// These maps translate field paths in validation errors for requests with a single counter.
 var (
 	incrementFields = fieldMap{"increments[0]", "increment", "expire_at", "increment.expire_at"}
 	counterFields   = fieldMap{"token", "consistency.token", "counters[0]", "counter"}
@@ -61,7 +61,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	for i, p := range req.GetIncrements() {
 		var err error
 		if incs[i], err = decodeIncrement(sc, "increment", p); err != nil {
-			_, err = decodeIncrement(sc, elementPath("increments", i), p) // Build the path only on failure.
+			_, err = decodeIncrement(sc, elementPath("increments", i), p) // Format the field path only on failure.
 			return nil, err
 		}
 	}

@@ -41,8 +41,8 @@ func (s *adminService) ExportCounters(
 	})
 }
 
-// export calls visit with each part. It reads the schema again for each part, because the snapshot
-// may contain types that were added after the call started.
+// export calls visit with each page of a snapshot. It reads the schema again for each page, because
+// the snapshot may contain types that were added after the call started.
 func (s *adminService) export(
 	stream grpc.ServerStream, q snapshot.ExportQuery, visit func(schemaCodec, snapshot.ExportPage, float64) error,
 ) error {

@@ -19,7 +19,7 @@ type edgeReader interface {
 	ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 }
 
-// Field mappings for read requests.
+// These maps translate field paths in validation errors for read requests.
 var (
 	readFields     = fieldMap{"token", "consistency.token"}
 	edgeReadFields = fieldMap{"token", "consistency.token", "src_ids[0]", "src.id", "dst_ids[0]", "dst.id"}
@@ -158,7 +158,8 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	return &pb.CountEdgesBatchResponse{Counts: counts, Token: token}, nil
 }
 
-// decodeLists returns the key of each list kind for each vertex, grouped by vertex.
+// decodeLists returns a list key for each vertex and kind (edge type and direction), grouped by
+// vertex.
 func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.ListKey, error) {
 	defs, dirs, err := decodeKinds(sc, "vertices", len(vertices), kinds)
 	if err != nil {
@@ -225,7 +226,7 @@ func decodeListsByID(sc schemaCodec, vertexType string, ids []uint64, kinds []*p
 	}
 	lists := make([]graph.ListKey, 0, len(ids)*len(kinds))
 	for i, id := range ids {
-		if checkID("", id) != nil { // Build the path only on failure.
+		if checkID("", id) != nil { // Format the field path only on failure.
 			return nil, checkID(elementPath("vertex_ids", i), id)
 		}
 		for _, l := range templates {

@@ -70,7 +70,7 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 			return rpcerr.ErrStopping
 		default:
 		}
-		r := <-next // Shutdown interrupts Recv.
+		r := <-next // This cannot block shutdown, which interrupts Recv.
 		if errors.Is(r.err, io.EOF) {
 			return nil
 		}

@@ -27,7 +27,7 @@ type graphService struct {
 	log     *slog.Logger
 }
 
-// Field mappings for requests with a single mutation.
+// These maps translate field paths in validation errors for requests with a single mutation.
 var (
 	edgeFields = fieldMap{
 		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0]", "edge",

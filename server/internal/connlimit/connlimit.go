@@ -78,7 +78,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// admit returns nil if the listener is full and no connection can be evicted.
+// admit registers a new connection. It returns nil if the listener is full and none can be evicted.
 func (l *Listener) admit(raw net.Conn) *Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()

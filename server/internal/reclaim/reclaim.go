@@ -56,8 +56,8 @@ type Config struct {
 const (
 	interval = 3 * time.Second
 
-	// The state is compacted after 1/garbageDivisor of its size has been deleted, or
-	// 1/lowDiskDivisor if the disk is low. This limits the bytes rewritten per deleted byte.
+	// The state store is compacted after 1/garbageDivisor of its size has been deleted, or
+	// 1/lowDiskDivisor if disk space is low. This limits the bytes rewritten per deleted byte.
 	garbageDivisor  = 16
 	lowDiskDivisor  = 128
 	minGarbageBytes = 256 << 10
@@ -69,7 +69,7 @@ const (
 
 	// retryDelay is the pause after a failed compaction.
 	retryDelay = 15 * time.Second
-	// lowDiskPeriod is the minimum time between compactions that only a low disk justifies.
+	// lowDiskPeriod is the minimum time between compactions triggered only by low disk space.
 	lowDiskPeriod = time.Hour
 	// trimWindow is how long after the compaction of a bulk delete the change logs may be trimmed.
 	trimWindow = 5 * time.Minute
@@ -83,15 +83,15 @@ type Reclaimer struct {
 
 	deleted   uint64 // DeletedBytes in the previous round
 	changeLog uint64 // ChangeLogBytes in the previous round
-	shrinkAt  uint64 // BytesIn of both stores at which the logs are worth shrinking again
+	shrinkAt  uint64 // combined BytesIn of both stores at which shrinkLogs runs again
 
 	garbage uint64 // bytes deleted since the last compaction
-	trimmed uint64 // bytes that the change logs have lost on a low disk since then
+	trimmed uint64 // change log bytes trimmed since then while disk space was low
 	pinned  bool   // an old snapshot was open during the last compaction
 
 	compacted   time.Time // start of the last successful compaction
 	retryAt     time.Time
-	lowDiskAt   time.Time // when a low disk justifies another compaction
+	lowDiskAt   time.Time // earliest time at which low disk space triggers another compaction
 	trimAllowed time.Time // end of the trimWindow
 }
 
@@ -153,8 +153,8 @@ func (r *Reclaimer) round(ctx context.Context) error {
 	return errors.Join(logErr, err)
 }
 
-// countGarbage adds what was deleted since the previous round, and reports whether the deletes
-// have subsided.
+// countGarbage adds the bytes deleted since the previous round to r.garbage, and reports whether
+// the deletes have subsided.
 func (r *Reclaimer) countGarbage(low bool) (quiet bool) {
 	deleted, changeLog := r.cfg.Replicas.DeletedBytes(), r.cfg.Replicas.ChangeLogBytes()
 	added := deleted - r.deleted
@@ -173,7 +173,7 @@ func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 	if written < r.shrinkAt {
 		return nil
 	}
-	// The state is flushed first, because the Raft logs are needed for what is not flushed.
+	// Flush the state store first, because Raft log entries must be kept until they are flushed.
 	err := errors.Join(r.cfg.State.ShrinkWAL(), r.cfg.TruncateRaftLogs(), r.cfg.RaftLog.ShrinkWAL(), r.cfg.RaftLog.Reclaim(ctx))
 	if err == nil {
 		r.shrinkAt = written + minGarbageBytes
@@ -181,7 +181,8 @@ func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 	return err
 }
 
-// compact compacts the state store. The replicas' snapshots were renewed at start.
+// compact compacts the state store. start is the time at which the replicas renewed their
+// snapshots.
 func (r *Reclaimer) compact(ctx context.Context, start time.Time, size uint64, low bool) error {
 	pinned := r.hasSnapshotBefore(start)
 	if err := r.cfg.State.Reclaim(ctx); err != nil {
@@ -205,13 +206,14 @@ func (r *Reclaimer) hasSnapshotBefore(t time.Time) bool {
 	return time.Duration(r.cfg.State.Stats().OldestSnapshotSecs)*time.Second > time.Since(t)
 }
 
-// trimChangeLogs is the last resort. The change logs record both the insert and the delete of an
-// edge, so a node can use more space after a bulk delete than before it.
+// trimChangeLogs drops change history as a last resort. The change logs record both the insert and
+// the delete of an edge, so a node can use more space after a bulk delete than before it.
 func (r *Reclaimer) trimChangeLogs(shortfall uint64) {
 	if shortfall == 0 || shortfall > r.changeLog {
-		return // the history would be lost for nothing
+		return // trimming is unnecessary or cannot free enough space
 	}
-	// The factor allows for compression, and the minimum limits the number of attempts.
+	// Trim twice the shortfall because the logs are compressed on disk, and at least half of the
+	// logs to limit the number of attempts.
 	fraction := min(max(2*float64(shortfall)/float64(r.changeLog), 0.5), 1)
 	if shards := r.cfg.Replicas.TrimChangeLogs(fraction); shards > 0 {
 		r.cfg.Logger.Warn("disk: deletes did not free enough space, trimming the change logs; consumers that lag will see a gap",

@@ -8,7 +8,7 @@ import (
 )
 
 // hashKey returns the vertex that a hash command addresses. If the key is not a vertex, hashKey
-// plans the reply itself and returns done: WRONGTYPE if the key holds a number, and ifMissing
+// sets done and plans the reply itself: WRONGTYPE if the key holds a counter, and ifMissing
 // otherwise.
 func (p *planner) hashKey(name []byte, ifMissing replyFunc) (v graph.Vertex, done bool) {
 	k, errText := p.parseKey(name)

@@ -109,8 +109,8 @@ func (p *planner) isSingleSlot(from int) bool {
 }
 
 // isSingleVertexKey reports whether the edits starting at from all belong to one key that names a
-// vertex, and store values in either its number or its hash. The two are in different slots, but
-// commands such as DEL and TTL address both and must remain usable in a transaction.
+// vertex, and do not store values in both its named counter and its hash. The two are in different
+// slots, but commands such as DEL and TTL address both and must remain usable in a transaction.
 func (p *planner) isSingleVertexKey(from int) bool {
 	var first graph.Vertex
 	var storesNumber, storesHash bool

@@ -40,7 +40,7 @@ func Defaults() Config {
 	}
 }
 
-// These minimums leave room for ordinary commands.
+// minCommandBytes is the smallest valid MaxCommandBytes. It leaves room for ordinary commands.
 const (
 	minCommandBytes = 4 << 10
 )

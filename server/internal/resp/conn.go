@@ -35,8 +35,8 @@ type conn struct {
 	out         *outputBuffer
 	w           replyWriter
 	batch       *batch // the batch in progress
-	// session tracks the positions that the client has observed. It is created by the first
-	// command, because the timeline may be unknown before that.
+	// session tracks the changes that the client has seen, so that later reads include them. The
+	// first command creates it, because the backend may not be available before that.
 	session       *graph.Session
 	tx            transaction
 	caller        *auth.Caller // nil while unauthenticated
@@ -230,7 +230,7 @@ func (c *conn) processBatch(args [][]byte) error {
 		return c.flush()
 	}
 	c.batch = c.server.getBatch(backend.Schema())
-	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // a restore invalidates earlier positions
+	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // a restore invalidates the session
 		c.session = graph.NewSession(backend.Timeline())
 	}
 	decodeErr := c.planBatch(args)

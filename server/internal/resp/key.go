@@ -21,11 +21,11 @@ const (
 // errKey rejects empty and very long keys, which Redis allows.
 var errKey = fmt.Sprintf("ERR invalid key (allowed: 1 to %d bytes)", graph.MaxCounterKey)
 
-// key is a parsed Redis key. Every key can hold a number. A key that names a vertex also exposes
-// the vertex's metrics as a hash. The two are independent, so adding a vertex type to the schema
-// does not affect existing numbers.
+// key is a parsed Redis key. Every key can hold a named counter. A key that names a vertex also
+// exposes the vertex's metrics as a hash. The two are independent, so adding a vertex type to the
+// schema does not affect existing counters.
 type key struct {
-	ref      graph.CounterRef // the counter that stores the number
+	ref      graph.CounterRef // the named counter
 	vertex   graph.Vertex
 	isVertex bool
 }
@@ -59,10 +59,10 @@ func (p *planner) stringKey(b []byte) (graph.CounterRef, string) {
 	return k.ref, errText
 }
 
-// readKey adds reads of a key's number and metrics.
+// readKey adds reads of a key's named counter and, for a vertex, of its metrics.
 func (p *planner) readKey(k key) { p.editKey(k, counter.Read, true) }
 
-// editKey adds an edit of a key's number, followed by one for each of its metrics.
+// editKey adds an edit of a key's named counter and, for a vertex, one for each of its metrics.
 func (p *planner) editKey(k key, kind counter.EditKind, includeDerived bool) {
 	p.batch.addEdit(graph.CounterEdit{Counter: k.ref, Kind: kind})
 	if k.isVertex {
@@ -79,7 +79,7 @@ func (p *planner) editMetrics(v graph.Vertex, kind counter.EditKind, includeDeri
 	}
 }
 
-// hasOnlyHash reports whether the results of editKey show metrics but no number.
+// hasOnlyHash reports whether the results of editKey show metrics but no named counter.
 func hasOnlyHash(res []graph.EditResult) bool {
 	return !res[0].Before.Exists && countExisting(res[1:]) > 0
 }

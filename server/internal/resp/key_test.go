@@ -23,7 +23,7 @@ edges: [{name: reply, id: 5, from: video, to: video}]`))
 		{"MULTI", "+OK"}, {"INCR video:1", "+QUEUED"}, {"EXPIREAT video:1 33177117420", "+QUEUED"},
 		{"EXPIRETIME video:1", "+QUEUED"}, {"EXEC", "[:7 :1 :33177117420]"}, {"PERSIST video:1", ":1"},
 
-		// The number and the metrics of the vertex are independent. DEL removes both.
+		// The named counter and the metrics of the vertex are independent. DEL removes both.
 		{"HINCRBY video:1 views 2", ":2"}, {"HGETALL video:1", "[$views $2]"}, {"GET video:1", "$7"}, {"EXISTS video:1", ":1"},
 		{"DEL video:1", ":1"}, {"GET video:1", "nil"}, {"HGETALL video:1", "[]"},
 		{"MULTI", "+OK"}, {"DEL video:1", "+QUEUED"}, {"HSET video:1 views 1", "+QUEUED"}, {"EXEC", "[:0 :1]"},

@@ -131,7 +131,7 @@ func (c *conn) renderReply(s *pendingReply) {
 	}
 }
 
-// resultError returns the error reply if any edit failed. An unknown outcome takes precedence.
+// resultError returns the error reply if any edit failed. UnknownOutcome overrides other errors.
 func (c *conn) resultError(res []graph.EditResult) string {
 	errText := ""
 	for i := range res {
