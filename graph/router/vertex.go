@@ -54,8 +54,14 @@ func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.M
 		return nil, nil
 	}
 	states := map[graph.Vertex]graph.VertexState{}
-	if _, err := r.vertexStates(ctx, local, states); err != nil {
+	resolved, err := r.vertexStates(ctx, local, states)
+	if err != nil {
 		return nil, err
+	}
+	for i, v := range local {
+		if !resolved[i] {
+			states[v] = r.cfg.Local.LocalVertexState(v)
+		}
 	}
 	r.checkRemoteStates(ctx, remote, states)
 	var hidden []int
@@ -162,6 +168,9 @@ func (r *Router) vertexStates(
 	_, remaining, err := r.routeBatch(ctx, len(vs), kindLeaderRead, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
 		got := make([]graph.VertexState, len(indexes))
 		unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
+		if err != nil && !graph.CanRetryRead(err) && ctx.Err() == nil {
+			return "", nil, nil // One failing leader must not fail the unrelated mutations of a batch.
+		}
 		if err != nil {
 			return "", nil, err
 		}
