@@ -163,4 +163,4 @@ func slotOf(key string) int {
 	return int(crc) % slotCount
 }
 
-var errStillResharding = errors.New("Redis cluster slots keep moving; run the same command again after resharding has finished")
+var errStillResharding = errors.New("the Redis cluster slots keep moving; run the same command again after resharding has finished")
