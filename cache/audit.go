@@ -37,7 +37,7 @@ type AuditSource interface {
 type AuditStats struct {
 	Matches    atomic.Uint64
 	Mismatches atomic.Uint64
-	Skipped    atomic.Uint64 // the slot had changed, or storage was unavailable
+	Skipped    atomic.Uint64 // samples whose slot changed or could not be read from storage
 	Samples    atomic.Uint64
 	// StalenessSum is the sum of the samples' staleness upper bounds, in nanoseconds.
 	StalenessSum atomic.Uint64
@@ -114,8 +114,8 @@ func (a *Auditor) audit(ctx context.Context, s *sample, onMismatch func(Key, err
 	a.stats.Matches.Add(1)
 }
 
-// loadStored loads the sampled key from storage. It returns false if the two entries are not
-// comparable because the slot changed in between.
+// loadStored loads the sampled key from storage. It returns false if the load fails or the slot
+// changed after the sampled entry's position, because the two entries are then not comparable.
 func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -2,20 +2,20 @@ package cache
 
 import "sync/atomic"
 
-// minLongWindowEdges is the number of edges at which a window takes as many bytes as a chunk.
+// minLongWindowEdges is the number of edges at which a Window takes as many bytes as a Chunk bitmap.
 const minLongWindowEdges = ChunkBytes / 16
 
-// chunkRetryInterval is the number of window reads after which a missing chunk is tried again.
+// chunkRetryInterval is how many Window reads occur between attempts to load a Chunk that was missing.
 const chunkRetryInterval = 64
 
-// chunkHints remembers the chunks that are cheaper to read than their list's window. Hints only
-// affect which entry is tried first, so they may be wrong or lost.
+// chunkHints remembers whether a HasEdge query is cheaper to serve from a Chunk (a bitmap) or a Window
+// (the newest edges). Hints only affect which entry is tried first, so they may be wrong or lost.
 type chunkHints struct {
 	// Each cell holds the hash of a chunk key, with the lowest bit set if the chunk is preferred.
 	// The table is large (1 MiB) because a collision can cost a 16 KiB window read and another
 	// round trip.
 	table   [1 << 17]atomic.Uint64
-	retries atomic.Uint64 // window reads for chunks known to be missing
+	retries atomic.Uint64 // counts Window reads made because the Chunk was missing
 }
 
 func (h *chunkHints) cell(hash uint64) *atomic.Uint64 {

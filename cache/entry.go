@@ -108,7 +108,7 @@ func (e *Entry) size() int {
 	case e.Row != nil:
 		n += len(e.Row.Bytes)
 	case e.Window != nil:
-		n += 16*len(e.Window.Edges) + peerSetBytes(len(e.Window.Edges)) // The peer set may be built later.
+		n += 16*len(e.Window.Edges) + peerSetBytes(len(e.Window.Edges)) // Include the lazily built peerSet.
 	case e.Chunk != nil:
 		n += len(e.Chunk.Bits)
 	}

@@ -14,7 +14,7 @@ import (
 type entryTable struct {
 	maxBytes int64
 	bytes    atomic.Int64
-	hand     atomic.Uint64 // the CLOCK hand
+	hand     atomic.Uint64 // eviction cursor into cells (the hand of the CLOCK algorithm)
 	cells    []atomic.Pointer[tableItem]
 }
 
@@ -23,7 +23,7 @@ type tableItem struct {
 	entry      Entry
 	storedAt   time.Time
 	size       int64
-	referenced atomic.Bool // whether the item was read since the hand last passed
+	referenced atomic.Bool // set by get and cleared by evict, so that recently read items survive
 }
 
 const (
@@ -55,8 +55,8 @@ func (c *entryTable) get(k *Key) *tableItem {
 	return nil
 }
 
-// put stores an entry. It prefers the key's current cell, then a free cell, then an unreferenced
-// one. If concurrent puts choose the same cell, only one takes effect.
+// put stores an entry. It prefers the cell that already holds k, then a free cell, then one that
+// was not read recently. If concurrent puts choose the same cell, only one takes effect.
 func (c *entryTable) put(k Key, e Entry, now time.Time) {
 	newItem := &tableItem{key: k, entry: e.detach(), storedAt: now, size: int64(e.size())}
 	bucket := c.bucket(&k)
@@ -93,7 +93,7 @@ func (c *entryTable) swap(cell *atomic.Pointer[tableItem], old, newItem *tableIt
 	}
 }
 
-// evict removes unreferenced items until the table is within its size limit.
+// evict removes items that were not read recently until the table is within its size limit.
 func (c *entryTable) evict() {
 	for c.bytes.Load() > c.maxBytes {
 		cell := &c.cells[c.hand.Add(1)%uint64(len(c.cells))]
@@ -127,9 +127,9 @@ func (e Entry) detach() Entry {
 // count in a cell and takes the cell over when the count runs out.
 type readCounter [1 << 14]atomic.Uint64
 
-const readCountBits = 8 // low bits of a cell; the other bits hold the key's hash
+const readCountBits = 8 // a cell holds the count in its low bits and the key's hash in the rest
 
-// add records a read of k and returns its count.
+// add records a read of k and returns the approximate number of recent reads of k.
 func (r *readCounter) add(k *Key) uint64 {
 	const maxCount = 1<<readCountBits - 1
 	hash := k.hash()

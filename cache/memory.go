@@ -85,7 +85,7 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 		return err
 	}
 	for _, i := range remaining {
-		if m.invalidations.Load() != invalidations { // The loaded entries may predate the invalidation.
+		if m.invalidations.Load() != invalidations { // Do not cache entries that may predate an Invalidate call.
 			break
 		}
 		if !got[i].IsZero() && m.reads.add(&reqs[i].Key) >= m.admitAfter {

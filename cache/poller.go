@@ -35,7 +35,7 @@ type Poller struct {
 
 	mu    sync.Mutex
 	slots [graph.NumSlots / slotsPerBlock]*[slotsPerBlock]slotPolls // blocks are allocated on first use
-	wake  chan struct{}                                             // signaled when an inactive slot is read
+	wake  chan struct{}                                             // triggers a poll when a read needs a slot that is not being polled
 }
 
 const slotsPerBlock = 64
@@ -43,7 +43,7 @@ const slotsPerBlock = 64
 // slotPolls is the poll history of a slot. The fields that reads access come first so that they
 // share a cache line.
 type slotPolls struct {
-	lastRead monoTime // approximate; 0 if the slot was never read
+	lastRead monoTime // approximate time of the slot's last read, or 0 if never read
 	n        int
 	history  [maxPollHistory]poll // the first n are valid, ordered by send time
 }
@@ -132,8 +132,8 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 	return s.history[0].at, true
 }
 
-// maxStaleness returns an upper bound on the staleness of an entry at the given position. This is
-// the age of the newest poll that the position covers.
+// maxStaleness returns an upper bound on the staleness of an entry at the given position. The bound
+// is the age of the newest poll that returned this position or an earlier one.
 func (p *Poller) maxStaleness(slot graph.Slot, at Position) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,9 +149,9 @@ func (p *Poller) maxStaleness(slot graph.Slot, at Position) time.Duration {
 // Polling rates, relative to the staleness bound.
 const (
 	pollsPerBound = 4
-	// idleBounds is how long a slot is polled after its last read, in multiples of the bound.
+	// idleBounds is how long a slot is polled after its last read, in multiples of the staleness bound.
 	idleBounds = 20
-	// maxPollsPerBound limits the extra polls that newly active slots trigger.
+	// maxPollsPerBound caps the polling rate when reads of previously idle slots trigger extra polls.
 	maxPollsPerBound = 100
 )
 

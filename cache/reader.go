@@ -67,10 +67,10 @@ func (b *batch) release() {
 }
 
 type queryState struct {
-	min        Position // oldest acceptable position
+	min        Position // oldest position at which a cache entry may serve the query
 	hash       uint64   // hash of the chunk key, for HasEdge with dense IDs
 	request    int      // index into reqs, or -1
-	chunkFirst bool     // try the chunk before the window
+	chunkFirst bool     // look up the list's Chunk before its Window
 	bypass     bool     // only storage may serve the query
 	done       bool
 }
@@ -127,7 +127,7 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 	return Key{}, false
 }
 
-// readFromCache loads entries for the unresolved queries and resolves as many as it can.
+// readFromCache loads cache entries for the queries that have no result yet and evaluates those queries.
 func (b *batch) readFromCache(ctx context.Context, first bool) error {
 	reqs := b.reqs[:0]
 	b.index.reset(len(b.qs))
@@ -182,7 +182,7 @@ func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64)
 	}
 }
 
-// readFromStorage executes the unresolved queries in storage.
+// readFromStorage sends the queries that the cache could not serve to storage.
 func (b *batch) readFromStorage(ctx context.Context) (graph.Token, error) {
 	var qs []Query
 	var indexes []int

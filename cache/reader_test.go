@@ -127,7 +127,7 @@ func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	}
 }
 
-// partialSource returns the entries of odd vertices together with an error.
+// partialSource loads only the entries of vertices with odd IDs and then returns an error.
 type partialSource struct{ *listStorage }
 
 func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) error {

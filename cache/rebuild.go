@@ -9,7 +9,7 @@ import (
 
 // RebuildLimits limits how often an entry is loaded from storage.
 type RebuildLimits struct {
-	// Loads is the maximum number of loads per Window.
+	// Loads is the maximum number of times that one entry may be loaded in any period of length Window.
 	Loads  int
 	Window time.Duration
 	// MinBackoff and MaxBackoff bound the exponential backoff for an entry that exceeds the limit.

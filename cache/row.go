@@ -14,7 +14,7 @@ type Row struct {
 	Bytes []byte
 }
 
-// Special length bytes for fields without a value.
+// In an encoded Row, these values replace the length byte of a field that is Absent or Unknown.
 const (
 	sizeAbsent  = 9
 	sizeUnknown = 10
@@ -124,8 +124,8 @@ func (r *Row) field(i int) Field {
 	return Unknown
 }
 
-// A chunk covers ChunkPeers IDs in ChunkBytes bytes, which is small enough to fetch for a single
-// bit. With fewer than MinChunkEdges edges it is not worth caching.
+// A Chunk is a bitmap of ChunkPeers peer IDs. It takes ChunkBytes bytes, which is small enough to fetch
+// in order to test one bit. A Chunk with fewer than MinChunkEdges bits set is not worth caching.
 const (
 	ChunkPeers    = 2048
 	ChunkBytes    = ChunkPeers / 8

@@ -34,11 +34,11 @@ type Storage interface {
 	Leaders
 }
 
-// WindowEdges is the maximum number of edges in a window.
+// WindowEdges is the maximum number of a list's newest edges that a Window caches.
 const WindowEdges = 1000
 
-// Per-call limits of a remote tier. It loads at most MaxLoads missing entries and returns at most
-// MaxWindows windows. A window takes up to 16 KB, so beyond that limit querying storage is faster.
+// One Load call on the Redis tier loads at most MaxLoads missing entries and returns at most MaxWindows
+// windows. A Window takes up to 16 KB, so fetching more of them is slower than querying storage.
 const (
 	MaxLoads   = 1000
 	MaxWindows = 128
@@ -56,7 +56,7 @@ type Leaders interface {
 type Options struct {
 	// AllowStale lets storage use any state that satisfies Token, even beyond the staleness bound.
 	AllowStale bool
-	// Token must not have Overflow set.
+	// Token holds the minimum positions that the read must observe. Its Overflow field must be false.
 	Token graph.Token
 }
 
@@ -77,18 +77,18 @@ type Query struct {
 	Slot   graph.Slot
 	List   graph.ListKey
 	Peer   uint64
-	Dense  bool // for HasEdge: peer IDs are dense, so chunks may be used
+	Dense  bool // peer IDs are densely allocated, so HasEdge may use a Chunk bitmap
 	Page   PageQuery
 	Metric graph.Metric
 }
 
 // Result is the result of a Query. Which fields are set depends on the query's kind.
 type Result struct {
-	Found bool   // HasEdge and ReadMetric: the edge or counter exists
-	Count uint64 // CountEdges
-	Value int64  // ReadMetric
-	Edges []Edge // ListPage
-	More  bool   // ListPage: there is a next page
+	Found bool   // whether the edge (HasEdge) or counter (ReadMetric) exists
+	Count uint64 // result of a CountEdges query
+	Value int64  // result of a ReadMetric query
+	Edges []Edge // result of a ListPage query, newest first
+	More  bool   // whether another page follows Edges
 	// Properties and expiry times are not cached, so only storage sets these fields. Props is
 	// parallel to Edges, or nil if no edge has properties.
 	Props    [][]byte
@@ -128,9 +128,9 @@ type ChangeKind uint8
 const (
 	EdgeAdded ChangeKind = iota + 1
 	EdgeDeleted
-	EdgeUpdated // the time or properties changed
+	EdgeUpdated // the edge's time or properties changed
 	MetricSet
-	MetricDeleted // deleted or expired
+	MetricDeleted // the counter was deleted or has expired
 	// SlotInvalidated is a change that the log does not describe edge by edge, such as a list
 	// repair. All entries of the slot must be invalidated.
 	SlotInvalidated
@@ -146,8 +146,8 @@ type Change struct {
 	Slot     graph.Slot
 	List     graph.ListKey // only Vertex is set for metrics
 	Edge     Edge          // for EdgeDeleted, includes the deleted edge's time
-	Old      Edge          // for EdgeUpdated
+	Old      Edge          // the edge before the change; set only for EdgeUpdated
 	HasProps bool
 	Metric   graph.Metric
-	Value    Field // for MetricSet; Unknown if the counter expires
+	Value    Field // new value for MetricSet; Unknown if the counter has an expiry time
 }

@@ -52,7 +52,7 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 			_, reads = m.Calls()
 			return reads
 		}
-		before := read() // Mark the slot as active.
+		before := read() // The poller polls only slots that have been read.
 		if err := poller.PollOnce(t.Context(), m); err != nil {
 			t.Fatal(err)
 		}

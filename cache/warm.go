@@ -21,7 +21,7 @@ func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[gr
 		defer mu.Unlock()
 		at[s] = p
 	})
-	mu.Lock() // A late response may still arrive.
+	mu.Lock() // A late Poll callback may still write to the map.
 	defer mu.Unlock()
 	return maps.Clone(at), err
 }

@@ -17,7 +17,7 @@ func TestWarmLoadsKeys(t *testing.T) {
 		m.Apply(cachetest.Add(l, 1, 1))
 		keys = append(keys, cache.WindowKey(m.SlotOf(l.Vertex), l))
 	}
-	// This chunk is too sparse to be cached.
+	// Warm must not count this bitmap chunk, which has too few edges to be cached.
 	keys = append(keys, cache.ChunkKey(1, cachetest.Like(1), 7))
 	n, err := cache.Warm(t.Context(), m, h, keys)
 	if err != nil || n != 300 {

@@ -10,11 +10,11 @@ import (
 type Window struct {
 	Edges    []Edge // oldest first
 	Total    uint64 // length of the whole list
-	Floor    Edge   // ignored if the window is complete
+	Floor    Edge   // lower bound of the cached edges; ignored if Complete returns true
 	HasProps bool   // some edges have properties, so pages must come from storage
 
 	lookups atomic.Uint32
-	peers   atomic.Pointer[peerSet] // built after lookupsBeforeSet lookups
+	peers   atomic.Pointer[peerSet] // index of Edges by peer; built after lookupsBeforeSet calls to has
 }
 
 // Complete reports whether the window holds the whole list.
@@ -110,7 +110,7 @@ func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
 	if w.covers(q.Since) {
 		return edges, false, true
 	}
-	// The page ends at the window's floor. Older edges exist, but they are only certain to match if
-	// the query has no lower time bound.
+	// The page ends at the oldest cached edge. The list has older edges, but they are certain to
+	// match the query only if it has no lower time bound.
 	return edges, true, n == q.Limit && q.Since == math.MinInt64
 }

@@ -11,7 +11,7 @@ import (
 // pageMap is a Source and Sink that behaves like a cache that never misses.
 type pageMap struct {
 	pages  map[PageID]*Page
-	values map[PageID]int // stored bytes, including operands
+	values map[PageID]int // stored size of each page, including its merge operands
 	bytes  int            // total bytes written
 }
 
@@ -62,7 +62,7 @@ func reportCPU(b *testing.B, start time.Duration) {
 	b.ReportMetric(float64(cpuTime()-start)/float64(b.N), "cpu-ns/op")
 }
 
-// benchList builds a list of n edges, flushing after every group inserts.
+// benchList builds a list of n edges. The group argument is the number of inserts per flush.
 func benchList(b testing.TB, n, group int, opt *Options) *pageMap {
 	m := newPageMap()
 	var scratch Scratch
@@ -202,7 +202,7 @@ func BenchmarkCountWindow(b *testing.B) {
 	}
 }
 
-// BenchmarkFold folds up to MaxDeltas/2 operands into a full page.
+// BenchmarkFold measures applying up to MaxDeltas/2 merge operands to a full page.
 func BenchmarkFold(b *testing.B) {
 	for _, chain := range []int{1, 16, 64} {
 		base, operands := foldInput(500, chain)

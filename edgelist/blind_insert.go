@@ -29,5 +29,5 @@ func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	return appendOperand(dst, kindPacked, max(1, len(edges)), version, &puts, &drops), nil
 }
 
-// IsTree reports whether the list is in tree form.
+// IsTree reports whether the list is stored as B+ trees rather than in a single page.
 func (l *List) IsTree() bool { return l.head.tree != nil }

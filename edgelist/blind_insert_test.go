@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-// Blind inserts produce the same edges as a Writer. The oversized list is split by the next regular
-// write.
+// AppendInsert produces the same edges as a Writer, but lets the page exceed its size limit. The
+// next Writer.Insert splits the page.
 func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	opt := DefaultOptions()
 	opt.SplitEntries = 8
 	kv := newStore(1, 0)
-	kv.pages[PageID{}] = &chain{} // operands without a base value
+	kv.pages[PageID{}] = &chain{} // The head page has only merge operands and no base value.
 	var want []Edge
 	for i := range 40 {
 		batch := []Edge{

@@ -2,18 +2,18 @@ package edgelist
 
 // Stats describes a list that Check has read.
 type Stats struct {
-	Tree      bool   // the list is in tree form
+	Tree      bool   // whether the list is stored as B+ trees rather than in one page
 	Count     uint64 // number of edges
 	Version   uint64
 	WithProps uint64 // edges that have properties
-	Pages     int    // including the head
-	Bytes     int    // total encoded size with all operands folded
+	Pages     int    // number of pages, including the head page
+	Bytes     int    // total encoded size of the pages after applying merge operands
 	Trees     [2]TreeStats
 	// Maximums over all pages of the list.
 	MaxPageBytes, MaxLeafEntries, MaxBranchEntries int
 }
 
-// TreeStats describes one of the two trees of a list.
+// TreeStats describes the by-id or by-time B+ tree of a list.
 type TreeStats struct {
 	Height           int // branch levels above the leaves
 	Leaves, Branches int

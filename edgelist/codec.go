@@ -30,12 +30,12 @@ const (
 	leafRowBytes   = 8 + 8         // id, time
 	branchRowBytes = 8 + 8 + 4 + 8 // id, time, child, count
 	propsRowBytes  = 4             // end offset of an edge's properties
-	// pageOverhead covers kind, weight, version, row count, four column headers and property offset
-	// width.
+	// pageOverhead is the maximum size of a page's metadata: the kind byte, three varints (weight,
+	// version and row count), four column headers and the width of the property offsets.
 	pageOverhead = 1 + 3*binary.MaxVarintLen64 + 4*9 + 1
 )
 
-// The columns a block can have.
+// These constants identify the columns in which a page stores its rows.
 const (
 	colID uint8 = iota
 	colTime
@@ -47,7 +47,7 @@ const (
 // columns lists column IDs in stored order. It is a string so that values can be constants.
 type columns string
 
-// columns returns the columns of k. Tree heads and unknown kinds have none.
+// columns returns the columns that a page of kind k stores. It returns none for kindTree and unknown kinds.
 func (k kind) columns() columns {
 	switch k {
 	case kindPacked, kindIDLeaf:
@@ -131,7 +131,7 @@ func (b *block) read(col *column, i int) uint64 {
 	w := int(col.width)
 	off := int(col.off) + i*w
 	if off+8 <= len(b.buf) {
-		// A shift by 64 gives 0, so the mask of width 8 is all ones.
+		// If w is 8, the shift yields 0 and subtracting 1 gives a mask of all ones.
 		return col.min + binary.LittleEndian.Uint64(b.buf[off:])&(1<<(8*w)-1)
 	}
 	return col.min + readUint(b.buf[off:off+w])

@@ -34,8 +34,8 @@ func (p *Page) after(k Key) cursor {
 // atRank returns a cursor before the entry with zero-based rank r, or at the end of the page if
 // there is no such entry.
 func (p *Page) atRank(r int) cursor {
-	// Between two deltas, rank and base index differ by a constant.
-	shift := 0 // rank minus base index
+	// An entry's rank differs from its index in the base rows by the net number of rows that earlier deltas add.
+	shift := 0 // rows inserted minus rows deleted by the deltas seen so far
 	for i := range p.deltas {
 		d := &p.deltas[i]
 		pos := d.baseIdx()
@@ -114,7 +114,7 @@ func (c *cursor) prev(r *row) bool {
 	return true
 }
 
-// rank returns the number of live entries before the cursor.
+// rank returns the number of entries before the cursor, excluding deleted ones.
 func (c *cursor) rank() int {
 	n := c.baseIdx
 	for i := range c.p.deltas[:c.deltaIdx] {
@@ -128,7 +128,7 @@ func (c *cursor) rank() int {
 	return n
 }
 
-// appendRows adds all live entries of p to t.
+// appendRows appends the entries of p to t, with p's deltas applied.
 func (p *Page) appendRows(t *table) {
 	i := 0
 	for j := range p.deltas {

@@ -2,21 +2,21 @@ package edgelist
 
 import "slices"
 
-// delta is a put or drop on top of a page's base rows. It contains no pointers, so slices of deltas
-// are cheap to copy.
+// delta is an insert, update or delete that overlays a page's encoded base rows. It contains no
+// pointers, so slices of deltas are cheap to copy.
 type delta struct {
 	id    uint64
 	time  int64
 	count uint64 // edges in the subtree; branches only
-	ref   uint32 // branch: child page number; leaf: 1 + index in Page.props, or 0
-	bits  uint32 // flags in the low bits, the key's insertion index in the base above them
+	ref   uint32 // child page number in a branch; in a leaf, 1 + index in Page.props or 0
+	bits  uint32 // index of the key in the base rows << numDeltaFlags | flags
 }
 
 // Flags in delta.bits.
 const (
 	flagDrop      = 1 << iota // the delta deletes the key
 	flagInBase                // the base rows contain the key
-	flagStored                // a flushed operand contains the key
+	flagStored                // a merge operand with this key was already written to the Sink
 	flagUnflushed             // changed since the last Flush
 	numDeltaFlags = iota
 )
@@ -25,7 +25,7 @@ func (d *delta) has(flag uint32) bool { return d.bits&flag != 0 }
 func (d *delta) baseIdx() int         { return int(d.bits >> numDeltaFlags) }
 func (d *delta) key(o Order) Key      { return o.key(d.time, d.id) }
 
-// deltaRow returns the entry that d puts.
+// deltaRow returns the row that d inserts or updates.
 func (p *Page) deltaRow(d *delta) row {
 	r := row{id: d.id, time: d.time, count: d.count}
 	if p.kind.isBranch() {
@@ -70,7 +70,7 @@ func (p *Page) find(k Key) location {
 	return at
 }
 
-// get returns the live entry at a location, if there is one.
+// get returns the entry at a location returned by find, or false if it is absent or deleted.
 func (p *Page) get(at location) (row, bool) {
 	if at.inDelta {
 		d := &p.deltas[at.deltaIdx]
@@ -102,7 +102,7 @@ func (p *Page) put(at location, r row) {
 	}
 }
 
-// drop removes the live entry at a location, if there is one.
+// drop deletes the entry with key k, if there is one. The location must be the result of p.find(k).
 func (p *Page) drop(at location, k Key) {
 	old, ok := p.get(at)
 	if !ok {
@@ -141,8 +141,8 @@ func (p *Page) countUnflushed() int {
 	return n
 }
 
-// markFlushed marks all deltas as stored. It discards drops of keys that are not in the base,
-// because the stored put and drop cancel out.
+// markFlushed marks all deltas as stored. It discards deletions of keys that are not in the base
+// rows, because each one only cancels an insert from an earlier merge operand.
 func (p *Page) markFlushed() {
 	hasNoOp, inUse := false, 0
 	for i := range p.deltas {
@@ -158,7 +158,7 @@ func (p *Page) markFlushed() {
 	if hasNoOp {
 		p.deltas = slices.DeleteFunc(p.deltas, func(d delta) bool { return d.isNoOp() })
 	}
-	if inUse < len(p.props) { // never true for a branch, which has no properties
+	if inUse < len(p.props) { // Some properties were overwritten or deleted.
 		p.compactProps(inUse)
 	}
 }

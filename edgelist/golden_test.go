@@ -28,7 +28,7 @@ var kindNames = map[string]kind{
 	"time-leaf": kindTimeLeaf, "id-branch": kindIDBranch, "time-branch": kindTimeBranch,
 }
 
-// goldenBytes encodes what a script describes: "put id=1 time=2 …" and "drop id=1".
+// goldenBytes encodes the page or operand that d describes in lines such as "put id=1 time=2" and "drop id=1".
 func goldenBytes(t *testing.T, d *datadriven.TestData) []byte {
 	var name string
 	var version, weight int

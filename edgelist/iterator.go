@@ -16,7 +16,7 @@ type Query struct {
 	// Until of math.MaxInt64 means no upper bound. ByTime reads only the window, whereas ByID scans
 	// and filters the whole list.
 	Since, Until int64
-	// OmitProps omits properties if returning them would need an extra lookup.
+	// OmitProps allows the iterator to skip properties, which cost an extra lookup per edge in ByTime order.
 	OmitProps bool
 }
 
@@ -58,7 +58,7 @@ type Iterator struct {
 	lo, hi  gap
 	path    []cursor // one per branch level, root first, each positioned past the current child
 	leaf    cursor
-	heap    timeHeap // replaces path and leaf when a packed list is read ByTime
+	heap    timeHeap // used instead of path and leaf to read a single-page list ByTime
 	packed  bool
 	started bool
 	done    bool
@@ -157,7 +157,7 @@ func (it *Iterator) seek(g gap) error {
 	return it.skipFiltered()
 }
 
-// seekRank positions the iterator after the first rank edges.
+// seekRank positions the iterator so that the number of edges that sort before it equals rank.
 func (it *Iterator) seekRank(rank uint64) error {
 	p, level, err := it.root()
 	for ; level > 0 && err == nil; level-- {
@@ -190,7 +190,7 @@ func (it *Iterator) root() (*Page, uint8, error) {
 	return p, root.height, err
 }
 
-// skipFiltered applies Query.Skip one edge at a time, as ByID with a time window requires.
+// skipFiltered applies Query.Skip one edge at a time. A ByID query that filters by time cannot seek by count.
 func (it *Iterator) skipFiltered() error {
 	for range it.q.Skip {
 		if ok, err := it.step(); err != nil || !ok {

@@ -9,7 +9,7 @@ import (
 // Source must be a consistent snapshot. A List is safe for concurrent use if its Source is.
 type List struct {
 	src  Source
-	head *Page // never nil; an absent head is represented by an empty packed page
+	head *Page // the head page; empty rather than nil if the list does not exist
 }
 
 // Open reads the head of a list. If the head is absent, the list is empty.
@@ -116,7 +116,7 @@ func (l *List) CountPeers(first, last uint64) (uint64, error) {
 	return upto - below, nil
 }
 
-// findLeaf returns the leaf whose key range contains k, or the head if the list is packed.
+// findLeaf returns the leaf whose key range contains k, or the head page if the list has only one page.
 func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 	if l.head.tree == nil {
 		return l.head, nil

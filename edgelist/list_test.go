@@ -379,7 +379,7 @@ func TestConcurrentReadersAndWriter(t *testing.T) {
 	wg.Wait()
 }
 
-// An insert operand folds correctly into a packed or absent head that the writer has not read.
+// A merge operand that inserts an edge must apply to a single-page or absent list without a prior read.
 func TestFoldBlindInsert(t *testing.T) {
 	var puts, drops table
 	puts.reset(kindPacked)
@@ -494,7 +494,7 @@ func TestPropsLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // this error is not sticky
+	for range 2 { // The writer remains usable after ErrPropsTooLarge.
 		if _, err := w.Insert(Edge{Peer: 1, Props: make([]byte, MaxProps+1)}); !errors.Is(err, ErrPropsTooLarge) {
 			t.Fatal(err)
 		}

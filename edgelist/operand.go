@@ -12,10 +12,10 @@ type operand struct {
 	weight  int
 	version uint64
 	puts    block
-	drops   block // key columns only
+	drops   block // keys to delete
 }
 
-// appendOperand appends an operand that puts and drops entries.
+// appendOperand appends to dst a merge operand that writes the rows in puts and deletes the keys in drops.
 func appendOperand(dst []byte, k kind, weight int, version uint64, puts, drops *table) []byte {
 	propBytes := puts.propsLen()
 	first := byte(k) | flagOperand
@@ -147,7 +147,7 @@ func (e *edits) sort() error {
 	return nil
 }
 
-// rowOf returns the entry that an edit puts.
+// rowOf returns the row that c inserts or updates.
 func (e *edits) rowOf(c *edit) row { return e.ops[c.op].puts.rowAt(int(c.row)) }
 
 // Combine merges operands of one page, oldest first, into a single equivalent operand. The result
@@ -215,7 +215,7 @@ func (e *edits) apply(b *block, t *table) {
 	i := 0
 	for n := range e.list {
 		c := &e.list[n]
-		j := max(i, b.lowerBound(o, c.key)) // max guards against a corrupt, unsorted base
+		j := max(i, b.lowerBound(o, c.key)) // max keeps j from moving backward if b is corrupt and unsorted.
 		t.appendBlock(b, i, j)
 		i = j
 		if i < b.n && o.compare(b.keyAt(o, i), c.key) == 0 {

@@ -5,7 +5,7 @@ import "fmt"
 // Options limit the size of pages. They may change between runs: a page that exceeds a lowered
 // limit is split when it is next modified.
 type Options struct {
-	// SplitEntries is the maximum number of edges in a packed head or a leaf. Default 512.
+	// SplitEntries is the maximum number of edges that a page holds before it is split. The default is 512.
 	SplitEntries int
 	// MaxPageBytes limits the worst-case encoded size of a page, including properties. Default 16
 	// KiB.

@@ -2,7 +2,7 @@ package edgelist
 
 import "math"
 
-// countWindow implements List.CountWindow for a packed head.
+// countWindow implements List.CountWindow for a list that is stored entirely in p.
 func (p *Page) countWindow(since, until int64) uint64 {
 	in := func(t int64) bool { return t >= since && (t < until || until == math.MaxInt64) }
 	var n uint64
@@ -23,8 +23,8 @@ func (p *Page) countWindow(since, until int64) uint64 {
 	return n
 }
 
-// timeHeap yields the keys of a packed head in time order. Most queries read only a few edges, so a
-// heap is cheaper than a full sort.
+// timeHeap yields the keys of a single-page list in time order. Most queries read only a few edges,
+// so a heap is cheaper than a full sort.
 type timeHeap struct {
 	keys []Key
 	desc bool

@@ -17,11 +17,11 @@ type Page struct {
 	live      int       // number of entries after applying deltas
 	propBytes int       // total size of properties after applying deltas
 	weight    int       // number of changes since the page was last rewritten
-	version   uint64    // packed heads only
-	tree      *treeHead // tree heads only
+	version   uint64    // the list's version; set only if kind is kindPacked
+	tree      *treeHead // set only if kind is kindTree
 }
 
-// treeHead is the head of a list in tree form.
+// treeHead holds the totals and tree roots of a list that is too large for a single page.
 type treeHead struct {
 	version   uint64
 	count     uint64 // number of edges
@@ -106,7 +106,7 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	return nil
 }
 
-// clampWeight caps a stored weight so that sums of weights cannot overflow.
+// clampWeight caps a decoded weight (a count of changes) so that sums of weights cannot overflow.
 func clampWeight(v uint64) int { return int(min(v, 1<<30)) }
 
 func (t *treeHead) decode(r *reader) error {
@@ -195,7 +195,7 @@ func (p *Page) clone() *Page {
 	c := *p
 	c.deltas = make([]delta, len(p.deltas), len(p.deltas)+4)
 	copy(c.deltas, p.deltas)
-	c.props = slices.Clip(p.props) // forces the first append to copy
+	c.props = slices.Clip(p.props) // Clip so that appending to c.props cannot modify p's array.
 	if p.tree != nil {
 		t := *p.tree
 		c.tree = &t

@@ -27,7 +27,7 @@ func (p *Page) at(g gap) cursor {
 	return p.before(g.key)
 }
 
-// edgesBefore returns the number of edges in the subtrees before a branch cursor.
+// edgesBefore returns the number of edges in the subtrees before c, which must be in a branch page.
 func (c *cursor) edgesBefore() uint64 {
 	n, _ := c.p.sumTo(0, c.baseIdx, math.MaxUint64)
 	for i := range c.p.deltas[:c.deltaIdx] {
@@ -56,7 +56,7 @@ func (b *block) sumTo(i, j int, limit uint64) (sum uint64, stop int) {
 	return sum, i
 }
 
-// rank returns the number of edges before g in order o. For a packed list, o must be ByID.
+// rank returns the number of edges before g in order o. For a single-page list, o must be ByID.
 func (l *List) rank(o Order, g gap) (uint64, error) {
 	if l.head.tree == nil {
 		c := l.head.at(g)

@@ -54,7 +54,7 @@ func (s *memStore) Page(id PageID) (*Page, error) {
 	return p, err
 }
 
-// fold merges a chain in random groups, as compactions do, and sometimes stores the result.
+// fold applies c's merge operands in random groups, as compactions do, and sometimes stores the result in c.
 func (s *memStore) fold(c *chain) ([]byte, error) {
 	ops := slices.Clone(c.operands)
 	for len(ops) > 1 && s.rng.IntN(2) == 0 {

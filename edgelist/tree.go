@@ -112,7 +112,7 @@ func (t *treeHead) countProps(old, new []byte) {
 	}
 }
 
-// promote converts an overfull packed list to tree form.
+// promote converts a list that has outgrown its single page into by-id and by-time B+ trees.
 func (w *Writer) promote() error {
 	head := w.head
 	var rows table
@@ -170,7 +170,7 @@ func (w *Writer) buildBranches(o Order, top []row) error {
 	return nil
 }
 
-// demote converts the list to packed form if it fits in half a page.
+// demote replaces the list's B+ trees with a single page if its edges fit in half a page.
 func (w *Writer) demote() error {
 	t := w.head.tree
 	if t.count > uint64(w.opt.SplitEntries/2) ||

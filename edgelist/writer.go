@@ -30,7 +30,7 @@ type Writer struct {
 type Scratch struct {
 	path        []pathStep // from the root to the leaf being modified
 	rows        table      // entries of pages being rewritten
-	puts, drops table      // entries of operands
+	puts, drops table      // rows to write and keys to delete in the merge operand being built
 	buf         []byte     // encoded bytes
 }
 
@@ -374,8 +374,8 @@ func (w *Writer) loadRows(p *Page) *table {
 	return &w.rows
 }
 
-// collectChanges fills w.puts and w.drops with the unflushed changes of p and returns the weight of
-// the resulting operand.
+// collectChanges fills w.puts and w.drops with the unflushed changes of p. It returns the merge
+// operand's weight, which is the number of changes but at least 1.
 func (w *Writer) collectChanges(p *Page) int {
 	w.puts.reset(p.kind)
 	w.drops.reset(p.kind)

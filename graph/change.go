@@ -86,7 +86,7 @@ func (s *Schema) Covers(c *Change) error {
 type Retention struct {
 	Entries uint64        // number of changes
 	Bytes   uint64        // encoded size
-	Age     time.Duration // measured by the timestamps of Raft log entries
+	Age     time.Duration // age of a change, measured by Raft log entry timestamps
 }
 
 // ChangeLogSize describes how much history a replica's change log holds.
@@ -110,10 +110,10 @@ const ChangesNow = math.MaxUint64
 // MaxChangeBytes limits the size of ChangeRows. The last row may exceed the limit.
 const MaxChangeBytes = 128 << 10
 
-// ChangeRows holds encoded change log rows and the shard's metadata, all from one view.
+// ChangeRows holds encoded change log rows and the shard's metadata, all read from one consistent view.
 type ChangeRows struct {
 	Timeline uint64
-	Owners   []ShardDescriptor // covers all slots
+	Owners   []ShardDescriptor // the owners of all slots, as known to the shard
 	Origin   *SplitOrigin      // nil unless a split created the shard
 	// Floor is the position up to which the log is trimmed. Rows is empty if the request starts
 	// before it.

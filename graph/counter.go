@@ -30,7 +30,7 @@ type CounterValue struct {
 type Increment struct {
 	Counter        CounterRef
 	Delta          int64
-	Min, Max       int64 // ignored unless HasMin or HasMax is set
+	Min, Max       int64 // Min applies only if HasMin is set, and Max only if HasMax is set
 	HasMin, HasMax bool
 	ExpireAt       int64 // Unix microseconds; 0 keeps the current expiry time
 }
@@ -50,7 +50,7 @@ type CounterEdit struct {
 	Kind       counter.EditKind
 	If         counter.Condition
 	Value      int64
-	ExpireAt   int64 // for Put and Expire, in Unix microseconds; 0 is never, and a past time deletes
+	ExpireAt   int64 // for Put and Expire; Unix µs or 0 for never; a past time deletes the counter
 	KeepExpiry bool  // for Put, retains the current expiry time
 }
 
@@ -58,9 +58,9 @@ type CounterEdit struct {
 // edit took effect.
 type EditResult struct {
 	counter.EditResult
-	// Pos is a position of the counter's slot at which the edit is visible, or 0 if it is unknown.
+	// Pos is a position in the shard's change log at which the edit is visible, or 0 if it is unknown.
 	Pos uint64
-	// Timeline is the timeline of Pos, or 0 if it is unknown.
+	// Timeline identifies the cluster history that Pos belongs to, or is 0 if unknown. A restore changes it.
 	Timeline uint64
 	Err      error
 }

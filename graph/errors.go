@@ -27,7 +27,7 @@ var (
 	ErrOverflow = errors.New("counter would overflow; nothing was changed")
 	// ErrDerived means that a client tried to write a derived counter.
 	ErrDerived = errors.New("metric is derived and cannot be written")
-	// ErrDedupeFull means that a shard cannot remember another request ID.
+	// ErrDedupeFull means that a shard has no room to store another request ID for deduplication.
 	ErrDedupeFull = errors.New("too many request IDs in the deduplication window; nothing was changed")
 	// ErrRequestIDReused means that a request differs from an earlier one with the same ID.
 	ErrRequestIDReused = errors.New("request_id was already used with different arguments")
@@ -120,8 +120,8 @@ func (e *MovedError) Error() string {
 // Unwrap returns kv.ErrNotLeader.
 func (e *MovedError) Unwrap() error { return kv.ErrNotLeader }
 
-// LeaderTimeout is how long a request waits for a shard to have a reachable leader, however distant
-// its deadline is. It covers an ordinary election, yet reports a lost quorum within 3 seconds.
+// LeaderTimeout is how long a request waits for a shard to have a reachable leader, even if its deadline is later.
+// It is long enough for an ordinary election and short enough to report a lost quorum within 3 seconds.
 const LeaderTimeout = 2500 * time.Millisecond
 
 // IsWrongReplica reports whether err means that the replica proposed nothing and that another node

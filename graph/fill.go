@@ -28,8 +28,8 @@ type FillRequest struct {
 	Kind        FillKind
 	List        ListKey // FillCounts uses only the vertex
 	MinPosition uint64  // the shard must have reached this position
-	// FillPeers covers Span IDs from First. Span is a multiple of 8. The fill is omitted if the
-	// list contains fewer than MinPeers of these IDs.
+	// First and Span select the peer IDs [First, First+Span) for FillPeers. Span is a multiple of
+	// 8. The fill is omitted if the list contains fewer than MinPeers of these IDs.
 	First          uint64
 	Span, MinPeers uint64
 	Edges          int // number of edges for FillNewest
@@ -38,14 +38,14 @@ type FillRequest struct {
 // Fill is the data for one cache entry, read from a single view of a shard.
 type Fill struct {
 	Timeline uint64 // 0 if the fill was omitted
-	Position uint64 // position of the view
+	Position uint64 // the shard's change log position when the data was read
 
 	Metrics []CounterValue // for FillCounts
 	Counts  []ListCount    // for FillCounts
 
 	Total uint64          // for FillNewest, the length of the whole list
 	Edges []edgelist.Edge // for FillNewest, newest first and without properties
-	Props bool            // at least one of Edges has properties in storage
+	Props bool            // whether any element of Edges has properties in storage
 
 	Bits []byte // for FillPeers; bit i, most significant first, is peer First+i
 }

@@ -10,10 +10,10 @@ import (
 // ReplicaHealth describes a local replica for health checks.
 type ReplicaHealth struct {
 	Shard uint32
-	// NotServing, if non-nil, says why the replica does not serve. It is nil for a new replica that
-	// is still being copied, because no request depends on that one.
+	// NotServing, if non-nil, is the reason that the replica cannot serve requests. It is nil for a
+	// new replica that is still being copied, because no request depends on such a replica.
 	NotServing error
-	// Failed is true if NotServing is a fault that waiting does not resolve.
+	// Failed is true if the error in NotServing will not resolve by itself.
 	Failed bool
 	// SlowDisk describes a slow or stalled disk. It is empty otherwise.
 	SlowDisk string

@@ -6,10 +6,10 @@ type VertexState uint8
 // Vertex states.
 const (
 	VertexActive    VertexState = iota // the normal state
-	VertexDeleting                     // its edges are being deleted
-	VertexHiding                       // its edges are being hidden
-	VertexHidden                       // its edges are hidden
-	VertexRestoring                    // its edges are being made visible again
+	VertexDeleting                     // the vertex's edges are being deleted
+	VertexHiding                       // the vertex's edges are being hidden
+	VertexHidden                       // the vertex's edges are hidden
+	VertexRestoring                    // the vertex's edges are being made visible again
 )
 
 // VertexNotLocal is returned in place of a state if the node does not lead the vertex's shard.
@@ -48,7 +48,7 @@ type VertexJob struct {
 type Backfill struct {
 	Vertex VertexType
 	Metric Metric
-	Done   float64 // fraction of the shard's slots, in [0, 1)
+	Done   float64 // fraction of the shard's slots already backfilled, in [0, 1)
 }
 
 // ShardJobs lists the running vertex jobs and backfills of a shard.

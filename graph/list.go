@@ -20,7 +20,7 @@ const (
 // endpoints hide it. It becomes visible again when neither does.
 const (
 	HiddenOut Direction = In + 1 // hidden forward edges
-	HiddenIn  Direction = In + 2 // their inverse edges, without properties
+	HiddenIn  Direction = In + 2 // hidden inverse edges, stored without properties
 )
 
 func (d Direction) String() string {
@@ -98,13 +98,13 @@ type ListRead struct {
 	Limit  int           // number of edges, 1 to MaxRunEdges
 }
 
-// ListRun is the result of a ListRead. Peers and Times are parallel.
+// ListRun is the result of a ListRead. Times[i] is the time of the edge to Peers[i].
 type ListRun struct {
 	Peers []uint64
 	Times []int64
 	// More is true if a limit ended the read before the end of the list.
 	More bool
-	// Done is false if the request used up MaxRunEdges before it reached this read.
+	// Done is false if this read was skipped because earlier reads in the request returned MaxRunEdges edges.
 	Done bool
 }
 

@@ -70,7 +70,7 @@ func (md *Metadata) ShardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).S
 
 // ObserveOwners is like ObserveDescriptors for owners that come from a shard's state.
 func (md *Metadata) ObserveOwners(o Owners) {
-	_ = md.ObserveDescriptors(o) // They were validated when they were decoded.
+	_ = md.ObserveDescriptors(o) // The descriptors were validated when they were decoded.
 }
 
 // ObserveDescriptors merges descriptors into the known owners and ignores outdated ones. It returns

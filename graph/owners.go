@@ -13,7 +13,7 @@ import (
 type ShardDescriptor struct {
 	First, Last Slot // inclusive
 	Shard       uint32
-	Gen         uint32 // 0 at bootstrap
+	Gen         uint32 // generation; 0 at bootstrap, incremented by each split
 }
 
 // Owns reports whether d contains the slot. A nil descriptor contains none.
@@ -112,8 +112,8 @@ func validateDescriptors(descriptors []ShardDescriptor) error {
 	return nil
 }
 
-// SplitOrigin identifies the split that created a shard. Changes of the shard's slots up to
-// position Base are in the change log of Parent.
+// SplitOrigin identifies the split that created a shard. Base is the parent's position at the
+// split. Changes to the shard's slots up to that position are in the parent's change log.
 type SplitOrigin struct {
 	Parent uint32
 	Base   uint64

@@ -90,9 +90,9 @@ func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 	return d.ForwardList(src), dst
 }
 
-// Derived defines a counter that is computed from edges. Its value for a vertex is the number of
-// Sum edges that point to the destinations of the vertex's Over edges. For example, likes_received
-// sums "like" over "published". A note with several publishers counts fully for each of them.
+// Derived defines a counter that is computed from edges. To compute it for a vertex, follow the vertex's edges of
+// type Over, and count the edges of type Sum that point to each destination. For example, likes_received counts
+// the "like" edges of the notes that a user "published". A note with several publishers counts fully for each.
 type Derived struct {
 	Vertex VertexType
 	Metric Metric
@@ -175,10 +175,10 @@ func (s *Schema) Metrics(t VertexType) []*MetricDef {
 // DerivedCounters returns all derived counters. The caller must not modify them.
 func (s *Schema) DerivedCounters() []*Derived { return s.derived }
 
-// DerivedBySum returns the derived counters whose Sum is t.
+// DerivedBySum returns the derived counters that count edges of type t (see Derived.Sum).
 func (s *Schema) DerivedBySum(t EdgeType) []*Derived { return s.derivedBySum[t] }
 
-// DerivedByOver returns the derived counters whose Over is t.
+// DerivedByOver returns the derived counters that aggregate over edges of type t (see Derived.Over).
 func (s *Schema) DerivedByOver(t EdgeType) []*Derived { return s.derivedByOver[t] }
 
 // DerivedAddedSince returns the derived counters that are in s but not in old, which may be nil.

@@ -12,7 +12,7 @@ import (
 // Schema limits.
 const (
 	maxTypes    = 1024
-	maxMetrics  = 64     // fields of a counter row
+	maxMetrics  = 64     // per vertex type; each metric is a field of the vertex's counter row
 	MaxTypeID   = 0xFEFF // higher numbers are reserved by the key layout
 	maxNameSize = 63
 )
@@ -173,9 +173,9 @@ func validateNameAndID(path, name string, id uint32) error {
 	return nil
 }
 
-// Successor returns the schema that results from applying next to s. That is s if both declare the
-// same, and otherwise a copy of next with the following version. It fails if next does not extend
-// s.
+// Successor returns the schema that results from applying next to s. If both have the same
+// declarations, it returns s. Otherwise it returns a copy of next with version s.Version+1. It
+// fails if next is not a compatible extension of s (see Extends).
 func (s *Schema) Successor(next *Schema) (*Schema, error) {
 	candidate := *next
 	candidate.Version = s.Version

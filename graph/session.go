@@ -6,13 +6,13 @@ package graph
 type Session struct {
 	timeline    uint64
 	sparse      map[Slot]uint64
-	dense       *[NumSlots]uint64 // replaces sparse at denseThreshold slots
+	dense       *[NumSlots]uint64 // replaces the sparse map once that holds denseThreshold slots
 	pending     []PendingInverse
 	overflow    bool
 	undelivered bool
 }
 
-// NewSession returns a session that has seen nothing.
+// NewSession returns an empty session on the given timeline.
 func NewSession(timeline uint64) *Session {
 	return &Session{timeline: timeline, sparse: map[Slot]uint64{}}
 }
@@ -106,7 +106,7 @@ func (s *Session) Join(text string) error {
 // Token returns a token that covers everything the session has seen.
 func (s *Session) Token() string {
 	t := Token{Timeline: s.timeline, Overflow: s.overflow, Undelivered: s.undelivered, Pending: s.pending}
-	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // Overflow covers the remaining slots.
+	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // An overflowed token needs no more positions.
 		if pos := s.position(slot); pos > 0 {
 			t.Observe(slot, pos)
 		}

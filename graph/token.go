@@ -35,8 +35,8 @@ type SlotPosition struct {
 	Pos  uint64
 }
 
-// PendingInverse makes reads of slot Dst wait until deliveries from shard Src are applied up to
-// Pos. The source is a shard and not a slot because a split leaves undelivered records with the
+// PendingInverse is an undelivered inverse edge. Reads of slot Dst must wait until deliveries from shard Src
+// are applied up to position Pos. The source is a shard because a split leaves undelivered records with the
 // parent. The destination is a slot because a child shard inherits its parent's delivery cursors.
 type PendingInverse struct {
 	Src uint32
@@ -92,8 +92,8 @@ func (t *Token) Position(slot Slot) uint64 {
 	return 0
 }
 
-// IsEmpty reports whether t is nil or has seen nothing. An empty token remains valid after a restore,
-// because a node without replicas issues such tokens and may not know of the latest restore.
+// IsEmpty reports whether t is nil or places no requirement on reads. An empty token remains valid after
+// a restore, because a node without replicas issues such tokens and may not know of the latest restore.
 func (t *Token) IsEmpty() bool {
 	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending) == 0
 }

@@ -72,11 +72,11 @@ const (
 	Missing                // an update found no edge
 	InversePending         // durable, but the inverse edge is not confirmed yet
 	Failed                 // rejected without effect
-	Unknown                // it may or may not have taken effect
+	Unknown                // the mutation may or may not have taken effect
 
 	// Only the state machine returns these. Clients see Failed with the corresponding error.
-	RejectedDeleting // ErrDeleting
-	RejectedHidden   // ErrHidden
+	RejectedDeleting // reported to clients as ErrDeleting
+	RejectedHidden   // reported to clients as ErrHidden
 )
 
 // MutationResult is the result of one mutation. Err is set for InversePending, Failed and Unknown.
@@ -87,7 +87,7 @@ type MutationResult struct {
 	Err     error
 }
 
-// ReadLevel says how fresh a read must be, cheapest first.
+// ReadLevel specifies how fresh a read must be. The levels are ordered from cheapest to most expensive.
 type ReadLevel uint8
 
 // Read levels.

@@ -154,7 +154,7 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 	for i := range ins {
 		in := &ins[i]
 		field := func(name string) string { return fmt.Sprintf("increments[%d].%s", i, name) }
-		if ValidateCounter(s, "", &in.Counter, true) != nil { // The path is formatted only for an error.
+		if ValidateCounter(s, "", &in.Counter, true) != nil { // Format the field path only if validation fails.
 			return ValidateCounter(s, field("counter"), &in.Counter, true)
 		}
 		if in.HasMin && in.HasMax && in.Min > in.Max {
@@ -180,7 +180,7 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err erro
 	needsNoSpace = true
 	for i := range es {
 		e := &es[i]
-		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // The path is formatted only for an error.
+		if ValidateCounter(s, "", &e.Counter, e.Kind != counter.Read) != nil { // Format the field path only if validation fails.
 			return false, ValidateCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
 		}
 		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {

@@ -33,8 +33,8 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 		return context.WithValue(ctx, callerKey{}, caller), nil
 	}
 	if !c.earlyRejections.allow(ctx) {
-		// Too many calls that were rejected here still hold memory. Let the interceptor reject this
-		// one, or close the connection if it has too many open calls.
+		// Rejecting a call here holds memory until its deadline, and the limit on such calls is reached.
+		// Let the interceptor reject this call, or close the connection if it has too many open calls.
 		if conn.admitCall(method) != nil {
 			_ = conn.limited.Close()
 		}
@@ -47,8 +47,8 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 	return nil, err
 }
 
-// authorize authenticates the caller and checks its role. The caller is nil for health and
-// reflection, which are public.
+// authorize authenticates the client and checks its role. It returns a nil Caller for the gRPC
+// health and reflection services, which are public.
 func (c *interceptor) authorize(ctx context.Context, method string) (*auth.Caller, error) {
 	if caller, ok := ctx.Value(callerKey{}).(*auth.Caller); ok {
 		return caller, nil // checkHeaders has authorized the call.

@@ -79,7 +79,7 @@ func (m *callMetrics) sample(methods methodTable, now time.Time) activity.Sample
 	return out
 }
 
-// readCallStats converts a histogram whose buckets are activity.LatencyBounds.
+// readCallStats converts a Prometheus histogram with the buckets of activity.LatencyBounds to CallStats.
 func readCallStats(h prometheus.Observer) (c activity.CallStats) {
 	d := readMetric(h.(prometheus.Metric)).GetHistogram()
 	c.Count = d.GetSampleCount()
@@ -94,7 +94,7 @@ func readCallStats(h prometheus.Observer) (c activity.CallStats) {
 
 func readMetric(m prometheus.Metric) *dto.Metric {
 	out := new(dto.Metric)
-	_ = m.Write(out) // Counters and histograms cannot fail.
+	_ = m.Write(out) // Write never fails for counters and histograms.
 	return out
 }
 

@@ -31,7 +31,7 @@ type DataBackend interface {
 // LocalBackend reports on the replicas of this node.
 type LocalBackend interface {
 	api.LocalBackend
-	// Timeline returns the timeline ID in the cluster's consistency tokens. A restore changes it.
+	// Timeline returns the ID of the data history that consistency tokens refer to. Restoring a backup changes it.
 	Timeline() uint64
 	// Ready returns nil if all shards are serving.
 	Ready() error

@@ -226,7 +226,7 @@ func splitAddr(addr string) (host string, port int, err error) {
 // IsLoopback reports whether addr is reachable only from this machine.
 func IsLoopback(addr string) bool {
 	host, _, err := splitAddr(addr)
-	return err != nil || auth.IsLoopback(host) // Validate reports malformed addresses.
+	return err != nil || auth.IsLoopback(host) // A malformed address is left for Config.Validate to report.
 }
 
 // Bounds on configuration values. The minimum message size fits an edge with the largest

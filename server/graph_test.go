@@ -69,7 +69,7 @@ func TestEdgeTimeValidation(t *testing.T) {
 			t.Errorf("case %d: the error metadata has no limit", i)
 		}
 	}
-	// The last time is in seconds, which looks like a valid time in 1970.
+	// now.Unix() is in the wrong unit, but it is accepted because as microseconds it is a valid time in 1970.
 	for i, at := range []int64{1, 0, now.UnixMicro(), now.Add(4 * time.Minute).UnixMicro(), now.Unix()} {
 		e := like(1, uint64(i+1))
 		e.Time = at

@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// NodeHealth collects this node's input to the health model. It performs no I/O.
+// NodeHealth collects the state of this node for health.Evaluate. It performs no I/O.
 func (a *Attachment) NodeHealth() health.Node {
 	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
 	n.Bootstrapping = a.Cluster.Bootstrapped()
@@ -35,7 +35,7 @@ func (s *Server) recentHealth() health.Report {
 // Readiness returns nil if load balancers should send requests to this node.
 func (s *Server) Readiness() error { return s.recentHealth().NotReady }
 
-// health emits every series even if it is zero, so that alerts need not handle absent series.
+// health emits the health metrics. It includes zero values, so that alerts need not handle absent series.
 func (e emitter) health(r health.Report) {
 	e.gauge("liana_ready", "1 if the node is ready, as /readyz reports.", boolToFloat(r.NotReady == nil))
 	for _, s := range health.States() {

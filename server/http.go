@@ -34,7 +34,7 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	mux := http.NewServeMux()
 	gateway.Mount(mux)
 	// Profiles require an admin because they expose process internals and are expensive.
-	for path, page := range map[string]http.HandlerFunc{ // any order
+	for path, page := range map[string]http.HandlerFunc{ // any order: the routes are independent
 		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 	} {
 		mux.Handle("/debug/pprof/"+path, gateway.CheckOrigin(s.requireRole(auth.Admin, page)))

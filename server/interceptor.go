@@ -98,8 +98,8 @@ func (c *interceptor) unary(
 	c.inFlight.Add(1)
 	size, overBudget := c.ReserveBytes(req)
 	ctx, trace := c.startTrace(ctx, start)
-	// The deferred function needs a live context, but ctx gets a deadline below and is canceled
-	// first.
+	// Save ctx for the deferred function. The timeout context that replaces ctx below is already
+	// canceled when that function runs.
 	callCtx := ctx
 	defer func() {
 		c.inFlight.Add(-1)

@@ -305,7 +305,7 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	}
 }
 
-// gRPC resets the stream at the client's deadline, which hides the outcome of a write.
+// A handler must time out first, because at the client's deadline gRPC resets the stream and drops the response.
 func TestHandlerDeadlinePrecedesClientDeadline(t *testing.T) {
 	r := newTestEnv(t, nil)
 	deadlines := make(chan time.Time, 1)

@@ -57,7 +57,7 @@ func (b pacedRESPBackend) EditCounters(ctx context.Context, es []graph.CounterEd
 	return results, err
 }
 
-// admission emits the metrics of one class of writes.
+// admission emits the admission control metrics of one class of writes: small writes or batches.
 func (e emitter) admission(class string, s admission.Stats) {
 	e.gauge("liana_admission_limit_items", "Current limit on write items in flight.", float64(s.Limit), "class", class)
 	e.gauge("liana_admission_in_flight_items", "Admitted write items that have not finished.", float64(s.InFlight), "class", class)

@@ -121,7 +121,7 @@ func TestWritesLeaveRoomForPointReads(t *testing.T) {
 	}
 }
 
-// shedAbove is a congested Admission that rejects writes with more than this many items.
+// shedAbove is a fake Admission that always reports a queue and rejects writes with more items than its value.
 type shedAbove int
 
 func (shedAbove) AdmissionStats() (small, batch admission.Stats) {
@@ -141,7 +141,7 @@ func TestBatchesAreShedBeforeTheyAreDecoded(t *testing.T) {
 	a.Admission = shedAbove(2)
 	r.Attach(a)
 
-	// The handlers would reject these empty items as invalid.
+	// The empty items are invalid, so an OVERLOADED error shows that the request never reached its handler.
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{}, {}, {}}})
 	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
 	_, err = r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Increments: []*pb.Increment{{}, {}, {}}})

@@ -28,13 +28,13 @@ const (
 	reflectionCost = 1 << 20
 )
 
-// preAuthConn is a connection of the gRPC port, above TLS. Until the client authenticates, it tracks
-// the open calls by their HTTP/2 frames. The gRPC API cannot do that: it reports that a call has
-// ended when the handler returns, but keeps the response until the client reads it.
+// preAuthConn wraps a gRPC connection after the TLS handshake. Until the client authenticates, it tracks the
+// open calls by scanning HTTP/2 frames. The gRPC API is not sufficient for this, because it reports that a
+// call has ended when the handler returns, but keeps the response in memory until the client reads it.
 type preAuthConn struct {
 	net.Conn
 	limited *connlimit.Conn
-	in, out frameScanner // owned by the reading and the writing goroutine
+	in, out frameScanner // in is used only by Read, and out only by Write
 
 	mu           sync.Mutex
 	newest       uint32                 // stream of the last HEADERS frame received
@@ -49,7 +49,7 @@ func (c *preAuthConn) Read(b []byte) (int, error) {
 	if c.limited.Authenticated() {
 		return c.Conn.Read(b)
 	}
-	// Avoid reading ahead, so that admitCall always refers to the newest HEADERS frame.
+	// Do not read past the current frame, so that c.newest is the stream for which gRPC calls admitCall.
 	n, err := c.Conn.Read(b[:min(len(b), c.in.remaining())])
 	c.in.scan(b[:n], c.onReceive)
 	return n, err
@@ -124,7 +124,7 @@ type earlyRejections struct{ live atomic.Int64 }
 // maxEarlyRejections is small because each rejected call's context pins its connection's buffers.
 const maxEarlyRejections = 256
 
-// allow reports whether checkHeaders may reject a call. If so, the call counts until its deadline.
+// allow reports whether checkHeaders may reject a call. If so, r.live counts the call until its deadline.
 func (r *earlyRejections) allow(ctx context.Context) bool {
 	if _, ok := ctx.Deadline(); !ok {
 		return true

@@ -54,7 +54,7 @@ type Server struct {
 
 	ready      chan struct{} // closed when the server is ready for the first time
 	failed     chan error
-	background sync.WaitGroup // the goroutines that serve starts
+	background sync.WaitGroup // tracks the goroutines started by Server.serve
 }
 
 // Listen binds the client ports and starts serving. Calls fail with NOT_READY until Attach. If

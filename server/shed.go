@@ -67,14 +67,14 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 		}
 		return next(srv, ctx, func(req any) error {
 			if err := proto.Unmarshal(encoded, req.(proto.Message)); err != nil {
-				return status.Errorf(codes.Internal, "cannot decode the request: %v", err) // as gRPC does
+				return status.Errorf(codes.Internal, "cannot decode the request: %v", err) // gRPC also uses codes.Internal for a decoding error.
 			}
 			return nil
 		}, interceptor)
 	}
 }
 
-// congestedAdmission returns the admission control if batches are waiting for it, and nil otherwise.
+// congestedAdmission returns the backend's Admission if batch writes are queued in it, and nil otherwise.
 func (r sheddingRegistrar) congestedAdmission() Admission {
 	if a := r.attached.Load(); a != nil && a.Admission != nil {
 		if _, batch := a.Admission.AdmissionStats(); batch.Queued > 0 {

@@ -90,7 +90,7 @@ type stalledClient struct {
 func newStalledClient(conn net.Conn) *stalledClient {
 	c := &stalledClient{Conn: conn}
 	fmt.Fprint(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-	c.frame(4, 0, 0, []byte{0, 4, 0, 0, 0, 0}) // SETTINGS_INITIAL_WINDOW_SIZE
+	c.frame(4, 0, 0, []byte{0, 4, 0, 0, 0, 0}) // Send a SETTINGS frame that sets the initial window size to 0.
 	return c
 }
 
@@ -99,7 +99,7 @@ func (c *stalledClient) frame(kind, flags byte, stream uint32, payload []byte) {
 	_, _ = c.Write(append(header, payload...)) // The next read reports a failure.
 }
 
-// call reports whether the server now holds a response to the request.
+// call sends a request and reports whether the server sent response headers and left the stream open.
 func (c *stalledClient) call(path string, request proto.Message) bool {
 	id := 2*c.calls + 1
 	c.calls++
@@ -116,7 +116,7 @@ func (c *stalledClient) call(path string, request proto.Message) bool {
 			return false
 		}
 		_, _ = io.CopyN(io.Discard, c, int64(binary.BigEndian.Uint32(h[:])>>8))
-		if binary.BigEndian.Uint32(h[5:]) == id && h[3] != 8 { // not WINDOW_UPDATE
+		if binary.BigEndian.Uint32(h[5:]) == id && h[3] != 8 { // Skip WINDOW_UPDATE frames, which have type 8.
 			return h[3] == 1 && h[4]&1 == 0 // HEADERS without END_STREAM
 		}
 	}
@@ -139,7 +139,7 @@ func TestUnreadResponsesCountAsOpenCalls(t *testing.T) {
 		if held != maxPreAuthCalls {
 			t.Errorf("%s: the server holds %d responses, want %d", method, held, maxPreAuthCalls)
 		}
-		c.frame(3, 0, 1, []byte{0, 0, 0, 8}) // RST_STREAM
+		c.frame(3, 0, 1, []byte{0, 0, 0, 8}) // Cancel the first call with an RST_STREAM frame.
 		if !c.call(method, request) {
 			t.Errorf("%s: a canceled call still counts", method)
 		}

@@ -17,7 +17,7 @@ import (
 
 // Bugs makes a Model violate the storage contract, to verify that tests detect the violation.
 type Bugs struct {
-	SplitResetsPosition  bool // a child shard starts again at position 1
+	SplitResetsPosition  bool // a shard created by a split restarts its change log at position 1
 	RestoreKeepsTimeline bool // a restore does not start a new timeline
 }
 
@@ -26,8 +26,8 @@ type Model struct {
 	Bugs          Bugs
 	Slots         int
 	RecordHistory bool // keep all past states; required by Check
-	WindowEdges   int  // maximum edges per window
-	// MinChunkEdges is the minimum number of edges for which Load returns a chunk.
+	WindowEdges   int  // maximum number of edges in a loaded cache.Window
+	// MinChunkEdges is the number of bits that must be set in a bitmap chunk for Load to return it.
 	MinChunkEdges int
 	// SharedPositions gives all changes of one Apply call the same position, as real storage
 	// does for counters.
@@ -159,7 +159,7 @@ func (m *Model) mutate(c *cache.Change) bool {
 	return true
 }
 
-// record advances the slot's position and appends the new state to the history.
+// record notes c as the last change to its slot. If RecordHistory is set, it also saves the new state.
 func (m *Model) record(c *cache.Change) {
 	m.last[c.Slot] = c.Number
 	if c.Kind == cache.UncachedChange {

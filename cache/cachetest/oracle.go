@@ -113,7 +113,7 @@ func (m *Model) states(q *cache.Query) []version {
 	return append([]version{first}, m.history[q.List]...)
 }
 
-// withinBound reports whether state i was replaced no earlier than inv.Bound before the read.
+// withinBound reports whether states[i] had not yet been replaced inv.Bound before the read started.
 func (m *Model) withinBound(inv *Invocation, states []version, i int) bool {
 	return i+1 == len(states) || !states[i+1].since.Before(inv.At.Add(-inv.Bound))
 }

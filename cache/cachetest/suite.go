@@ -45,7 +45,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 			m := NewModel(8)
 			w := &harness{t: t, m: m, s: build(t, m), poller: cache.NewPoller(stalenessBound)}
 			w.reader = cache.NewReader(m, w.s.Source, w.poller)
-			for s := range m.Slots { // Only slots that have been read are polled.
+			for s := range m.Slots { // Read every slot once, because the poller ignores unread slots.
 				w.read(has(Like(uint64(s)), 1))
 			}
 			c.run(t, w)

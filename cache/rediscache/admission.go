@@ -16,7 +16,7 @@ type admission struct {
 	seed      maphash.Seed
 	stored    [trackedKeys]atomic.Uint64 // hashes of recently stored keys
 	misses    atomic.Uint32
-	evictions atomic.Uint32 // misses in this sample on recently stored keys
+	evictions atomic.Uint32 // misses on recently stored keys; reset every missesPerSample misses
 	full      atomic.Bool
 }
 
@@ -26,7 +26,7 @@ const (
 	// more than 1/fullEvictionDivisor of the misses in a sample.
 	missesPerSample     = 512
 	fullEvictionDivisor = 32
-	// halfAdmissionBytes is the value size at which the admission probability is 50%.
+	// halfAdmissionBytes is the size at which an entry has a 50% chance of being stored in a full Redis.
 	halfAdmissionBytes = 128
 )
 

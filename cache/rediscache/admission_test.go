@@ -18,14 +18,14 @@ func TestAdmissionThrottlesOnlyWhenFull(t *testing.T) {
 		}
 		return n
 	}
-	for i := range 2 * missesPerSample { // no evictions
+	for i := range 2 * missesPerSample { // Misses on new keys do not count as evictions.
 		a.recordMiss(fmt.Sprint("new ", i))
 		a.recordStore(fmt.Sprint("new ", i))
 	}
 	if n := stored(cache.KindWindow, 16_000); n != 10_000 {
 		t.Errorf("admitted %d of 10,000 windows without evictions, want all", n)
 	}
-	for i := range missesPerSample { // a quarter are evictions
+	for i := range missesPerSample { // A quarter of these keys were stored, so they count as evictions.
 		a.recordMiss(fmt.Sprint("new ", i*8))
 	}
 	if long, short, row := stored(cache.KindWindow, 16_000), stored(cache.KindWindow, halfAdmissionBytes), stored(cache.KindRow, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {

@@ -28,7 +28,7 @@ const (
 	benchCalls  = 16    // concurrent callers
 )
 
-// benchEnv is fully cached and polled, so benchmarks measure hits only.
+// benchEnv holds readers whose data is already in Redis, so that benchmarks measure only cache hits.
 type benchEnv struct {
 	m     *cachetest.Model
 	plain redis.UniversalClient
@@ -53,7 +53,7 @@ func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) re
 	}
 	tier := NewTier(TierConfig{Timeout: 10 * time.Second, TTL: 10 * time.Hour}, clients(), w.m)
 	must(b, NewFeeder(FeederConfig{}, clients(withFeederOptions), w.m).Sync(b.Context()))
-	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // never admits an entry
+	cold := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 1<<60), 1<<60, 1<<30, 0) // This tier never caches an entry.
 	hot := cache.NewMemoryTier(tier, cache.NewTopK(1<<14, 64), 2, 1<<30, 0)
 	w.redis, w.hot = w.reader(b, cold), w.reader(b, hot)
 	for _, q := range w.allQueries() {

@@ -15,8 +15,8 @@ import (
 const (
 	// breakerFailures is the number of consecutive failed round trips that opens a breaker.
 	breakerFailures = 3
-	// An open breaker allows one probe after each cooldown. The feeder waits longer because a
-	// probe that times out delays the slots of every other server.
+	// An open circuit breaker allows one trial request after each cooldown. The feeder's cooldown
+	// is longer because a trial that times out delays its updates to all other Redis servers.
 	readerCooldown = 250 * time.Millisecond
 	feederCooldown = 2 * time.Second
 	// breakerExpiry is how long a breaker is kept after its last failure. A server that was
@@ -32,7 +32,7 @@ var errCallerGaveUp = errors.New("caller was canceled or its deadline was too sh
 type breakers struct {
 	cooldown time.Duration
 	onOpen   func(error)
-	failing  atomic.Int64 // len(servers)
+	failing  atomic.Int64 // len(servers), readable without holding mu
 
 	mu      sync.Mutex
 	servers map[string]breaker
@@ -51,7 +51,7 @@ func newBreakers(cooldown time.Duration, onOpen func(error)) *breakers {
 // however many calls it contains.
 type roundTrip struct {
 	rejected bool        // the server's breaker is open
-	done     func(error) // reports to the breaker; nil if the server had none
+	done     func(error) // reports the outcome to the server's breaker; nil if it has none
 	err      error
 }
 

@@ -125,9 +125,9 @@ func (c *redisConn) allowsCrossSlot() bool {
 func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []string, s *pendingCall) {
 	args := make([]any, 1, 1+len(keys))
 	args[0] = "mget"
-	size := typicalValueBytes // for the array header
+	size := typicalValueBytes // Reserve room for the RESP array header.
 	for k := range keys {
-		args = append(args, &keys[k]) // Boxing a pointer does not allocate.
+		args = append(args, &keys[k]) // Unlike a string, a pointer converts to any without allocating.
 		size += estimateValueBytes(keys[k])
 	}
 	if !c.allowsCrossSlot() {
@@ -164,10 +164,10 @@ func (s *pendingCall) values() ([][]byte, error) {
 	values := make([][]byte, len(found))
 	for i, v := range found {
 		if s, ok := v.(string); ok {
-			// This is safe because decoded entries are never modified.
+			// Aliasing the string's bytes is safe because decoded entries are never modified.
 			values[i] = unsafe.Slice(unsafe.StringData(s), len(s))
 			if values[i] == nil {
-				values[i] = []byte{} // empty, not absent
+				values[i] = []byte{} // A nil value would mean that the key is missing.
 			}
 		}
 	}

@@ -152,7 +152,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 	must(t, w.feeder.Sync(t.Context()))
 	all := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 1}.AllTime()}
 	w.checkRead(all)
-	add(700, 1200) // These edges go through the push script.
+	add(700, 1200) // The feeder adds these edges to the cached entry in Lua.
 	must(t, w.feeder.Sync(t.Context()))
 	must(t, w.poller.PollOnce(t.Context(), w.m))
 	hits := w.tier.Stats().Hits.Load()
@@ -194,7 +194,7 @@ func TestSharedServer(t *testing.T) {
 	must(t, c.SlowLogReset(ctx).Err())
 	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(ctx))
-	for i := range uint64(1200) { // Fill a window to get the most expensive pushes.
+	for i := range uint64(1200) { // Long lists are the most expensive for the script to update.
 		w.m.Apply(cachetest.Add(cachetest.Like(1), i, int64(i)))
 	}
 	for round := range uint64(5) {
@@ -290,7 +290,7 @@ func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 		}
 		cancel()
 	}
-	if late > 3 { // the machine may be busy
+	if late > 3 { // Tolerate a few late reads on a busy machine.
 		t.Errorf("%d of 12 reads missed their deadline, want at most 3", late)
 	}
 }

@@ -82,7 +82,7 @@ func TestUnresponsiveRedis(t *testing.T) {
 			waited++
 		}
 	}
-	if waited > 15 { // three failures, one probe per cooldown, and some slack
+	if waited > 15 { // Only reads that open or probe the circuit breaker should wait.
 		t.Errorf("%d of 200 reads waited for the timeout, want at most 15", waited)
 	}
 	if w.tier.OpenBreakers() != 1 {
@@ -160,7 +160,7 @@ func TestRedisRestartsEmpty(t *testing.T) {
 		// The connection pool may take a second to redial.
 		eventually(t, "a read hits Redis", func() error {
 			before := w.tier.Stats().Hits.Load()
-			id += 16 // Use a new vertex to avoid the rebuild limit.
+			id += 16 // Use a new vertex in the same slot to avoid per-key load limits.
 			must(t, w.feeder.Sync(t.Context()))
 			for range 3 {
 				w.checkRead(count(id))
@@ -226,7 +226,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1)) // InvalidateSlot has a longer timeout than reads.
 	for range 2 {
 		eventually(t, "a read hits Redis", func() error {
-			if err := w.feeder.Sync(t.Context()); err != nil { // Initialize the slots.
+			if err := w.feeder.Sync(t.Context()); err != nil { // Sync creates the slot headers in Redis.
 				return err
 			}
 			before := w.tier.Stats().Hits.Load()

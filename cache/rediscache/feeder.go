@@ -62,7 +62,7 @@ type Feeder struct {
 	shards         map[uint32]*shardFeeder
 	reloadTopology func(context.Context)
 	stats          FeederStats
-	syncedAt       atomic.Int64 // Unix ns; all earlier changes are in Redis; 0 without shards
+	syncedAt       atomic.Int64 // Unix ns before which all changes are in Redis; 0 if no shard is led
 }
 
 // FeederStats counts a Feeder's activity.

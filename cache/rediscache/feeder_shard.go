@@ -18,12 +18,12 @@ const (
 	maxPushChanges = 64
 	// logBatchSize is the number of changes per read of the shard's change log.
 	logBatchSize = 4096
-	// headerCheckInterval is how often the header of an idle slot is checked. If Redis loses the
-	// header, it rejects fills until the feeder creates a new one.
+	// headerCheckInterval is how often the feeder checks that Redis still has the header of an idle
+	// slot. Without the header, gateways cannot cache entries for the slot.
 	headerCheckInterval = time.Second
 )
 
-// uncachedAdvanceInterval is how often a slot is advanced past changes that affect no cached entry.
+// uncachedAdvanceInterval is how often a slot's position in Redis moves past changes to uncached data.
 const uncachedAdvanceInterval = time.Second
 
 // shardFeeder applies one shard's change log to the cache entries in Redis.
@@ -38,14 +38,14 @@ type shardFeeder struct {
 }
 
 type slotState struct {
-	known bool // header matches the last reply from Redis
+	known bool // whether the header field is believed to match Redis
 	// needsReset is set if entries may have missed changes during a Redis Cluster migration.
 	needsReset   bool
 	header       slotHeader
-	readThrough  uint64 // changes up to this position have been pushed
+	readThrough  uint64 // changes up to this position have been sent to Redis
 	lastUncached uint64 // position of the last cache.UncachedChange
 	advancedAt   time.Time
-	checkedAt    time.Time      // when Redis last confirmed header
+	checkedAt    time.Time      // when the header field was last seen to match Redis
 	pending      []cache.Change // read from the log but not yet pushed
 }
 
@@ -88,7 +88,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 	now := time.Now()
 	for i := range s.slots {
 		sl := &s.slots[i]
-		sl.known = sl.known && sl.readThrough+1 >= b.First // Unread changes may have been trimmed.
+		sl.known = sl.known && sl.readThrough+1 >= b.First // Recheck the slot if unread changes were trimmed.
 		if !sl.known || now.Sub(sl.checkedAt) >= headerCheckInterval {
 			keys, indexes = append(keys, s.headerKey(i)), append(indexes, i)
 		}
@@ -114,7 +114,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 			continue
 		}
 		header, err := decodeHeader(r.values[0])
-		// If another feeder won the race, the next sync reads the header again.
+		// If another feeder wrote the header first, the next sync reads it from Redis again.
 		if err == nil && header.encode() == expectedHeader(&repairs[j]) {
 			s.countSuccess(&repairs[j])
 			s.slots[i].needsReset = false
@@ -124,8 +124,8 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error 
 	return firstErr
 }
 
-// checkHeader adopts a header read from Redis. If the header is missing or unusable, it returns the
-// call that replaces it.
+// checkHeader records value, which was read from Redis, as the header of slot i. If the header is
+// missing or unusable, checkHeader instead returns the script call that replaces it.
 func (s *shardFeeder) checkHeader(i int, value []byte, b cache.Bounds) (c call, needsRepair bool) {
 	sl := &s.slots[i]
 	if sl.known && string(value) == sl.header.encode() {
@@ -272,8 +272,8 @@ func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []cache.C
 	return c
 }
 
-// handleReplies records the results of pushes. An unexpected header causes the next sync to read it
-// again.
+// handleReplies updates the slot states from the replies to calls. If Redis returned an unexpected
+// header for a slot, the next sync rereads that header.
 func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply) (firstErr error) {
 	for j, r := range replies {
 		i := indexes[j]

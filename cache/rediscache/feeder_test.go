@@ -86,7 +86,7 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 		}
 		c.hangs = false
 		time.Sleep(feederCooldown)
-		_ = f.Sync(t.Context()) // Probe the server.
+		_ = f.Sync(t.Context()) // This call closes the circuit breaker.
 		must(t, f.Sync(t.Context()))
 		if p := f.shards[1].slots[0].header; p.applied < m.Last(0).Number || f.OpenBreakers() > 0 {
 			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.applied, m.Last(0).Number)

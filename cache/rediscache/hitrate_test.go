@@ -115,7 +115,7 @@ func (c *lru) bestStaticHitRate(history []cache.Key) float64 {
 // size times the time since its previous request, and the total budget is spent on the cheapest
 // hits.
 func (c *lru) hitRateUpperBound(history []cache.Key) float64 {
-	last := map[cache.Key]int{} // Any entry may be cached initially.
+	last := map[cache.Key]int{} // Assume that any entry can be in the cache at time 0.
 	costs := make([]int, len(history))
 	for i, k := range history {
 		costs[i], last[k] = (i-last[k])*c.sizes[k], i
@@ -176,7 +176,7 @@ func (c *queryHitCounter) count(qs []cache.Query, storageReads uint64) {
 			c.ideal++
 		}
 	}
-	c.all, c.hits = c.all+float64(len(qs)), c.hits+float64(max(0, hits)) // A query may both load and fall back.
+	c.all, c.hits = c.all+float64(len(qs)), c.hits+float64(max(0, hits)) // A query may have been subtracted twice.
 	clear(c.loaded)
 	clear(c.missed)
 }
@@ -187,7 +187,7 @@ type feedWorkload struct {
 	m       *cachetest.Model
 	r       *rand.Rand
 	users   []uint64
-	notes   []uint64 // the most liked first
+	notes   []uint64 // note IDs, most liked first
 	readers zipf
 	popular zipf
 	reads   int
@@ -263,7 +263,7 @@ func (w *feedWorkload) step(read func([]cache.Query)) {
 		for range w.batch() {
 			add(cache.Query{Kind: cache.CountEdges, Page: cache.PageQuery{}.AllTime()}, benchNote(w.note()))
 		}
-	case x < 97.2: // includes 0.2% for later pages
+	case x < 97.2: // 0.2% of all operations read a page after the first.
 		q := cache.Query{Kind: cache.ListPage, Page: cache.PageQuery{Limit: 20}.AllTime()}
 		if x >= 97 {
 			q.Page.Skip = 20 * (1 + w.r.Uint64N(10))

@@ -15,12 +15,12 @@ func corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrCorrupt, fmt.Errorf(format, args...))
 }
 
-// Sizes and flags of the formats described in the package comment.
+// These constants are the sizes and flags of the Redis value formats described in the package comment.
 const (
 	slotHeaderSize    = 16
 	numberSize        = 8
 	windowHeader      = numberSize + 1
-	partialHeaderSize = 24 // total and floor of a partial window
+	partialHeaderSize = 24 // size of Window.Total and Window.Floor; omitted for complete lists
 	edgeSize          = 16
 	flagProps         = 1
 	flagPartial       = 2
@@ -108,12 +108,12 @@ func allocFrom[T any](slab *[]T, n int) *T {
 	return one
 }
 
-// decodeEntry decodes a Redis value. The entry's position does not yet reflect the slot header.
+// decodeEntry decodes a Redis value. The entry has its stored position, which may lag the slot header's.
 func decodeEntry(k cache.Kind, b []byte) (cache.Entry, error) {
 	return new(entryDecoder).decode(k, b, 1)
 }
 
-// decode is like decodeEntry, with up to n entries left in the batch. Rows and chunks alias b.
+// decode is like decodeEntry, but preallocates for n entries. Returned rows and chunks alias b.
 func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err error) {
 	if len(b) < numberSize {
 		return e, corruptf("entry has invalid length %d", len(b))

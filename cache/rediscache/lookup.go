@@ -19,7 +19,7 @@ const (
 	uninitialized         // the slot has no header, so nothing can be stored
 	unavailable           // Redis could not be reached
 	corrupt               // the entry must be loaded from storage and written to Redis
-	throttled             // not looked up because of cache.MaxWindows
+	throttled             // the lookup was skipped because the batch exceeds cache.MaxWindows
 	numOutcomes
 )
 
@@ -36,10 +36,10 @@ type lookup struct {
 // lookupBuffers is reused between lookups.
 type lookupBuffers struct {
 	outcomes []outcome
-	headers  []slotHeader // per request; set if the entry's key was read
-	next     []int        // per request, the next request in its group, or -1
+	headers  []slotHeader // headers[i] is the slot header used to read reqs[i]
+	next     []int        // next[i] is the request after i in the same slotGroup, or -1
 	groups   []slotGroup
-	index    [graph.NumSlots]int32 // group index plus 1; all zero outside groupBySlot
+	index    [graph.NumSlots]int32 // maps a slot to its index in groups plus 1; used only by groupBySlot
 	keys     keyBuilder
 	calls    []call
 }
@@ -63,10 +63,10 @@ type slotGroup struct {
 	call       int // index of the MGET that fetches this group
 	numKeys    int // how many keys of that MGET belong to this group
 
-	// Results of the fetch.
-	headerRead  bool   // gen and minEntryPos are up to date
-	minEntryPos uint64 // lowest position stored in an entry
-	needsHeader bool   // an entry appeared stale because the header was skipped
+	// lookup.decodeGroup sets the following fields from the Redis reply.
+	headerRead  bool   // the slot header was read, so gen and minEntryPos are current
+	minEntryPos uint64 // lowest position stored in the fetched entries
+	needsHeader bool   // an entry appeared stale because the slot header was not fetched
 	retry       bool
 }
 
@@ -104,8 +104,8 @@ func (l *lookup) groupBySlot() []slotGroup {
 	return groups
 }
 
-// fetchAll reads the entries from Redis. It retries groups that used an outdated generation or
-// turned out to need the header.
+// fetchAll reads the requested entries from Redis. It retries a slot if its keys were built from an
+// outdated generation, or if a read that omitted the slot header missed.
 func (l *lookup) fetchAll(ctx context.Context) {
 	groups := l.groupBySlot()
 	for range 3 {
@@ -271,7 +271,7 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			continue
 		}
 		if m == unavailable {
-			indexes = append(indexes, i) // Load it without a lease, for the memory tier to cache.
+			indexes = append(indexes, i) // Redis is down, but the memory tier can still cache the entry.
 			continue
 		}
 		key := leaseKey(l.headers[i].gen, &l.reqs[i].Key)

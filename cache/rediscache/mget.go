@@ -20,7 +20,7 @@ const typicalValueBytes = 32
 // chunkValueBytes is the RESP size of a chunk.
 const chunkValueBytes = len("$264\r\n") + numberSize + cache.ChunkBytes + len("\r\n")
 
-// estimateValueBytes estimates the RESP size of key's value. It may mistake a header for a chunk.
+// estimateValueBytes estimates the RESP size of key's value. It may overestimate for slot header keys.
 func estimateValueBytes(key string) int {
 	if at := tagSize + genDigits; len(key) > at && key[at] == letterChunk {
 		return chunkValueBytes

@@ -20,12 +20,12 @@ const (
 
 // scriptBugs makes a modelRedis violate invariants of the protocol.
 type scriptBugs struct {
-	fillAnyPosition   bool // accept fills older than the slot header
-	pushWithoutCAS    bool // push ignores the expected header
-	pushCreates       bool // push creates missing rows
-	floorIsTime       bool // comparisons with the floor ignore the peer
+	fillAnyPosition   bool // the fill script accepts entries older than the slot header
+	pushWithoutCAS    bool // the push script does not check the current slot header
+	pushCreates       bool // the push script creates missing rows
+	floorIsTime       bool // comparisons with Window.Floor use only the timestamp
 	addAppends        bool // an added edge is assumed to be the newest
-	reapplyOldChanges bool // push applies changes that the entry already includes
+	reapplyOldChanges bool // the push script reapplies changes that an entry already includes
 }
 
 // modelRedis is an independent Go implementation of the Lua scripts.

@@ -54,7 +54,7 @@ func startOracle(t *testing.T, ctx context.Context, running *sync.WaitGroup, dia
 	return o
 }
 
-// slowLoads delays half of the loads so that fills race with pushes.
+// slowLoads delays half of the loads so that storing a loaded entry races with the feeder's updates.
 type slowLoads struct{ cache.Source }
 
 func (s slowLoads) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
@@ -215,7 +215,7 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 	kinds := map[cache.Kind]int{}
 	must(o.t, Walk(ctx, admin.(*redis.Client), func(k cache.Key, e cache.Entry) {
 		stored := o.m.Entry(&k)
-		if stored.IsZero() { // The chunk has become too sparse to load.
+		if stored.IsZero() { // Storage returns no entry for a bitmap chunk with too few edges.
 			return
 		}
 		kinds[k.Kind]++
@@ -223,7 +223,7 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 			o.t.Errorf("%v at %+v: %v", k, e.At, err)
 		}
 	}))
-	if kinds[cache.KindRow] == 0 || kinds[cache.KindWindow] == 0 { // Chunks are too rare to require.
+	if kinds[cache.KindRow] == 0 || kinds[cache.KindWindow] == 0 { // A run may cache no chunks.
 		o.t.Errorf("compared entries by kind = %v, want both rows and windows", kinds)
 	}
 }

@@ -55,7 +55,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		_, err := storage.Read(context.Background(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1))
 		must(b, err)
 	}
-	for range 2 { // Get all slots polled.
+	for range 2 { // Read every slot so that the poller tracks it.
 		for id := range uint64(16) {
 			gateway()(benchQuery(m, id, 1))
 		}

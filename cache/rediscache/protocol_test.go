@@ -51,7 +51,7 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 			breakRule(&f)
 			for i := range 2000 + simSeeds() {
 				seed := first[name] + i
-				// A seed does not fix goroutine scheduling, so keep retrying the first seeds.
+				// Goroutine scheduling varies even with the same seed, so every other run repeats an early seed.
 				if i%2 == 1 {
 					seed = first[name] + i/2%32
 				}

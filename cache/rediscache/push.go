@@ -9,7 +9,7 @@ import (
 // entryOps holds the operations that a push applies to one entry.
 type entryOps struct {
 	key cache.Key
-	ops []byte // the kind's letter, followed by the encoded operations
+	ops []byte // letterOf(key.Kind), followed by the encoded operations
 }
 
 // pushArgs returns the fixed leading arguments of the push script.

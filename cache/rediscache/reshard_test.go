@@ -64,7 +64,7 @@ func ownsHash(nodes string, hash int64) bool {
 	return false
 }
 
-// move moves the keys that pick chooses.
+// move migrates the keys for which pick returns true to the target server.
 func (m *migration) move(pick func(string) bool) {
 	m.t.Helper()
 	ctx := context.Background()

@@ -24,7 +24,7 @@ type scenario struct {
 	feeder    *Feeder
 	leaders   cache.Leaders
 	source    cache.Source // top tier
-	afterLoad func()       // called once, between a load's snapshot and its fill
+	afterLoad func()       // called once, after an entry is loaded and before it is stored in Redis
 	violation error        // first incorrect result
 
 	unconfirmed bool // injected bug: a deposed leader responds to polls
@@ -70,7 +70,7 @@ func (w *scenario) feed() {
 	}
 }
 
-// checkRead polls, runs q and records a violation unless the result is current.
+// checkRead polls the leaders and runs q. It sets w.violation if the result is stale or wrong.
 func (w *scenario) checkRead(q cache.Query, tok graph.Token) (cache.Result, graph.Token) {
 	w.t.Helper()
 	poller := cache.NewPoller(time.Hour)
@@ -122,7 +122,7 @@ func TestCounterexamples(t *testing.T) {
 	l := cachetest.Like(1)
 	for name, c := range map[string]struct {
 		run     func(*scenario)
-		without func(*simFaults) // disables the invariant; may be nil
+		without func(*simFaults) // injects the bug that makes run fail; may be nil
 	}{
 		"changes share a position": {func(w *scenario) {
 			w.checkAllReads(l)
@@ -157,7 +157,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
-			w.m.Apply(cachetest.Add(cachetest.Like(5), 1, 1)) // in the same slot
+			w.m.Apply(cachetest.Add(cachetest.Like(5), 1, 1)) // This list is in the same slot as l.
 			w.feed()
 			var tok graph.Token
 			cache.Observe(&tok, 1, w.m.Last(1))
@@ -221,7 +221,7 @@ func TestCounterexamples(t *testing.T) {
 				w.feed()
 			}
 			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, graph.Token{})
-			w.violation = nil // That read started before the write.
+			w.violation = nil // The read above started before the write, so it may be stale.
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.fillAnyPosition = true }},
 		"late fill after a flush": {func(w *scenario) {
@@ -315,7 +315,7 @@ func TestCounterexamples(t *testing.T) {
 			}
 			w.feed()
 			w.checkAllReads(l)
-			w.m.Apply(cachetest.Remove(l, 3), cachetest.Add(l, 3, 0)) // 3 moves to the end
+			w.m.Apply(cachetest.Remove(l, 3), cachetest.Add(l, 3, 0)) // The edge to peer 3 becomes the oldest.
 			q := cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 2}.AllTime()}
 			a, tok := w.checkRead(q, graph.Token{}) // served by storage because Redis is behind
 			// Continue on a gateway whose polls predate the change.

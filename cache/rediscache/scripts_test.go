@@ -130,7 +130,7 @@ func dump(t *testing.T, c redis.UniversalClient) map[string]string {
 	return out
 }
 
-// The simulator relies on modelRedis, so it must behave exactly like the Lua scripts.
+// modelRedis must behave exactly like the Lua scripts, because the simulator uses it in their place.
 func TestScriptsMatchModel(t *testing.T) {
 	c := startServer(t).client()
 	real, ctx := newRedisConn(c), context.Background()

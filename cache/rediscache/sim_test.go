@@ -29,7 +29,7 @@ import (
 type simFaults struct {
 	lose, repeat bool // lose or duplicate messages
 	evict, flush bool
-	failover     bool // loses up to ten writes; the old master stays reachable
+	failover     bool // a Redis failover loses up to ten writes; the old master stays reachable
 	split, trim  bool
 	oldLeader    bool // a deposed leader keeps feeding Redis
 	restore      bool
@@ -40,8 +40,8 @@ type simFaults struct {
 	naiveFlights bool // shared loads skip the position check
 	entriesFirst bool // the slot header is read after the entries
 	naiveMemory  bool // the memory tier skips the position check
-	oneGen       bool // generations never change
-	slotCursor   bool // the feeder trusts its own cursor instead of the header
+	oneGen       bool // a recreated slot header reuses the old generation ID
+	slotCursor   bool // the feeder trusts its in-memory position instead of the one in Redis
 	redis        scriptBugs
 	storage      cachetest.Bugs
 }
@@ -385,7 +385,7 @@ func (s *sim) run(steps int) error {
 			return s.violation
 		}
 	}
-	for range 3 { // Settle without faults.
+	for range 3 { // Let the feeder and pollers catch up without faults.
 		synctest.Wait()
 		for _, f := range s.feeders[:1] {
 			s.feed(ctx, f)
@@ -404,7 +404,7 @@ func (s *sim) run(steps int) error {
 	return s.compare()
 }
 
-// warm initializes and polls all slots.
+// warm creates the slot headers in Redis and makes every gateway poll every slot.
 func (s *sim) warm(ctx context.Context) {
 	for range 3 {
 		synctest.Wait()
@@ -699,7 +699,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h, last uint64) error {
 		return nil // Readers would reject this entry as stale.
 	}
 	want := s.m.Entry(k)
-	if k.Kind == cache.KindChunk && want.Chunk == nil { // too sparse to load
+	if k.Kind == cache.KindChunk && want.Chunk == nil { // Storage omits chunks with too few edges.
 		return nil
 	}
 	if w := e.Window; w != nil && !w.Complete() {

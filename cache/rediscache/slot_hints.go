@@ -19,8 +19,8 @@ type slotHint struct {
 	timeline uint64
 	gen      generation
 	readAt   time.Duration // when the header was read, relative to slotHints.start
-	// minEntryPos is the lowest position stored in the entries that were read with the header.
-	// stalePos is the last required position for which skipping the header caused a miss.
+	// minEntryPos is the lowest position among the entries last fetched together with the slot header.
+	// stalePos is the minimum position of the last lookup that missed because it did not fetch the header.
 	minEntryPos, stalePos uint64
 }
 
@@ -28,15 +28,15 @@ type slotHint struct {
 // notice that an operator has invalidated the slot.
 const maxHeaderAge = time.Second
 
-// canSkipHeader predicts whether the positions stored in the entries will satisfy min. That is the
-// case if the slot has not changed since they were written.
+// canSkipHeader reports whether a lookup can omit the slot header because the entries' own positions are
+// likely to be at least min. They are if the slot has not changed since the entries were written.
 func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
 	return k.minEntryPos >= min && k.stalePos != min && now-k.readAt < maxHeaderAge
 }
 
 func (k *slotHint) matches(timeline uint64) bool { return k.timeline == timeline && timeline != 0 }
 
-// apply tells each group its slot's last known generation and whether the fetch may skip the header.
+// apply sets gen, genKnown and skipHeader in each group from the hint for its slot.
 func (s *slotHints) apply(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()
@@ -49,7 +49,7 @@ func (s *slotHints) apply(groups []slotGroup) {
 	}
 }
 
-// update records the results of a fetch.
+// update refreshes the hints for the groups' slots after the groups were fetched from Redis.
 func (s *slotHints) update(groups []slotGroup) {
 	now := time.Since(s.start)
 	s.mu.Lock()

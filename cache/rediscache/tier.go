@@ -25,7 +25,7 @@ type TierConfig struct {
 	Lease time.Duration
 	// Rebuilds limits how often an entry is loaded. The default is cache.DefaultRebuildLimits.
 	Rebuilds cache.RebuildLimits
-	// Rand generates TTL jitter, admission decisions and generations. The default is rand.Uint64.
+	// Rand is the source of TTL jitter, cache admission decisions and generation IDs. It defaults to rand.Uint64.
 	Rand func() uint64
 	// OnBreakerOpen, if non-nil, is called with the error that opened a server's circuit breaker.
 	OnBreakerOpen func(error)
@@ -74,8 +74,8 @@ type Stats struct {
 	Unavailable   atomic.Uint64 // the call failed or the circuit breaker was open
 	Corrupt       atomic.Uint64
 	Fills         atomic.Uint64
-	FillsRejected atomic.Uint64 // the slot changed while the entry was being loaded
-	Throttled     atomic.Uint64 // skipped by a per-call limit, lease, rebuild limit or admission
+	FillsRejected atomic.Uint64 // entries not stored because their slot changed during the load
+	Throttled     atomic.Uint64 // entries skipped because of a size or rate limit, or a lease held elsewhere
 }
 
 // NewTier returns a Tier that loads missing entries from next. The client must be configured with
@@ -194,7 +194,7 @@ func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot graph.S
 			return nil
 		}
 		if err := ctx.Err(); err != nil {
-			return err // Every attempt lost a race with the feeder.
+			return err // The header kept changing concurrently until ctx ended.
 		}
 	}
 }

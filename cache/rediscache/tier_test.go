@@ -98,12 +98,12 @@ func (c *headerCounter) do(ctx context.Context, calls []call) []reply {
 	return c.modelRedis.do(ctx, calls)
 }
 
-// The header is skipped if the position stored in the entry is recent enough.
+// A lookup does not read the slot header if the position stored in the entry is recent enough.
 func TestHeaderIsReadOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &headerCounter{modelRedis: newModelRedis()}
 		tier, f := stack(m, c, c.modelRedis)
-		l, neighbor := cachetest.Like(1), cachetest.Like(5) // in the same slot
+		l, neighbor := cachetest.Like(1), cachetest.Like(5) // This list is in the same slot as l.
 		change := func(cs ...cache.Change) func() {
 			return func() {
 				m.Apply(cs...)
@@ -245,7 +245,7 @@ func (c *interleavingConn) do(ctx context.Context, calls []call) []reply {
 	return replies
 }
 
-// Concurrent misses are common after a cold start and must not trigger admission control.
+// Concurrent misses are common after a cold start and must not be mistaken for evictions by a full Redis.
 func TestConcurrentMissesAreNotEvictions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), &interleavingConn{modelRedis: newModelRedis()}

@@ -14,8 +14,8 @@ import (
 // scanCount is the COUNT argument of SCAN.
 const scanCount = 256
 
-// Walk calls emit for every entry of a current generation on one server, with the position that a
-// reader would see. It scans the keyspace twice and is intended for tests.
+// Walk calls emit for every entry on server that has not been invalidated. Each entry has the
+// position that Tier.Load would report. Walk scans the keyspace twice and is intended for tests.
 func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.Entry)) error {
 	w := walker{server, emit, map[slotGen]uint64{}}
 	for _, visit := range []func(context.Context, string) error{w.visitHeader, w.visitEntry} {
@@ -29,7 +29,7 @@ func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.
 type walker struct {
 	server *redis.Client
 	emit   func(cache.Key, cache.Entry)
-	// timelines is collected from the slot headers, because entry keys contain only the generation.
+	// timelines maps generations to timelines. It is built from slot headers, since entry keys omit the timeline.
 	timelines map[slotGen]uint64
 }
 

@@ -50,7 +50,7 @@ type conn struct {
 	wrote atomic.Bool // whether a command was sent since the last read; atomic because pub/sub reads concurrently
 
 	scanner scanner
-	held    net.Buffers // received and not yet delivered
+	held    net.Buffers // data received from Redis but not yet returned by Read
 	size    int         // bytes in held
 	ready   int         // leading bytes of held that belong to complete replies
 	err     error
@@ -68,7 +68,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		}
 		n, err := c.Conn.Read(b)
 		if n == 0 {
-			return 0, err // An error that comes with data is returned again by the next read.
+			return 0, err // If n > 0, err is ignored because the next Read returns it again.
 		}
 		if c.wrote.Swap(false) && c.size == 0 {
 			c.scanner.used = 0

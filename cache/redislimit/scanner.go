@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// elementCost estimates the bytes that a client allocates for an element of an aggregate.
+	// elementCost estimates the bytes that a client allocates per element of a RESP array, set or map.
 	elementCost = 32
 	// maxDepth limits nesting, because clients parse recursively.
 	maxDepth = 32
@@ -23,7 +23,7 @@ type scanner struct {
 
 	line    []byte  // the first maxHeader bytes of the current line
 	payload int64   // remaining bytes of a bulk string, including CRLF
-	missing []int64 // remaining elements of each open aggregate
+	missing []int64 // number of elements still expected in each enclosing array, set or map
 }
 
 // scan consumes b and returns the offset at which the last complete reply ends, or 0.
@@ -84,7 +84,7 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 	case '%':
 		n *= 2
 	case '|':
-		n = 2*n + 1 // Attributes precede the value that they describe.
+		n = 2*n + 1 // A RESP3 attribute has n key-value pairs and then the actual value.
 	}
 	if n == 0 {
 		return true, nil

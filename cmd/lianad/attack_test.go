@@ -265,7 +265,7 @@ func (sn *secureNode) sendAndClose(port string, conf *tls.Config, sent []byte) {
 func (sn *secureNode) testOversizedRequests(t *testing.T) {
 	big := &pb.AddEdgeRequest{Edge: like(1, 1)}
 	big.Edge.Properties = map[string]string{"k": strings.Repeat("x", 3<<20)}
-	for range 20 { // These are rejected by their headers, before they are decoded.
+	for range 20 { // The server rejects these requests before it decodes their bodies.
 		if _, err := sn.graph.AddEdge(testCtx(t), big); status.Code(err) != codes.Unauthenticated {
 			t.Fatalf("3 MiB without a key: %v", err)
 		}

@@ -13,12 +13,12 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// subgraph is a set of vertices with one writer and several readers. Its IDs are above base.
+// subgraph is a set of vertices with one writer and several readers. Its vertex IDs start at base+1.
 type subgraph struct {
 	o            *cacheOracle
 	base         uint64
 	users, notes uint64
-	wide         bool // spans more slots than a token can list, so reads use no token
+	wide         bool // too many slots for one consistency token, so reads use none
 	history      *stateHistory
 }
 
@@ -118,7 +118,7 @@ func (p *subgraph) commit(r *rand.Rand, s *clientSession, written map[objectKey]
 	p.history.finishWrite(written, token)
 }
 
-// run writes until the oracle stops.
+// run sends random writes until the cacheOracle stops.
 func (p *subgraph) run(r *rand.Rand) {
 	s := &clientSession{t: p.o.t}
 	for p.o.running() {
@@ -127,7 +127,7 @@ func (p *subgraph) run(r *rand.Rand) {
 	}
 }
 
-// subgraphReader sends random reads and checks them against the history.
+// subgraphReader sends random reads and checks the responses against the subgraph's write history.
 type subgraphReader struct {
 	p           *subgraph
 	r           *rand.Rand
@@ -139,7 +139,7 @@ func (p *subgraph) newReader(r *rand.Rand) *subgraphReader {
 	return &subgraphReader{p: p, r: r, session: clientSession{t: p.o.t}, minVersions: map[objectKey]int{}}
 }
 
-// run reads until the oracle stops.
+// run sends and checks random reads until the cacheOracle stops.
 func (rd *subgraphReader) run() {
 	for rd.p.o.running() {
 		q := rd.randomRead()
@@ -168,7 +168,7 @@ func (rd *subgraphReader) run() {
 	}
 }
 
-// raiseVersions raises each minimum version to at least its value in by.
+// raiseVersions sets minVersions[k] to the larger of minVersions[k] and by[k], for every key k.
 func raiseVersions(minVersions, by map[objectKey]int) {
 	for s, n := range by { // any order: max is commutative
 		minVersions[s] = max(minVersions[s], n)
@@ -179,7 +179,7 @@ func raiseVersions(minVersions, by map[objectKey]int) {
 type checkedRead struct {
 	p           *subgraph
 	token       string
-	minVersions map[objectKey]int // versions that the token covers
+	minVersions map[objectKey]int // oldest version of each object that the token allows
 	start       time.Time
 	observed    map[objectKey]int // versions that the response matched
 	send        func(*daemon, *pb.Consistency) (token string, err error)

@@ -46,7 +46,7 @@ func (s *objectState) count(since, until int64) (n uint64) {
 	return n
 }
 
-// page returns the newest edges that sort before below, and whether more follow.
+// page returns the newest size edges that sort before *below (if non-nil), and whether older edges remain.
 func (s *objectState) page(below *cache.Edge, size int) (edges []cache.Edge, more bool) {
 	for _, e := range slices.Backward(s.edges) {
 		if below != nil && e.Compare(*below) >= 0 {

@@ -45,7 +45,7 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	}
 	for i := range uint64(2) {
 		p := &subgraph{o: o, base: 10_000 * (i + 1), users: 4, notes: 26, history: newStateHistory()}
-		p.fill(1, 24) // enough edges to be cached as a bitmap
+		p.fill(1, 24) // enough edges for the list to be cached as a bitmap
 		o.subgraphs = append(o.subgraphs, p)
 	}
 	wide := &subgraph{o: o, base: 50_000, users: 1100, notes: 1, wide: true, history: newStateHistory()}
@@ -54,7 +54,7 @@ func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	return o
 }
 
-// fill makes each of the first users like each of the first notes.
+// fill adds a like from each of the given number of users to each of the given number of notes.
 func (p *subgraph) fill(users, notes uint64) {
 	p.o.t.Helper()
 	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{}
@@ -176,7 +176,7 @@ func (d *daemon) cacheMetric(tier, name, reason string) (v float64) {
 	return v
 }
 
-// checkCoverage fails the test if a cache path was never exercised or the auditor found a mismatch.
+// checkCoverage fails the test if a cache path was never exercised or a cache audit found a wrong entry.
 func (o *cacheOracle) checkCoverage() {
 	o.t.Helper()
 	var output []string
@@ -211,7 +211,7 @@ func TestCacheConsistencyUnderRedisFaults(t *testing.T) {
 	o.run(faultDuration(), redisNemeses())
 }
 
-// This variant adds Redis Cluster failovers and resharding.
+// This test is like TestCacheConsistencyUnderRedisFaults, but adds Redis Cluster failovers and resharding.
 func TestCacheConsistencyUnderRedisClusterFaults(t *testing.T) {
 	rc := startReplicatedRedisCluster(t)
 	o := newCacheOracle(t, &redisFaultEnv{servers: rc.servers, cluster: rc}, rc.addrs())

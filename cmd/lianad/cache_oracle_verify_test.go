@@ -15,8 +15,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// verifyQuiescent waits for the feeder, and then compares all Redis entries and all gateway
-// responses with storage.
+// verifyQuiescent waits until all changes have reached Redis, and then compares all Redis entries
+// and all gateway responses with storage.
 func (o *cacheOracle) verifyQuiescent() {
 	o.t.Helper()
 	o.waitForFeeder()

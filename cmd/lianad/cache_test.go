@@ -31,8 +31,8 @@ const (
 	workloadNotes = 24
 )
 
-// clientSession merges the consistency tokens that a client has received. The client uses the IDs
-// above base.
+// clientSession merges the consistency tokens that a client has received. The vertex IDs that the
+// client uses start at base+1.
 type clientSession struct {
 	t      *testing.T
 	base   uint64
@@ -287,7 +287,7 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 	server.start()
 	waitFor(t, "Redis is used again", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
-		// The feeder's lookups also count as keyspace hits, so check the node's own metric too.
+		// Pushing changes to Redis also causes keyspace hits, so check the node's own hit metric too.
 		return server.stat("keyspace_hits") > 100 && !strings.Contains(d.get("/metrics"), "\nliana_cache_hits_total{tier=\"redis\"} 0\n")
 	})
 	metrics := d.get("/metrics")
@@ -361,7 +361,7 @@ func TestThreeNodesShareACache(t *testing.T) {
 			return nodes == len(tc.nodes) && totals[stat] > 0
 		})
 	}
-	// The feeders of the new leaders must resume where the old ones stopped.
+	// The new leaders must resume pushing changes to Redis from the point at which the old leader stopped.
 	at := tc.busiestLeader()
 	tc.nodes[at].markDown().signal(syscall.SIGTERM)
 	ds = slices.DeleteFunc(ds, func(d *daemon) bool { return d == tc.node(at) })
@@ -422,7 +422,7 @@ func checkCacheAdmin(t *testing.T, server *redisServer, d *daemon) {
 			t.Fatalf("WarmCache: %v, %v", warm, err)
 		}
 		n, err := c.DBSize(testCtx(t)).Result()
-		return err == nil && warm.GetWarm() > 0 && n > 4096 // Redis holds one position key per slot, plus the entries.
+		return err == nil && warm.GetWarm() > 0 && n > 4096 // The 4096 per-slot position keys are not cache entries.
 	})
 	waitFor(t, "DropCached succeeds", func() bool {
 		_, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)})

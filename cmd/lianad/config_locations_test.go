@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/server/node"
 )
 
-// wantSettingRejected sets a dotted key and checks that the error names it without its secret.
+// wantSettingRejected sets a dotted YAML key to value and expects an error that names the key but leaks no secret.
 func wantSettingRejected(t *testing.T, key, value, want string) {
 	t.Helper()
 	text := `"` + value + `"`

@@ -40,7 +40,7 @@ func TestConfigPrintsWhatStartWouldUse(t *testing.T) {
 	if code != exitOK {
 		t.Fatalf("exit code %d: %s", code, errs)
 	}
-	c := node.DefaultConfig() // Some fields have no key.
+	c := node.DefaultConfig() // Start from the defaults, because some fields have no YAML key.
 	if err := c.DecodeYAML([]byte(out)); err != nil {
 		t.Fatalf("the output is not a valid configuration: %v\n%s", err, out)
 	}

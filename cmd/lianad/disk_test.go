@@ -58,7 +58,7 @@ const (
 	bulkyPropBytes  = 800
 )
 
-// idsInShard returns the first n IDs of a vertex type that belong to one of two shards.
+// idsInShard returns the first n IDs of a vertex type that belong to the given shard of a two-shard cluster.
 func idsInShard(typeName string, shard graph.Slot, n int) (ids []uint64) {
 	typ, _ := graph.DefaultSchema().VertexType(typeName)
 	for id := uint64(1); len(ids) < n; id++ {
@@ -69,11 +69,11 @@ func idsInShard(typeName string, shard graph.Slot, n int) (ids []uint64) {
 	return ids
 }
 
-// bulkyNote returns a note that has one like in each batch.
+// bulkyNote returns the ID of a note that has one like in each batch of mutateBulky.
 func bulkyNote() uint64 { return idsInShard("note", 0, 1)[0] }
 
-// mutateBulky adds or deletes one batch of edges with large, incompressible properties. Each batch
-// has one edge in each of the same lists, all in shard 0. It returns false if the disk is full.
+// mutateBulky adds or deletes one batch of edges with large, incompressible properties. All batches
+// touch the same edge lists in shard 0, with one edge per list. It returns false if the disk is full.
 func (d *daemon) mutateBulky(op pb.MutationOp, batch uint64) bool {
 	d.t.Helper()
 	req := &pb.MutateEdgesRequest{}

@@ -24,7 +24,7 @@ type testCluster struct {
 	proxy      *faultProxy
 	nodes      []*clusterNode
 	commonArgs []string
-	forgotten  int // number of entries removed from nodes
+	forgotten  int // number of nodes that the forget method has dropped
 
 	mu       sync.Mutex
 	launched []*process // includes processes that have exited

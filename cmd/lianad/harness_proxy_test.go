@@ -271,7 +271,7 @@ func (b *faultProxy) register(name, addr string) {
 	b.notify()
 }
 
-// set replaces the faults of one direction.
+// set replaces the faults that apply to the traffic in one direction of a link.
 func (b *faultProxy) set(from, to string, w linkFault) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -146,8 +146,8 @@ type daemon struct {
 	changes  pb.ChangesClient
 	activity pb.ActivityClient
 
-	waiting   bool // it has printed "liana waiting", and "liana ready" has not been read yet
-	clustered bool // other nodes have replicas of its shards
+	waiting   bool // the last status line read was "liana waiting", not "liana ready"
+	clustered bool // other nodes hold replicas of this node's shards
 }
 
 // startDaemon starts a standalone node with four shards.
@@ -164,7 +164,7 @@ func (d *daemon) awaitReady() {
 	}
 }
 
-// daemon waits until the process is ready, or is waiting for the other nodes of a new cluster.
+// daemon connects to the process once it is ready, or is waiting for the other nodes of a new cluster.
 func (p *process) daemon() *daemon {
 	t := p.t
 	t.Helper()
@@ -205,7 +205,7 @@ func (p *process) signal(s syscall.Signal) {
 	}
 }
 
-// wait returns the exit code.
+// wait waits for the process to exit and returns its exit code.
 func (p *process) wait() int {
 	p.t.Helper()
 	select {

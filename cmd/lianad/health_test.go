@@ -12,7 +12,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// awaitHealth waits until every view of the health model reports a state and, if given, a condition.
+// awaitHealth waits until all of the node's health endpoints report the state and, if not empty, the condition.
 func (d *daemon) awaitHealth(t *testing.T, state, condition string, ready bool) {
 	t.Helper()
 	matches := func(h *pb.Health) bool {
@@ -59,7 +59,7 @@ func TestQuorumLossIsReported(t *testing.T) {
 	d.awaitHealth(t, "healthy", "", true)
 }
 
-// Two nodes cannot reach each other, but both respond to the third, which runs the check.
+// A partition between two nodes keeps inverse edges undelivered. The third node reaches both and runs the check.
 func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
 	tc := startClusterWithReplication(t, 3, 1)
 	d := tc.node(0)

@@ -76,8 +76,8 @@ func TestAllAddressesChange(t *testing.T) {
 	}
 }
 
-// A node changes its address and crashes before it saves the new map. When it returns to the first
-// address, its saved map looks current, but it must still update the catalog.
+// A node changes its address and crashes before it saves the new cluster map. When it returns to the
+// first address, its saved map looks current, but it must still update its address in the catalog.
 func TestNodeReturnsToPreviousAddress(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	p, grpc := tc.nodes[1], freeport.Addr()
@@ -277,8 +277,8 @@ func (tc *testCluster) corruptMap(i int) {
 	overwriteFile(tc.t, path, b)
 }
 
-// The first node loses its map after some, and later all, of its replicas have moved away. It must
-// not recreate them as empty shards.
+// The first node loses its saved cluster map after some, and later all, of its replicas have moved
+// away. It must not recreate them as empty shards.
 func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	tc.await("each node has two shards", func(a *pb.GetClusterResponse) bool {

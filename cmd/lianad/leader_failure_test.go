@@ -29,7 +29,7 @@ type edgeToggler struct {
 	retries int
 }
 
-const toggledEdges = 8 // per edgeToggler
+const toggledEdges = 8 // number of edges that each edgeToggler owns
 
 // edge returns an edge from a user in shard 0 to a note in shard 1.
 func (s *edgeToggler) edge(n uint64) *pb.Edge {
@@ -231,7 +231,7 @@ func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 		if try == 4 {
 			t.Fatal("in every attempt, the peer port closed before the leaders had moved")
 		}
-		tc.restart(at) // A busy machine may have polled too late.
+		tc.restart(at) // Try again, because a busy machine may have polled too late.
 		tc.waitForStable()
 	}
 }

@@ -65,7 +65,7 @@ func TestDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 	tc.await("the node is declared dead", func(a *pb.GetClusterResponse) bool { return hasWarning(a, lost+" is considered dead") })
 	tc.await("the node's replicas are rebuilt", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, lost) && isStable(a) })
 	t.Logf("the replicas were rebuilt %v after the spare node joined", time.Since(start))
-	// The dead node is still in the map, but must not count as a destination for replicas.
+	// The dead node is still in the cluster map, but must not count as a destination for replicas.
 	_, err := tc.node(0).cluster.DrainNode(testCtx(t), &pb.DrainNodeRequest{Node: tc.id(1)})
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "Add a storage node first") {
 		t.Errorf("DrainNode without a spare node: got %v, want a rejection", err)

@@ -395,7 +395,7 @@ func (j jsonAPI) export() (all []*pb.Edge, err error) {
 	return all, err
 }
 
-// stream calls take for each message of a newline-delimited JSON stream.
+// stream passes each message of a newline-delimited JSON stream to the take callback.
 func (j jsonAPI) stream(ctx context.Context, path string, take func(message []byte) error) error {
 	req, err := http.NewRequestWithContext(ctx, "GET", j.base+path, nil)
 	if err != nil {
@@ -420,7 +420,7 @@ func (j jsonAPI) stream(ctx context.Context, path string, take func(message []by
 	return lines.Err()
 }
 
-// replay passes all retained changes to take, oldest first, until it returns an error.
+// replay calls the take callback for all retained changes, oldest first, until the callback returns an error.
 func (g grpcAPI) replay(ctx context.Context, take func(*pb.WatchResponse) error) error {
 	stream, err := g.d.changes.Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_OLDEST, HeartbeatMs: 100})
 	for err == nil {

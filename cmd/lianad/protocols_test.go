@@ -86,7 +86,7 @@ func (v *protocolClient) visible() graphState {
 	return k
 }
 
-// likesReceived names the derived counter of an author.
+// likesReceived returns the name of the derived counter that sums the likes of a user's notes.
 func likesReceived(user uint64) counterName {
 	return counterName{vertex: vertexName{"user", user}, metric: "likes_received"}
 }
@@ -213,7 +213,7 @@ func (v *protocolClient) compare(api any, what string, got, want any, token stri
 	return nil
 }
 
-// verifyAll reads the client's whole state over every protocol.
+// verifyAll reads all of the client's data over every protocol and compares it with the model.
 func (v *protocolClient) verifyAll() error {
 	want := v.visible()
 	for i := range uint64(idsPerClient) {
@@ -243,7 +243,7 @@ func (v *protocolClient) verifyAll() error {
 	return nil
 }
 
-// verifyLikesReceived waits for a derived counter, which is updated asynchronously.
+// verifyLikesReceived waits until the user's likes_received counter, which is updated asynchronously, equals want.
 func (v *protocolClient) verifyLikesReceived(user uint64, want int64) error {
 	for _, api := range v.counters {
 		got, _, err := api.get(likesReceived(user), "")

@@ -196,7 +196,7 @@ func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 								t.Errorf("node %d, %s, %s: got %d, want at least %d", node, tr.key, name, got, l.minValue)
 							}
 						})
-						break // Use one random level, because start applies to this read only.
+						break // Read at one random level; the start time is valid for one read only.
 					}
 				})
 			})
@@ -263,14 +263,14 @@ func testReadIndexBatching(t *testing.T, tc *testCluster) {
 			tc.proxy.set(tc.nodes[i].name, tc.nodes[j].name, linkFault{delay: delay})
 		}
 	}
-	// The first read finds the leader and measures one round.
+	// The first read finds the leader and measures the duration of one ReadIndex round.
 	first := time.Now()
 	if _, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil {
 		t.Fatal(err)
 	}
 	one := time.Since(first)
 	want := tr.last(time.Now()).value
-	// A busy machine can slow down one attempt, but with one round per read every attempt is too slow.
+	// Retry, because a busy machine can slow down one attempt. Without batching, every attempt is too slow.
 	waitFor(t, "concurrent reads share their quorum rounds", func() bool {
 		start := time.Now()
 		var wg sync.WaitGroup

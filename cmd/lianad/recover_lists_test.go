@@ -12,8 +12,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// A write to a corrupt list stops the only replica of its shard, again after every restart.
-// Recovery must rebuild the complete list from the inverse edges.
+// A write to a corrupt list stops the only replica of its shard, and the replica stops again after
+// every restart. Recovery must rebuild the complete list from the inverse edges.
 func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	tc := startClusterWithReplication(t, 1, 1)
 	const user, likes = 5, 50

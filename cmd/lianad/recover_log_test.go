@@ -26,7 +26,7 @@ func corruptNewest(t *testing.T, dir, pattern string, beforeEnd int) {
 	}
 	end := len(bytes.TrimRight(b, "\x00"))
 	if pattern == "raft.db" {
-		end = 80 // of the first meta page; the last page of a bolt file may be unused
+		end = 80 // Use the end of bbolt's first meta record; the last page may be unused.
 	}
 	b[end-beforeEnd] ^= 0xff
 	if err := os.WriteFile(name, b, 0o600); err != nil {

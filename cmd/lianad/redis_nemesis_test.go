@@ -77,8 +77,8 @@ func partitionRedis(w *redisFaultEnv, rng *rand.Rand) {
 	w.nodes.proxy.heal()
 }
 
-// partitionNodeFromRedis partitions one node from all servers, so that either a gateway cannot read
-// or the feeder cannot push.
+// partitionNodeFromRedis partitions one node from all Redis servers, so that either a gateway
+// cannot read from the cache or a storage node cannot push changes to it.
 func partitionNodeFromRedis(w *redisFaultEnv, rng *rand.Rand) {
 	w.setLinks(w.servers, []*clusterNode{w.nodes.nodes[rng.Intn(len(w.nodes.nodes))]}, linkFault{blocked: true}, linkFault{blocked: true})
 	sleepBetween(rng, 100, 1500)
@@ -126,7 +126,7 @@ func flushScripts(w *redisFaultEnv, rng *rand.Rand) {
 	}
 }
 
-// forceEvictions makes a server evict random keys, including slot positions.
+// forceEvictions makes a server evict random keys, including those that record each slot's log position.
 func forceEvictions(w *redisFaultEnv, rng *rand.Rand) {
 	s := w.randomServer(rng)
 	s.tryCommand("config", "set", "maxmemory-policy", "allkeys-random")

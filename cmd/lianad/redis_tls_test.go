@@ -32,7 +32,7 @@ const (
 	redisSecret = "opensesame"
 	// cacheACL is the ACL that docs/cache.md recommends.
 	cacheACL = "~l2{* resetchannels -@all +@read +@write +@scripting +@connection +cluster +role"
-	// sentinelACL is the corresponding ACL on a sentinel.
+	// sentinelACL is the ACL that the cache's Redis user needs on a sentinel.
 	sentinelACL = "allchannels -@all +@connection +@pubsub +sentinel"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// oracleLines is the number of commands to compare.
+// oracleLines is the number of random commands whose replies are compared between Liana and Redis.
 const oracleLines = 5000
 
 // oracleSeed makes the commands reproducible. LIANA_SEED overrides it.
@@ -220,7 +220,7 @@ func (o *respOracle) key(right, wrong func() string) string {
 	return right()
 }
 
-// transaction returns a single-key transaction without excluded commands.
+// transaction returns a random single-key transaction that contains no command from the exclusions table.
 func (o *respOracle) transaction() [][]string {
 	all := [][]string{{"MULTI"}}
 	key := o.plain()
@@ -369,7 +369,7 @@ func (o *respOracle) miscCommand() []string {
 	return append(args, o.number(), o.number(), o.number(), o.number())
 }
 
-// The following predicates implement the exclusions.
+// The following predicates recognize the commands that the exclusions table lists.
 
 func isVertex(key string) bool {
 	return slices.Contains(append([]string{"note:9"}, vertexKeys...), key)

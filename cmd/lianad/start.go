@@ -79,8 +79,8 @@ func processHost(host node.Host, log *slog.Logger) node.Host {
 // caches. The caller must keep the returned ballast alive.
 func tuneGC(cfg node.Config) (ballast []byte) {
 	if !cfg.Cluster.HasRole(node.RoleStorage) {
-		// A gateway's live heap is so small that it would be collected 20 times per second. The
-		// ballast is never written, so it uses no physical memory.
+		// Without a ballast, a gateway's live heap is so small that the GC would run 20 times per
+		// second. The ballast is never written, so it uses no physical memory.
 		ballast = make([]byte, 64<<20)
 	}
 	if limit := cfg.Storage.MemoryLimitBytes; limit > 0 {
@@ -89,9 +89,9 @@ func tuneGC(cfg node.Config) (ballast []byte) {
 	return ballast
 }
 
-// supervise runs task and cancels its context on the first signal. A task that shuts down on its own
-// calls stopping. In both cases supervise abandons the task after the timeout or on a further signal,
-// because opening or closing the stores can block forever on a full disk.
+// supervise runs task and cancels its context on the first signal. A task that shuts down on its
+// own calls the stopping callback. In both cases supervise abandons the task after the timeout or
+// on a further signal, because opening or closing the stores can block forever on a full disk.
 func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger,
 	task func(ctx context.Context, stopping func()) error,
 ) error {
@@ -140,7 +140,7 @@ func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Wr
 	if err != nil {
 		return unlessCanceled(err)
 	}
-	// If either wait fails, n.Wait returns the same error.
+	// Errors from WaitJoined and WaitReady can be ignored, because n.Wait returns them below.
 	if bootstrapping, _ := n.WaitJoined(ctx); bootstrapping {
 		printStatus(stdout, "waiting", n.Info()) // The other nodes need this one's address.
 	}

@@ -23,9 +23,9 @@ type adminOp struct {
 	name  string
 	rpcs  string // the RPCs that it exercises, separated by spaces
 	needs systemConfig
-	// before and after run while no client or fault does. Only they may add or remove nodes.
+	// The before and after hooks run while no client or fault is active. Only they may add or remove nodes.
 	before, after func(*systemRun, *rand.Rand) error
-	// run may be concurrent with clients and a fault.
+	// run performs the operation, possibly while clients are running and a fault is active.
 	run func(*systemRun, *rand.Rand) error
 	// replacesState is true if run replaces all data. Clients start only after it has returned.
 	replacesState bool
@@ -55,7 +55,7 @@ func (s *systemRun) runCLI(rng *rand.Rand, args ...string) error {
 	return s.eventually(rng, func(_ context.Context, d *daemon) error {
 		ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
 		defer cancel()
-		go func() { // The node restarts on another port, so the command would wait in vain.
+		go func() { // Cancel the command if the node exits; it will restart on another port.
 			select {
 			case <-d.exited:
 				cancel()
@@ -109,7 +109,7 @@ func (s *systemRun) restore(rng *rand.Rand) error {
 	return s.startWatcher(rng)
 }
 
-// changeCluster retries a change, which the cluster refuses while a node is down or a shard moves.
+// changeCluster retries a cluster change, because changes are rejected while a node is down or a shard is moving.
 func (s *systemRun) changeCluster(rng *rand.Rand, change func(context.Context, *daemon, *pb.GetClusterResponse) error) error {
 	return s.retry(rng, func(ctx context.Context, d *daemon) error {
 		cluster, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
@@ -129,7 +129,7 @@ func (s *systemRun) split(rng *rand.Rand) error {
 				_, err = receiveAll(d.cluster.SplitShard(ctx, &pb.SplitShardRequest{Shard: shard.GetId(), At: slot}))
 			}
 		}
-		return transientIf("SPLIT_REJECTED", err) // The node's map may be outdated.
+		return transientIf("SPLIT_REJECTED", err) // The node's cluster map may be outdated.
 	})
 }
 
@@ -141,7 +141,7 @@ func (s *systemRun) changeSchema(rng *rand.Rand) error {
 	})
 }
 
-// recordToolWrites applies the writes of a command, which may have retried any of them.
+// recordToolWrites applies the writes of a CLI command to the model. The command may have retried any of them.
 func (c *systemClient) recordToolWrites(ms []edgeMutation) {
 	c.logf("  written by the command: %v", ms)
 	for _, m := range ms {
@@ -181,7 +181,7 @@ func (s *systemRun) repairFromSource(rng *rand.Rand) error {
 		for _, m := range c.drawMutations(12, t) {
 			if old := edges[m.edge]; !c.model.isHidden(m.edge) && old.exists() != (m.op == pb.MutationOp_ADD) {
 				if m.op != pb.MutationOp_DELETE {
-					m.value.tag = old.tag // The source has no properties.
+					m.value.tag = old.tag // Keep the tag, because the copy in Redis has no edge properties.
 				}
 				edges[m.edge], changes[c] = m.value, append(changes[c], m)
 			}

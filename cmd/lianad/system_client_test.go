@@ -32,12 +32,12 @@ type systemClient struct {
 	model *systemModel
 	rng   *rand.Rand
 
-	token   string       // of the last write
-	covered map[any]bool // see modelView
+	token   string       // consistency token of the last write
+	covered map[any]bool // the edges, lists and counters that the token covers
 	recent  []modelEdge  // the edges of the last edge write, which reads prefer
 
-	// inDoubt holds the edges, counters and vertices of attempts that may still be in transit.
-	// They are not written again in this round, since the late attempt could undo that write.
+	// inDoubt holds the edges, counters and vertices for which a failed write attempt may still be in transit.
+	// They are not written again in this round, because the delayed attempt could undo the newer write.
 	inDoubt map[any]bool
 }
 
@@ -81,7 +81,7 @@ func (c *systemClient) write(keys []any, do func(context.Context, *daemon) (toke
 	return repeated, err
 }
 
-// read retries a read at a random level. do compares the response with the view.
+// read retries a read at a random consistency level. The do callback sends it and checks it against the model.
 func (c *systemClient) read(what any, do func(context.Context, *daemon, modelView) error) error {
 	v := c.view(drawFrom(c.rng, pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE,
 		pb.ReadLevel_AT_LEAST_AS_FRESH, pb.ReadLevel_READ_LEVEL_UNSPECIFIED))
@@ -90,7 +90,7 @@ func (c *systemClient) read(what any, do func(context.Context, *daemon, modelVie
 }
 
 func (c *systemClient) view(level pb.ReadLevel) modelView {
-	// The margin allows for a busy machine. TestReadLevels checks the exact bound.
+	// Tripling the staleness bound allows for a busy machine. TestReadLevels checks the exact bound.
 	v := modelView{systemModel: c.model, consistency: &pb.Consistency{Level: level}, cutoff: time.Now().Add(-3 * staleness)}
 	switch {
 	case level == pb.ReadLevel_LINEARIZABLE:
@@ -111,7 +111,7 @@ func shuffledCopy[T any](rng *rand.Rand, s []T) []T {
 	return s
 }
 
-// drawID prefers the first vertices, so that some lists grow long.
+// drawID returns a random vertex ID. It prefers the first three IDs, so that some edge lists grow long.
 func (c *systemClient) drawID(vertexType string) uint64 {
 	ids := c.model.ids[vertexType]
 	return ids[c.rng.Intn(drawFrom(c.rng, 3, len(ids), len(ids)))]
@@ -129,7 +129,7 @@ func (c *systemClient) drawEdge(types ...modelEdgeType) modelEdge {
 	}
 }
 
-// drawRecentEdge prefers the edges that were just written, which are the likeliest to be stale.
+// drawRecentEdge returns a random edge. It prefers those just written, whose reads are most likely to be stale.
 func (c *systemClient) drawRecentEdge() modelEdge {
 	if len(c.recent) > 0 && c.rng.Intn(5) > 0 {
 		return drawFrom(c.rng, c.recent...)
@@ -153,7 +153,7 @@ func (c *systemClient) drawEnds(e modelEdge) (src, dst *pb.Vertex) {
 	return e.source().ref(), e.destination().ref()
 }
 
-// drawTime returns one of a few times, so that edges share them.
+// drawTime returns one of only 20 timestamps, so that many edges have equal timestamps.
 func (c *systemClient) drawTime() int64 {
 	return time.Date(2020, 1, 1, 0, c.rng.Intn(20), 0, 0, time.UTC).UnixMicro()
 }
@@ -166,7 +166,7 @@ func (c *systemClient) drawWindow() *pb.Window {
 	return &pb.Window{Since: proto.Int64(min(a, b)), Until: proto.Int64(max(a, b))}
 }
 
-// errTransient marks a failure without a gRPC status after which a request is retried.
+// errTransient marks a retryable failure that has no retryable gRPC status.
 var errTransient = errors.New("transient failure")
 
 // isTransient reports whether a fault or overload explains err. Any other error fails the test.
@@ -212,7 +212,7 @@ func receiveAll[T any](stream grpc.ServerStreamingClient[T], err error) (all []*
 	return nil, err
 }
 
-// jsonConn sends unary calls to their HTTP routes, and streams over the embedded connection.
+// jsonConn sends unary calls to their JSON routes over HTTP. Streaming calls use the embedded gRPC connection.
 type jsonConn struct {
 	grpc.ClientConnInterface
 	base string

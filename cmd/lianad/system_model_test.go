@@ -22,7 +22,7 @@ type modelEdgeType struct {
 type modelMetric struct {
 	vertex, name string
 	limit        int64  // if positive, the schema restricts values to [-limit, limit]
-	sum, over    string // the edge types of a derived metric
+	sum, over    string // if derived: the edge type counted, and the type linking owner to items
 }
 
 // modelSchema is the number of schema changes that have been applied. Each change adds an edge
@@ -211,7 +211,7 @@ type systemModel struct {
 	ids      map[string][]uint64 // by vertex type, ascending
 	stored   map[modelEdge]edgeValue
 	hidden   map[vertexName]bool
-	visible  map[modelEdge]revisions[edgeValue] // stored, without the edges of hidden vertices
+	visible  map[modelEdge]revisions[edgeValue] // edge histories; edges of hidden vertices count as absent
 	counters map[counterName]revisions[counterValue]
 }
 
@@ -220,7 +220,7 @@ func newSystemModel(base uint64) *systemModel {
 		ids: map[string][]uint64{}, stored: map[modelEdge]edgeValue{}, hidden: map[vertexName]bool{},
 		visible: map[modelEdge]revisions[edgeValue]{}, counters: map[counterName]revisions[counterValue]{},
 	}
-	// Few vertices make operations collide, but there must be more than the 32 that a token holds.
+	// Use few vertices so that operations collide, but more than the 32 that fit in a consistency token.
 	for i := range uint64(40) {
 		m.ids["note"] = append(m.ids["note"], base+i)
 	}
@@ -368,7 +368,7 @@ func (m *systemModel) derivedCounters() map[counterName]int64 {
 type modelView struct {
 	*systemModel
 	consistency *pb.Consistency
-	cutoff      time.Time    // the read must see the writes that were acknowledged by then
+	cutoff      time.Time    // the read must see all writes acknowledged by this time
 	covered     map[any]bool // the edges, lists and counters that the read's token covers
 	exact       bool         // only the latest values are allowed
 }
@@ -404,7 +404,7 @@ func (v modelView) counterValues(n counterName) []counterValue {
 	return v.counters[n].since(v.cutoff, false)
 }
 
-// idBounds describes a set that contains all IDs of must and only IDs of may.
+// idBounds bounds an expected set of IDs. The must field lists the required IDs, and may lists all allowed IDs.
 type idBounds struct{ must, may []uint64 }
 
 func (v modelView) peers(l modelList, w *pb.Window) (b idBounds) {
@@ -420,8 +420,8 @@ func (v modelView) peers(l modelList, w *pb.Window) (b idBounds) {
 	return b
 }
 
-// stable reports whether only one state of the lists is allowed. Otherwise an edge may move
-// between the pages of a listing.
+// stable reports whether the view allows only one state of each list. If it allows several, an edge
+// may move between the pages of a paginated read.
 func (v modelView) stable(lists ...modelList) bool {
 	for _, l := range lists {
 		for _, peer := range v.ids[l.peerType()] {

@@ -66,7 +66,7 @@ func systemFaults() []systemFault {
 		}
 	}})
 	for _, n := range nemeses() {
-		if n.name == "move" { // It would cancel the admin operation "drain", which replaces it.
+		if n.name == "move" { // This fault would cancel the "drain" admin operation, which covers moves.
 			continue
 		}
 		needs := systemConfig{cluster: !slices.Contains([]string{"kill", "pause", "split", "skew", "stall"}, n.name)}
@@ -80,8 +80,8 @@ type systemRound struct {
 	admin adminOp
 	fault systemFault
 	// In a sequential round, the admin operation is followed by a few writes, a restart and more
-	// operations. This reloads partly initialized state, which steady traffic would complete first.
-	// In other rounds everything runs at once.
+	// operations. The restart thus reloads state that is only partly initialized; steady traffic
+	// would have finished initializing it. In other rounds everything runs concurrently.
 	sequential bool
 }
 
@@ -92,9 +92,9 @@ func (r systemRound) String() string {
 	return fmt.Sprintf("%q during fault %q", r.admin.name, r.fault.name)
 }
 
-// systemPlan returns the configuration and the rounds of a seed. Seeds come in groups (0 to 3, 4 to
-// 7, and so on) with one seed per configuration. Every fault, and every admin operation in both
-// kinds of round, is dealt to a seed of each group. The fixed seeds thus cover new table entries.
+// systemPlan returns the configuration and the rounds of a seed. Seeds come in groups (0 to 3, 4 to 7, and so
+// on) with one seed per configuration. Each group runs every fault, and runs every admin operation in both a
+// sequential and a concurrent round. The default seeds therefore cover newly added faults and operations.
 func systemPlan(seed int64) (systemConfig, []systemRound) {
 	configs := systemConfigs()
 	group, member := uint64(seed)/uint64(len(configs)), uint64(seed)%uint64(len(configs))
@@ -117,7 +117,7 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 		suitable := slices.DeleteFunc(systemConfigs(), func(c systemConfig) bool { return !c.provides(r.admin.needs) || !c.provides(r.fault.needs) })
 		suitable = shuffledCopy(rng, suitable)
 		c := suitable[0]
-		if group == 0 { // Balancing gives more rounds to single nodes, which keeps the fixed seeds fast.
+		if group == 0 { // Keep the default seeds fast by giving single-node setups more rounds.
 			c = slices.MinFunc(suitable, func(a, b systemConfig) int { return len(plans[a]) - len(plans[b]) })
 		}
 		plans[c] = append(plans[c], r)
@@ -125,7 +125,7 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 	return configs[member], plans[configs[member]]
 }
 
-// TestSystemTablesCoverEveryRPC fails if a public RPC is neither part of TestWholeSystem nor excused.
+// TestSystemTablesCoverEveryRPC fails if TestWholeSystem omits a public RPC that is not listed as exempt below.
 func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	const statistics, keys = "returns statistics that the model cannot predict", "does not touch graph data; see keys_test.go"
 	excused := map[string]string{

@@ -96,11 +96,11 @@ func (c *systemClient) countEdgesBatch() error {
 	return c.read(lists[0], func(ctx context.Context, d *daemon, v modelView) error { return v.checkCounts(ctx, d, lists, w) })
 }
 
-// checkCounts counts lists of one edge type and direction in one request.
+// checkCounts fetches the lengths of lists of one edge type and direction, and compares them with the model.
 func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList, w *pb.Window) error {
 	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: lists[0].kind.name, Direction: lists[0].direction()}}, Window: w, Consistency: v.consistency}
 	for _, l := range lists {
-		if lists[0].id%2 == 0 { // The request has two forms.
+		if lists[0].id%2 == 0 { // Exercise both ways of naming vertices in the request.
 			req.Vertices = append(req.Vertices, l.vertex().ref())
 		} else {
 			req.VertexType, req.VertexIds = l.vertex().kind, append(req.VertexIds, l.id)
@@ -127,7 +127,7 @@ func (c *systemClient) listEdges() error {
 	})
 }
 
-// checkList reads all pages of a list with the order, window and page size of req.
+// checkList reads all pages of a list with the options in req, and compares the edges with the model.
 func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *pb.ListEdgesRequest) error {
 	req.Vertex, req.Type, req.Direction, req.Consistency = l.vertex().ref(), l.kind.name, l.direction(), v.consistency
 	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
@@ -275,7 +275,7 @@ func counterValueOf(c *pb.Counter) counterValue {
 	return counterValue{c.GetExists(), c.GetValue(), c.GetExpireAt()}
 }
 
-// drawRecentCounter prefers the counters of the last write.
+// drawRecentCounter returns a random counter, preferring those that the last write touched.
 func (c *systemClient) drawRecentCounter() counterName {
 	names := shuffledCopy(c.rng, c.model.writableCounters())
 	return names[max(0, slices.IndexFunc(names, func(n counterName) bool { return c.covered[n] }))]

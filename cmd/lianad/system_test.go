@@ -74,7 +74,7 @@ const (
 	roundSteps = 25
 )
 
-// systemRun is the execution of one seed.
+// systemRun holds the state of one run of TestWholeSystem with one random seed.
 type systemRun struct {
 	t      *testing.T
 	rng    *rand.Rand // used by the test's goroutine only
@@ -84,9 +84,9 @@ type systemRun struct {
 	steps  lockedBuffer
 
 	cluster       *testCluster
-	nodes         atomic.Pointer[[]*clusterNode] // a copy of f.places for other goroutines
+	nodes         atomic.Pointer[[]*clusterNode] // a copy of cluster.nodes for other goroutines
 	cache         *redisFaultEnv
-	source        *redisServer // the source of `liana verify`
+	source        *redisServer // the Redis server that `liana verify` compares the cluster with
 	cli, dir      string       // the liana command and its working directory
 	clients       []*systemClient
 	operating     sync.RWMutex // held for reading during each client step
@@ -224,7 +224,7 @@ func (s *systemRun) runConcurrently(rng *rand.Rand, adminFirst bool, admin, faul
 	fault()
 }
 
-// runClients runs steps on all clients concurrently while more returns true.
+// runClients runs steps on all clients concurrently. Each client stops when more(step) returns false.
 func (s *systemRun) runClients(rng *rand.Rand, writes []clientOp, more func(step int) bool) {
 	var wg sync.WaitGroup
 	for _, c := range s.clients {
@@ -266,7 +266,7 @@ func (s *systemRun) publishNodes() {
 	s.nodes.Store(&nodes)
 }
 
-// drawNode returns a random node, or nil if that node is stopped. It may be paused or partitioned.
+// drawNode picks a random node and returns nil if it is stopped. A returned node may be paused or partitioned.
 func (s *systemRun) drawNode(rng *rand.Rand) *daemon {
 	p := drawFrom(rng, *s.nodes.Load()...)
 	p.mu.Lock()

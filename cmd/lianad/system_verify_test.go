@@ -20,7 +20,7 @@ import (
 
 // systemCheck compares the cluster with the model after each round, when no client or fault runs.
 type systemCheck struct {
-	name string // as in clientOp
+	name string // the RPCs that the check exercises, or a description
 	run  func(*systemRun, *rand.Rand) error
 }
 
@@ -80,7 +80,7 @@ func (s *systemRun) awaitBackgroundWork(rng *rand.Rand) error {
 	})
 }
 
-// resolveCounters checks all counters and learns the outcomes of failed RESP writes.
+// resolveCounters compares all counters with the model and records whether failed RESP writes took effect.
 func (s *systemRun) resolveCounters(rng *rand.Rand) (err error) {
 	for _, c := range s.clients {
 		names := c.model.writableCounters()
@@ -109,7 +109,7 @@ func (s *systemRun) checkReplicas(rng *rand.Rand) error {
 				checks = append(checks, func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
 				for _, l := range lists {
 					if len(v.peers(l, nil).must) == 0 && (len(s.cache.servers) == 0 || rng.Intn(4) > 0) {
-						continue // The count covers an empty list. Sample them if counts may be cached.
+						continue // Counts verify empty lists; list a sample only if counts may be cached.
 					}
 					checks = append(checks, func(ctx context.Context, d *daemon) error {
 						return v.checkList(ctx, d, l, &pb.ListEdgesRequest{Order: pb.Order_ID_ASCENDING})
@@ -221,7 +221,7 @@ type systemWatcher struct {
 	data dataCopy
 }
 
-// startWatcher starts from the model's state. No client may be writing.
+// startWatcher starts a systemWatcher whose initial data is copied from the model. No client may be writing.
 func (s *systemRun) startWatcher(rng *rand.Rand) error {
 	req := &pb.WatchRequest{}
 	err := s.retry(rng, func(ctx context.Context, d *daemon) error {

@@ -59,7 +59,7 @@ func (c *systemClient) drawMutations(n int, types ...modelEdgeType) (ms []edgeMu
 		if n == 1 && c.rng.Intn(3) == 0 {
 			m.edge = c.drawRecentEdge()
 		}
-		if m.edge.dst%4 == 0 { // Other lists stay free of properties, which bypass the cache.
+		if m.edge.dst%4 == 0 { // Only some edges get properties, because such lists bypass the cache.
 			m.value.tag = drawFrom(c.rng, "", "a", "b")
 		}
 		if m.op == pb.MutationOp_DELETE {
@@ -177,7 +177,7 @@ func (c *systemClient) readYourWrite() error {
 	return c.call(func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
 }
 
-// streamMutations pipelines the same batch twice. The second must find everything done.
+// streamMutations sends the same batch twice on one stream. The second batch must change nothing.
 func (c *systemClient) streamMutations() error {
 	ms := c.drawMutations(8)
 	return c.writeEdges(ms, func(ctx context.Context, d *daemon, wait pb.Wait) (_ []bool, token string, _ error) {
@@ -205,7 +205,7 @@ func (c *systemClient) streamMutations() error {
 	})
 }
 
-// drawVertex prefers hidden vertices, so that few are hidden at a time.
+// drawVertex returns a random vertex. It prefers hidden ones, so that they are soon restored or deleted.
 func (c *systemClient) drawVertex() vertexName {
 	for _, kind := range []string{"user", "note"} {
 		for _, id := range c.model.ids[kind] {
@@ -261,8 +261,8 @@ func (c *systemClient) changeVertex() error {
 	return err
 }
 
-// addToHiddenVertex uses a hidden source. An edge to a hidden destination may be accepted and then
-// hidden, if the node has not yet learned the destination's state.
+// addToHiddenVertex checks that adding an edge from a hidden source fails. It does not try a hidden destination,
+// because a node that has not yet learned that vertex's state may accept the edge and hide it later.
 func (c *systemClient) addToHiddenVertex() error {
 	v := c.drawVertex()
 	e := c.model.schema.edgeType("like").edge(v.id, c.drawID("note"))
@@ -288,12 +288,12 @@ func (c *systemClient) drawCounters(n int) []counterName {
 	return slices.DeleteFunc(shuffledCopy(c.rng, c.model.writableCounters())[:n], func(n counterName) bool { return !c.mayWriteCounter(n) })
 }
 
-// drawExpiry returns no expiry or one that the test does not reach.
+// drawExpiry randomly returns 0, meaning no expiry, or an expiry time far in the future.
 func (c *systemClient) drawExpiry() int64 {
 	return drawFrom(c.rng, 0, 0, 0, 0, 0, time.Date(2200+c.rng.Intn(9), 1, 1, 0, 0, 0, 0, time.UTC).UnixMicro())
 }
 
-// increment uses a request ID, so the results must be exact however often it is retried.
+// increment increments random counters. It uses a request ID, so the results must be exact despite retries.
 func (c *systemClient) increment() error {
 	names := c.drawCounters(drawFrom(c.rng, 1, 6))
 	if len(names) == 0 {
@@ -374,8 +374,8 @@ func respCommandOn(n counterName, command string, args ...string) []string {
 	return append([]string{"H" + command, n.vertex.String(), n.metric}, args...)
 }
 
-// writeRESP does not retry, because RESP has no request IDs. After a failure the model allows both
-// outcomes until the round ends.
+// writeRESP writes a random counter over RESP. It does not retry, because RESP has no request IDs.
+// After a failure, the model allows both the old and the new value until the round ends.
 func (c *systemClient) writeRESP() error {
 	names := c.drawCounters(1)
 	if len(names) == 0 {

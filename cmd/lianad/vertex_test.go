@@ -9,7 +9,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// addLikers makes users 1 through n like both note and note+1.
+// addLikers adds likes from users 1 through n to the two notes with the IDs note and note+1.
 func (d *daemon) addLikers(n int, note uint64) {
 	d.t.Helper()
 	for from := 1; from <= n; from += 2500 {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// simulation is a server that executes admitted writes in order at a fixed rate, even if their
-// callers have given up, and closed-loop writers that retry at once.
+// simulation models a server and its writers. The server executes admitted writes in order at a fixed rate,
+// even if their callers have given up. Each writer sends one request at a time and retries immediately.
 type simulation struct {
 	rate           int // items per second
 	writers, batch int

@@ -26,7 +26,7 @@ const (
 	// bounds. The lower bound keeps one client with short deadlines from throttling the others.
 	minTarget = 250 * time.Millisecond
 	maxTarget = time.Second
-	// maxQueueDelay is the longest expected wait at which a request joins a long queue.
+	// maxQueueDelay is the expected wait above which new requests are rejected, once burst items are queued.
 	maxQueueDelay = 5 * time.Second
 	// defaultTimeout is the remaining time that is assumed for a request without a deadline.
 	defaultTimeout = time.Minute
@@ -60,14 +60,14 @@ type Permit struct {
 	deadline time.Time
 	ready    chan struct{} // closed when a queued request is admitted
 	admitted time.Time     // zero while the request is queued
-	limit    float64       // the limit at admission
+	limit    float64       // the Limiter's limit when the request was admitted
 	released bool
 }
 
-// Acquire waits until a request of the given number of items may run. The caller must release the
-// permit. Acquire returns ErrOverloaded at once if the queue is long and the request would spend
-// more than a third of its remaining time in it, and after a wait if half of that time has passed.
-// It returns the error of ctx if ctx ends first.
+// Acquire waits until a request with the given number of items may run. The caller must release the
+// permit. Acquire returns ErrOverloaded immediately if at least burst items are queued and the expected
+// wait exceeds maxQueueDelay or a third of the time left in ctx. It also returns ErrOverloaded after
+// waiting for half of the time left. It returns the error of ctx if ctx ends first.
 func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 	now := time.Now()
 	timeout := remaining(ctx, now)
@@ -133,7 +133,7 @@ func remaining(ctx context.Context, now time.Time) time.Duration {
 	return defaultTimeout
 }
 
-// hasRoom ignores the size of the next request, so that one larger than the limit can run.
+// hasRoom reports whether another request may run. It ignores the request's size, so oversized requests can run.
 func (l *Limiter) hasRoom() bool { return float64(l.inFlight) < l.limit }
 
 func (l *Limiter) admit(p *Permit, now time.Time) {
@@ -141,8 +141,8 @@ func (l *Limiter) admit(p *Permit, now time.Time) {
 	p.admitted, p.limit = now, l.limit
 }
 
-// expectedDelay estimates the wait of a request that joins the queue now. By Little's law the
-// queue drains at inFlight/latency. The age of its head covers the case that nothing completes.
+// expectedDelay estimates the wait of a request that joins the queue now. By Little's law, the queue drains at
+// inFlight/latency. The estimate is at least the age of the oldest queued request, in case nothing completes.
 func (l *Limiter) expectedDelay(now time.Time) time.Duration {
 	head := l.queue.Front()
 	if head == nil {
@@ -191,9 +191,9 @@ func (l *Limiter) adapt(p *Permit, now time.Time) {
 
 // Stats is a snapshot of a Limiter.
 type Stats struct {
-	Limit, InFlight, Queued int           // items
+	Limit, InFlight, Queued int           // measured in items, such as edge mutations
 	QueueDelay              time.Duration // expected wait of a request that arrives now
-	Rejected                uint64        // requests, since the start
+	Rejected                uint64        // requests rejected since the Limiter was created
 }
 
 // Stats returns the current state of l.

@@ -13,7 +13,7 @@ const (
 	rejectedBytesPerSecond = 512 << 10
 	// requestOverhead is the fixed cost of a request, expressed in bytes.
 	requestOverhead = 512
-	// rejectionBurst is how long unused budget accumulates.
+	// rejectionBurst is how much unused rejectedBytesPerSecond budget can accumulate, expressed as time.
 	rejectionBurst    = 2 * time.Second
 	maxRejectionDelay = 4 * time.Second
 	// maxDelayed bounds the goroutines that wait in a Pacer.
@@ -25,7 +25,7 @@ const (
 // value is ready for concurrent use.
 type Pacer struct {
 	mu      sync.Mutex
-	next    time.Time // the budget is spent until then
+	next    time.Time // rejections are delayed until this time
 	delayed int
 }
 

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// slotLease is the time after which a slot is taken back. A holder that needs longer is most likely
-// waiting for another node, and must not block the queries that do not need that node.
+// slotLease is the time after which a semaphore slot is released automatically. A query that holds it longer
+// is most likely waiting for another node, and must not block the queries that do not need that node.
 const slotLease = time.Second
 
 // Slots bounds how many goroutines run CPU-intensive work at once. Waiters are served in order.
 type Slots struct{ held chan struct{} }
 
-// NewSlots returns n slots.
+// NewSlots returns a semaphore that allows n concurrent holders.
 func NewSlots(n int) *Slots { return &Slots{held: make(chan struct{}, n)} }
 
 // Acquire waits for a slot, or returns the error of ctx. The slot is held until release is called,

@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// numBuckets trades memory (2 MiB) against the number of healthy edges that share a bucket with a
-// mismatched one.
+// numBuckets is the number of hash buckets, which take 2 MiB in total. With fewer buckets, more
+// healthy edges would share a bucket with a mismatched edge and need rechecking.
 const numBuckets = 1 << 18
 
 // buckets holds sums of hashes that cancel out if the data is consistent. Sums with the same seed
@@ -73,8 +73,8 @@ func hashName(seed uint64, n graph.EdgeName) uint64 {
 	return hashWords(seed, kind, n.Src, n.Dst)
 }
 
-// hashContent returns a nonzero hash of the fields that both entries of an edge store. The inverse
-// entry of a hidden edge has no properties.
+// hashContent returns a nonzero hash of the fields that a forward edge and its inverse both store.
+// It omits the properties of a hidden edge, because the inverse does not store them.
 func hashContent(nameHash uint64, e *edgelist.Edge, hidden bool) uint64 {
 	var props uint64
 	if len(e.Props) > 0 && !hidden {

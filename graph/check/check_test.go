@@ -209,7 +209,7 @@ func TestCheckReportsCorruptListOnce(t *testing.T) {
 	}
 }
 
-// The number of mismatches exceeds the checker's batch size.
+// The check must count every mismatched edge, even if they do not all fit in one batch.
 func TestCheckCountsAllMismatches(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	like := node.EdgeType("like")
@@ -228,7 +228,7 @@ func TestCheckCountsAllMismatches(t *testing.T) {
 	f.deleteList(def.ForwardList(1))
 	r, err := check.Offline(context.Background(), f.store, nil)
 	graphtest.Must(t, err)
-	if r.Faults != notes+1 || len(r.Findings) != check.MaxFindings { // One fault is for the shard's total.
+	if r.Faults != notes+1 || len(r.Findings) != check.MaxFindings { // The extra fault is the shard's wrong edge total.
 		t.Errorf("got %d faults and %d findings, want %d+1 and 1000", r.Faults, len(r.Findings), notes)
 	}
 }

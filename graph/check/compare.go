@@ -14,15 +14,15 @@ const maxRechecks = 100
 
 // A Source reads from a replica of the given shard. A [Checker] is the Source for local replicas.
 type Source interface {
-	// SumEdges returns the shard's bucket sums for edges.
+	// SumEdges hashes the shard's edges into buckets and returns the sum of each bucket.
 	SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	// FindEdges returns up to 50,000 entries that belong to the given buckets.
+	// FindEdges returns up to 50,000 forward or inverse edges that hash to the given buckets.
 	FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]Entry, error)
-	// ObserveEdges reads the given entries and the shard's stream positions.
+	// ObserveEdges reads the current state of the given edges and the shard's sent and received positions.
 	ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []Entry) (*Observation, error)
-	// SumDerived returns the shard's bucket sums for derived counters.
+	// SumDerived hashes the shard's derived counters and contributions into buckets and returns the sums.
 	SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	// FindDerived returns the shard's parts of the derived counters in the requested buckets.
+	// FindDerived returns the shard's values of and contributions to the counters in the requested buckets.
 	FindDerived(ctx context.Context, req DerivedRequest) (*DerivedParts, error)
 }
 
@@ -100,7 +100,7 @@ func (c *Comparison) suspectBuckets(
 	return nonzero(total), nil
 }
 
-// confirmEdges rereads the edges until each one matches or is confirmed as a fault.
+// confirmEdges rereads each edge until it matches its inverse, is confirmed as a fault or is skipped.
 func (c *Comparison) confirmEdges(ctx context.Context, edges []suspect) error {
 	prev, err := c.observe(ctx, edges)
 	if err != nil {

@@ -21,8 +21,8 @@ const (
 	// maxDerivedBuckets limits the buckets that one check examines. The next check has a different
 	// seed and therefore examines different counters.
 	maxDerivedBuckets = 4096
-	// slowDerivedAttempt is the duration above which an inconclusive comparison is not retried. The
-	// outbox records that it needs would again be trimmed before it reads them.
+	// slowDerivedAttempt is the duration above which an inconclusive check of derived counters is not retried. A
+	// retry would be just as slow, so the outbox records that it needs would again be trimmed too early.
 	slowDerivedAttempt = 2 * time.Second
 )
 
@@ -41,7 +41,7 @@ func (p *DerivedPart) hash(seed uint64) uint64 {
 // A DerivedFault is a derived counter whose Value differs from the Sum over all shards.
 type DerivedFault DerivedPart
 
-// A DerivedRequest selects a shard's parts of derived counters.
+// A DerivedRequest requests a shard's values of and contributions to the derived counters in some hash buckets.
 type DerivedRequest struct {
 	Shard   uint32
 	Seed    uint64
@@ -102,8 +102,8 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 	if err != nil {
 		return err
 	}
-	// Count unexamined buckets as skipped, so that the report is not clean. Do not do so if wrong
-	// counters were found, because Repair leaves counters alone while items are skipped.
+	// Count unexamined buckets as skipped, so that the report shows that the check is incomplete. Omit this
+	// if wrong counters were found, because Repair does not fix counters if the report has skipped items.
 	if !conclusive || len(wrong) == 0 && len(buckets) > maxDerivedBuckets {
 		c.Report.Skipped++
 	}
@@ -140,7 +140,7 @@ func (c *Comparison) findWrongDerived(ctx context.Context, buckets []uint32) (wr
 	return nil, false, nil
 }
 
-// diffDerived makes one attempt to find the counters that differ from their sums.
+// diffDerived makes one attempt to find the derived counters whose stored values differ from their edge counts.
 func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (diff derivedSums, conclusive bool, err error) {
 	diff = derivedSums{}
 	cursors := map[uint32]map[uint32]uint64{} // by receiver, then sender
@@ -222,7 +222,7 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 	return nil
 }
 
-// forEachPart calls fn with every derived counter value and every contribution in a view.
+// forEachPart calls fn with each stored derived counter in v and each edge count that contributes to one.
 func forEachPart(ctx context.Context, v *view.View, fn func(DerivedPart)) error {
 	if v.Schema == nil || v.Descriptor == nil {
 		return nil

@@ -36,13 +36,13 @@ func newEntry(seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.
 	return entry, h % numBuckets, !def.Symmetric || entry.Src != entry.Dst
 }
 
-// A location is the place of an entry in a list.
+// A location identifies the forward or inverse copy of an edge by its list and its other endpoint.
 type location struct {
 	list graph.ListKey
 	peer uint64
 }
 
-// Indexes into arrays that have one element per entry of an edge.
+// These constants index the arrays that describe the forward and the inverse copy of an edge.
 const (
 	forward = iota
 	inverse
@@ -68,11 +68,11 @@ func locate(s *graph.Schema, n graph.EdgeName) ([2]location, error) {
 	return [2]location{{l, n.Dst}, {def.OppositeList(l, n.Dst), n.Src}}, nil
 }
 
-// EntryState is the result of reading an entry.
+// EntryState is the result of reading the forward or inverse copy of an edge.
 type EntryState struct {
 	Hash uint64 // as in Entry, or 0 if the entry does not exist
 	Time int64  // the edge's time in Unix microseconds
-	// Before and After are the positions of the slot's last change before and after the read.
+	// Before and After hold the position of the slot's last change, sampled before and after the edge was read.
 	Before, After uint64
 	// Moved reports that the shard does not serve the entry's slot.
 	Moved bool

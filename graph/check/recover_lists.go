@@ -98,7 +98,7 @@ type listRebuilder struct {
 
 func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
 	visit := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
-		// A symmetric list holds both forward and inverse entries, and either restores its opposite.
+		// Use only inverse lists and visible symmetric lists. Each symmetric edge is mirrored in its peer's list.
 		if !l.IsInverse() && (l.Dir == graph.HiddenOut || !def.Symmetric) {
 			return nil
 		}
@@ -196,9 +196,9 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 	return out, nil
 }
 
-// belongsIn reports whether an edge belongs in l and not in its sibling, the source's other list of
-// visible or hidden edges. A readable sibling takes precedence, because the inverse edge may be
-// newer than both lists.
+// belongsIn reports whether e belongs in l, which is either the source's visible list or its hidden
+// list. If the other of the two is readable, e belongs in l exactly if it is absent there. The
+// inverse edge's hidden flag is only a fallback, because it may be newer than both lists.
 func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, error) {
 	sibling := l.WithDir(graph.HiddenOut)
 	if l.Dir == graph.HiddenOut {

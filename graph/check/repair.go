@@ -78,7 +78,7 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 			}
 		}
 	case report.Skipped > report.CrossNode:
-	// A skipped edge may need repair, so the sums cannot be trusted yet.
+	// A skipped edge may need repair, so it is too early to correct counters and totals.
 	default:
 		// Several nodes or concurrent checks can find the same fault. The ID of an adjustment is derived
 		// from the fault, so the shard applies it once within its deduplication window.

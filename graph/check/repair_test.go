@@ -94,7 +94,7 @@ func TestRepairDuringWrites(t *testing.T) {
 			stop := startLikeWriters(t, f)
 			done := repairAll(t, f.node.Store)
 			acked := stop()
-			// A delivery in flight can temporarily mask a wrong sum.
+			// Repair again, because a delivery in flight may have masked a wrong derived counter.
 			done += repairAll(t, f.node.Store)
 			if done == 0 {
 				t.Error("got no repairs, want at least one")
@@ -168,7 +168,7 @@ func startLikeWriters(t *testing.T, f *faultFixture) (stop func() map[[2]uint64]
 					return
 				}
 				acked[i][e] = op == graph.OpAdd
-				// A mismatch can only be confirmed while its slots are idle.
+				// Pause, because the check can confirm a mismatch only while the edge's slots get no writes.
 				time.Sleep(time.Duration(rng.Intn(5)) * time.Millisecond)
 			}
 		})

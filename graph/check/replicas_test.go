@@ -56,7 +56,7 @@ func TestCheckToleratesLaggingReplicas(t *testing.T) {
 	}
 }
 
-// The lists have the same version and length, and differ in one field of one edge.
+// Lists with the same version and length must have different checksums if any field of an edge differs.
 func TestChecksumCoversAllEdgeFields(t *testing.T) {
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)

@@ -23,7 +23,7 @@ type Report struct {
 	// Skipped counts the items that could not be verified because they kept changing, have a pending
 	// delivery, or depend on another node.
 	Skipped uint64
-	// CrossNode counts the skipped edges whose opposite entry is stored on another node.
+	// CrossNode counts the edges that were skipped because their forward or inverse copy is on another node.
 	CrossNode uint64
 
 	Faults   uint64

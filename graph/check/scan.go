@@ -99,7 +99,7 @@ func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow,
 	switch row.Kind {
 	case codec.FamilyList:
 		s.report.Lists++
-		// Rows are ordered by slot, and lists are spread evenly over the slots.
+		// Extrapolate the number of lists. Rows are ordered by slot, and lists are spread evenly over slots.
 		s.reportProgress(s.report.Lists * graph.NumSlots / (uint64(slot) + 1))
 		if err = s.verifyList(ctx, v, row, counted); errors.Is(err, edgelist.ErrCorrupt) {
 			s.reportCorruptList(v, row.List, err)
@@ -209,7 +209,7 @@ func (s *scan) findMismatches(ctx context.Context, confirm confirmFunc) error {
 	return confirm(ctx, batch)
 }
 
-// compareEntry returns a suspect if an entry differs from its opposite, and nil otherwise.
+// compareEntry compares the forward and inverse copies of edge e. It returns nil if there is no new mismatch.
 func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) (*suspect, error) {
 	entry, bucket, paired := newEntry(s.edges.seed, def, l, e)
 	if !paired || s.edges.sums[bucket] == 0 {
@@ -233,7 +233,7 @@ func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist
 	if err := edge.states[other].read(v, s.edges.seed, edge.name, at[other]); err != nil {
 		return nil, err
 	}
-	// If both entries exist, only the forward entry reports the mismatch.
+	// If both copies exist, the scan visits the edge twice. Report the mismatch only for the forward copy.
 	if edge.matches() || own == inverse && edge.states[forward].Hash != 0 {
 		return nil, nil
 	}

@@ -53,7 +53,7 @@ func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
 	deltas.add(v.Totals, -1)
 	for _, t := range slices.Sorted(maps.Keys(deltas)) {
 		c.report.Faultf("shard %d: %s", v.Shard, describeTotals(c.schema, t, deltas[t]))
-		// The count is incomplete if the shard has a corrupt list.
+		// Do not repair the totals of a shard with a corrupt list, because some edges were not counted.
 		if !slices.Contains(repairs.CorruptShards, v.Shard) {
 			repairs.Totals = append(repairs.Totals, TotalsFault{Shard: v.Shard, Type: t, Deltas: deltas[t]})
 		}
@@ -73,7 +73,7 @@ func (c *totalsCheck) family(l *codec.Lineage) *splitFamily {
 	return f
 }
 
-// finish verifies the families whose shards are all on this node.
+// finish verifies the combined edge totals of shards split from one ancestor, if all of them are on this node.
 func (c *totalsCheck) finish() {
 	for _, f := range c.families {
 		if f.slots != int(f.lineage.Last-f.lineage.First)+1 {

@@ -1,6 +1,6 @@
 package query
 
-// These names are for the external tests, whose harness imports this package.
+// These names are exported for the tests, which are in an external package because storetest imports this one.
 
 type SetCursor = setCursor
 

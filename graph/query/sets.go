@@ -102,7 +102,7 @@ type pageBuilder struct {
 	lister     Lister
 	ro         graph.ReadOptions
 	q          SetQuery
-	from       *edgelist.Key // last processed edge of the driving list; only the ID for a union
+	from       *edgelist.Key // last edge processed in the scanned list; a union sets only the ID
 	budget     int           // number of edges that may still be read
 	firstToken string        // consistency token of the first page; empty while building that page
 	tokens     []string
@@ -139,14 +139,14 @@ func (c *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
 	return n[1] < n[0], err
 }
 
-// Numbers of edges read from the driving list per request.
+// These are the numbers of edges that probe reads in its first request and in each later one.
 const (
 	firstProbeEdges = 1000
 	laterProbeEdges = 8000
 )
 
-// probe scans the driving list and looks up its peers in the other list until the page is full or
-// the budget is spent. It reports whether the driving list has more edges.
+// probe scans one list and looks up its peers in the other list until the page is full or MaxEdges
+// edges have been read. It reports whether the scanned list has more edges.
 func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	drive, other := c.q.A, c.q.B
 	if c.page.ByB {
@@ -181,7 +181,7 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	}
 }
 
-// member builds a result from a peer's edge times in the driving list and the other list.
+// member builds a SetMember from a peer's edge times in the scanned (driving) list and in the other list.
 func (c *pageBuilder) member(peer uint64, driving, other int64, both bool) SetMember {
 	if c.page.ByB {
 		return SetMember{ID: peer, InA: both, TimeA: other, InB: true, TimeB: driving}
@@ -250,7 +250,7 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	}
 	a, b := &runs[0], &runs[1]
 	for i, j := 0, 0; ; {
-		// The merge must stop at the end of a partial run, because the list's next ID is unknown.
+		// Stop when a partially read list runs out of fetched edges, because its next ID is unknown.
 		switch endA, endB := i == len(a.Peers), j == len(b.Peers); {
 		case endA && endB:
 			return a.More || b.More, nil

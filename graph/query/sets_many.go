@@ -67,7 +67,7 @@ type multiIntersection struct {
 	ro      graph.ReadOptions
 	q       ManyQuery
 	results []ManyResult
-	budget  int // maximum number of edges read from each driving list
+	budget  int // maximum number of edges to read from each scanned list
 	tokens  []string
 }
 
@@ -140,7 +140,7 @@ func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) err
 	return nil
 }
 
-// readShort reads the newest edges of lists, in as many rounds as it takes.
+// readShort reads up to m.budget of the newest edges of each given list, repeating incomplete reads.
 func (m *multiIntersection) readShort(ctx context.Context, indexes []int) ([]graph.ListRun, error) {
 	runs := make([]graph.ListRun, len(indexes))
 	var todo []int

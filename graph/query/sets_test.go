@@ -65,7 +65,7 @@ func randomSide(g *storetest.RandomGraph, op query.SetOp) query.SetSide {
 	return s
 }
 
-// readAllPages reads a set page by page.
+// readAllPages returns all members of a set query, and the number of pages before the last that were not full.
 func readAllPages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got []query.SetMember, short int) {
 	t.Helper()
 	for i := 0; ; i++ {

@@ -13,7 +13,7 @@ type Step struct {
 	Dir    graph.Direction
 	Order  graph.Order
 	Window graph.Window
-	Limit  int // edges to follow per vertex, in Order; 0 means DefaultStepLimit
+	Limit  int // maximum edges to follow per vertex; 0 means DefaultStepLimit
 }
 
 // TraverseQuery requests the vertices that are reachable from Start.
@@ -141,7 +141,7 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 	}
 	w.frontier = nil
 	for len(queue) > 0 && !w.stopped {
-		if w.reached == w.q.Limit { // Finding out whether more vertices exist would cost more reads.
+		if w.reached == w.q.Limit { // Report truncation without reading on to see if more vertices exist.
 			w.stop(VertexLimit, depth, len(queue))
 			break
 		}
@@ -170,10 +170,10 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 	return nil
 }
 
-// The lists in a round share its budget, and each gets between minRunEdges and maxRunEdges. Most
-// lists are short, so one round is usually enough.
+// The lists that one request (a round) reads share its limit on edges. Each list gets between
+// minRunEdges and maxRunEdges edges. Most lists are short, so one round is usually enough.
 const (
-	minRoundEdges = 256 // budget of a round when the vertex limit is nearly reached
+	minRoundEdges = 256 // edges per round when the vertex limit is nearly reached
 	minRunEdges   = 16
 	maxRunEdges   = 4096
 )

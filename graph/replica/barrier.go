@@ -64,7 +64,7 @@ func (b *Barrier) Wait(ctx context.Context) error {
 		changed := b.changed.Changed()
 		select {
 		case <-changed:
-		case <-time.After(b.remaining()): // This fires at once if the release preceded Changed.
+		case <-time.After(b.remaining()): // This fires at once if the barrier was just released.
 		case <-ctx.Done():
 			return ctx.Err()
 		}

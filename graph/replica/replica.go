@@ -29,7 +29,7 @@ type Replica struct {
 	Outbox  *outbox.Outbox
 
 	group  atomic.Pointer[shard.Shard]
-	joined bool // created in this process, either empty or by a split
+	joined bool // whether the replica was started to join an existing shard or a split child
 }
 
 // Group returns the Raft group, or nil if it has not started yet.

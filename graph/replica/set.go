@@ -94,7 +94,7 @@ func (s *Set) Start() error {
 // Stop stops all Raft groups. Requests in progress fail, but views remain readable until Close.
 func (s *Set) Stop() {
 	for _, r := range s.All() {
-		_ = r.closeGroup() // Pending proposals have already failed with an unknown outcome.
+		_ = r.closeGroup() // Ignore the error; pending proposals have already been failed.
 	}
 }
 
@@ -233,7 +233,7 @@ func (s *Set) spansToDelete(id uint32) kv.SpanSet {
 	for _, other := range s.descriptorsExcept(id) {
 		switch {
 		case other.First > desc.Last || other.Last < desc.First:
-		case other.First > desc.First: // other is a child shard.
+		case other.First > desc.First: // The other replica is a child that was split from this shard.
 			desc.Last = other.First - 1
 		default:
 			desc.First = other.Last + 1
@@ -264,7 +264,7 @@ func (s *Set) TransferLeaderships() {
 	var wg sync.WaitGroup
 	for _, r := range s.All() {
 		if group := r.Group(); group != nil && r.Views.IsLeader() {
-			wg.Go(func() { _ = group.TransferLeadership(ctx, "") }) // Closing the group tries again.
+			wg.Go(func() { _ = group.TransferLeadership(ctx, "") }) // If this fails, closing the Raft group retries the transfer.
 		}
 	}
 	wg.Wait()

@@ -17,8 +17,8 @@ func (s *Set) Space() Space { return Space{s} }
 func (s Space) DeletedBytes() uint64 { return s.replicas.activity.DeletedBytes() }
 
 // RenewSnapshots moves the view of every running replica to a new snapshot of the store. All
-// replicas share the store, so the snapshot of one idle replica would otherwise keep everything
-// that the others delete.
+// replicas share the store, so the old snapshot of one idle replica would otherwise prevent
+// compaction from reclaiming the data that the others delete.
 func (s Space) RenewSnapshots() {
 	for _, r := range s.replicas.All() {
 		if group := r.Group(); group != nil {
@@ -46,7 +46,7 @@ func (s Space) TrimChangeLogs(fraction float64) (shards int) {
 		if group == nil || v == nil || !r.Views.IsLeader() {
 			continue
 		}
-		// The lower limit applies once, because the store then restores the configured one.
+		// The reduced retention is temporary, because the store's reconciler restores the configured limits.
 		bounds, ok := v.Retention.Reduced(fraction)
 		if !ok {
 			continue

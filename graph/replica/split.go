@@ -19,12 +19,12 @@ const (
 	// minEstimateBytes is the shard size below which disk usage estimates are too coarse to choose a
 	// split point. Slots are hashes, so the middle slot is a good guess.
 	minEstimateBytes = 64 << 20
-	// campaignTimeout limits the early campaign of a child shard. A regular election follows.
+	// campaignTimeout limits the election that a child shard starts at once. If it fails, a regular one follows.
 	campaignTimeout = time.Second
 )
 
-// Split moves the slots starting with at from a shard that this node leads to a new child shard. It
-// is idempotent and returns when the split is applied locally. The child serves once it has a leader.
+// Split moves slot at and all higher slots of a shard that this node leads to a new child shard. It is
+// idempotent and returns when the split is applied locally. The child serves requests once it has a leader.
 func (s *Set) Split(ctx context.Context, id, child uint32, at graph.Slot) error {
 	r, err := s.Lookup(id)
 	if err != nil {

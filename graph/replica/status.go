@@ -49,8 +49,8 @@ func (r *Replica) state() (string, error) {
 	}
 	switch caughtUp := group.CaughtUp(); {
 	case !caughtUp && r.joined:
-		// Draining a node adds replicas to all other nodes, which must stay ready. Requests go to
-		// the replicas that have the data.
+		// A joining replica does not make the node unready, because draining one node adds replicas
+		// to all the others at once. Meanwhile, requests go to the replicas that have the data.
 		return stateJoining, nil
 	case !group.HasLeader():
 		return stateNoLeader, errors.New(stateNoLeader)

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// Remote reaches the shards that other nodes lead.
+// Remote sends commands to the shards that other nodes lead.
 type Remote interface {
 	// Deliver calls Transport.Deliver on the leader of a shard. After an error, the command may or
 	// may not have been applied.
@@ -144,7 +144,7 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 // retries until the leader has applied that schema.
 func checkSchemaVersion(r *Replica, cmd []byte) error {
 	required, err := codec.DeliveryVersion(cmd[1:])
-	if err != nil || !r.Views.IsLeader() { // A follower's schema may be out of date.
+	if err != nil || !r.Views.IsLeader() { // Only the leader checks; a follower's schema may be stale.
 		return err
 	}
 	v, err := r.Views.Acquire()

@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// maxSmallWrite is the number of items up to which a write does not queue behind batches.
+	// maxSmallWrite is the most items in a small write. Small writes have their own admission queue.
 	maxSmallWrite = 16
 	// A write is not rejected on arrival while fewer than this many items are queued. A bulk load
 	// with 16 callers and 1,000 edges per call stays below batchWriteBurst.
 	smallWriteBurst = 1 << 10
 	batchWriteBurst = 16 << 10
 
-	// cheapQueryCost is how many edges a traversal or set query reads before it needs a slot.
+	// cheapQueryCost is how many edges a query may read before it must acquire the query semaphore.
 	cheapQueryCost = 4096
-	// openListCost is the cost of opening one list, in edges.
+	// openListCost is the cost of opening one list, as an equivalent number of edges read.
 	openListCost = 16
 )
 
@@ -58,8 +58,8 @@ func (a *routerAdmission) limiter(items int) *admission.Limiter {
 	return a.batch
 }
 
-// Shed returns admission.ErrOverloaded if a write with the given number of items is rejected on
-// arrival. It does not block. A write that passes still has to be admitted.
+// Shed returns admission.ErrOverloaded if admission control would immediately reject a write with the given
+// number of items. It does not block. A nil result does not guarantee that the write will be admitted.
 func (r *Router) Shed(ctx context.Context, items int) error {
 	return r.admission.limiter(items).Shed(ctx)
 }
@@ -69,21 +69,21 @@ func (r *Router) AdmissionStats() (small, batch admission.Stats) {
 	return r.admission.small.Stats(), r.admission.batch.Stats()
 }
 
-// throttledLister is the lister of one traversal or set query. Once the query turns out to be
-// expensive, each round of reads waits for a slot. The slot is kept until the next round, so that
-// it also covers the processing of the results. The query must call yield when it ends.
+// throttledLister wraps the Lister of one traversal or set query. Once the cost exceeds cheapQueryCost,
+// each round of reads acquires the query semaphore. It holds the semaphore until the next round, so that
+// processing the results is throttled too. The query must call yield when it ends.
 type throttledLister struct {
 	query.Lister
 	slots   *admission.Slots
-	cost    int    // so far, in edges
-	release func() // nil if no slot is held
+	cost    int    // cost of the query so far, in edges read
+	release func() // releases the query semaphore; nil if it is not held
 }
 
 func (a *routerAdmission) throttle(l query.Lister) *throttledLister {
 	return &throttledLister{Lister: l, slots: a.queries}
 }
 
-// yield gives up the slot, if one is held.
+// yield releases the query semaphore if this query holds it.
 func (t *throttledLister) yield() {
 	if t.release != nil {
 		t.release()

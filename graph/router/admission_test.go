@@ -104,7 +104,7 @@ func TestOnlyExpensiveTraversalsNeedASlot(t *testing.T) {
 	}
 }
 
-// Validation precedes admission, so its cost is part of every rejection.
+// Validation must be cheap, because it runs even for writes that admission control then rejects.
 func TestValidationDoesNotAllocatePerItem(t *testing.T) {
 	g := graph.NewMetadata(0, nil, nil, time.Now)
 	g.ObserveSchema(graph.DefaultSchema())

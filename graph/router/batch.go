@@ -74,7 +74,7 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 	}
 	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens)
 	if errors.Is(mergeErr, graph.ErrOldTimeline) {
-		// The caller's token is not at fault, and a part of a write may have been applied.
+		// Do not return ErrOldTimeline: the caller's token is valid, and a write may have been partly applied.
 		mergeErr = graph.ErrNotFresh
 		if kind == kindWrite {
 			mergeErr = kv.ErrOutcomeUnknown
@@ -105,7 +105,7 @@ func routeReads[I, R any](ctx context.Context, r *Router, kind requestKind, item
 
 func (r *Router) groupByNode(items []int, attempt int, kind requestKind, shardOf func(i int) uint32) []nodeBatch {
 	var batches []nodeBatch
-	batchOf := map[uint32]int{} // by shard, the index in batches plus one
+	batchOf := map[uint32]int{} // maps a shard ID to its index in batches plus one
 	for _, i := range items {
 		id := shardOf(i)
 		if batchOf[id] == 0 {

@@ -14,8 +14,8 @@ import (
 // election does not disconnect every watcher.
 const watchGrace = 10*time.Second - graph.LeaderTimeout
 
-// ChangeRows reads the change log of a shard. Any fresh replica may serve it, except for
-// ChangesNow.
+// ChangeRows reads the change log of a shard. A request for ChangesNow goes to the leader. Any
+// sufficiently fresh replica may serve the others.
 func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows graph.ChangeRows, err error) {
 	kind := kindLocalRead
 	if req.After == graph.ChangesNow {
@@ -67,7 +67,7 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(
 	return errors.Join(errs...)
 }
 
-// lastChangesOf handles the slots of one shard. It regroups them if a split has moved some.
+// lastChangesOf implements LastChanges for one shard. If a split has moved any slot, it regroups them by shard.
 func (r *Router) lastChangesOf(
 	ctx context.Context, id uint32, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64),
 ) error {

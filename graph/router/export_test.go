@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 )
 
-// The tests are in an external package because their harness imports this one.
+// This file exports internals to package router_test. The tests are there because storetest imports this package.
 
 var (
 	VerticesToCheck   = (*Router).verticesToCheck

@@ -28,7 +28,7 @@ func (r *Router) Traverse(
 	lists := r.admission.throttle(r)
 	defer lists.yield()
 	return query.Traverse(ctx, r.meta, lists, ro, q, func(rs []query.Reached) error {
-		lists.yield() // A client that reads slowly must not hold a slot.
+		lists.yield() // Release the query semaphore, because a slow client can block emit.
 		return emit(rs)
 	})
 }

@@ -16,7 +16,7 @@ type Service interface {
 	GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
 	CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
-	// Traversals and set queries read many lists per request.
+	// ReadLists and FindPeers read many lists per request, for traversals and set queries.
 	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error)
 	FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error)
 	// IncrPart applies a part of an IncrBy request. ordinals are the indexes of the increments in
@@ -31,7 +31,7 @@ type Service interface {
 	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
 	// ChangeRows reads the change log of a shard.
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
-	// Caches use these two methods to validate and load entries.
+	// Caches call LastChanges to validate entries and ReadFills to load them.
 	LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (timeline uint64, err error)
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }

@@ -51,7 +51,7 @@ type Router struct {
 	meta         *graph.Metadata
 	leaders      [graph.MaxShards]atomic.Pointer[string] // last known leader node of each shard
 	hub          *watch.Hub
-	noMarksUntil [graph.MaxShards]atomic.Int64 // Unix nanoseconds; see shouldCheckShard
+	noMarksUntil [graph.MaxShards]atomic.Int64 // Unix ns until which a shard's check for hidden vertices is skipped
 
 	admission routerAdmission
 }
@@ -164,7 +164,7 @@ func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind
 			err = runAttempt(inner, kind, func(ctx context.Context) error { return call(ctx, s) })
 			step.End()
 		}
-		permit.Release() // Retries wait for a leader and must not hold capacity.
+		permit.Release() // Do not hold an admission permit while retries wait for a leader.
 		if !canRetry(err, kind) {
 			if kind != kindLocalRead {
 				r.observeResponse(id, node, err)
@@ -183,6 +183,6 @@ func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind
 // A gateway has no replica from which it would learn of one.
 func (r *Router) refreshTimeline(ctx context.Context, err error) {
 	if errors.Is(err, graph.ErrOldTimeline) || errors.Is(err, graph.ErrNotFresh) {
-		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, uint64, uint64) {}) // The next rejected token tries again.
+		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, uint64, uint64) {}) // If this fails, the next rejected token causes another refresh.
 	}
 }

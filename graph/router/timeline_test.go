@@ -40,7 +40,7 @@ func TestWriteSucceedsAfterRedirectByNodeThatMissedRestore(t *testing.T) {
 	if err != nil || results[0].Value != 1 {
 		t.Fatalf("IncrBy = %v, %v; want value 1", results, err)
 	}
-	empty := graph.Token{Timeline: storetest.Timeline} // as returned if all mutations are rejected
+	empty := graph.Token{Timeline: storetest.Timeline} // Mutate returns such a token if it rejects all mutations.
 	for _, token := range []string{token, empty.Encode()} {
 		if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, []graph.CounterRef{key}); err != nil {
 			t.Errorf("read with token %s: %v", token, err)

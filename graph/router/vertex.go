@@ -101,9 +101,9 @@ const (
 	stateCheckTimeout = 100 * time.Millisecond
 )
 
-// verticesToCheck returns the destinations of adds whose state must be read from their leaders.
-// local are those that a local replica shows as hidden or being deleted. remote are those in shards
-// without a fresh local replica.
+// verticesToCheck returns the destinations of added edges whose state must be read from their shard
+// leaders. The first result lists the vertices that a local replica shows as hidden or being
+// deleted. The second lists the vertices in shards that have no fresh local replica.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
 	now := time.Now()
 	marked := r.cfg.Local.HasVertexMarks()
@@ -130,9 +130,9 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 	return local, remote
 }
 
-// shouldCheckShard reports whether the caller must read vertex states from a remote shard. That is
-// always so while noMarksUntil is 0. When a cached result expires, only one caller refreshes it, so
-// an unresponsive shard does not delay the others.
+// shouldCheckShard reports whether the caller must read vertex states from a remote shard. It
+// returns true if no result is cached in noMarksUntil. When a cached result expires, only one
+// caller refreshes it, so that an unresponsive shard does not delay the other callers.
 func (r *Router) shouldCheckShard(id uint32, now time.Time) bool {
 	until := r.noMarksUntil[id].Load()
 	return until == 0 || now.UnixNano() >= until && r.noMarksUntil[id].CompareAndSwap(until, now.Add(stateCheckTimeout).UnixNano())
@@ -154,8 +154,8 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	}
 }
 
-// vertexStates reads vertex states from the leaders and stores those other than VertexActive in
-// into. resolved[i] reports whether the state of vs[i] was read, even if there is an error.
+// vertexStates reads vertex states from the shard leaders and adds those other than VertexActive to the
+// given map. resolved[i] reports whether the state of vs[i] was read, even if there is an error.
 func (r *Router) vertexStates(
 	ctx context.Context, vs []graph.Vertex, into map[graph.Vertex]graph.VertexState,
 ) (resolved []bool, err error) {

@@ -13,7 +13,7 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
 		return nil, "", err
 	}
-	// The check for hidden vertices may call other nodes, which is too costly for a rejected write.
+	// Shed load before the check for hidden vertices, because that check may call other nodes.
 	if err := r.Shed(ctx, len(ms)); err != nil {
 		return nil, "", err
 	}
@@ -194,7 +194,7 @@ func (r *Router) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	}
 	defer permit.Release()
 	results, err := r.cfg.Local.EditCounters(ctx, es)
-	permit.Release() // Retries acquire their own.
+	permit.Release() // The retries below acquire their own admission permits.
 	if canRetry(err, kindWrite) {
 		return r.routeEdits(ctx, es)
 	}

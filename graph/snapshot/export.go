@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// ExportQuery selects either all counters or edges.
+// ExportQuery selects what to export: all counters if Counters is true, and otherwise edges.
 type ExportQuery struct {
 	Counters bool
 	Edges    graph.EdgeType // 0 selects all edge types
@@ -154,7 +154,7 @@ func (x *exporter) readList(l graph.ListKey, after uint64) error {
 	for it.Next() {
 		e := it.Edge()
 		if def.Symmetric && e.Peer < l.Vertex.ID {
-			continue // The forward edge is stored under the smaller ID.
+			continue // Export a symmetric edge only from the endpoint with the smaller ID.
 		}
 		x.out.Edges = append(x.out.Edges, ExportedEdge{
 			Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer, Time: e.Time, Props: bytes.Clone(e.Props),

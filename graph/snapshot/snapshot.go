@@ -46,7 +46,7 @@ type ID struct {
 type Info struct {
 	Owners      []graph.ShardDescriptor // owners of all slots, as known to the shard
 	Position    uint64
-	Time        int64  // log time in microseconds
+	Time        int64  // the shard's Raft log timestamp, in Unix microseconds
 	Schema      uint64 // schema version
 	Timeline    uint64
 	Backfilling bool // a derived counter is being backfilled
@@ -150,7 +150,7 @@ func (m *Manager) PinSnapshot(ctx context.Context, id ID) (Info, error) {
 	}
 	p, info, err := pinView(v)
 	if err == nil {
-		// A replica that stayed the leader cannot have had its state replaced by a Raft snapshot.
+		// Confirm leadership again. If the replica is still the leader, no Raft snapshot has replaced its state.
 		err = r.ReadIndex(ctx)
 	}
 	if err != nil {

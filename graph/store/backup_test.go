@@ -237,7 +237,7 @@ func TestBackupMatchesIdleStore(t *testing.T) {
 	node := storetest.NewNode(t, false, nil)
 	like, follow := node.EdgeType("like"), node.EdgeType("follow")
 	var ms []graph.Mutation
-	for n := uint64(1); n <= 3000; n++ { // one list becomes a tree
+	for n := uint64(1); n <= 3000; n++ { // Note 7 gets enough likes for its list to become a tree.
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: like, Src: n, Dst: 7, Time: int64(n)}, graph.Mutation{Op: graph.OpAdd, Type: follow, Src: 1 + n%50, Dst: n, Time: 5})
 	}
 	ms[1].Props = mustProps(t)
@@ -291,7 +291,7 @@ func TestDrainOutboxesCanBeCanceled(t *testing.T) {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: node.EdgeType("like"), Src: n, Dst: 3 * n, Time: 5})
 	}
 	graphtest.Must(t, node.Store.Snapshots.PauseWrites(context.Background(), 1, replica.MaxPause))
-	node.Store.MutateWithoutAdmission(t.Context(), ms) // The barrier keeps the inverse edges in the outboxes.
+	node.Store.MutateWithoutAdmission(t.Context(), ms) // The write barrier blocks the delivery of the inverse edges.
 	saved := takeBackup(node, 1)
 	for try := range 20 {
 		a := loadArchive(t, saved)
@@ -303,7 +303,7 @@ func TestDrainOutboxesCanBeCanceled(t *testing.T) {
 	}
 }
 
-// A restarted gateway knows only the initial timeline, and receives a token issued after a restore.
+// A restarted gateway has not learned of a restore, but must accept a watch token issued after that restore.
 func TestWatchResumesOnGatewayAfterRestore(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond })

@@ -9,14 +9,14 @@ func TestEdgeClock(t *testing.T) {
 	var clock edgeClock
 	for _, c := range []struct{ now, want int64 }{
 		{now, now},
-		{now, now + 1},           // in the same microsecond
-		{now - 500_000, now + 2}, // half a second back
-		{now + 10, now + 10},     // moving forward again
-		{now + hour, now + hour}, // an hour ahead
-		{now + 20, now + 20},     // corrected
-		{now + 20, now + 21},     // increasing again
-		{now - hour, now - hour}, // an hour behind
-		{now + 30, now + 30},     // corrected
+		{now, now + 1},           // the clock has not advanced
+		{now - 500_000, now + 2}, // the clock steps back by half a second
+		{now + 10, now + 10},     // the clock advances again
+		{now + hour, now + hour}, // the clock jumps an hour ahead
+		{now + 20, now + 20},     // the clock is corrected
+		{now + 20, now + 21},     // timestamps keep increasing after the correction
+		{now - hour, now - hour}, // the clock jumps an hour back
+		{now + 30, now + 30},     // the clock is corrected
 		{now + 30 - maxClockLeadMicros, now + 30 - maxClockLeadMicros},
 	} {
 		if got := clock.next(c.now); got != c.want {

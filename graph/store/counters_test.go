@@ -159,8 +159,8 @@ func decodeAll(rows [][]byte) (out []graph.Change, err error) {
 	return out, nil
 }
 
-// Clients control the first bytes of a counter row, so these may equal a marker of the storage
-// engine.
+// Clients control the first bytes of a counter row. The row must survive a restart even if those
+// bytes equal the magic prefix with which the storage engine marks unmerged values.
 func TestCounterValueEqualToEngineMarker(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	magic := []byte("\xfdliana.unfolded\x01")
@@ -217,7 +217,7 @@ func TestCounterOverflow(t *testing.T) {
 
 // A counter with a maximum and an expiry implements a daily limit.
 func TestDailyLikeLimit(t *testing.T) {
-	var passed atomic.Int64 // elapsed time on all clocks
+	var passed atomic.Int64 // nanoseconds that have elapsed on the fake clocks
 	start := time.Now()
 	now := func() time.Time { return start.Add(time.Duration(passed.Load())) }
 	node := &storetest.Node{

@@ -74,7 +74,7 @@ func TestLikesReceivedWithGeneratedData(t *testing.T) {
 
 // authorModel records the likers and authors of each note.
 type authorModel struct {
-	likes, authors map[uint64]map[uint64]bool // by note
+	likes, authors map[uint64]map[uint64]bool // sets of user IDs, keyed by note ID
 }
 
 func (p *authorModel) apply(mu graph.Mutation) {

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// Most tests are in an external package because their harness imports this one.
+// This file exports internals to package store_test. Most tests are there because storetest imports this package.
 
 const EdgesPerCancelCheck = edgesPerCancelCheck
 
@@ -43,7 +43,7 @@ func (w *Writer) MutateWithoutAdmission(ctx context.Context, mutations []graph.M
 	p.collectResults(ctx)
 }
 
-// NewJobWorker returns a second worker, which the test drives.
+// NewJobWorker returns an extra job worker that is not started, so that a test can call its methods directly.
 func (s *Store) NewJobWorker(cfg Config) *jobWorker {
 	if cfg.Now == nil {
 		cfg.Now = time.Now

@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	jobIdleInterval    = 100 * time.Millisecond // between passes if there are no jobs
-	jobBlockedInterval = 20 * time.Millisecond  // between passes if all jobs wait for other shards
+	jobIdleInterval    = 100 * time.Millisecond // delay between passes if there are no jobs
+	jobBlockedInterval = 20 * time.Millisecond  // delay between passes if all jobs wait for other shards
 	jobStepTimeout     = 5 * time.Second
 
-	maxEdgesPerStep      = 32 // small, so that a client write behind a step does not wait long
+	maxEdgesPerStep      = 32 // kept small, because client writes queue behind a job step
 	minStepsPerSecond    = 20 // at a low rate limit, steps get smaller instead of less frequent
 	maxJobEndsPerPass    = 64
-	maxJobBacklogBytes   = 256 << 10 // jobs pause while a stream to or from their shard exceeds this
-	backfillSumsPerStep  = 128       // vertices whose sums are sent
-	backfillScansPerStep = 2048      // vertices that are scanned
+	maxJobBacklogBytes   = 256 << 10 // jobs pause if an outbox backlog to or from their shard exceeds this
+	backfillSumsPerStep  = 128       // maximum vertices whose edge counts one backfill step sends
+	backfillScansPerStep = 2048      // maximum vertices that one backfill step scans
 
-	// A query to other shards blocks all jobs on the node. After one fails, no query is sent for
-	// queryBackoffFactor times as long as it took.
+	// A query to other shards blocks all jobs on the node. After a query fails, the worker
+	// therefore sends no more for queryBackoffFactor times the duration of the failed query.
 	queryBackoffFactor = 9
 )
 
@@ -43,7 +43,7 @@ type jobWorker struct {
 	now            func() time.Time
 	log            *slog.Logger
 
-	pass      int // selects the jobs of a shard in round-robin order
+	pass      int // counts loop iterations, to select a shard's jobs round-robin
 	fences    map[jobID]deleteFence
 	nextQuery time.Time // earliest time to query other shards
 }
@@ -53,10 +53,10 @@ type jobID struct {
 	job   uint64
 }
 
-// deleteFence holds the positions that incoming streams must reach before a deletion ends. They cover
-// all edges acknowledged before the deletion started, which must not reach the vertex afterward.
+// deleteFence holds the positions that incoming outbox streams must reach before a vertex deletion ends.
+// Without it, an edge acknowledged before the deletion started could arrive after the deletion has ended.
 type deleteFence struct {
-	routes *view.Routes // the shard's routes at the time of the query
+	routes *view.Routes // the shard's routing table when the positions were fetched
 	ends   []codec.StreamPosition
 }
 
@@ -136,7 +136,7 @@ func applyStep(ctx context.Context, r *replica.Replica, cmd []byte) bool {
 	return err == nil
 }
 
-// isBacklogged reports whether a local stream to or from the shard is too far behind for more steps.
+// isBacklogged reports whether a local outbox stream to or from the shard has a backlog above maxJobBacklogBytes.
 func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 	for _, from := range w.replicas.All() {
 		for to, sender := range from.Outbox.Senders() {
@@ -165,7 +165,7 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 			continue
 		}
 		if len(proposals) == 0 {
-			// The state machine learns from trims that other shards have applied the job's requests.
+			// Outbox trims show the state machine that other shards have applied the job's requests.
 			for _, trim := range r.Outbox.Trims() {
 				_, _ = r.Propose(trim.Encode())
 			}
@@ -193,7 +193,7 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 // and again whenever the shard learns of a split.
 func (w *jobWorker) canEnd(ctx context.Context, r *replica.Replica, job *codec.RunningJob) bool {
 	if job.State != graph.VertexDeleting {
-		return true // A late edge finds the mark of a hidden vertex, and a restored vertex needs none.
+		return true // Only deletions must wait. A late edge to a hidden vertex is hidden on arrival.
 	}
 	id, routes := jobID{r.ID, job.Job}, r.Views.Routes()
 	if w.fences[id].routes != routes {

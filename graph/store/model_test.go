@@ -32,7 +32,7 @@ func TestStoreMatchesModel(t *testing.T) {
 	for name, change := range configVariants() {
 		engines := []bool{true, false}
 		if graphtest.RaceEnabled && name != "default" {
-			engines = engines[:1] // `make test` runs the others on Pebble without the race detector
+			engines = engines[:1] // Skip Pebble; `make test` covers it without the race detector.
 		}
 		for _, mem := range engines {
 			t.Run(fmt.Sprintf("%s/mem=%v", name, mem), func(t *testing.T) {

@@ -34,8 +34,8 @@ func (r *Reader) errNotServed(v *view.View, slot graph.Slot) error {
 	return v.WithOwners(slot, r.replicas.WithLeaderHint(v.Shard, fmt.Errorf("shard %d: slot %d: %w", v.Shard, slot, kv.ErrNotLeader)))
 }
 
-// checkLevel returns an error if the replica may not serve a read at the given level now. A router
-// that finds no better replica sends reads to any, so every read is checked before it takes a view.
+// checkLevel returns an error if the replica may not serve a read at the given level now. Every read is
+// checked before it acquires a view, because the router may fall back to an arbitrary replica.
 func (r *Reader) checkLevel(ctx context.Context, rep *replica.Replica, level graph.ReadLevel) error {
 	switch {
 	case level == graph.Linearizable:
@@ -53,7 +53,7 @@ func (r *Reader) checkLevel(ctx context.Context, rep *replica.Replica, level gra
 	return r.errTooStale(rep.ID)
 }
 
-// outboxEnds calls Transport.OutboxEnds with the timeout and error of a read that waits for a token.
+// outboxEnds calls Transport.OutboxEnds, limited to tokenWaitTimeout. It reports a failure as graph.ErrNotFresh.
 func (r *Reader) outboxEnds(ctx context.Context, id uint32, slot graph.Slot) ([]codec.StreamPosition, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.tokenWaitTimeout)
 	defer cancel()
@@ -69,7 +69,7 @@ type readTxn struct {
 	reader *Reader
 	level  graph.ReadLevel
 	tokens []*graph.Token
-	minPos uint64 // position that a view must have reached, in addition to those of the tokens
+	minPos uint64 // minimum shard position to read at, even if no token requires it
 	// awaitAllInverses is set if a token had no room to list its pending inverse edges.
 	awaitAllInverses bool
 
@@ -149,7 +149,7 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot) (*view.View, e
 	}
 }
 
-// shardView returns a view of a shard that is fresh enough for slot, reusing the last one if possible.
+// shardView returns a view of a shard that is fresh enough to read slot. It reuses a view held by tx if possible.
 func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*view.View, error) {
 	r := tx.reader
 	rep, err := r.replicas.Lookup(id)
@@ -209,7 +209,7 @@ func (tx *readTxn) releaseView(id uint32) {
 	})
 }
 
-// requiredFreshness returns what the tokens require of shard id before slot may be read.
+// requiredFreshness returns the positions that shard id must reach before a read of slot satisfies tx's tokens.
 func (tx *readTxn) requiredFreshness(id uint32, slot graph.Slot) view.Freshness {
 	f := view.Freshness{Pos: tx.minPos}
 	for _, t := range tx.tokens {
@@ -235,7 +235,7 @@ func (tx *readTxn) openList(ctx context.Context, key graph.ListKey) (*edgelist.L
 	return v.List(key)
 }
 
-// listError passes a read error to the view of the list, which reports corruption to its replica.
+// listError passes an error from reading a list to View.ListError, which reports corruption to the replica.
 func (tx *readTxn) listError(err error, key graph.ListKey) error {
 	for _, v := range tx.views {
 		if v.Descriptor.Owns(graph.SlotOf(key.Vertex)) {

@@ -196,8 +196,8 @@ func TestLastChangesWithUnreachableShard(t *testing.T) {
 	}
 }
 
-// Caches may hold data that was lost with the quorum. After a recovery, every slot must therefore
-// count as changed, and the change log cannot be resumed from an earlier position.
+// After recovery from quorum loss, caches may hold writes that the shard has lost. Every slot must
+// therefore count as changed, and the change log cannot be resumed from an earlier position.
 func TestLastChangesAfterARecovery(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards, c.Retention = 1, graph.Retention{Entries: 2 * codec.RecoveryGap} })
 	node.Add(node.EdgeType("like"), 1, 2, 3)

@@ -35,7 +35,7 @@ func (r *Reader) ReadChanges(ctx context.Context, id uint32, after uint64, limit
 		return after, fmt.Errorf("shard %d: read changes after %d: the log starts after %d: %w", id, after, v.ChangeFloor, graph.ErrTrimmed)
 	}
 	through, err := v.ReadChanges(ctx, after, limit, emit)
-	if invalid := v.Validate(); invalid != nil { // Changes may have been skipped.
+	if invalid := v.Validate(); invalid != nil { // A snapshot install may have removed rows during the read.
 		return after, invalid
 	}
 	if err != nil {
@@ -78,7 +78,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	return out, errors.Join(err, v.Validate())
 }
 
-// waitForChanges returns a view that is beyond req.After, or the latest view once req.Wait has passed.
+// waitForChanges waits up to req.Wait for the shard's position to exceed req.After, and returns the latest view.
 func (r *Reader) waitForChanges(ctx context.Context, rep *replica.Replica, req graph.ChangesRequest) (*view.View, error) {
 	timeout := time.NewTimer(req.Wait)
 	defer timeout.Stop()

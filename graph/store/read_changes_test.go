@@ -175,7 +175,7 @@ func TestChangeLogResumesAtAnyPosition(t *testing.T) {
 	}
 }
 
-// Expiry itself produces no change, so each change must say whether the counter has an expiry.
+// Expiration is not recorded in the change log, so each change must indicate whether the counter can expire.
 func TestChangeLogFlagsExpiringCounters(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()

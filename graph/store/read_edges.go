@@ -141,7 +141,7 @@ func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.
 	return page, nil
 }
 
-// scanQuery converts an order and a time window. It returns false if the window is empty.
+// scanQuery converts an order and a time window to an edgelist.Query. It returns false if the window is empty.
 func scanQuery(order graph.Order, window graph.Window) (edgelist.Query, bool) {
 	q := edgelist.Query{Order: edgelist.ByTime, Descending: order == graph.NewestFirst || order == graph.IDDescending}
 	if order == graph.IDAscending || order == graph.IDDescending {
@@ -175,8 +175,8 @@ func readPage(list *edgelist.List, q *graph.ListQuery, from *graph.PageCursor) (
 	return page, false, it.Err()
 }
 
-// ReadLists stores the result of reads[i] in runs[i]. It stops after graph.MaxRunEdges edges in total.
-// The caller must repeat the reads whose run is not marked Done.
+// ReadLists stores the result of reads[i] in runs[i]. It stops after graph.MaxRunEdges edges in
+// total. The caller must repeat reads[i] if runs[i].Done is false.
 func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error) {
 	if err := graph.ValidateListReads(reads); err != nil {
 		return "", err

@@ -89,7 +89,7 @@ func (c *reconciler) syncOwners(r *replica.Replica) {
 	}
 }
 
-// syncRetention replicates the leader's limits, so that all replicas trim the change log alike.
+// syncRetention proposes this node's retention limits, so that all replicas trim the change log identically.
 func (c *reconciler) syncRetention(r *replica.Replica) {
 	v, err := r.Views.Acquire()
 	if err != nil {

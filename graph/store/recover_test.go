@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// nthIDInShard returns the nth vertex ID, counting from 1, in one of two shards.
+// nthIDInShard returns the nth vertex ID, counting from 1, that belongs to the given shard of a two-shard cluster.
 func nthIDInShard(t graph.VertexType, shard uint32, n int) uint64 {
 	for id := uint64(1); ; id++ {
 		if uint32(graph.SlotOf(graph.Vertex{Type: t, ID: id}))*2/graph.NumSlots == shard {
@@ -176,7 +176,7 @@ func TestDeliveryWithNewerSchemaIsRejected(t *testing.T) {
 	}
 }
 
-// Repairs wait until every stream has arrived, so an idle stream must catch up as well.
+// Even an idle outbox stream must advance a recovered receiver's cursor, because repairs wait for all streams.
 func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 	t.Parallel()
 	var want uint64

@@ -42,7 +42,7 @@ func (r *Restorer) BeginRestore(ctx context.Context, id, position uint64, schema
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreStepTimeout)
 		defer cancel()
-		_ = r.advance(ctx, id, shards, codec.RestoreOpAbort) // An unreachable shard later treats it as abandoned.
+		_ = r.advance(ctx, id, shards, codec.RestoreOpAbort) // A shard that misses this later treats the restore as abandoned.
 	}
 	return shards, err
 }
@@ -113,7 +113,7 @@ func (r *Restorer) run(ctx context.Context) {
 	}
 }
 
-// complete advances the shards in the earliest phase until the restore has ended.
+// complete repeatedly advances the shards that are furthest behind until the restore has ended.
 func (r *Restorer) complete(ctx context.Context, id uint64) error {
 	for {
 		shards, err := r.RestoreStatus(ctx, id)
@@ -155,8 +155,8 @@ func (r *Restorer) finish(ctx context.Context, id uint64, shards []graph.Restore
 	return r.advance(ctx, id, shards[:1], ops...)
 }
 
-// advance sends the operations to each shard in order. It repeats each one for as long as it applies
-// to the shard's phase, which it updates in shards.
+// advance sends the operations to each shard in order, and records the resulting phases in shards.
+// It repeats an operation until the shard reaches a phase to which the operation does not apply.
 func (r *Restorer) advance(ctx context.Context, id uint64, shards []graph.RestoreShard, ops ...codec.RestoreOp) error {
 	return forEachShard(shards, func(s *graph.RestoreShard) (err error) {
 		for _, op := range ops {

@@ -18,7 +18,7 @@ func TestIdleReplicasDoNotKeepDeletedData(t *testing.T) {
 		graphtest.Must(t, write(b))
 		graphtest.Must(t, b.Commit(kv.NoSync))
 	}
-	// The row belongs to none of the replicas, but their snapshots see it.
+	// Write a row that belongs to no replica. The replicas' storage snapshots still keep it from being compacted.
 	key, value := []byte("\xf0other"), make([]byte, 1<<20)
 	rand.Read(value)
 	commit(func(b kv.Batch) error { return b.Set(key, value) })

@@ -172,7 +172,7 @@ func TestParentTokenIsValidOnChild(t *testing.T) {
 	before := add(high, note)
 	graphtest.Must(t, node.Store.Replicas.Split(ctx, 0, 1, graphtest.HalfSlot))
 	node.WaitReady()
-	for i := range 500 { // The child never reaches these positions.
+	for i := range 500 { // Advance the parent shard to positions that the child never reaches.
 		add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, i+2))
 	}
 	after := add(low, graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 600))

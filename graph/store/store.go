@@ -28,7 +28,7 @@ type Config struct {
 	Owners []graph.ShardDescriptor
 	// Replicas lists the shards that Open starts. If it is nil, Open starts all initial shards.
 	Replicas []uint32
-	// Remote reaches the shards that other nodes lead. It is nil if there are no other nodes.
+	// Remote sends commands to the shards that other nodes lead. It is nil if there are no other nodes.
 	Remote replica.Remote
 	// Schema is used if no replica has stored a schema. The default is graph.DefaultSchema. Later
 	// versions arrive through Metadata.ObserveSchema.
@@ -49,7 +49,7 @@ type Config struct {
 	// are 64 MiB and 5 s, because a healthy node can fall a second behind during a bulk load.
 	MaxBacklogBytes int
 	MaxBacklogAge   time.Duration
-	// TokenWaitTimeout is how long a read waits for a replica to reach its token. The default is 2 s.
+	// TokenWaitTimeout is how long a read waits for a replica to catch up to the read's token. The default is 2 s.
 	TokenWaitTimeout time.Duration
 	// MaxStaleness is how far a follower may lag and serve MinimizeLatency reads. The default is 1 s.
 	MaxStaleness time.Duration

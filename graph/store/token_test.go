@@ -71,7 +71,7 @@ func TestNoOpWriteTokenIsSatisfied(t *testing.T) {
 	user, note := crossShardPair(node)
 	node.Add(1, user, note, 5)
 	for i := range uint64(20) {
-		node.Add(1, user+100+i, note+100, 5) // Other slots advance.
+		node.Add(1, user+100+i, note+100, 5) // Advance the positions of other slots.
 	}
 	_, text, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}}, graph.WaitBoth)
 	graphtest.Must(t, err)
@@ -105,7 +105,7 @@ func TestReadTokens(t *testing.T) {
 	node.Store.SetTokenWaitTimeout(time.Minute)
 	var writer sync.WaitGroup
 	defer writer.Wait()
-	writer.Go(func() { // The shard catches up with the token.
+	writer.Go(func() { // Write until the shard reaches the token's position.
 		for from := range uint64(15) {
 			var ms []graph.Mutation
 			for i := range uint64(100) {
@@ -377,7 +377,7 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 		ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token.Encode()}
 		_, err := node.Store.CountEdges(context.Background(), ro, lists, graph.AllTime(), make([]uint64, n))
 		graphtest.Must(t, err)
-		// A round is repeated if the process was paused during it.
+		// Allow extra ReadIndex rounds, because a round is repeated if the process stalls during it.
 		if rounds := node.Store.Replicas.Status()[0].Raft.ReadIndexRounds - before; rounds == 0 || rounds > 10 {
 			t.Errorf("reading %d lists took %d confirmation rounds, want 1", n, rounds)
 		}

@@ -72,8 +72,8 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.V
 	return mark.Describe(vertex), err
 }
 
-// VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does not
-// lead its shard. It returns those of the shards in which no vertex is hidden or has a running job.
+// VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does not lead
+// its shard. The result lists the visited shards that have no hidden vertex and no running vertex job.
 func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error) {
 	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, "")
 	if err != nil {
@@ -95,7 +95,7 @@ func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, stat
 		if r.LocalVertexState(vertex) == graph.VertexActive {
 			continue
 		}
-		// Confirm the mark with a linearizable read, so that no write is rejected after the job ends.
+		// Confirm the state with a linearizable read. A stale state could reject a write after the job has ended.
 		v, err := tx.slotView(ctx, graph.SlotOf(vertex))
 		if err != nil {
 			return nil, err

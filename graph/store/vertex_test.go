@@ -178,8 +178,8 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 	node.Check()
 }
 
-// An edge to a hidden or deleting vertex in another shard is rejected before it is proposed. After
-// the deletion, the vertex ID can be used again.
+// An edge to another shard is rejected before it is proposed if its destination is hidden or being
+// deleted. After the deletion, the vertex ID can be used again.
 func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2; c.JobEdgesPerSecond = 40 })
@@ -229,7 +229,7 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 	node.Check()
 }
 
-// The edge is also rejected if the routing node has no replica of the destination's shard.
+// An edge to a hidden vertex is rejected even if the routing node has no replica of that vertex's shard.
 func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	t.Parallel()
 	pair := storetest.NewPair(t)

@@ -22,7 +22,7 @@ type Writer struct {
 	clock           edgeClock
 }
 
-// admit waits for the write barrier, and returns an error if the disk has no space for the write.
+// admit blocks while a backup has paused writes. It returns an error if the disk has no space for the write.
 func (w *Writer) admit(ctx context.Context, deleting bool) error {
 	if err := w.barrier.Wait(ctx); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (w *Writer) errNotOwned(id uint32, slot graph.Slot) error {
 // shardBatch is the part of a request that is sent to one shard as a single command.
 type shardBatch struct {
 	shard    uint32
-	indexes  []int // of the items in the request, in ascending order
+	indexes  []int // indexes of the batch's items in the request, in ascending order
 	proposal *shard.Proposal
 	err      error
 }

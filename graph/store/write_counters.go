@@ -183,7 +183,7 @@ func (w *Writer) editResult(id uint32, slot graph.Slot, res counter.EditResult) 
 func (w *Writer) groupEdits(edits []graph.CounterEdit) (batches []shardBatch) {
 	for i := range edits {
 		id := w.meta.ShardOf(edits[i].Counter.Slot())
-		index := slices.IndexFunc(batches, func(b shardBatch) bool { return b.shard == id }) // There are few batches.
+		index := slices.IndexFunc(batches, func(b shardBatch) bool { return b.shard == id }) // A linear search is enough for the few batches.
 		if index < 0 {
 			index = len(batches)
 			batches = append(batches, shardBatch{shard: id, indexes: make([]int, 0, len(edits)-i)})

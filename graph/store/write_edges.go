@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// maxCommandBytes divides a large request into commands that can share log entries with others.
+	// maxCommandBytes is the size at which a request is split into commands, so that they can share log entries.
 	maxCommandBytes = 512 << 10
 	// mutationOverheadBytes is the estimated size of an encoded mutation without its properties.
 	mutationOverheadBytes = 40
@@ -76,8 +76,8 @@ func (w *Writer) withTimestamps(mutations []graph.Mutation) []graph.Mutation {
 // edgeClock issues increasing timestamps, so that edges keep their order of arrival.
 type edgeClock struct{ last atomic.Int64 }
 
-// next returns now, or the microsecond after the previous timestamp if that is later. It follows a
-// large backward step of the wall clock, which means that a wrong clock was corrected.
+// next returns now, or the microsecond after the previous timestamp if that is later. If the result would be
+// more than maxClockLeadMicros ahead, next assumes that the wall clock was corrected and returns now.
 func (c *edgeClock) next(now int64) int64 {
 	for {
 		last := c.last.Load()
@@ -94,7 +94,7 @@ func (c *edgeClock) next(now int64) int64 {
 // streamID identifies the outbox stream from the shard of a forward edge to that of its inverse.
 type streamID struct{ from, to uint32 }
 
-// sender returns nil if the stream has not been used or this node does not lead its source shard.
+// sender returns the stream's sender, or nil if the stream is unused or this node does not lead its source shard.
 func (w *Writer) sender(stream streamID) *outbox.Sender {
 	if r := w.replicas.Get(stream.from); r != nil {
 		return r.Outbox.Sender(stream.to)
@@ -122,8 +122,8 @@ func (w *Writer) checkBacklogs(streams []streamID, wait graph.Wait) error {
 	return nil
 }
 
-// awaitStream waits until a stream is acknowledged through pos. routesVersion is the version of the
-// routes that selected the stream after a split, or 0 if the write has not been rerouted.
+// awaitStream waits until an outbox stream is acknowledged through pos. If a split has rerouted the
+// write, routesVersion is the version of the routing table that selected the stream. Otherwise it is 0.
 func (w *Writer) awaitStream(ctx context.Context, stream streamID, pos, routesVersion uint64) error {
 	for {
 		if sender := w.sender(stream); sender != nil {
@@ -146,9 +146,9 @@ type pendingWrite struct {
 	wait      graph.Wait
 	mutations []graph.Mutation
 	results   []graph.MutationResult
-	streams   []streamID // per mutation; the source shard's result may correct the destination
+	streams   []streamID // outbox stream of each mutation; recordResult may update it
 	batches   []shardBatch
-	targets   map[streamID]uint64 // position at which each stream has delivered the inverse edges
+	targets   map[streamID]uint64 // position that each stream must reach to deliver the inverse edges
 }
 
 func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *pendingWrite {
@@ -233,14 +233,14 @@ func (p *pendingWrite) recordResult(b *shardBatch, res *codec.MutateResult) {
 	}
 }
 
-// awaitInverses waits until the inverse edges are applied, and marks the others as InversePending. A
-// mutation that changed nothing also waits, because it may be the retry of one whose inverse edge is
-// still in flight. If a destination shard splits, the wait follows the records to the child's stream.
+// awaitInverses waits until the inverse edges are applied. If a wait fails, its mutations become InversePending. A
+// mutation that changed nothing also waits, because it may be the retry of one whose inverse edge is still in
+// flight. If a destination shard splits, awaitInverses waits for the stream to the child shard instead.
 func (p *pendingWrite) awaitInverses(ctx context.Context) {
-	versions := map[uint32]uint64{} // routes version by source shard
+	versions := map[uint32]uint64{} // routing table version, keyed by source shard
 	for targets := p.targets; len(targets) > 0; {
-		// Newer routes count only from the next round. The remaining streams of this round were
-		// chosen by the old routes, so their records may have moved too.
+		// A newer routing table version takes effect only in the next round. The remaining streams of
+		// this round were chosen with the old table, so a split may have moved their records too.
 		next, nextVersions := map[streamID]uint64{}, map[uint32]uint64{}
 		for stream, pos := range targets {
 			err := p.writer.awaitStream(ctx, stream, pos, versions[stream.from])
@@ -264,8 +264,8 @@ func (p *pendingWrite) markInversesPending(stream streamID, err error) {
 	}
 }
 
-// reroute adds the streams that now carry the records of old to next. It returns the version of the
-// routes that it used.
+// reroute finds the streams that replace the stream old after a split, and adds them to the map
+// next. It returns the version of the routing table that it used.
 func (p *pendingWrite) reroute(old streamID, pos uint64, next map[streamID]uint64) uint64 {
 	r := p.writer.replicas.Get(old.from)
 	if r == nil {

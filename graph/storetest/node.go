@@ -45,7 +45,7 @@ type Node struct {
 	Raft       *shard.Node
 	Store      *store.Store
 
-	flushed atomic.Pointer[shard.Node] // Raft, for Pebble's flush callback
+	flushed atomic.Pointer[shard.Node] // atomic copy of the Raft field for Pebble's flush callback
 }
 
 // NewNode opens a node in memory or on Pebble, and closes it when the test ends. configure may be nil.

@@ -21,7 +21,7 @@ type Pair struct {
 	// Fail, if set, injects errors into Mutate, IncrPart, LastChanges and Deliver between the nodes.
 	Fail atomic.Pointer[func() error]
 
-	// open holds the stores for the outbox senders, which run while the other node opens or closes.
+	// open holds the stores atomically, because outbox senders read them while the other node opens or closes.
 	open [2]atomic.Pointer[store.Store]
 }
 

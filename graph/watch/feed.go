@@ -25,7 +25,7 @@ const (
 	changeOverhead = 300
 )
 
-// changeBatch holds a shard's changes in (after, through]. Only converted changes after creation.
+// changeBatch holds a shard's changes at positions (after, through]. Only its converted field is mutable.
 type changeBatch struct {
 	after, through uint64
 	floor          uint64
@@ -105,7 +105,7 @@ func (f *feed) update(b *changeBatch, err error) {
 		f.err = err
 	case !f.started:
 		f.started, f.head, f.err = true, b.through, nil
-	case b.floor > f.head: // Subscribers get a TrimmedError when they read the gap.
+	case b.floor > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
 		f.head, f.batches, f.size, f.err = max(b.floor, b.through), nil, 0, nil
 	case b.through > f.head:
 		f.err = nil

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// A conversion can succeed once the schema arrives, while the batch is still buffered.
+// A conversion that failed because of an outdated schema must be retried, since a newer schema may have arrived.
 func TestConversionErrorIsNotCached(t *testing.T) {
 	b := &changeBatch{changes: []graph.Change{{Kind: graph.EdgeAdded}}}
 	var err error

@@ -53,8 +53,8 @@ func (f *Filter) matchesCounter(c *graph.Change) bool {
 	return f.Vertex == nil || c.Counter.Key == "" && *f.Vertex == c.Counter.Vertex
 }
 
-// ForwardChanges decodes the changes of forward edges and counters, and the splits, after a
-// position.
+// ForwardChanges decodes the changes in r that follow position after. It keeps only shard splits
+// and changes to forward edges and counters.
 func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, after uint64) ([]graph.Change, error) {
 	all, err := codec.DecodeChanges(r.Rows, after)
 	out := all[:0]

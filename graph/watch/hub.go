@@ -59,7 +59,7 @@ func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
 	})
 }
 
-// splitOrigin returns the origin of a shard, or nil. Origins never change, so they are cached.
+// splitOrigin returns the split that created a shard, or nil for an initial shard. The result is cached.
 func (h *Hub) splitOrigin(ctx context.Context, id uint32) (*graph.SplitOrigin, error) {
 	h.mu.Lock()
 	b, known := h.origins[id]

@@ -106,8 +106,8 @@ func (s *rangeReader) source(ctx context.Context) (id uint32, upTo uint64, err e
 	}
 }
 
-// splitRange divides the range by owner if the batch shows that shard id has been split. A part
-// that moved continues no later than at the position of its split.
+// splitRange divides the reader's slot range among its new owners if the batch shows that shard id has split. A
+// subrange that moved resumes at the current position or at the position of the split, whichever is earlier.
 func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch, previous rangePosition) ([]rangePosition, error) {
 	own := b.owners.OfShard(id)
 	if own != nil && own.First <= s.at.First && own.Last >= s.at.Last {
@@ -126,7 +126,7 @@ func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch,
 			if err != nil {
 				return nil, err
 			}
-			if origin == nil { // The lineage is unknown, so repeat changes rather than lose any.
+			if origin == nil { // The split position is unknown, so repeat changes rather than lose any.
 				part.Pos = previous.Pos
 				break
 			}

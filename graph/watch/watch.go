@@ -112,8 +112,8 @@ func (w *watch) startReader(ctx context.Context, at rangePosition) {
 	})
 }
 
-// A message costs more than the changes in it, so a busy watch coalesces changes for up to
-// emitInterval or until it has maxCoalescedChanges.
+// Sending a batch has a high fixed cost, so a busy watch coalesces changes for up to emitInterval,
+// or until it has maxCoalescedChanges of them.
 const (
 	emitInterval        = 20 * time.Millisecond
 	maxCoalescedChanges = 1000
@@ -170,8 +170,8 @@ func (w *watch) coalesce(ctx context.Context, to *Batch, d time.Duration) {
 	}
 }
 
-// advance records a reader's progress and starts readers for ranges that were split off. Starting
-// them only now keeps their changes behind those of this update.
+// advance records a reader's progress and starts readers for slot ranges that were split off. Starting
+// the readers here ensures that their changes are emitted after the changes in this update.
 func (w *watch) advance(ctx context.Context, p rangeUpdate) {
 	*p.target = p.ranges[0]
 	for _, part := range p.ranges[1:] {

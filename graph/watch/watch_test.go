@@ -212,7 +212,7 @@ func watchOverSplits(t *testing.T, seed int64) {
 		write(5)
 	}
 	wg.Go(func() { late.follow(ctx, rand.New(rand.NewSource(seed+9)), watch.Query{}, r) })
-	fresh := newReplay(t) // It starts at the oldest change after all splits.
+	fresh := newReplay(t) // This watch begins after all splits and reads the whole history.
 	wg.Go(func() {
 		fresh.follow(ctx, rand.New(rand.NewSource(seed+19)), watch.Query{Start: watch.StartOldest}, r)
 	})
@@ -367,7 +367,7 @@ func TestStalledWatchDoesNotBlockOthers(t *testing.T) {
 	storetest.Eventually(t, "the stalled watch catches up", func() bool { return stalled.equals(m) })
 }
 
-// The shard is split while a lagging watch reads its log.
+// A lagging watch receives every change even if the shard splits while the watch is catching up.
 func TestSplitDuringCatchUp(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	r := w.Router()
@@ -401,7 +401,7 @@ func TestSplitDuringCatchUp(t *testing.T) {
 	}
 }
 
-// A lagging watch reads from a replica that lags even more, and no later write wakes it up.
+// A watch must retry an empty read from a lagging replica, even if no later write wakes the watch.
 func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 	w := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	w.Add(w.EdgeType("like"), 1, 2, 3)

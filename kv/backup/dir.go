@@ -314,7 +314,7 @@ func (d *Dir) Prune(keep int) (p PruneResult, err error) {
 		}
 		p.Backups = append(p.Backups, name)
 	}
-	// Sync before removing blocks, so that a crash cannot bring back a manifest without them.
+	// Sync the manifest deletions first, so that a crash cannot bring back a manifest whose blocks are gone.
 	d.dirty[d.path] = true
 	if err := d.sync(); err != nil {
 		return p, err

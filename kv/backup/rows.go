@@ -11,10 +11,10 @@ import (
 const (
 	minBlockBytes = 128 << 10
 	maxBlockBytes = 2 << 20
-	// boundaryInterval is the average number of keys that a block takes after reaching
-	// minBlockBytes.
+	// boundaryInterval is the average number of keys that are added to a block after its size
+	// reaches minBlockBytes.
 	boundaryInterval = 128
-	// maxContent is the hard limit, which only a block with a very large row can approach.
+	// maxContent is the hard limit on a block's uncompressed size. Only a very large row can approach it.
 	maxContent = 64 << 20
 )
 

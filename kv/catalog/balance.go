@@ -5,17 +5,17 @@ import (
 	"slices"
 )
 
-// balance first unloads nodes above their band and then fills nodes below it. No move takes a node
-// out of its band, so the number of moves is the minimum, max(total excess, total deficit), unless
-// zone limits forbid direct moves. Within a zone a direct move always exists, because the fuller
-// node has a shard that the other lacks.
+// balance brings each node's replica count into its target range [lo, hi]. It first unloads the nodes
+// above the range and then fills those below it. No move takes a node out of its range, so the number of
+// moves is the minimum, max(total excess, total deficit), unless zone limits forbid direct moves. Within
+// a zone a direct move always exists, because the fuller node has a shard that the other lacks.
 func (l *layout) balance() {
 	l.setBands()
 	for l.unload() || l.fill() {
 	}
 }
 
-// unload moves replicas off nodes above their band, fullest first. It reports whether any moved.
+// unload moves replicas off the nodes that have too many, fullest first. It reports whether any moved.
 func (l *layout) unload() bool {
 	return l.fixWorstFirst(
 		func(c *nodeLoad) int { return len(c.shards) - c.hi },
@@ -24,7 +24,7 @@ func (l *layout) unload() bool {
 		})
 }
 
-// fill moves replicas to nodes below their band, emptiest first. It reports whether any moved.
+// fill moves replicas to the nodes that have too few, emptiest first. It reports whether any moved.
 func (l *layout) fill() bool {
 	return l.fixWorstFirst(
 		func(c *nodeLoad) int { return c.lo - len(c.shards) },
@@ -39,7 +39,7 @@ func hasRoom(c *nodeLoad) bool      { return len(c.shards) < c.hi }
 func hasSpare(c *nodeLoad) bool     { return len(c.shards) > c.lo }
 
 // unloadIndirectly unloads a node through an intermediate node when zone limits forbid a direct
-// move. Longer chains are not tried, so a node can occasionally remain outside its band.
+// move. It does not try longer chains of moves, so a node occasionally keeps too many replicas.
 func (l *layout) unloadIndirectly(from int) bool {
 	targets := l.bestPerZone(emptiestFirst, hasRoom)
 	for via := range l.nodes {

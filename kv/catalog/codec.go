@@ -11,7 +11,7 @@ import (
 // maxVersion limits decoded versions, so that incrementing one cannot overflow.
 const maxVersion = 1<<62 - 1
 
-// maxGen limits generations. Each split removes at least one slot from a shard.
+// maxGen limits Shard.Gen, the number of splits. Each split removes at least one slot from a shard.
 const maxGen = kv.NumSlots
 
 // encoder writes one message. A node ID is written in full once and by index afterward, because a
@@ -209,7 +209,7 @@ func (d *decoder) uint64() uint64 {
 
 func (d *decoder) level() uint32 { return uint32(d.uvarint(MaxLevel)) }
 
-// bytes returns nil for an empty value.
+// bytes reads a length-prefixed value of at most limit bytes. It returns nil if the value is empty.
 func (d *decoder) bytes(limit uint64) []byte {
 	return append([]byte(nil), d.take(d.uvarint(limit))...)
 }

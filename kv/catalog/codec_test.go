@@ -55,7 +55,7 @@ func TestGoldenKeysFormat(t *testing.T) {
 	}
 }
 
-// withKeys is the sample with API keys.
+// withKeys returns the sample map with API keys added.
 func withKeys() *Map {
 	m := sample()
 	m.KeysVersion, m.Keys = 895, []byte("hashes")
@@ -76,7 +76,7 @@ func TestOtherFormatVersionsAreRejected(t *testing.T) {
 	}
 }
 
-// goldenEdits has one of each kind.
+// goldenEdits returns the edits that are encoded in the golden command file.
 func goldenEdits() []Edit {
 	return []Edit{
 		Initialize{Map: initialMapOf(sample())},
@@ -356,7 +356,7 @@ func BenchmarkMap(b *testing.B) {
 			}
 		}
 	})
-	b.Run("Edit", func(b *testing.B) { // includes the snapshot
+	b.Run("Edit", func(b *testing.B) { // The time includes copying the map after each edit.
 		w := newState(*m)
 		for i := 0; b.Loop(); i++ {
 			if _, err := w.apply(AnyVersion, SetReplication{Replicas: 1 + i%7}); err != nil {

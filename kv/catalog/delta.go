@@ -102,7 +102,7 @@ func mergeNodes(old, changed []Node) []Node {
 	return nodes
 }
 
-// putNode sets or inserts a node.
+// putNode inserts n into the sorted slice, or replaces the node that has the same ID.
 func putNode(nodes []Node, n Node) []Node {
 	i, found := findNode(nodes, n.ID)
 	if found {
@@ -175,7 +175,7 @@ func (d Delta) Encode() []byte {
 	return e.b
 }
 
-// bootstrappingFlag is the bit of the encoded replication that stores Map.Bootstrapping.
+// bootstrappingFlag is set in the encoded replication factor if Map.Bootstrapping is true.
 const bootstrappingFlag = 8
 
 func (e *encoder) header(m *Map) {
@@ -229,7 +229,7 @@ func DecodeDelta(b []byte) (Delta, error) {
 	return out, d.finish("map")
 }
 
-// nodes reads the nodes of a delta, strictly ascending and changed since its base.
+// nodes reads the nodes of a delta. They must be sorted by ID and must have changed after version out.Base.
 func (d *decoder) nodes(out *Delta) {
 	for n := d.uvarint(MaxNodes); n > 0 && d.in.Err == nil; n-- {
 		node := d.node()

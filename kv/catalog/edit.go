@@ -88,7 +88,7 @@ type FastForward struct{ Map *Map }
 // be unique, because restarted nodes can swap them.
 type RegisterNode struct {
 	ID                 string
-	Incarnation        uint64 // 0 if unknown, which skips the comparison
+	Incarnation        uint64 // identifies the data directory; 0 skips the check for a wiped node
 	PeerAddr, GRPCAddr string
 	Gateway, Storage   bool
 	Zone               string
@@ -121,7 +121,7 @@ type StartMove struct {
 	From, To, Next string
 }
 
-// FinishMove completes a shard's move by replacing the replica on From with the one on To.
+// FinishMove completes a shard's move by replacing the source replica with the target replica.
 type FinishMove struct{ Shard uint32 }
 
 // CancelMove abandons a shard's move.
@@ -138,16 +138,16 @@ type SetKeys struct{ Text []byte }
 // the missing replicas are added when nodes join.
 type SetReplication struct{ Replicas int }
 
-// StartSplit records that the slots starting at At will become shard New. A shard cannot move and
-// split at the same time.
+// StartSplit records the start of a split. At is the first slot of the new shard, and New is that
+// shard's ID. A shard cannot move and split at the same time.
 type StartSplit struct {
 	Shard uint32
 	At    uint16
 	New   uint32
 }
 
-// FinishSplit assigns the slots starting at At to shard New, whose replicas are on the same nodes
-// as its parent's. It is rejected during a move.
+// FinishSplit creates the new shard of a split, with replicas on the same nodes as its parent's. At
+// is its first slot, and New is its ID. The edit is rejected during a move.
 type FinishSplit struct {
 	Shard uint32
 	At    uint16

@@ -53,7 +53,7 @@ func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
 		{edit: RegisterNode{ID: "e e", Storage: true, Level: 2}, want: "letters, digits", is: ErrRejected},
 		{edit: SetNodeState{ID: "zz", State: Draining}, is: ErrNotFound},
 		{edit: SetNodeState{ID: "a", State: Removed}, want: "drain it with", is: ErrRejected},
-		{edit: SetNodeState{ID: "d", State: Removed}, want: "holds replicas of 1 shards", is: ErrRejected}, // the target of a move
+		{edit: SetNodeState{ID: "d", State: Removed}, want: "holds replicas of 1 shards", is: ErrRejected}, // Node d is the target of a move.
 		{edit: SetNodeState{ID: "e", State: Active}, is: ErrRemoved},
 		{edit: SetNodeState{ID: "a", State: Leaving}},
 		{edit: RegisterNode{ID: "a", PeerAddr: "a:9", Storage: true, Level: 2}}, // the node stays Leaving
@@ -80,11 +80,11 @@ func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 		{edit: RaiseLevel{Level: 3}, want: "a node is at level 2", is: ErrRejected},
 		{edit: RaiseLevel{Level: 2}, want: "="},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 3}},
-		{edit: RaiseLevel{Level: 3}, want: "a node is at level 2", is: ErrRejected}, // c
+		{edit: RaiseLevel{Level: 3}, want: "a node is at level 2", is: ErrRejected}, // Node c is still at level 2.
 		{edit: RegisterNode{ID: "c", Storage: true, Level: 5}},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}}, // a downgrade is allowed until the level is raised
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 4}},
-		{edit: RaiseLevel{Level: 3}}, // d has 3; the removed e, with 1, does not count
+		{edit: RaiseLevel{Level: 3}}, // Node d is at level 3. Node e, at level 1, was removed and is ignored.
 		{edit: RaiseLevel{Level: 1}, want: "="},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}, want: "requires level 3", is: ErrRejected},
 		{edit: RegisterNode{ID: "new", Storage: true, Level: 2}, want: "upgrade the node", is: ErrRejected},
@@ -95,7 +95,7 @@ func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 	}
 }
 
-// All nodes come back with new addresses, two of them with each other's.
+// The nodes register again with new addresses, and two of them swap addresses.
 func TestNodesCanSwapAddresses(t *testing.T) {
 	w := runEdits(t, sample(), []editCase{
 		{edit: RegisterNode{ID: "b", PeerAddr: "10.0.0.1:7403", Storage: true, Level: 2}},
@@ -132,7 +132,7 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 77)}, want: "="},
 		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 78)}, want: "already", is: ErrRejected},
 		{edit: SetReplicaID{Shard: 0, Node: "e", ID: ReplicaID("e", 78)}, is: ErrNotFound},
-		{edit: StartMove{Shard: 0, From: "b", To: "d"}, want: "="}, // the replica ID does not matter
+		{edit: StartMove{Shard: 0, From: "b", To: "d"}, want: "="}, // A recorded replica ID does not make this a new move.
 		{edit: FinishMove{Shard: 0}},
 		{edit: FinishMove{Shard: 0}, want: "is not moving", is: ErrRejected},
 		{edit: CancelMove{Shard: 0}, want: "="},

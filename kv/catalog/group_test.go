@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// group is the catalog as it runs on a node.
+// group is a running replica of the catalog's Raft group.
 type group struct {
 	node    *shard.Node
 	shard   *shard.Shard

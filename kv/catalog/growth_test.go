@@ -2,7 +2,7 @@ package catalog
 
 import "testing"
 
-// bootstrapping returns a new cluster of three nodes that has one replica of three.
+// bootstrapping returns a new three-node cluster whose shard has only one of its three desired replicas.
 func bootstrapping(t *testing.T) *state {
 	t.Helper()
 	m := *cluster(t, 3, 1, 1)
@@ -10,8 +10,8 @@ func bootstrapping(t *testing.T) *state {
 	return newState(m)
 }
 
-// applyEncoded applies an edit after a round trip through its encoding, and verifies that the
-// resulting map survives one too.
+// applyEncoded encodes, decodes and applies an edit. It then checks that encoding and decoding the
+// resulting map leaves the map unchanged.
 func applyEncoded(t *testing.T, w *state, e Edit) {
 	t.Helper()
 	_, e, err := DecodeCommand(mustCommand(t, AnyVersion, e))

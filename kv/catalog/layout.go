@@ -16,8 +16,8 @@ type ClusterStatus struct {
 	// Dead nodes have been unreachable for so long that their replicas must be replaced. They need
 	// not be in Unreachable too. The caller must limit how many nodes it declares dead.
 	Dead map[string]bool
-	// LowDisk are the nodes that are below their disk reserve. They reject writes to the shards
-	// that they lead.
+	// LowDisk holds the nodes whose free disk space is below the required minimum. They reject
+	// writes to the shards that they lead.
 	LowDisk map[string]bool
 	// Leaders maps shard IDs to their leader nodes, if known.
 	Leaders map[uint32]string
@@ -52,7 +52,7 @@ type nodeLoad struct {
 	eligible  bool  // an active storage node that is not dead, so it can keep replicas
 	available bool  // eligible and reachable, so it can receive replicas
 	shards    []int // indexes into layout.shards, excluding the catalog
-	lo        int   // lo and hi are the inclusive bounds of the node's band
+	lo        int   // The node is balanced if it has lo to hi replicas, inclusive.
 	hi        int
 }
 
@@ -242,7 +242,7 @@ func (l *layout) isLeader(p *placement, i int) bool {
 	return len(p.nodes) > 0 && p.nodes[0] == i
 }
 
-// setBands computes the band of each eligible node from its zone's share of the replicas.
+// setBands sets each eligible node's target range of replica counts, based on its zone's share of replicas.
 func (l *layout) setBands() {
 	total, shards := 0, 0
 	for i := range l.shards {

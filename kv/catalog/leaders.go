@@ -101,7 +101,7 @@ func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatu
 	b.shards = append(b.shards, t)
 }
 
-// balance brings each node into the band, as far as the placement allows.
+// balance brings each node's leader count into [b.lo, b.hi], as far as the replica placement allows.
 func (b *leaderBalancer) balance() {
 	for i := range b.nodes {
 		for b.nodes[i].leaderCount > b.hi && b.shed(i) {

@@ -32,7 +32,7 @@ type Machine struct {
 	// Only Apply, WriteBatch, Publish and Restore use these fields, and they never run
 	// concurrently.
 	state       *state
-	unpublished bool // state is newer than maps
+	unpublished bool // state has changes that are not yet in the MapCache
 	failure     error
 }
 

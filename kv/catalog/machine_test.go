@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// history applies random edits through a machine.
+// history applies random edits to a Machine and records the resulting maps.
 type history struct {
 	t        *testing.T
 	rng      *rand.Rand
@@ -254,7 +254,7 @@ func TestAMachineRestoresFromItsStore(t *testing.T) {
 	for range 20 {
 		h.step()
 	}
-	behind.store = h.store // a snapshot of another replica was installed
+	behind.store = h.store // Simulate installing a snapshot from another replica.
 	newer := behind.MapCache().NewerThan(0)
 	if err := behind.Restore(); err != nil {
 		t.Fatal(err)
@@ -275,7 +275,7 @@ func TestMalformedRowsAreCorruption(t *testing.T) {
 	for key, value := range rows {
 		for _, bad := range [][]byte{{}, {9}, value[:max(0, len(value)-1)], append(slices.Clone(value), 1)} {
 			if strings.HasPrefix(key, rowSchema) && len(bad) > 1 {
-				continue // any text will do
+				continue // The catalog does not parse the schema, so any text is valid.
 			}
 			store := h.store.AfterKill()
 			b := store.NewBatch()

@@ -135,17 +135,17 @@ type Shard struct {
 // Replica is one copy of a shard.
 type Replica struct {
 	Node string
-	ID   string // "<node ID>-<16 hex digits>" of the first replica created here, or empty
+	ID   string // "<node ID>-<16 hex digits>" of the first replica on Node, or empty
 }
 
-// Move is a replica move in progress. To joins as a learner, catches up and is promoted, and then
-// From is removed. From is empty for a pure addition, and To for a pure removal.
+// Move is a replica move in progress. The target node (To) joins as a learner, catches up and is promoted.
+// Then the source (From) is removed. From is empty for a pure addition, and To for a pure removal.
 type Move struct {
-	From, To string // node ids
+	From, To string // IDs of the source and target nodes
 	ID       string // ID of the replica on To; empty until it is created
-	// Next, if not empty, is a second node that gains a replica. A shard grows from one
-	// replica to three this way: both learners catch up before either is promoted, because
-	// a group of two voters tolerates no failure. FinishMove turns Next into the next To.
+	// Next, if not empty, is a second target node, used to grow a shard from one replica to three.
+	// Both learners catch up before either is promoted, because a group of two voters tolerates no
+	// failure. FinishMove then makes this node the target of the following move.
 	Next string
 }
 
@@ -154,13 +154,13 @@ func (v *Move) Adds(node string) bool {
 	return v != nil && node != "" && (v.To == node || v.Next == node)
 }
 
-// fullyReplicated reports whether every shard and the catalog have Replication replicas.
+// fullyReplicated reports whether every shard and the catalog have the desired number of replicas.
 func (m *Map) fullyReplicated() bool {
 	short := func(s Shard) bool { return len(s.Replicas) < m.Replication }
 	return !short(m.Catalog) && !slices.ContainsFunc(m.Shards, short)
 }
 
-// Split is a split in progress. The slots starting at At become shard New.
+// Split is a split in progress. At is the first slot of the new shard, and New is that shard's ID.
 type Split struct {
 	At  uint16
 	New uint32

@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// sample is a small map with something in every field.
+// sample returns a small map that exercises most fields of the encoding.
 func sample() *Map {
 	replica := func(node string, n uint64) Replica { return Replica{Node: node, ID: ReplicaID(node, n)} }
 	return &Map{

@@ -16,8 +16,8 @@ type Plan struct {
 	Stuck []StuckShard
 }
 
-// Step is one move to make: From, To and Next as in Move. A step with Next is followed by
-// the step to that node.
+// Step is a planned replica move. From, To and Next have the same meaning as in Move. If Next is
+// set, the following step adds a replica on that node.
 type Step struct {
 	Shard          uint32
 	From, To, Next string
@@ -35,12 +35,12 @@ type Reason int
 
 // Reasons for a step.
 const (
-	ReasonDeadNode        Reason = iota + 1 // its node is dead
+	ReasonDeadNode        Reason = iota + 1 // the source node is dead
 	ReasonUnderReplicated                   // the shard has too few replicas
-	ReasonDrain                             // its node is draining
+	ReasonDrain                             // the source node is draining
 	ReasonOverReplicated                    // the shard has too many replicas
 	ReasonZoneSpread                        // one zone has too many of the shard's replicas
-	ReasonBalance                           // its node has too many replicas, or another too few
+	ReasonBalance                           // the source node has too many replicas, or the target too few
 )
 
 func (r Reason) String() string {
@@ -174,8 +174,8 @@ func (l *layout) pickSurplus(k int) int {
 	})
 }
 
-// spreadAcrossZones moves replicas of shard k out of zones that exceed maxPerZone. Ineligible nodes
-// count as one zone, which is harmless because they have replicas only if no target exists.
+// spreadAcrossZones moves replicas of shard k out of zones that exceed maxPerZone. Dead and draining
+// nodes count as one zone. This is harmless, because any replicas still on them have nowhere to move.
 func (l *layout) spreadAcrossZones(k int) {
 	p := &l.shards[k]
 	for p.allReachable {

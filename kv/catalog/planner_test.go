@@ -129,8 +129,8 @@ func TestRandomClustersWithZonesConverge(t *testing.T) {
 	t.Logf("moves: %v", reasons)
 }
 
-// disturb adds, drains, kills or revives nodes, or changes the replication, so that no
-// shard loses its quorum and every replica still has a node.
+// disturb randomly adds, drains, kills or revives nodes, or changes the replication factor. It
+// preserves the quorum of every shard and leaves enough nodes for all replicas.
 func (s *simulation) disturb() {
 	eligible := len(s.counts())
 	switch s.rng.Intn(5) {
@@ -190,8 +190,8 @@ func (s *simulation) checkPlacement(seed int64) {
 	}
 }
 
-// mustShareFairly checks that replica counts are within the tolerance inside each zone, and between
-// zones unless the emptier zone is at capacity. Each node must be within one replica of its band.
+// mustShareFairly checks that replica counts are within the tolerance inside each zone, and between zones
+// unless the emptier zone is at capacity. Each node must be within one replica of its target range.
 func (s *simulation) mustShareFairly(seed int64, eligible map[string]int, maxPerZone int) {
 	s.t.Helper()
 	zones := s.byZone()
@@ -216,7 +216,7 @@ func (s *simulation) mustShareFairly(seed int64, eligible map[string]int, maxPer
 	}
 }
 
-// offBand counts the nodes outside their band. The planner does not try chains of three moves.
+// offBand counts the nodes whose replica count is outside their target range.
 func (s *simulation) offBand() (n int) {
 	for _, p := range newLayout(&s.w.m, s.status).nodes {
 		if p.eligible && (len(p.shards) < p.lo || len(p.shards) > p.hi) {

@@ -83,7 +83,7 @@ func keepsQuorum(s *Shard, step Step, status ClusterStatus) bool {
 		if !status.isReachable(step.To) {
 			return false
 		}
-		n, live = n+1, live+1 // The quorum size grows by at most one.
+		n, live = n+1, live+1 // Adding a reachable voter cannot break the quorum.
 	}
 	if step.From != "" {
 		n--

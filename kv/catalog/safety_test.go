@@ -132,8 +132,8 @@ func TestUnreachableNodeIsNotReplaced(t *testing.T) {
 	}
 }
 
-// zoned is a map of four nodes in zone a, one in b and one in c, with shards of three
-// replicas, all of them in a.
+// zoned returns a map with four nodes in zone a, one in zone b and one in zone c. All three
+// replicas of every shard are in zone a.
 func zoned(t *testing.T) *Map {
 	t.Helper()
 	nodes := makeNodes(6, func(i int) string { return "aaaabc"[i : i+1] })
@@ -374,7 +374,7 @@ func TestKeepsQuorum(t *testing.T) {
 		{three, Step{From: "a"}, []string{"b"}, false},
 		{three, Step{To: "d"}, []string{"b"}, true},
 		{two, Step{From: "a"}, nil, true},
-		{two, Step{From: "a"}, []string{"a"}, false}, // there is no quorum to remove it with
+		{two, Step{From: "a"}, []string{"a"}, false}, // The removal cannot commit without a quorum.
 		{two, Step{To: "d"}, []string{"a"}, false},
 		{two, Step{From: "a", To: "d"}, nil, true},
 	} {

@@ -86,7 +86,7 @@ func (s *simulation) electLeaders() (changed int) {
 	return changed
 }
 
-// converge runs rounds until the planner has nothing to do, and returns the moves.
+// converge runs rounds until the planner has nothing to do, and returns the number of moves.
 func (s *simulation) converge() int {
 	s.t.Helper()
 	clear(s.moves)
@@ -149,7 +149,7 @@ func (s *simulation) finish() {
 			s.startMove(Step{Shard: id, To: v.To, Reason: ReasonUnderReplicated})
 		}
 		if s.status.Leaders[id] == gone && gone != "" {
-			delete(s.status.Leaders, id) // Raft elects another
+			delete(s.status.Leaders, id) // Simulate the election of a new leader.
 			s.status.Leaders[id] = s.w.shard(id).Replicas[0].Node
 		}
 	}
@@ -208,7 +208,7 @@ func (s *simulation) check() {
 	}
 }
 
-// counts returns the replicas of shards on each active node that is not dead.
+// counts returns the number of data shard replicas on each active node that is not dead.
 func (s *simulation) counts() map[string]int { return copyCounts(&s.w.m, s.status) }
 
 func copyCounts(m *Map, status ClusterStatus) map[string]int {
@@ -251,8 +251,8 @@ func (f countStats) String() string {
 	return fmt.Sprintf("%d to %d, mean %.2f, at most %.1f %% off", f.min, f.max, f.mean, 100*f.deviation)
 }
 
-// balanced reports whether counts are within 5 % of the mean, or the whole numbers
-// around it where 5 % is less than one.
+// balanced reports whether all counts are within 5% of the mean. The mean rounded up or down to an
+// integer is always accepted.
 func (f countStats) balanced() bool {
 	low := min(float64(int(f.mean)), 0.95*f.mean)
 	high := max(float64(int(f.mean)), 1.05*f.mean)
@@ -398,8 +398,8 @@ func TestAHundredNodesStayWithinFivePercent(t *testing.T) {
 	}
 }
 
-// zoneCounts returns the greatest number of replicas of one shard in one zone, and the
-// replicas in each zone.
+// zoneCounts returns the largest number of replicas that any shard has in one zone, and the total
+// number of replicas in each zone.
 func (s *simulation) zoneCounts() (maxPerZone int, zones map[string]int) {
 	zones = map[string]int{}
 	for _, sh := range s.w.m.Shards {
@@ -448,7 +448,7 @@ func TestZonesHoldOneReplicaOfEachShard(t *testing.T) {
 	}
 }
 
-// byZone returns the replicas on each node of each zone.
+// byZone returns the replica count of each node, grouped by zone.
 func (s *simulation) byZone() map[string]map[string]int {
 	zones := map[string]map[string]int{}
 	for node, n := range s.counts() {
@@ -461,7 +461,7 @@ func (s *simulation) byZone() map[string]map[string]int {
 	return zones
 }
 
-// mustBeBalancedInZones compares each node with the mean of its zone.
+// mustBeBalancedInZones checks that each node's replica count is close to the mean of its zone.
 func (s *simulation) mustBeBalancedInZones() {
 	s.t.Helper()
 	for z, counts := range s.byZone() {

@@ -45,7 +45,7 @@ func (w *state) rebuildIndex() {
 	}
 }
 
-// shard returns a shard, or nil.
+// shard returns the shard with the given ID, or nil if there is none.
 func (w *state) shard(id uint32) *Shard {
 	if id == CatalogShard && w.m.Version > 0 {
 		return &w.m.Catalog
@@ -108,7 +108,7 @@ func (w *state) isNoOp(c change) bool {
 	})
 }
 
-// sameShard compares all fields except Changed.
+// sameShard reports whether a and b are equal, ignoring the Changed field.
 func sameShard(a, b *Shard) bool {
 	return a.ID == b.ID && a.First == b.First && a.Last == b.Last && slices.Equal(a.Replicas, b.Replicas) &&
 		(a.Moving == nil) == (b.Moving == nil) && (a.Moving == nil || *a.Moving == *b.Moving) &&

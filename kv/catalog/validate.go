@@ -98,7 +98,7 @@ func validNodeID(id string) bool {
 		"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-") == ""
 }
 
-// validateShards checks that every slot has one shard.
+// validateShards checks that every slot belongs to exactly one shard.
 func (m *Map) validateShards() error {
 	next, seen := 0, make(map[uint32]bool, len(m.Shards))
 	for i := range m.Shards {

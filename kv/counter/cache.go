@@ -41,7 +41,7 @@ type cachedRow struct {
 // fieldMarks is a bitmap of the fields that State.GetAndMark has returned in an epoch.
 type fieldMarks struct{ epoch, fields uint64 }
 
-// mark marks field and reports whether this is its first mark in epoch.
+// mark sets the bit for field and reports whether it was clear. A new epoch clears all bits first.
 func (m *fieldMarks) mark(epoch uint64, field uint16) bool {
 	if m.epoch != epoch {
 		*m = fieldMarks{epoch: epoch}

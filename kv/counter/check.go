@@ -115,7 +115,7 @@ func (c *checker) checkExpiry(suffix, _ []byte) error {
 	row := Row{}
 	if err == nil {
 		if row, err = ParseRow(value); err != nil {
-			return nil // CheckRow reports it
+			return nil // CheckRow reports malformed counter rows.
 		}
 	}
 	if row.expireAt(int(field)) != at {

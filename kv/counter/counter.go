@@ -9,7 +9,7 @@ import (
 
 // Limits on rows and requests.
 const (
-	// MaxFields is the maximum number of counters in a row, and so of metrics per vertex type.
+	// MaxFields is the maximum number of counters in a row. It also limits the metrics per vertex type.
 	MaxFields = 64
 	// MaxRowKey is the maximum length of a row key in bytes. It allows for a 512-byte free-form key
 	// plus the caller's encoding.
@@ -25,7 +25,7 @@ const Never = math.MaxInt64
 type Ref struct {
 	Slot  uint16
 	Row   []byte // row key; State does not retain it
-	Field uint16 // less than MaxFields; 0 for a free-form key
+	Field uint16 // index in the row, below MaxFields; 0 for a free-form key
 }
 
 func (r Ref) String() string { return fmt.Sprintf("counter %x field %d", r.Row, r.Field) }
@@ -84,8 +84,8 @@ func (b Bounds) add(value, delta int64) (int64, Outcome) {
 type Increment struct {
 	Ref
 	Delta int64
-	// Caps are the request's bounds and Schema are the metric's. Both are enforced. Deduplication
-	// compares only Caps, so a retry still matches after a schema change.
+	// Caps holds the bounds from the request, and Schema holds those from the metric's definition. Both
+	// are enforced. Deduplication compares only Caps, so a retry still matches after a schema change.
 	Caps, Schema Bounds
 	// ExpireAt, if nonzero, sets the expiry of a counter that has none, in microseconds of log
 	// time. A time that is not in the future is rejected with ExpiryInPast.
@@ -96,7 +96,7 @@ type Increment struct {
 	Ordinal   uint32
 }
 
-// hash hashes the arguments that a retry must repeat. It also returns buf for reuse.
+// hash hashes the arguments that must be identical in a retry. It also returns buf for reuse.
 func (in *Increment) hash(buf []byte) ([]byte, uint64) {
 	buf = binary.BigEndian.AppendUint16(buf[:0], in.Field)
 	for _, v := range [...]int64{in.Delta, in.ExpireAt, in.Caps.Min, in.Caps.Max} {

@@ -13,14 +13,14 @@ import (
 const (
 	dedupeRecordVersion = 1
 	dedupeRecordLen     = 26
-	countNotLoaded      = -1 // sentinel in dedupeTable.counts
+	countNotLoaded      = -1 // in dedupeTable.counts, a count not yet read from the store
 )
 
 // dedupeRecord is the saved result of an increment that has a request ID.
 type dedupeRecord struct {
 	outcome Outcome
 	value   int64
-	hash    uint64 // see Increment.hash
+	hash    uint64 // hash of the arguments, to detect a reused request ID
 	elapsed int64  // Clock.Elapsed at creation
 }
 

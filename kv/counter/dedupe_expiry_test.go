@@ -284,7 +284,7 @@ func TestInlineCleanupIsBounded(t *testing.T) {
 	r.incr(Increment{Ref: ref(2, 0), Delta: 1, ExpireAt: 2 * sec, RequestID: "x"}, at(sec))
 	r.restart()
 	r.incr(Increment{Ref: ref(1, 5), Delta: 1}, at(5*sec))
-	if n, err := r.Sweep(at(5*sec), 5); n != 10 || err != nil { // 5 of each kind
+	if n, err := r.Sweep(at(5*sec), 5); n != 10 || err != nil { // 5 counters and 5 dedupe records
 		t.Fatalf("unexpected result of Sweep: %d, %v", n, err)
 	}
 	removed, err := r.Sweep(at(5*sec), 1000)
@@ -298,12 +298,12 @@ func TestInlineCleanupIsBounded(t *testing.T) {
 	}
 }
 
-// Replicas can cache different values in queue.bounds, but must sweep the same entries.
+// Replicas may cache different lower bounds on a slot's next expiry, but must sweep the same entries.
 func TestSweepIsIndependentOfCachedBounds(t *testing.T) {
 	dumps := map[bool]string{}
 	for _, restarted := range []bool{false, true} {
 		r := newHarness(t, testConfig())
-		r.incr(Increment{Ref: ref(5, 0), Delta: 1, ExpireAt: 10}, at(1)) // leaves queue.bounds stale for slot 5
+		r.incr(Increment{Ref: ref(5, 0), Delta: 1, ExpireAt: 10}, at(1)) // This counter's expiry becomes the stale cached bound of slot 5.
 		r.incr(Increment{Ref: ref(13, 0), Delta: 1, ExpireAt: 40}, at(1))
 		r.incr(Increment{Ref: ref(6, 0), Delta: 1, ExpireAt: 30}, at(1))
 		if _, err := r.Delete(ref(5, 0), at(2)); err != nil {
@@ -325,7 +325,7 @@ func TestSweepIsIndependentOfCachedBounds(t *testing.T) {
 	}
 }
 
-// Recently expired entries are left to Sweep, which removes them more cheaply.
+// A write does not remove entries that expired less than SweepGrace ago. Sweep removes them more cheaply.
 func TestInlineCleanupWaitsForGracePeriod(t *testing.T) {
 	r := newHarness(t, testConfig())
 	r.incr(Increment{Ref: ref(1, 0), Delta: 1, ExpireAt: 700 * sec, RequestID: "a"}, Clock{Now: sec, Elapsed: 100 * sec})
@@ -356,7 +356,7 @@ func TestInlineCleanupIsIndependentOfCachedBounds(t *testing.T) {
 		if restarted {
 			r.reopen()
 		}
-		r.incr(Increment{Ref: ref(17, 0), Delta: 1}, at(16*sec)) // within the grace period of the 14 s expiry
+		r.incr(Increment{Ref: ref(17, 0), Delta: 1}, at(16*sec)) // The counter that expired at 14 s is still within SweepGrace.
 		r.commit()
 		dumps[restarted] = r.dump()
 	}

@@ -9,7 +9,7 @@ type EditKind uint8
 const (
 	// Read returns the counter without modifying it.
 	Read EditKind = iota + 1
-	// Add adds Value and keeps the expiry. An absent counter starts at 0.
+	// Add adds Edit.Value to the counter and keeps its expiry. An absent counter starts at 0.
 	Add
 	// Put overwrites the value and the expiry.
 	Put

@@ -113,7 +113,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 	for _, d := range []struct {
 		name       string
 		key, value []byte
-		report     string // expected in the reported problems
+		report     string // text that a reported inconsistency must contain
 		stops      bool   // whether later increments return ErrCorruption
 	}{
 		{"expiry row missing", local(kindExpiry, "\x00\x00\x00\x00\x00\x00\x00\x05\x00"+string(ref(1, 0).Row)), nil, "no matching row of kind 1", false},

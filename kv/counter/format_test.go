@@ -21,7 +21,7 @@ func TestGoldenRows(t *testing.T) {
 	r.commit()
 	z := func(n int) string { return strings.Repeat("00", n) }
 	want := []string{
-		// the vertex row: field 0 = 258, 1 to 8 absent, 9 = -1 with its expiry
+		// This is the vertex's row. Field 0 is 258, fields 1 to 8 are absent, and field 9 is -1 with an expiry.
 		"00010007" + "0000000000000001" + "01 = " +
 			"0000000000000102" + z(64) + "ffffffffffffffff" + "00000000000a0b0c" + "0102" + "0002" + "0a" + "02",
 		"0001fffe" + "01" + "00000000000a0b0c" + "09" + "00010007" + "0000000000000001" + "01 = ",

@@ -115,7 +115,7 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	var popped []entry
 	for i, key := range keys {
 		e := q.entry(slot, key)
-		// The cached bound may be too low, so check trigger against the actual oldest entry.
+		// Stop at the first entry that must stay, and cache its time. The previous cached time may be too low.
 		if *b = e.time; e.time > until || i == limit || (i == 0 && e.time > trigger) {
 			return popped, nil
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// The number of expired entries that a write removes from its slot if Sweep has fallen behind. A
-// write adds at most one of each kind, so the backlog shrinks.
+// These constants limit the expired counters and dedupe records that a write removes from its slot
+// if Sweep has fallen behind. A write adds at most one of each, so the backlog shrinks.
 const (
 	inlineCounterCleanup = 8
 	inlineDedupeCleanup  = 4
@@ -402,7 +402,7 @@ func (s *State) cancelExpiry(row *cachedRow, ref Ref) {
 	}
 }
 
-// parseExpirySuffix decodes field | row key. The key aliases suffix.
+// parseExpirySuffix splits the suffix of an expiry queue key into a field and a row key that aliases suffix.
 func parseExpirySuffix(suffix []byte) (field uint16, key []byte, err error) {
 	if len(suffix) < 2 || suffix[0] >= MaxFields {
 		return 0, nil, kv.Corruptionf("invalid counter expiry entry %x", suffix)

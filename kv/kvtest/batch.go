@@ -48,7 +48,7 @@ func testBatch(t *testing.T, open New) {
 	})
 }
 
-// laterWritesWin resets key "a" to "vold" before each batch.
+// laterWritesWin checks that the writes in a batch apply in order. Key "a" is "vold" before each batch.
 func laterWritesWin(t *testing.T, s kv.Store) {
 	a := []byte("a")
 	ab := kv.Span{Lower: a, Upper: []byte("c")}

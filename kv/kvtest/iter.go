@@ -158,7 +158,7 @@ func iterOwnsBounds(t *testing.T, s kv.Store) {
 func iterManyKeys(t *testing.T, s kv.Store) {
 	const n = 3000
 	key := func(i int) string { return fmt.Sprintf("k%05d", i) }
-	for i := range n { // scattered over many tables and the memtable
+	for i := range n { // Scatter the keys over several SSTables and the memtable.
 		set(t, s, key(i*7%n), fmt.Sprint(i*7%n))
 		if i%700 == 699 {
 			must(t, s.Flush())

@@ -14,8 +14,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// testRandom runs random operations against the store and a map. The seed is in
-// the name of the subtest; LIANA_LONG=1 runs many more.
+// testRandom applies random operations to the store and to a Go map, and compares the results. Each
+// subtest's name contains its seed. Set LIANA_LONG=1 to run more seeds and operations.
 func testRandom(t *testing.T, open New) {
 	rounds, steps := 2, 1000
 	if os.Getenv("LIANA_LONG") == "1" {
@@ -214,7 +214,7 @@ func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 	must(r.T, errors.Join(it.Error(), it.Close()))
 }
 
-// move makes one random move. It returns the expected index, the result and a description.
+// move repositions the iterator at random. It returns the expected index in keys, the result and a description.
 func (r *randomRun) move(it kv.Iterator, keys []string, at int) (int, bool, string) {
 	switch r.rng.IntN(6) {
 	case 0:

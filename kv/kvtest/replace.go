@@ -47,7 +47,7 @@ func span(lower, upper string) kv.Span {
 	return s
 }
 
-// replace runs a complete replacement. pairs alternates keys and values.
+// replace replaces the spans in parts using Store.Replace. pairs holds alternating keys and values to write.
 func replace(t *testing.T, s kv.Store, parts kv.SpanSet, rows []kv.Row, pairs ...string) error {
 	t.Helper()
 	r, err := s.Replace(parts)
@@ -72,7 +72,7 @@ func testReplaceSpans(t *testing.T, open New) {
 	for name, c := range map[string]struct {
 		parts kv.SpanSet
 		rows  []kv.Row
-		set   string // keys
+		set   string // keys to write, one per character
 		want  string
 		err   error
 	}{
@@ -222,7 +222,7 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 		var err error
 		for i := range writes {
 			b := s.NewBatch()
-			key := fmt.Appendf(nil, "%c%04d", "am"[i%2], i) // before and after the replaced spans
+			key := fmt.Appendf(nil, "%c%04d", "am"[i%2], i) // These keys sort before or after the replaced spans.
 			err = errors.Join(err, b.Set(key, key), b.Commit(kv.NoSync), b.Close())
 		}
 		done <- err
@@ -267,7 +267,7 @@ func replaceRandom(t *testing.T, open New, seed uint64) {
 	}
 }
 
-// replace replaces up to three random spans. Any of them may be the data span.
+// replace replaces the content of up to three random spans. Any of them may be used as SpanSet.Data.
 func (r *randomRun) replace() {
 	bounds := []string{r.key(), r.key(), r.key(), r.key(), r.key(), r.key()}
 	slices.Sort(bounds)

@@ -34,7 +34,7 @@ type events struct {
 
 	mu        sync.Mutex
 	flushErr  error         // result of the latest flush
-	flushFail *flushFailure // completed by the next failed flush
+	flushFail *flushFailure // signaled when the next flush fails
 }
 
 // flushFailure signals a failed flush. err is set before done is closed.
@@ -99,7 +99,7 @@ func (e *events) backgroundError(err error) {
 	}
 }
 
-// tableCreated applies flushBackoff. Pebble calls it without holding locks, so it may sleep.
+// tableCreated sleeps for flushBackoff if the previous flush failed. Pebble holds no locks during the call.
 func (e *events) tableCreated(i pebble.TableCreateInfo) {
 	if i.Reason == "flushing" && e.delayFlush.CompareAndSwap(true, false) {
 		time.Sleep(flushBackoff)

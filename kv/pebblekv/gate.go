@@ -13,7 +13,7 @@ const closedBit = 1 << 62
 // is used after Close, and its iterators point into memory that Close frees. An RWMutex could
 // deadlock when the holder of an iterator calls Get.
 type gate struct {
-	n       atomic.Int64 // number of users, plus closedBit
+	n       atomic.Int64 // active calls and iterators, plus closedBit once closed
 	cause   atomic.Pointer[error]
 	drained chan struct{} // has a buffered token once the gate is closed and has no users
 }

@@ -47,7 +47,7 @@ func hasPrefix(b []byte, magic string) bool {
 	return len(b) >= len(magic) && string(b[:len(magic)]) == magic
 }
 
-// appendChain appends the unfolded chain of entries to dst.
+// appendChain encodes entries that failed to merge as one value (a chain) and appends it to dst.
 func appendChain(dst []byte, entries [][]byte) []byte {
 	dst = append(dst, chainMagic...)
 	for _, e := range entries {
@@ -56,7 +56,7 @@ func appendChain(dst []byte, entries [][]byte) []byte {
 	return dst
 }
 
-// chainEntries appends the entries of the unfolded chain b to dst. They alias b.
+// chainEntries decodes b, which appendChain encoded, and appends the entries to dst. They alias b.
 func chainEntries(dst [][]byte, b []byte) ([][]byte, error) {
 	d := wire.Decoder{Rest: b[len(chainMagic):]}
 	for len(d.Rest) > 0 {
@@ -147,8 +147,8 @@ func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, er
 	return v, err
 }
 
-// resolve converts stored bytes to the caller's value by folding a chain and removing any escape
-// prefix.
+// resolve converts stored bytes to the caller's value. If b holds entries that failed to merge
+// earlier, resolve retries the merge. It also removes any escape prefix.
 func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	if !isChain(b) {
 		return unescape(b), nil
@@ -160,7 +160,7 @@ func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	return unescape(v), nil
 }
 
-// expand flattens any unfolded chains in entries.
+// expand replaces each chain (an encoded list of entries that failed to merge) with its entries.
 func expand(entries [][]byte) ([][]byte, error) {
 	var all [][]byte
 	for _, e := range entries {
@@ -185,7 +185,7 @@ type valueMerger struct {
 	f           *mergeAdapter
 	key         []byte
 	bytes       []byte // concatenated entries, in the order received
-	ends        []int  // end offset of each entry in bytes
+	ends        []int  // end offset of each entry within the bytes field
 	newestFirst bool
 	entries     [][]byte
 }
@@ -208,7 +208,7 @@ func (m *valueMerger) MergeOlder(value []byte) error {
 	return m.MergeNewer(value)
 }
 
-// Finish implements pebble.ValueMerger. It does not fail; see the package comment.
+// Finish implements pebble.ValueMerger. On a merge error it keeps the entries, so that flushes never fail.
 func (m *valueMerger) Finish(includesBase bool) ([]byte, io.Closer, error) {
 	m.entries = m.entries[:0]
 	from := 0
@@ -227,8 +227,8 @@ func (m *valueMerger) Finish(includesBase bool) ([]byte, io.Closer, error) {
 	return v, m, nil
 }
 
-// unfolded encodes the entries as an unfolded chain. Nested chains are flattened unless one is
-// corrupt.
+// unfolded encodes the entries, without merging them, as one value (a chain). Entries that are
+// themselves chains are flattened unless one is corrupt.
 func (m *valueMerger) unfolded() []byte {
 	entries, err := expand(m.entries)
 	if err != nil {

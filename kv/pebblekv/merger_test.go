@@ -97,8 +97,8 @@ func TestFoldInGroups(t *testing.T) {
 	}
 }
 
-// mergeAll merges parts, given oldest first, using MergeNewer if newer is set and MergeOlder
-// otherwise.
+// mergeAll merges the entries in spans, which are ordered oldest first. It uses MergeNewer if newer
+// is set and MergeOlder otherwise.
 func mergeAll(t *testing.T, merge func(key, value []byte) (pebble.ValueMerger, error), spans []string, newer, complete bool) string {
 	t.Helper()
 	if !newer {
@@ -143,7 +143,7 @@ func TestBadMergerIsCorruption(t *testing.T) {
 	}
 }
 
-// TestChainLayout pins the on-disk encoding of an unfolded chain.
+// TestChainLayout pins the on-disk encoding of entries that failed to merge.
 func TestChainLayout(t *testing.T) {
 	got := hex.EncodeToString(appendChain(nil, [][]byte{[]byte("v0"), {}, []byte("o1")}))
 	if want := "fd6c69616e612e756e666f6c6465640102763000026f31"; got != want {

@@ -115,7 +115,7 @@ func (s *Store) checkCompactionSpace(ctx context.Context, levels [][]pebble.SSTa
 	if input <= budget {
 		return nil
 	}
-	// The output still fits if most of the input is garbage.
+	// The input exceeds the budget, but compaction writes only live keys and values, so measure those.
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: successor(upper)})
 	if err != nil {
 		return err

@@ -49,7 +49,7 @@ func TestReclaimOnASmallDisk(t *testing.T) {
 		t.Errorf("Reclaim with more live data than free space: %v", err)
 	}
 
-	// The snapshot makes both versions end up in the bottom level, with no tombstones.
+	// The open snapshot makes compaction keep both versions of each key in the bottom level, with no tombstones.
 	snap, err := s.NewSnapshot()
 	if err != nil {
 		t.Fatal(err)

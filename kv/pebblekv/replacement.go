@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// tableBytes is the target size of the tables of a replacement's data span.
+// tableBytes is the target size of each SSTable that a replacement writes for SpanSet.Data.
 const tableBytes = 64 << 20
 
 // bytesPerSync is the number of bytes after which background writeback of a table starts.
@@ -32,7 +32,7 @@ type replacement struct {
 	files    []string
 	table    *sstable.Writer
 	span     int    // index in SpanSet.Spans of the current table's span, or -1
-	hasTable []bool // indexed like SpanSet.Spans
+	hasTable []bool // whether each span in SpanSet.Spans has an SSTable yet
 	// closing receives the result of closing the previous table, which is synced while the next one
 	// is written.
 	closing chan error

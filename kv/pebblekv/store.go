@@ -33,7 +33,7 @@ type Store struct {
 	lastKey  []byte // sorts after every valid key; replaces a nil upper bound
 	options  *pebble.Options
 
-	replacements atomic.Int64 // numbers the staging directories
+	replacements atomic.Int64 // counter used to name the staging directories of Replace
 
 	events    *events
 	iters     atomic.Int64

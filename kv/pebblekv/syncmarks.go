@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// syncMarksFile is the file in a store's directory that holds its syncMarks.
+	// syncMarksFile names the file that records the synced length and checksum of the WAL and the MANIFEST.
 	syncMarksFile    = "SYNCED"
 	syncMarksVersion = 1
 	// syncMarksInterval is how often syncMarksFile is synced, which bounds what a power loss drops
@@ -189,7 +189,7 @@ func (fs *markingFS) close() {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if fs.file != nil {
-		_ = fs.file.Close() // it was just synced
+		_ = fs.file.Close() // The file was just synced, so a Close error loses no data.
 		fs.file = nil
 	}
 }
@@ -204,7 +204,7 @@ type markedFile struct {
 }
 
 func (f *markedFile) Write(p []byte) (int, error) {
-	f.written.CRC = crc32.Update(f.written.CRC, castagnoli(), p) // before Write, which may modify p
+	f.written.CRC = crc32.Update(f.written.CRC, castagnoli(), p) // Update the CRC first, because Write may modify p.
 	n, err := f.File.Write(p)
 	f.written.Length += int64(n)
 	f.failed = f.failed || err != nil

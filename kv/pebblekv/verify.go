@@ -53,7 +53,7 @@ func TruncateWAL(e *CorruptWALError) error {
 		return err
 	}
 	dir := filepath.Dir(e.Path)
-	marks, _ := readSyncMarks(vfs.Default, dir) // unreadable marks are replaced by empty ones
+	marks, _ := readSyncMarks(vfs.Default, dir) // If the SYNCED file is unreadable, start from empty marks.
 	marks[walFile] = syncMark{}
 	return writeSyncMarks(vfs.Default, dir, marks)
 }
@@ -141,7 +141,7 @@ func verifyRecords(fs vfs.FS, path string, mark syncMark, log *slog.Logger) (val
 	valid, err = scanRecords(record.NewReader, f, mark.FileNumber)
 	switch {
 	case errors.Is(err, record.ErrInvalidChunk), errors.Is(err, record.ErrZeroedChunk):
-		return valid, false, nil // Pebble's own sync offsets show corruption
+		return valid, false, nil // A later WAL record shows that the unreadable one was synced.
 	case errors.Is(err, io.EOF):
 		return valid, intact, nil
 	case !errors.Is(err, record.ErrUnexpectedEOF):

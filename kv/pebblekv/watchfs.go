@@ -20,7 +20,7 @@ type watchFS struct {
 	vfs.FS
 	// onFatal is called before the error is returned to Pebble.
 	onFatal func(error)
-	// zeroFill enables zeroFilledFile for WAL files.
+	// zeroFill causes WAL files to be extended with zeros in advance, which speeds up syncs.
 	zeroFill bool
 	// noReuse is positive during ShrinkWAL, which deletes old WAL files instead of recycling them.
 	noReuse atomic.Int32

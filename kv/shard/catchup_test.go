@@ -34,7 +34,7 @@ func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
 	w := startWriters(tc, counters)
 	defer w.close()
 	w.await(writes)
-	tc.blockDelay.Store(int64(100 * time.Millisecond)) // Make the transfer outlast several truncations.
+	tc.blockDelay.Store(int64(100 * time.Millisecond)) // Make the snapshot transfer outlast several log truncations.
 	lagging := tc.nodes[2].shards[1]
 	if first := tc.leader().Status().FirstLog; first <= lagging.Status().LastLog+1 {
 		t.Fatalf("setup: the log starts at %d, so no snapshot is needed", first)
@@ -106,8 +106,8 @@ func (w *writers) close() {
 	w.wg.Wait()
 }
 
-// A new replica receives a snapshot even though the log is complete. Existing members must not need
-// one as a result.
+// If the log is long, the leader truncates it so that a new replica receives a snapshot instead.
+// The truncation must not force existing members to receive a snapshot too.
 func TestNewReplicaReceivesSnapshotIfLogIsLong(t *testing.T) {
 	tc := newCluster(t, 3, withLongTimeouts)
 	for _, r := range tc.nodes {
@@ -170,7 +170,7 @@ func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
 	tc.waitForConvergence()
 }
 
-// A transfer to a replica that needs a snapshot would block writes until the snapshot is installed.
+// Transferring leadership to a replica that needs a snapshot would block writes until it installs one.
 func TestTransferToLaggingReplicaIsRejected(t *testing.T) {
 	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c); c.PeerHeartbeat = 300 * time.Millisecond }).bootstrap()
 	tc.write("a")
@@ -232,7 +232,7 @@ func TestSnapshotsAreThrottled(t *testing.T) {
 		if tc.nodes[2].shards[1].Status().SnapshotsInstalled == 0 {
 			t.Fatal("no snapshot was sent")
 		}
-		// The snapshot has about 190 kB.
+		// The snapshot is about 190 kB, so sending it at the rate limit takes almost 2 s.
 		if elapsed, minimum := time.Since(start), 1500*time.Millisecond; elapsed < minimum {
 			t.Errorf("190 kB at %d bytes per second took only %v", rate, elapsed)
 		}
@@ -312,7 +312,7 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 			}
 			tc.must(s.Fault())
 		}
-		// The formerly divergent replica must work as a leader too.
+		// The old leader, whose divergent log was discarded, must be able to lead again.
 		tc.makeLeader(old)
 		tc.add("c")
 		tc.waitForConvergence()
@@ -329,7 +329,7 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 	})
 }
 
-// Raft's own backoff would delay a follower that was unreachable for a while.
+// A follower that reconnects after an outage must not have to wait for Raft's exponential backoff.
 func TestReconnectedFollowerCatchesUpPromptly(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		tc := newCluster(t, 3, nil).bootstrap()

@@ -28,8 +28,8 @@ const (
 	clockSampleInterval = int64(time.Minute / time.Microsecond)
 	// maxClockStep is the largest wall clock change that is accepted immediately, in µs.
 	maxClockStep = int64(time.Second / time.Microsecond)
-	// clockJumpSamples is the number of consecutive samples that must agree before a larger change
-	// is accepted.
+	// clockJumpSamples is the number of consecutive samples that must agree before a wall clock
+	// change larger than maxClockStep is accepted.
 	clockJumpSamples = 3
 )
 
@@ -39,18 +39,18 @@ const (
 // backward. All times are in µs.
 type leaderClock struct {
 	read   Clock // only the monotonic reading is used
-	opened int64 // monotonic reading when the term opened
+	opened int64 // monotonic reading at the start of the term
 	offset int64 // accepted difference between wall and monotonic time
 
-	last      int64 // last timestamp
+	last      int64 // most recently assigned log time
 	lastMono  int64 // monotonic reading at the last timestamp
-	sampledAt int64 // monotonic reading at the last sample
+	sampledAt int64 // monotonic reading when the voters' clocks were last sampled
 
-	jumpOffset  int64 // an offset that was sampled but not accepted yet
+	jumpOffset  int64 // offset after a suspected clock jump, not yet accepted
 	jumpSamples int   // consecutive samples that agreed with jumpOffset
 }
 
-// newLeaderClock returns the clock for a term that opens now, given a freshly sampled offset.
+// newLeaderClock returns the clock for a term that starts now. offset is wall time minus monotonic time.
 func newLeaderClock(read Clock, offset int64) *leaderClock {
 	c := &leaderClock{read: read, offset: offset}
 	mono := c.now()
@@ -73,7 +73,7 @@ func localOffset(read Clock) int64 {
 // advanceTo ensures that later timestamps are at least now, a time already recorded in the log.
 func (c *leaderClock) advanceTo(now int64) { c.last = max(c.last, now) }
 
-// timestamp returns the log time and the time since the term opened.
+// timestamp returns the wall time to record in the next entry and the time since the term started.
 func (c *leaderClock) timestamp() (wall, inTerm int64) {
 	mono := c.now()
 	passed := max(0, mono-c.lastMono)
@@ -93,7 +93,7 @@ func (c *leaderClock) sampleDue() bool {
 	return true
 }
 
-// observe corrects the clock with a sampled offset.
+// observe updates c.offset from a sample. A large change takes effect only after several samples agree.
 func (c *leaderClock) observe(offset int64) {
 	if distance(offset, c.offset) <= maxClockStep {
 		c.offset, c.jumpSamples = offset, 0

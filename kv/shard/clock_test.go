@@ -35,7 +35,7 @@ func (c *manualClock) advance(d time.Duration) { c.move(d, d) }
 // jump moves only the wall clock.
 func (c *manualClock) jump(d time.Duration) { c.move(d, 0) }
 
-// logTimeSince samples the clock if that is due, and returns the log time elapsed since from.
+// logTimeSince returns the current timestamp of c minus from. It first corrects c if a sample is due.
 func logTimeSince(c *leaderClock, from int64) time.Duration {
 	if c.sampleDue() {
 		c.observe(localOffset(c.read))
@@ -55,7 +55,7 @@ func TestClockIgnoresBriefJump(t *testing.T) {
 	for _, jump := range []time.Duration{time.Hour, -time.Hour, 24 * 365 * time.Hour} {
 		h, c, from := newTestLeaderClock()
 		for i := range 150 {
-			h.jump(jump) // Two of these readings are sampled.
+			h.jump(jump) // The 150 s loop takes two samples, too few to accept the jump.
 			h.advance(time.Second)
 			if got, want := logTimeSince(c, from), time.Duration(i+1)*time.Second; got != want {
 				t.Fatalf("jump %v: after %v log time had moved %v", jump, want, got)
@@ -186,7 +186,7 @@ func TestWrongLeaderClockIsOutvoted(t *testing.T) {
 				t.Errorf("%s: log time is %v off", when, time.Duration(got)*time.Microsecond)
 			}
 		}
-		for range 5 { // This is more than clockJumpSamples.
+		for range 5 { // Take more samples than are needed to accept a clock jump.
 			pass(61 * time.Second)
 			tc.add("a")
 			time.Sleep(20 * time.Millisecond) // Sampling is asynchronous.

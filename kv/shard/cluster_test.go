@@ -51,7 +51,7 @@ func newCluster(t testing.TB, n int, change func(*NodeConfig)) *testCluster {
 	return tc
 }
 
-// link is a connection that fails once its direction is blocked.
+// link is a connection that fails while the test blocks traffic from its source to its destination.
 type link struct {
 	net.Conn
 	cluster *testCluster
@@ -311,7 +311,7 @@ func (tc *testCluster) makeLeader(to *Shard) {
 		if err := l.TransferLeadership(ctx(tc.t), to.replica); err != nil {
 			return err
 		}
-		return kv.ErrNotLeader // Retry to check the result.
+		return kv.ErrNotLeader // Force a retry, which checks whether the target now leads.
 	})
 }
 

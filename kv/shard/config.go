@@ -54,8 +54,8 @@ type Limits struct {
 	// EntryCommands (4,096, also the maximum) and EntryBytes (1 MiB) limit one log entry. A larger
 	// command gets an entry of its own.
 	EntryCommands, EntryBytes int
-	// MaxInflight (2) limits the proposed but unapplied entries of a shard. With two, one entry is
-	// synced while the previous one is applied.
+	// MaxInflight (default 2) limits the proposed but unapplied entries of a shard. A limit of 2
+	// lets one entry be synced while the previous one is applied.
 	MaxInflight int
 	// QueueCommands (32,768) and QueueBytes (64 MiB) limit the pending proposals of a shard.
 	QueueCommands, QueueBytes int
@@ -69,8 +69,8 @@ type Limits struct {
 	// PinBytes (4 GiB) is the size at which a log is truncated even if the recipient of a snapshot
 	// has not caught up. That replica then needs another snapshot.
 	PinBytes int64
-	// TransferBytes (unlimited) limits the combined rate of outgoing snapshots, in bytes per
-	// second.
+	// TransferBytes limits the combined rate of outgoing snapshots, in bytes per second. By
+	// default, the rate is unlimited.
 	TransferBytes int64
 	// StoreTimeout (10 s) is how long a write of log entries, a term or a vote may take before the
 	// replica fails. The thresholds for detecting a slow disk are derived from it.

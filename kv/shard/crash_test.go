@@ -127,7 +127,7 @@ func TestAcknowledgedCommandsSurvivePowerLoss(t *testing.T) {
 		}
 		time.Sleep(time.Duration(rng.IntN(40)) * time.Millisecond)
 		if rng.IntN(2) == 0 {
-			_, last := c.shard.log.Bounds() // Read this first, because the log keeps growing.
+			_, last := c.shard.log.Bounds() // Read the last index before truncating, as the log keeps growing.
 			if err := c.node.Truncate(true); err != nil {
 				t.Fatal(err)
 			}

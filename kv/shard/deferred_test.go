@@ -34,13 +34,13 @@ func TestDeferredEntriesAreWrittenLater(t *testing.T) {
 			t.Fatalf("got value %d at index %d, written index %d; want value %d, written index %d", got, m.publishedIndex, at, value, written)
 		}
 	}
-	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")}) // A configuration forces a write.
+	s.ApplyBatch([]*raft.Log{configLog(1, 1, "x"), commandLog(2, 1, "a")}) // A configuration entry is written immediately.
 	want(1, 2)
 	for i := uint64(3); i <= 5; i++ {
 		s.ApplyBatch([]*raft.Log{commandLog(i, 1, "a")})
 		want(int64(i)-1, 2)
 	}
-	s.ApplyBatch([]*raft.Log{commandLog(6, 1, "a")}) // This exceeds maxDeferred.
+	s.ApplyBatch([]*raft.Log{commandLog(6, 1, "a")}) // This entry exceeds maxDeferred, which forces a write.
 	want(5, 6)
 
 	s.ApplyBatch([]*raft.Log{commandLog(7, 1, "a")})

@@ -15,7 +15,7 @@ import (
 // slow disk. This keeps leadership from circulating when all disks are slow.
 const slowDiskCooldown = 30
 
-// diskTransfers tracks the leadership transfers of one replica that were caused by its disk.
+// diskTransfers tracks the leadership transfers that a replica started because its disk was unhealthy.
 type diskTransfers struct {
 	count atomic.Uint64
 

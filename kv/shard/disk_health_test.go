@@ -125,7 +125,7 @@ func TestStalledStateStoreTransfersLeadership(t *testing.T) {
 	eventually(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
 }
 
-// An idle shard cannot notice a stall itself. It must move when another shard on the node does.
+// An idle shard cannot detect a disk stall. It must transfer leadership when another local shard stalls.
 func TestDiskStallTransfersIdleShards(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		tc, log, _ := newFaultyCluster(t)

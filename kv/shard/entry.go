@@ -33,7 +33,7 @@ type logEntry struct {
 	// leadership may append the entry in a later term, in which inTerm is meaningless.
 	term     uint64
 	wall     int64 // log time, in µs since the Unix epoch
-	inTerm   int64 // µs since the term opened
+	inTerm   int64 // µs since the leader started its term
 	commands [][]byte
 }
 

@@ -53,7 +53,7 @@ func TestOneFollowerCannotDeposeReachableLeader(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		tc := newCluster(t, 3, withoutTimeouts).bootstrap()
 		tc.add("a")
-		tc.waitForConvergence()                         // Pending entries would remind the follower of the leader.
+		tc.waitForConvergence()                         // A later append would tell the follower who the leader is.
 		leader, partitioned := tc.leader(), tc.nodes[2] // n3 campaigns first.
 		waitForHeartbeats(leader)
 		term := leader.raft().CurrentTerm()
@@ -61,7 +61,7 @@ func TestOneFollowerCannotDeposeReachableLeader(t *testing.T) {
 		s := partitioned.shards[1]
 		eventually(t, "the follower to forget the leader", func() bool {
 			_, id := s.raft().LeaderWithID()
-			if id != "" { // A message that was in flight may restore the leader.
+			if id != "" { // An in-flight message may have made n1 the known leader again.
 				s.raft().NodeDown("n1")
 			}
 			return id == ""
@@ -109,7 +109,7 @@ func TestSilentLeaderIsReplacedWithoutRaftTimers(t *testing.T) {
 		waitForHeartbeats(old)
 		tc.isolate(true, silent+1)
 		eventually(t, "an election", func() bool { return followers[0].shards[1].raft().CurrentTerm() > term })
-		for _, r := range followers { // A split vote and the shutdown need the timers.
+		for _, r := range followers { // Restore Raft's timers, which split votes and shutdown rely on.
 			tc.must(r.shards[1].raft().ReloadConfig(old.raft().ReloadableConfig()))
 		}
 		tc.isolate(false, silent+1)

@@ -148,7 +148,7 @@ func TestMachineFailureAffectsOnlyItsShard(t *testing.T) {
 		r.add(1, "a")
 		r.close()
 		r.start(1)
-		// The entry is in the log, so shard 2 fails again.
+		// The entry that caused the failure is replayed from the log, so shard 2 fails again.
 		s, err := r.node.StartShard(Config{ID: 2, Machine: newCounterMachine(t, r.state, 2)})
 		if err != nil {
 			t.Fatal(err)

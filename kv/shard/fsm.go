@@ -20,7 +20,7 @@ import (
 
 // writePolicy decides when applied entries are written to the state store.
 type writePolicy struct {
-	minEntries  int // number of unwritten entries that triggers a write or publish
+	minEntries  int // unwritten entries needed before a write or publish
 	maxDeferred int // maximum number of entries that a DeferredWriter may leave unwritten
 }
 
@@ -46,7 +46,7 @@ type fsm struct {
 	applied   snapshot.Position
 	unwritten int // entries applied since the last write
 	isLeader  bool
-	children  []pendingChild // splits applied since the last write
+	children  []pendingChild // child replicas that the next write must create for splits
 	// installedAt is the last entry of the latest installed snapshot, or zero once a later entry
 	// has been written.
 	installedAt installedRow
@@ -55,7 +55,7 @@ type fsm struct {
 	appliedIndex atomic.Uint64 // copy of applied.Index that can be read without mu
 	freshness    freshness
 	entries      atomic.Uint64 // entries applied since startup
-	// installs counts installed snapshots. installsStarted is incremented before rows are replaced.
+	// installs and installsStarted count the snapshot installations that have finished and started.
 	installs, installsStarted atomic.Uint64
 	receiver                  snapshot.Receiver
 	pins                      snapshot.Pins
@@ -234,8 +234,8 @@ func advanceClocks(p *snapshot.Position, term uint64, e logEntry) {
 	}
 }
 
-// writeBatch writes the machine's changes and the applied row in one unsynced batch, and publishes
-// them.
+// writeBatch writes the machine's changes and the applied position in one unsynced batch. It then
+// makes the changes visible to readers.
 func (s *fsm) writeBatch() error {
 	b := s.store.NewBatch()
 	defer b.Close()
@@ -246,8 +246,8 @@ func (s *fsm) writeBatch() error {
 		return fmt.Errorf("shard %v: applied row %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
 	if s.installedAt != (installedRow{}) {
-		// The log now continues from the snapshot. If the row stayed, a restart after truncation
-		// would mistake the log for a stale one and delete it.
+		// The log now continues from the snapshot, so delete the installedRow. Otherwise, a restart
+		// after truncation would conclude that the log conflicts with the snapshot and delete the log.
 		if err := b.Delete(stateRowKey(stateInstalled, s.shard)); err != nil {
 			return fmt.Errorf("shard %v: installed row: %w", ids.Shard(s.shard), err)
 		}

@@ -242,7 +242,7 @@ func (r *testNode) close() {
 	}
 }
 
-// crash closes the node and replaces its stores with the crash images that after returns.
+// crash closes the node and replaces each store s with after(s), which simulates the loss of data.
 func (r *testNode) crash(after func(kv.Store) kv.Store) {
 	r.t.Helper()
 	// Copy the state first, so that it is not ahead of the log while the node keeps running.

@@ -147,7 +147,7 @@ type observingMachine struct {
 
 func (v observingMachine) BeforeReplace() { v.beforeReplace() }
 
-// Readers of an old view must be notified before its rows are removed.
+// The machine must be notified before a snapshot replaces rows that its readers may still be using.
 func TestBeforeReplacePrecedesInstall(t *testing.T) {
 	from, _ := newFilledFSM(t, 40)
 	to, m := newFilledFSM(t, 9)

@@ -46,7 +46,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		return fmt.Errorf("shard %v: start: %w", ids.Shard(s.id), err)
 	}
 	s.instance.Store(r)
-	if soleMember && n.cfg.Dial != nil { // A standalone node has a short election timeout anyway.
+	if soleMember && n.cfg.Dial != nil { // Without Dial, the election timeout is short enough to wait for.
 		r.ForceElection()
 	}
 	return nil

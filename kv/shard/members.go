@@ -120,7 +120,7 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 	if reachable <= voters/2 {
 		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded", ids.Shard(s.id), replica, ErrNoQuorum, reachable, voters)
 	}
-	// The barrier commits any earlier promotion that is still stuck. See override.Raft.Promote.
+	// The barrier commits any earlier promotion whose acknowledgment Raft lost. See override.Raft.Promote.
 	err := s.reconfigure(ctx, "apply the log before removing", replica, s.raft().Barrier)
 	if err != nil {
 		return err
@@ -239,7 +239,7 @@ func membersOf(c raft.Configuration) []Member {
 	return out
 }
 
-// HasQuorum reports whether nodes host a majority of the voters in members.
+// HasQuorum reports whether a majority of the voters in members are located on the given nodes.
 func HasQuorum(members []Member, nodes []string) bool {
 	voters, present := 0, 0
 	for _, m := range members {

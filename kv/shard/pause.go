@@ -27,7 +27,7 @@ func (p *pauseDetector) run(stop <-chan struct{}) {
 		select {
 		case <-t.C:
 			p.lastPause()
-			p.lastTick.Store(p.now()) // Updating this before lastPause would hide a pause.
+			p.lastTick.Store(p.now()) // Update lastTick after lastPause, which uses it to detect a gap.
 		case <-stop:
 			return
 		}

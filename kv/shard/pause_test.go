@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A reader detects a pause before the next tick, and only ReadIndex clears it.
+// WasPaused must report a process pause even before the detector's next tick, and until ReadIndex succeeds.
 func TestPauseIsDetected(t *testing.T) {
 	p := newPauseDetector(time.Minute)
 	p.lastTick.Store(p.now())

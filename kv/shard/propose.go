@@ -45,18 +45,18 @@ type proposer struct {
 
 	// These fields are owned by the run goroutine.
 	epoch       uint64       // incremented on each leadership change
-	isLeader    bool         // as last reported by Raft
-	termClock   *leaderClock // non-nil once the term is being opened
+	isLeader    bool         // whether Raft last reported this replica as the leader
+	termClock   *leaderClock // set when the leader proposes the term's first entry
 	open        bool         // whether the term's first entry has been applied
-	currentTerm uint64       // the Raft term; valid while open is set
+	currentTerm uint64       // the Raft term; valid once its first entry has been applied
 	numInflight int
 	storing     []*inflightEntry // in-flight entries that are not in the local log yet, oldest first
-	retry       *time.Timer      // schedules the next attempt to open the term
+	retry       *time.Timer      // schedules another attempt to commit the term's first entry
 	scratch     []*Proposal
-	awaitedSync uint64 // see raftlog.Committer.ShouldWait
+	awaitedSync uint64 // log sync that is delaying the next entry; see ShouldWait
 
 	stored   atomic.Int64  // entries appended to the log since run last checked
-	openTerm atomic.Uint64 // currentTerm while open is set, or 0; read by other goroutines
+	openTerm atomic.Uint64 // term in which proposals are accepted, or 0; read concurrently
 
 	inflight inflightSet
 	awaiting sync.WaitGroup
@@ -147,8 +147,8 @@ func (p *proposer) run() {
 	}
 }
 
-// onStored is called by Raft's main goroutine after it has stored n command entries. If that
-// includes an entry of another term, the next entry is merely sent a little early.
+// onStored is called by Raft's main goroutine after it has stored n command entries. n may include
+// entries from another term. That is harmless: the next entry is only proposed a little early.
 func (p *proposer) onStored(n int) {
 	p.stored.Add(int64(n))
 	p.queue.wakeProposer()
@@ -180,7 +180,7 @@ func (p *proposer) handleClockSample(sample clockSample) {
 	case sample.epoch != p.epoch || !p.isLeader:
 	case sample.err != nil && p.termClock == nil:
 		p.retry.Reset(openTermRetryDelay)
-	case sample.err != nil: // The next sample follows in a minute.
+	case sample.err != nil: // Ignore the failure. The clocks are sampled again in a minute.
 	case p.termClock != nil:
 		p.termClock.observe(sample.offset)
 	default:
@@ -217,7 +217,7 @@ func (p *proposer) handleOpenTerm(result openTermResult) {
 	p.open, p.currentTerm = true, result.term
 	p.fsm.setLeader(true)
 	p.queue.open()
-	p.openTerm.Store(result.term) // Do this last, because callers that see it expect the queue to be open.
+	p.openTerm.Store(result.term) // Set openTerm last, as it signals that the queue accepts proposals.
 }
 
 func (p *proposer) stepDown() {

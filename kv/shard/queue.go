@@ -135,7 +135,7 @@ func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, e
 	return p, nil
 }
 
-// congested reports whether the queue is both long and slow. The caller must hold q.mu.
+// congested reports whether the queue exceeds both congestedBytes and congestedDelay. q.mu must be held.
 func (q *queue) congested(now time.Time) bool {
 	return q.queuedBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
 }

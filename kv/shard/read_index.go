@@ -16,7 +16,7 @@ type readIndexer struct {
 	mu     sync.Mutex
 	wg     sync.WaitGroup
 	closed error           // if non-nil, new calls fail with this error
-	busy   bool            // whether run is active
+	busy   bool            // whether a goroutine is running leadership checks
 	next   *readIndexRound // the round that new calls join; it has not started yet
 	rounds atomic.Uint64
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
-// receiveFixture is a replica at index 2 of term 1 with a = 1, and a sender at index 300 with z = 1.
+// receiveFixture holds a snapshot receiver (index 2, term 1, counter a = 1) and a sender (index 300, z = 1).
 type receiveFixture struct {
 	t        *testing.T
 	from, to *fsm

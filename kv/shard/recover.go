@@ -60,7 +60,7 @@ type offlineReplica struct {
 	position snapshot.Position
 }
 
-// readOffline opens a replica's log and reads its applied row. It changes nothing.
+// readOffline opens a stopped replica's log and reads its applied position. It changes nothing.
 func readOffline(state kv.Reader, logs *raftlog.Committer, id uint32) (*offlineReplica, error) {
 	row, err := readUsableReplica(state, id)
 	if err != nil {
@@ -194,7 +194,7 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
 		logs = append(logs, &raft.Log{Index: r.LastIndex + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 	}
-	// Keep any installedRow. If this write fails, checkLog needs it to accept an empty log.
+	// Do not delete the installedRow. If StoreLogs fails, checkLog needs that row to accept an empty log.
 	return true, r.log.StoreLogs(logs)
 }
 

@@ -43,14 +43,14 @@ type Applied struct {
 	Elapsed     int64 // clock that measures the request deduplication window, in µs
 }
 
-// ReadApplied reads a shard's applied row from r. It returns the zero value if nothing has been
-// applied.
+// ReadApplied returns the position of the last entry applied to the shard's state in r. It returns
+// the zero value if nothing has been applied.
 func ReadApplied(r kv.Reader, shard uint32) (Applied, error) {
 	p, err := readPosition(r.Get, shard)
 	return Applied{Index: p.Index, Term: p.Term, Now: p.Now, Elapsed: p.Elapsed}, err
 }
 
-// readPosition reads the applied row using get, which is a store's Get or GetDurable.
+// readPosition reads a shard's last applied position using get, which is a store's Get or GetDurable.
 func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (snapshot.Position, error) {
 	b, err := get(nil, stateRowKey(stateApplied, shard))
 	if errors.Is(err, kv.ErrNotFound) {

@@ -193,7 +193,7 @@ func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %v: %w", ids.Sha
 // do must not block. If the store is stuck, Flush returns kv.ErrStopped after Limits.StoreTimeout,
 // so that readers cannot block process shutdown.
 func (s *Shard) Flush(do func()) error {
-	var decided atomic.Bool // set by whichever comes first, do or the timeout
+	var decided atomic.Bool // set when the callback starts or the timeout fires
 	done := make(chan error, 1)
 	go func() {
 		done <- s.fsm.flush(func() {

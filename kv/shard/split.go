@@ -17,13 +17,13 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// pendingChild is a child replica that the next batch creates.
+// pendingChild is a replica that results from a split. The next write to the state store creates it.
 type pendingChild struct {
 	child uint32
 	at    snapshot.Position
 }
 
-// handleEffects performs the actions that the last applied entry requested.
+// handleEffects writes the state immediately if the last applied entry split the shard or requested a write.
 func (s *fsm) handleEffects() error {
 	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {

@@ -77,7 +77,7 @@ type nodeDisk struct {
 	node       atomic.Pointer[Node]
 }
 
-// newSplitCluster creates three nodes and places shard 1 on the first members of them.
+// newSplitCluster creates three nodes. The members argument is how many of them replicate shard 1.
 func newSplitCluster(t *testing.T, seed uint64, members int, change ...func(*NodeConfig)) *splitCluster {
 	tc := &splitCluster{testCluster: newCluster(t, 3, func(c *NodeConfig) {
 		for _, f := range change {
@@ -147,7 +147,7 @@ func (tc *splitCluster) unmount(i int) {
 	tc.must(errors.Join(tc.disks[i].open[0].Close(), tc.disks[i].open[1].Close()))
 }
 
-// start starts a node's replica of the parent.
+// start starts r's replica of shard 1, the shard that the test splits.
 func (tc *splitCluster) start(r *testNode, join bool) {
 	tc.t.Helper()
 	tc.disks[slices.Index(tc.nodes, r)].node.Store(r.node)
@@ -165,8 +165,8 @@ func (tc *splitCluster) losePower(nodes ...int) {
 	tc.losePowerKeeping(func() int { return tc.rng.IntN(3) * 50 }, nodes...)
 }
 
-// losePowerKeeping is like losePower, but keeps returns the percentage of unsynced data that
-// survives.
+// losePowerKeeping is like losePower, but it calls the keeps function to choose the percentage of
+// unsynced data that survives.
 func (tc *splitCluster) losePowerKeeping(keeps func() int, nodes ...int) {
 	tc.t.Helper()
 	for _, i := range nodes {
@@ -452,7 +452,7 @@ func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
 	eventually(t, "n2 to have the whole log", func() bool {
 		return tc.nodes[1].shards[1].raft().Status().LastIndex == tc.nodes[0].shards[1].raft().Status().LastIndex
 	})
-	hang.set(func(f *faultyStore) { f.setWait = release }) // Prevent commits.
+	hang.set(func(f *faultyStore) { f.setWait = release }) // Stall log writes, so that no new entry can commit.
 	tc.losePowerKeeping(func() int { return 0 }, 0, 1)
 	bootstrapper := tc.nodes[0].shards[1]
 	bootstrapper.raft().ForceElection()
@@ -475,7 +475,7 @@ func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
 	}
 }
 
-// A new child has never had a leader, so it need not wait for an election timeout.
+// A shard created by a split has never had a leader, so it need not wait for an election timeout.
 func TestChildElectsLeaderWithoutTimeout(t *testing.T) {
 	tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = time.Hour })
 	tc.propose(1, "a")

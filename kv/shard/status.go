@@ -16,18 +16,18 @@ type Status struct {
 	CaughtUp bool
 	Term     uint64
 
-	// The package comment defines these indexes.
+	// These are the last log indexes that were flushed, written to the state store, applied and committed.
 	Durable, Written, Applied, Commit uint64
 	FirstLog, LastLog                 uint64
-	LogBytes                          int64 // estimate
-	Now                               int64 // log time at Written, in µs since the Unix epoch
+	LogBytes                          int64 // estimated size of the log
+	Now                               int64 // timestamp of the last written entry, in µs since the Unix epoch
 
 	Queued             int              // proposals not in an entry yet
 	Pending            int              // proposals that are queued or in flight
 	Rejected           uint64           // proposals rejected with ErrBusy
 	Entries            uint64           // entries proposed by this replica
-	Commands           uint64           // commands in those entries
-	Latency            LatencyHistogram // latency of those entries
+	Commands           uint64           // commands proposed by this replica
+	Latency            LatencyHistogram // time from proposing an entry to its result
 	EntriesApplied     uint64           // entries applied since startup
 	ReadIndexRounds    uint64           // leadership checks run for ReadIndex
 	SnapshotsInstalled uint64           // snapshots installed since startup

@@ -93,7 +93,7 @@ func copyTables(t testing.TB, from, to string) (size int64) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Hide the file types, or io.Copy might let the file system share blocks.
+		// Hide the *os.File types, or io.CopyBuffer might clone the file (reflink) instead of copying it.
 		n, err := io.CopyBuffer(struct{ io.Writer }{out}, struct{ io.Reader }{in}, make([]byte, 1<<20))
 		if err == nil {
 			err = out.Sync()

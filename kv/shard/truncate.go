@@ -85,7 +85,7 @@ func (n *Node) Truncate(flush bool) error {
 	return n.truncateLogs(n.cfg.Limits.KeepBytes)
 }
 
-// lowDiskKeepBytes is what ShrinkLogs keeps of each log: about the entries that can be in flight.
+// lowDiskKeepBytes is how much of each log ShrinkLogs keeps. It roughly covers the in-flight entries.
 const lowDiskKeepBytes = 2 << 20
 
 // ShrinkLogs is Truncate for a node that is low on disk space. It keeps fewer entries for

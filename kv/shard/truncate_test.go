@@ -9,7 +9,7 @@ import (
 // keepOneEntry makes truncation delete as much as possible.
 func keepOneEntry(c *NodeConfig) { c.Limits.KeepEntries, c.Limits.KeepBytes = 1, 1<<30 }
 
-// After truncation, only the applied row holds the configuration.
+// Once the configuration entry is truncated, a restart must read the configuration from the state store.
 func TestRestartAfterConfigurationIsTruncated(t *testing.T) {
 	r := newMemNode(t, keepOneEntry).start(1)
 	for range 10 {

@@ -249,7 +249,7 @@ func testKeyRestrictions(t *testing.T) {
 			rejected++
 		}
 	}
-	if rejected != 15 { // a burst of 5
+	if rejected != 15 { // The rate limiter allows a burst of 5 requests.
 		t.Errorf("%d of 20 requests were rejected, want 15", rejected)
 	}
 }

@@ -65,8 +65,8 @@ func (a *Authenticator) SetAdminSecret(secret string) {
 	a.keyring.Store(&keyring{})
 }
 
-// UpdateKeys replaces the key set with the output of Encode, unless version is not newer than the
-// current one. If parsing fails, all keys are revoked, because the update may have revoked some.
+// UpdateKeys replaces the key set with encoded, which is the output of Encode, if version is newer than the
+// current one. If parsing fails, all keys are revoked, because the unreadable update may have revoked some.
 func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 	a.updateMu.Lock()
 	defer a.updateMu.Unlock()
@@ -82,7 +82,7 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 	for _, k := range next.keys {
 		c := old.callers[k.ID]
 		if c == nil || !reflect.DeepEqual(c.key, k) {
-			c = newCaller(k) // an unchanged key keeps its caller and rate limiter
+			c = newCaller(k) // Only a new or changed key gets a new Caller and rate limiter.
 		}
 		next.callers[k.ID] = c
 	}

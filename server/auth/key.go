@@ -80,7 +80,7 @@ var (
 	quotedPassword = regexp.MustCompile(`("[\w+.:-]+://[^\s"/:]*):(?:[^"\\]|\\.)*@`)
 	// MySQL data source names have no scheme: user:password@tcp(host)/database.
 	dsnPassword = regexp.MustCompile(`:[^\s"](?:[^"\\\n]|\\.)*@(tcp|unix)\(`)
-	// The end of a parameter is unknown, so the rest of the quoted string or line is removed.
+	// A password=value parameter has no reliable end, so the rest of the quoted string or line is removed.
 	parameterPassword = regexp.MustCompile(`(?i)((?:password|passwd|pwd)=)(?:[^"\\\n]|\\.)+`)
 )
 

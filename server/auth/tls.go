@@ -153,7 +153,7 @@ func (c *Certificates) config(protocols []string) *tls.Config {
 		conf.ClientAuth = tls.RequireAndVerifyClientCert
 	}
 	if c.name != "" {
-		conf.MinVersion = tls.VersionTLS13 // both ends are Liana nodes
+		conf.MinVersion = tls.VersionTLS13 // Both ends are Liana nodes, so both support TLS 1.3.
 		conf.VerifyConnection = c.verify
 	}
 	return conf

@@ -28,15 +28,15 @@ type catalogClient struct {
 
 const (
 	watchRetryDelay    = 500 * time.Millisecond
-	remoteWatchTimeout = time.Second // how long a node with its own catalog replica watches another node
+	remoteWatchTimeout = time.Second // limits a watch of another node if this node has a catalog replica
 	registerRetryDelay = time.Second
 	proposeTimeout     = 5 * time.Second
 	saveInterval       = 100 * time.Millisecond
 )
 
-// follow keeps the cluster map current. It uses the local catalog replica while that has contact
-// with a leader, and other nodes otherwise. A replica that was removed during a partition would
-// never learn of its removal by itself.
+// follow keeps the cluster map current. It reads the map from the local catalog replica while that
+// replica has contact with a leader. Otherwise it watches other nodes, because a replica that was
+// removed during a partition receives no more updates and would never learn of its removal.
 func (c *catalogClient) follow(ctx context.Context) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		timeout := time.Duration(math.MaxInt64)
@@ -168,7 +168,7 @@ func (c *catalogClient) retryIfStale(ctx context.Context, do func() error) error
 	}
 }
 
-// propose tries nodes until it finds the catalog leader or the leader timeout expires.
+// propose sends cmd to the catalog leader. It tries one node after another for up to graph.LeaderTimeout.
 func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
 	res, err := c.replica.propose(ctx, cmd)
 	start := time.Now()

@@ -89,7 +89,7 @@ func (c *catalogReplica) destroy(replica string) error {
 	return nil
 }
 
-// reportCorruption fails the replica if the span overlaps its data and it is not the only replica.
+// reportCorruption marks the catalog replica as failed if span overlaps its data and other replicas exist.
 func (c *catalogReplica) reportCorruption(span kv.Span, err error) {
 	s, _ := c.group()
 	if s != nil && catalog.Parts().Data.Overlaps(span) && len(s.Members()) > 1 {

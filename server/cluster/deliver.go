@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Deliverer sends outbox deliveries to shards on other nodes.
+// Deliverer sends batches of cross-shard updates from a shard's outbox to shards on other nodes.
 type Deliverer struct {
 	self    string
 	maps    *catalog.MapCache
@@ -41,7 +41,7 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 	if leader, known := d.leaders.Load(to); known {
 		tryNext(leader.(string))
 	}
-	timedOut, leaderChanged := "", false // the node that timed out, and whether a redirect names another
+	timedOut, leaderChanged := "", false // the node that timed out; whether another node is now the leader
 	for range 2 * len(nodes) {
 		node := nodes[0]
 		nodes = append(nodes[1:], node)
@@ -87,7 +87,7 @@ func replicaNodes(mp *catalog.Map, id uint32) []string {
 	if s := mp.Shard(id); s != nil {
 		return desiredNodes(s)
 	}
-	for i := range mp.Shards { // During a split, the child is on the same nodes as its parent.
+	for i := range mp.Shards { // A shard that a split is creating is on the same nodes as the shard being split.
 		if v := mp.Shards[i].Splitting; v != nil && v.New == id {
 			return desiredNodes(&mp.Shards[i])
 		}

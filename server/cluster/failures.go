@@ -48,8 +48,8 @@ func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup
 	return due, warnings
 }
 
-// remainingDelay returns the time until a failed replica is replaced. A corrupt replica waits only
-// if it was created less than delay ago, because its replacement would probably be corrupted too.
+// remainingDelay returns the time until a failed replica is replaced. A corrupt replica is replaced at once unless
+// its age is less than delay. Such early corruption suggests a bad disk that would corrupt the new one too.
 func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, now time.Time) time.Duration {
 	switch {
 	case !s.corrupt:

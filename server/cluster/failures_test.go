@@ -30,8 +30,8 @@ func TestFailedReplicasAreReplaced(t *testing.T) {
 		damaged    bool
 		nodes      []string
 		dead, most int
-		first      int // replicas due immediately
-		later      int // replicas due after the delay
+		first      int // number of replicas to replace immediately
+		later      int // number of replicas to replace after the delay
 		says       string
 	}{
 		{"corrupt", true, []string{"b"}, 0, 1, 1, 1, "is corrupt and will be rebuilt: because"},
@@ -71,8 +71,8 @@ func TestFailedLearnerIsReplacedDespiteDeadNodeLimit(t *testing.T) {
 	}
 }
 
-// Without the delay, a disk that corrupts all writes would cause endless rebuilds. The delay must
-// also hold under a new catalog leader.
+// A recently created replica that is corrupt is rebuilt only after a delay, even if the catalog
+// leader changes. Otherwise a disk that corrupts all writes would cause endless rebuilds.
 func TestNewCorruptReplicaIsRebuiltAfterDelay(t *testing.T) {
 	const delay = time.Minute
 	now := time.Now()

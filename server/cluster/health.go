@@ -48,7 +48,7 @@ func (h *healthPoller) run(ctx context.Context) {
 	}
 }
 
-// LastPoll returns the result of the last background poll, or nil if there is no recent one.
+// LastPoll returns the cluster state from the last background poll of all nodes, or nil if none is recent.
 func (h *healthPoller) LastPoll() *health.Cluster {
 	if p := h.lastPoll.Load(); p != nil && time.Now().Before(p.expires) {
 		return p.cluster
@@ -82,7 +82,7 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 	return c
 }
 
-// groupHealth counts the voters that the leader lists, or those in the map if there is no leader.
+// groupHealth counts a shard's total and available voters. If there is no leader, it uses the cluster map.
 func groupHealth(s catalog.Shard, group raftGroup, running map[replicaLocation]string) health.Group {
 	g := health.Group{HasLeader: group.leader != ""}
 	if s.ID != catalogShard {

@@ -36,12 +36,12 @@ type Config struct {
 	Pool *peer.Pool
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration
-	// MaxDead is the largest number of dead nodes that are replaced automatically. More suggest a
-	// network partition. If 0, it is a quarter of the storage nodes, but at least one.
+	// MaxDead is the largest number of dead nodes that are replaced automatically, because a higher
+	// count suggests a network partition. If 0, it is a quarter of the storage nodes, but at least one.
 	MaxDead int
 	// MaxConcurrentMoves limits how many shards change their membership at the same time.
 	MaxConcurrentMoves int
-	// Guard receives updates of the API keys.
+	// Guard authenticates clients. The Member updates its API keys from the cluster map.
 	Guard *auth.Authenticator
 	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
 	ScrubInterval time.Duration
@@ -89,7 +89,7 @@ func New(cfg Config) *Member {
 	return &Member{cfg: cfg, catalog: &catalogClient{self: cfg.Self.ID, maps: cfg.Maps, replica: replica, pool: cfg.Pool, log: cfg.Log}}
 }
 
-// NewDeliverer returns the transport for the outboxes of this node's shards.
+// NewDeliverer returns a Deliverer, which sends cross-shard updates from this node's shards to other nodes.
 func (m *Member) NewDeliverer() *Deliverer {
 	return &Deliverer{self: m.cfg.Self.ID, maps: m.cfg.Maps, pool: m.cfg.Pool}
 }

@@ -130,7 +130,7 @@ func (f follower) Deliver(context.Context, uint32, []byte) ([]byte, error) {
 	return nil, &graph.MovedError{Shard: 7, Leader: f.leader}
 }
 
-// If a delivery to a slow leader were always retried, it would never reach the front of the queue.
+// Deliver must wait for a slow leader, because each retry would go to the back of the leader's queue.
 func TestDeliveryWaitsForSlowLeader(t *testing.T) {
 	b := peer.Services{NodeID: "b", Local: follower{leader: "a"}}
 	for name, c := range map[string]struct {

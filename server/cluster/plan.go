@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// moveLimits caps the background load of copying replicas.
+// moveLimits returns the limits on concurrent replica moves, which bound the load of copying data.
 func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} }
 
 // clusterStatus returns the status that catalog.MakePlan needs. If too many nodes are dead, it
@@ -77,8 +77,8 @@ func hasReplicas(mp *catalog.Map, node string) bool {
 	return on(&mp.Catalog)
 }
 
-// maintenanceEdits raises the feature level once all nodes support it, and removes leaving nodes
-// that have no replicas left.
+// maintenanceEdits returns the cluster map edits that raise the feature level once all nodes
+// support it, and that remove leaving nodes with no replicas left.
 func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	var edits []catalog.Edit
 	if lowest := mp.LowestLevel(); lowest > mp.Level {
@@ -92,10 +92,10 @@ func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	return edits
 }
 
-// moveCompletionEdit returns the next edit for a shard whose Raft group has the desired members, or
-// nil if it is not moving. The first edit records the new replica's ID, and the second finishes the
-// move. The ID is recorded only once: the catalog would reject the ID of a rebuilt replica, and the
-// move would never finish.
+// moveCompletionEdit returns the next cluster map edit that completes a replica move, or nil if s
+// is not moving. The Raft group must already have the desired members. The first edit records the
+// new replica's ID, and the second finishes the move. If the replica is rebuilt in between, its new
+// ID is not recorded, because the catalog would reject a second ID and the move would never finish.
 func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 	v := s.Moving
 	if v == nil {
@@ -107,7 +107,7 @@ func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 	return catalog.FinishMove{Shard: s.ID}
 }
 
-// plannedEdits returns the maintenance edits and the edits that cancel or start moves.
+// plannedEdits returns the result of maintenanceEdits and the map edits that cancel or start replica moves.
 func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit {
 	plan := catalog.MakePlan(mp, status)
 	edits := maintenanceEdits(mp)
@@ -120,7 +120,7 @@ func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit 
 	return edits
 }
 
-// correctiveEdits updates the map for shards whose Raft group cannot reach the desired placement.
+// correctiveEdits returns cluster map edits for shards whose Raft group cannot reach the desired placement.
 func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) []catalog.Edit {
 	var edits []catalog.Edit
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
@@ -158,9 +158,9 @@ func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
 	return out
 }
 
-// wasRecovered reports whether a group has a leader even though at least half of its replicas in
-// the map are unreachable non-members. This happens after an offline recovery that did not involve
-// the catalog.
+// wasRecovered reports whether a group that has a leader appears to have been recovered offline
+// without an update of the cluster map. The sign is that at least half of the replicas in the map
+// are unreachable and are no longer members of the group.
 func wasRecovered(s *catalog.Shard, group raftGroup, status catalog.ClusterStatus) bool {
 	unreachable := 0
 	for _, r := range s.Replicas {

@@ -130,8 +130,8 @@ func TestWarningForUnreachableNode(t *testing.T) {
 	}
 }
 
-// The map must follow a group that was recovered offline, and must drop a missing replica on a dead
-// node so that it can be replaced.
+// The cluster map must be updated to match a Raft group that was recovered offline. It must also
+// drop a replica that is on a dead node and not in the group, so that the replica can be replaced.
 func TestCorrectiveEdits(t *testing.T) {
 	unreachable := func(nodes ...string) catalog.ClusterStatus {
 		status := catalog.ClusterStatus{Unreachable: map[string]bool{}, Dead: map[string]bool{}}
@@ -145,7 +145,7 @@ func TestCorrectiveEdits(t *testing.T) {
 	moving := &catalog.Move{From: "n04", To: "n01"}
 	for _, c := range []struct {
 		name   string
-		voters []string // of shard 2, which is on n02, n03, n04
+		voters []string // actual voters of shard 2, which the map places on n02, n03 and n04
 		moving *catalog.Move
 		sit    catalog.ClusterStatus
 		want   string
@@ -184,7 +184,7 @@ func TestMaintenanceEdits(t *testing.T) {
 		t.Errorf("leaving node with replicas: got edits %v, want only a level increase", got)
 	}
 	for i := range m.Shards {
-		m.Shards[i].Replicas = m.Catalog.Replicas // n00, n01, n02
+		m.Shards[i].Replicas = m.Catalog.Replicas // Place every shard on nodes n00, n01 and n02.
 	}
 	if got := fmt.Sprintf("%+v", maintenanceEdits(m)); got != fmt.Sprintf("[{Level:%d} {ID:n03 State:removed}]", catalog.CurrentLevel) {
 		t.Errorf("%v", got)
@@ -277,7 +277,7 @@ func TestMalformedCommandIsNotProposed(t *testing.T) {
 	}
 }
 
-// The new replica is rebuilt under another ID between the two edits that finish a move.
+// A move must finish even if its new replica gets another ID between the SetReplicaID and FinishMove edits.
 func TestMoveFinishesAfterTargetIsRebuilt(t *testing.T) {
 	machine := newTestCatalog(t, testMap(t, 4))
 	edit := func(e catalog.Edit) {

@@ -14,7 +14,7 @@ import (
 const (
 	roundInterval      = 500 * time.Millisecond
 	minRoundInterval   = 50 * time.Millisecond
-	initializeInterval = 10 * time.Millisecond // until the cluster has its first map
+	initializeInterval = 10 * time.Millisecond // replaces roundInterval until the first cluster map exists
 	pollTimeout        = time.Second
 	livenessTimeout    = 3 * time.Second // A node is unreachable after this long without a report.
 )
@@ -81,7 +81,7 @@ func (l *reconciler) checkLeadership() bool {
 	return leading
 }
 
-// runRound polls all nodes and starts the next change of each shard.
+// runRound polls all nodes and starts each shard's next step toward its desired placement.
 func (l *reconciler) runRound(ctx context.Context) {
 	mp := l.catalog.replica.mapCache().Map()
 	if mp.Version == 0 {
@@ -130,9 +130,9 @@ func (l *reconciler) runRound(ctx context.Context) {
 // considered lost.
 const missingReplicaTimeout = 10 * time.Second
 
-// findLostMember returns a member that must be removed and rebuilt, because it has failed and is
-// due for replacement or because its node does not have it. A node lacks the child of a split if it
-// received a snapshot of the parent instead of applying the split.
+// findLostMember returns a member that must be removed and rebuilt, because it has failed and is due for
+// replacement or because its node does not have the replica. For example, a node never creates the new
+// shard of a split if it catches up from a Raft snapshot instead of applying the split's log entry.
 func (l *reconciler) findLostMember(s raftGroup, reports nodeReports, due map[string]bool, now time.Time) (raftMember, bool) {
 	for _, m := range s.members {
 		if due[m.replica] {

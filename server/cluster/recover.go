@@ -34,7 +34,7 @@ type Recovery struct {
 // RecoveredShard is a shard that has lost quorum.
 type RecoveredShard struct {
 	ID uint32
-	// Newest becomes the only voter. Others must be destroyed.
+	// Newest is the most up-to-date replica and becomes the only voter. The replicas in Others must be destroyed.
 	Newest     shard.StoredReplica
 	Node       string
 	Others     []shard.StoredReplica
@@ -80,7 +80,7 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	}
 	for _, s := range r.Shards {
 		if mp.Shard(s.ID) == nil {
-			continue // The child of an unfinished split is not in the map yet.
+			continue // A shard created by an unfinished split is not in the map yet.
 		}
 		r.Edits = append(r.Edits, catalog.CancelMove{Shard: s.ID},
 			catalog.SetReplicas{Shard: s.ID, Replicas: []catalog.Replica{{Node: s.Node, ID: s.Newest.Replica}}})

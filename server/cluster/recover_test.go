@@ -37,7 +37,7 @@ func survivorsOf(m *catalog.Map, nodes []string, lastEntry func(shard uint32, no
 
 // Shards that still have quorum are not recovered.
 func TestRecoveryKeepsNewestReplica(t *testing.T) {
-	m := testMap(t, 5) // shard i on i, i+1, i+2; the catalog on 0, 1, 2
+	m := testMap(t, 5) // Shard i is on nodes i to i+2, and the catalog is on nodes 0 to 2.
 	same := func(uint32, string) (uint64, uint64) { return 8, 60 }
 	r, err := PlanRecovery(survivorsOf(m, []string{"n02", "n04"}, same))
 	if err != nil {
@@ -80,7 +80,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 	survivors := survivorsOf(m, []string{"n02", "n04"}, func(_ uint32, node string) (uint64, uint64) {
 		return 8, map[string]uint64{"n02": 60, "n04": 70}[node]
 	})
-	voters := survivors[0].Shards[0].Members // of the catalog: n00, n01, n02
+	voters := survivors[0].Shards[0].Members // The catalog's voters are n00, n01 and n02.
 	learner := shard.Member{Replica: catalog.ReplicaID("n04", catalogShard), Node: "n04"}
 	all := append(slices.Clone(voters), learner)
 	survivors[0].Shards[0].Members = all
@@ -96,7 +96,7 @@ func TestALearnerWithTheNewestLogIsKept(t *testing.T) {
 	}
 }
 
-// Quorum is lost after the child was created but before it was added to the map.
+// Recovery must include a shard that a split has created but has not yet added to the cluster map.
 func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 	m := testMap(t, 5)
 	parent := &m.Shards[0]
@@ -118,7 +118,7 @@ func TestRecoveryIncludesChildOfUnfinishedSplit(t *testing.T) {
 		}
 		return out
 	}
-	if got := plan(); got[99] != "" { // The child does not exist yet.
+	if got := plan(); got[99] != "" { // The split has not created shard 99 yet.
 		t.Errorf("unexpected recovered shards: %v", got)
 	}
 	for _, s := range survivors[0].Shards {

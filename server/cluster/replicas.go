@@ -167,8 +167,8 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	}
 }
 
-// split splits a shard that this node leads. If the request has no child, it only returns the split
-// point.
+// split splits a shard that this node leads. If req.Child, the ID of the new shard, is 0, split
+// changes nothing and returns the slot that would divide the data in half.
 func (r *localReplicas) split(ctx context.Context, req *peerv1.SplitShardRequest) (uint16, error) {
 	if req.GetChild() == 0 {
 		at, err := r.shards.SplitPoint(req.GetShard())

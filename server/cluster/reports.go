@@ -83,9 +83,9 @@ func lowDiskNodes(reports nodeReports) map[string]bool {
 	return low
 }
 
-// outboxStuck reports whether any node has a stuck outbox.
+// outboxStuck reports whether any node has a shard that cannot deliver its queued updates to another shard.
 func outboxStuck(reports nodeReports) bool {
-	for _, report := range reports { // any order: one is enough
+	for _, report := range reports { // any order: one match is enough
 		for _, p := range report.GetProblems() {
 			if health.Condition(p.GetCondition()) == health.OutboxStuck {
 				return true

@@ -28,12 +28,12 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err != nil {
 		return nil, err
 	}
-	// The returned map may not list the joining node yet, which that node tolerates.
+	// The returned map may not list the joining node yet. That node does not depend on being listed.
 	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode()}, nil
 }
 
-// WatchMap streams map updates. It fails if this node has no contact with the catalog leader.
-// Otherwise two nodes could watch each other forever without seeing an update.
+// WatchMap streams cluster map updates. It fails if this node has no contact with the catalog
+// leader, so that two partitioned nodes do not watch each other forever without seeing an update.
 func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
 	have := req.GetHaveVersion()
 	for {

@@ -11,15 +11,15 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// A split is first recorded in the map (StartSplit). The reconciler then requests it from the
-// shard's leader until the child has a leader, and finally assigns the slots to the child
-// (FinishSplit). Shards also learn of the split from each other. Descriptors are compared by
-// generation, so it does not matter which source comes first.
+// A split is first recorded in the cluster map (StartSplit). The reconciler then sends split
+// requests to the shard's leader until the new shard has a leader, and finally assigns the slots to
+// the new shard (FinishSplit). A shard can learn the new slot ranges from the map or from other
+// shards. The order does not matter, because the shard descriptor with the higher generation wins.
 
 const splitPollInterval = 100 * time.Millisecond
 
-// SplitShard splits a shard and reports progress until it is done. at is the child's first slot, or
-// 0 to divide the data in half.
+// SplitShard splits a shard and reports progress until it is done. at is the first slot of the new
+// shard, or 0 to divide the data in half.
 func (a *admin) SplitShard(ctx context.Context, id uint32, at uint16, progress func(*pb.SplitShardResponse) error) error {
 	var v catalog.Split
 	err := a.catalog.retryIfStale(ctx, func() (err error) {

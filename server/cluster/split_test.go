@@ -8,8 +8,8 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// A member is lost only if its node has responded without it for the whole timeout. Learners are
-// included, because the reconciler would otherwise wait for them forever.
+// A replica is considered lost only if its node's reports omit it for all of missingReplicaTimeout.
+// This also applies to learners, because the reconciler would otherwise wait for them forever.
 func TestMissingReplicaIsConsideredLost(t *testing.T) {
 	reportOf := func(shards ...uint32) *peerv1.GetReplicasResponse {
 		r := &peerv1.GetReplicasResponse{}
@@ -50,7 +50,7 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 	}
 }
 
-// During a split, the child is looked up on the nodes of its parent.
+// During a split, a lookup of the new shard returns the nodes of the shard being split.
 func TestLookupsDuringSplit(t *testing.T) {
 	mp := &catalog.Map{Version: 5, Shards: []catalog.Shard{
 		{ID: 0, Last: 99, Replicas: []catalog.Replica{{Node: "a"}, {Node: "b"}}, Splitting: &catalog.Split{At: 50, New: 2}},

@@ -40,7 +40,7 @@ type failure struct {
 
 const (
 	taskTimeout = 30 * time.Second
-	// The first retry is immediate, because the usual cause is a new map or a new leader.
+	// These bound the backoff from the second retry on. The first retry of a failed task is immediate.
 	minTaskBackoff, maxTaskBackoff = 500 * time.Millisecond, 30 * time.Second
 	// blockAfterFailures is the number of failures to add a replica after which the planner skips
 	// the shard.

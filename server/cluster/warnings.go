@@ -14,7 +14,7 @@ import (
 // clusterWarnings describes unreachable nodes and stuck shards for `liana cluster status`.
 func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStatus, now time.Time) []string {
 	var out []string
-	var notReplaced []string // nodes that are down for longer than deadAfter, but too many to replace
+	var notReplaced []string // dead nodes that are not replaced because there are too many
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now).Round(time.Second)

@@ -25,7 +25,7 @@ type Group struct {
 	Available int
 }
 
-// hasQuorum does not rely on HasLeader alone: a leader steps down only when its lease expires.
+// hasQuorum reports whether g has a leader and a live majority. A leader can briefly outlive its majority.
 func (g Group) hasQuorum() bool { return g.HasLeader && 2*g.Available > g.Voters }
 
 // Unavailable reports whether all data shards are known to lack a quorum. c may be nil.

@@ -22,19 +22,19 @@ type Node struct {
 	Sinks    []Sink
 }
 
-// Sink describes the change stream of a shard that the node leads.
+// Sink describes the export of changes to a Redis stream, for one shard that the node leads.
 type Sink struct {
 	Shard uint32
-	// Stalled is the time since the stream last advanced or was confirmed to be complete.
+	// Stalled is the time since the sink last wrote to the Redis stream or found it up to date.
 	Stalled time.Duration
-	// Err is the last error in that time, if any.
+	// Err is the most recent error since the sink stalled, if any.
 	Err error
 }
 
 const (
-	// sinkStoppedAfter is long enough for several retries. An idle sink confirms its stream every second.
+	// sinkStoppedAfter is how long a sink may stall before it is reported. It allows for several retries.
 	sinkStoppedAfter = 10 * time.Second
-	// maxMessageBytes keeps a report on thousands of shards within the size of a gRPC message.
+	// maxMessageBytes limits Problem.Message, so that a report on thousands of shards fits in a gRPC message.
 	maxMessageBytes = 400
 )
 
@@ -60,8 +60,8 @@ func (n Node) Problems() []Problem {
 		}
 		explained = explained || r.NotServing != nil
 		if r.Stuck != nil {
-			// If the destination has no leader, the outboxes of all nodes are stuck. Removing all nodes
-			// from the load balancer would turn the outage of one shard into a total outage.
+			// If the destination shard has no leader, the outboxes of all nodes are stuck. The node then
+			// stays ready, because removing all nodes from the load balancer would cause a total outage.
 			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
 		}
 		if r.SlowDisk != "" {

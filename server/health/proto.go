@@ -2,7 +2,7 @@ package health
 
 import pb "github.com/lianadb/liana/proto/liana/v1"
 
-// maxProblems limits the size of a response to a client.
+// maxProblems is the maximum number of problems in a response to a client.
 const maxProblems = 1000
 
 // Proto returns the report as the API presents it.
@@ -10,7 +10,7 @@ func (r Report) Proto() *pb.Health {
 	return &pb.Health{State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), maxProblems)])}
 }
 
-// Encode converts problems to messages.
+// Encode converts problems to protobuf messages.
 func Encode(problems []Problem) []*pb.HealthProblem {
 	var out []*pb.HealthProblem
 	for _, p := range problems {
@@ -19,7 +19,7 @@ func Encode(problems []Problem) []*pb.HealthProblem {
 	return out
 }
 
-// Decode converts the messages of another node to problems. They never affect local readiness.
+// Decode converts another node's protobuf messages to problems. These never affect this node's readiness.
 func Decode(problems []*pb.HealthProblem) []Problem {
 	var out []Problem
 	for _, p := range problems {

@@ -29,8 +29,8 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	hasCatalog := slices.Contains(stored, catalog.CatalogShard)
 	replicas := slices.DeleteFunc(append([]uint32{}, stored...), func(s uint32) bool { return s == catalog.CatalogShard })
 	hasMap := func() bool { return d.maps.Map().Version > 0 }
-	// Bootstrapping creates the catalog first and a map soon after. A map, even a corrupt one, or data
-	// shards without a catalog therefore prove that the cluster already exists.
+	// Bootstrapping creates the catalog first and the cluster map soon after. The cluster therefore already
+	// exists if this node has a map, even a corrupt one, or has data shards but no catalog replica.
 	switch {
 	case !id.Joined && !d.mapCorrupt && !hasMap() && (hasCatalog || len(stored) == 0):
 		first := initialMap(id, d.self, cfg.Replication, cmp.Or(schema, graph.DefaultSchema()))
@@ -51,7 +51,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	return replicas, err
 }
 
-// initialMap returns the map of a new cluster whose only node is self.
+// initialMap returns the first cluster map of a new cluster, which contains only the local node.
 func initialMap(id datadir.Identity, self catalog.RegisterNode, replication int, schema *graph.Schema) *catalog.Map {
 	localReplica := func() []catalog.Replica { return []catalog.Replica{{Node: self.ID}} }
 	m := &catalog.Map{

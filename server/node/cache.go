@@ -19,7 +19,7 @@ const (
 	promoteAfter    = 2    // Redis lookups before an entry is also cached in process
 	// cacheLoadTimeout is how long a read waits for the cache before it falls back to storage.
 	cacheLoadTimeout = 500 * time.Millisecond
-	// feedsPerStaleness is how many times per staleness bound changes are pushed to Redis.
+	// feedsPerStaleness is how many times changes are pushed to Redis in each CacheConfig.Staleness interval.
 	feedsPerStaleness = 10
 )
 

@@ -70,7 +70,7 @@ type ClusterConfig struct {
 	Zone string `yaml:"zone"`
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration `yaml:"dead_after"`
-	// MaxDeadNodes suspends rebuilding while more nodes are dead; 0 means a quarter of the nodes.
+	// MaxDeadNodes is the dead node count above which replicas are not rebuilt; 0 means a quarter of all nodes.
 	MaxDeadNodes       int `yaml:"max_dead_nodes"`
 	MaxConcurrentMoves int `yaml:"max_concurrent_moves"`
 	// MoveBytesPerSecond limits outgoing snapshots; 0 means 2 MiB/s per core.
@@ -176,9 +176,9 @@ func DefaultConfig() Config {
 	}
 }
 
-// defaultShards returns the initial shard count of a new cluster. A shard applies its log on one
-// goroutine, so each core gets one shard, and each node gets at least one to lead. More shards would
-// only shrink the batches. Applying takes a third of the CPU time, so 32 shards suit about 100 cores.
+// defaultShards returns the initial shard count of a new cluster. A shard applies its log on one goroutine, so
+// each core gets one shard, and each node gets at least one to lead. More shards would only shrink the write
+// batches. Applying log entries takes a third of the CPU time, so the maximum of 32 shards suits about 100 cores.
 func (c Config) defaultShards(cores int) int {
 	return min(max(cores, c.Cluster.Replication, 2), 32)
 }

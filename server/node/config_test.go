@@ -30,7 +30,7 @@ func yamlKeys(typ reflect.Type, prefix string) []string {
 		name, opt, _ := strings.Cut(f.Tag.Get("yaml"), ",")
 		switch {
 		case name == "-":
-		case prefix+name == "sink.redis": // It has the same type as redis, and is documented by reference.
+		case prefix+name == "sink.redis": // The docs refer to the redis section for these keys.
 		case opt == "inline":
 			out = append(out, yamlKeys(f.Type, prefix)...)
 		case f.Type.Kind() == reflect.Struct:

@@ -30,7 +30,7 @@ const (
 
 // discovery obtains the cluster map at startup and resolves node IDs to peer connections.
 type discovery struct {
-	self    catalog.RegisterNode // the ID is set once the data directory is open
+	self    catalog.RegisterNode // this node; its ID is set once the data directory is open
 	seeds   []string             // cluster.join without this node's own address
 	version string
 	dial    func(addr string) (*peer.Client, error)
@@ -46,7 +46,7 @@ type discovery struct {
 	overrides map[string]addrOverride // by node ID
 }
 
-// addrOverride records where a node was found. It applies while the map has the stale address.
+// addrOverride holds the actual address of a node. It applies while the cluster map lists the stale address.
 type addrOverride struct{ actual, stale string }
 
 func newDiscovery(self catalog.RegisterNode, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
@@ -173,8 +173,8 @@ func (d *discovery) resolve(nodeID string) string {
 	return n.PeerAddr
 }
 
-// probeSeeds identifies the nodes at the seed addresses until the map has this node's current
-// address. This lets a cluster restart after the addresses of all its nodes have changed.
+// probeSeeds repeatedly looks up which node is at each seed address, until the cluster map has this
+// node's current address. This lets a cluster restart after the addresses of all its nodes have changed.
 func (d *discovery) probeSeeds(ctx context.Context) {
 	for ; ctx.Err() == nil; sleep(ctx, probeInterval) {
 		if n := d.maps.Map().Node(d.self.ID); n != nil && n.PeerAddr == d.self.PeerAddr {

@@ -35,7 +35,7 @@ type Node struct {
 	// lifetime is canceled when the node fails or is closed.
 	lifetime   context.Context
 	cancel     context.CancelCauseFunc
-	background sync.WaitGroup // goroutines that end with lifetime
+	background sync.WaitGroup // goroutines that exit when the lifetime context is canceled
 	closeOnce  func() error
 
 	// Components, in the order in which they are opened.

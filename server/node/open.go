@@ -27,7 +27,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// open opens the components from the bottom up. schema is the configured schema and may be nil.
+// open opens the node's components in dependency order. schema is the configured schema and may be nil.
 func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	if err := n.listenForPeers(); err != nil {
 		return err
@@ -85,7 +85,7 @@ func (n *Node) listenForPeers() error {
 }
 
 func (n *Node) openDataDir(ctx context.Context) (err error) {
-	var joinErr error // returned as is, because datadir would attribute it to the directory
+	var joinErr error // kept unwrapped; datadir would report it as a directory error
 	opts := datadir.Options{Shards: n.cfg.Shards, DefaultShards: n.cfg.defaultShards(runtime.GOMAXPROCS(0))}
 	if n.cfg.Cluster.Join != "" {
 		opts.Join = func(nodeID string) (id datadir.Identity, _ error) {
@@ -162,13 +162,13 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	return nil
 }
 
-// leaderTransferGrace is how long a node keeps accepting writes after it falls below its disk
-// reserve. The balancer moves its leaderships in this time, so that clients see no errors.
+// leaderTransferGrace is how long a node keeps accepting writes after its free disk space falls below the
+// reserve. Meanwhile the balancer moves the node's leaderships elsewhere, so that clients see no errors.
 const leaderTransferGrace = 3 * time.Second
 
 // admitWrite returns an error if the disk has no space for a write.
 func (n *Node) admitWrite(deleting bool) error {
-	// With fewer than three replicas every quorum includes this node, so it keeps its leaderships.
+	// With fewer than three replicas, every quorum includes this node, so moving leaderships would not help.
 	if n.disk.BecameLowWithin(leaderTransferGrace) && n.discovery.maps.Map().Replication >= 3 {
 		return nil
 	}
@@ -238,7 +238,7 @@ func (n *Node) attachment() server.Attachment {
 	return a
 }
 
-// servePeers starts the node's cluster duties and accepts requests from other nodes.
+// servePeers starts the background work of the cluster member and accepts requests from other nodes.
 func (n *Node) servePeers(a server.Attachment) {
 	n.member.Start(cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {

@@ -47,10 +47,10 @@ const (
 	sentinelPasswordEnv = "LIANA_REDIS_SENTINEL_PASSWORD"
 )
 
-// maxRedisReplyBytes limits the replies of one round trip. It holds 1,000 of the largest cached lists.
+// maxRedisReplyBytes limits the total reply size of one round trip. It fits 1,000 cached lists of maximum size.
 const maxRedisReplyBytes = 64 << 20
 
-// clientOptions reads the credentials and returns the client options. Errors refer to c as key.
+// clientOptions reads the credentials and returns the client options. key is the YAML key of c, used in errors.
 func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOptions, error) {
 	password, passwordErr := readPassword(key+".password_file", c.PasswordFile, redisPasswordEnv)
 	sentinelPassword, sentinelErr := readPassword(key+".sentinel_password_file", c.SentinelPasswordFile, sentinelPasswordEnv)

@@ -55,7 +55,7 @@ func TestRedisPasswordSources(t *testing.T) {
 	}
 }
 
-// The cache and the sink both build their clients from clientOptions.
+// This test covers both the cache and the change sink, because both build their clients from clientOptions.
 func TestRedisClientsRejectHugeReplies(t *testing.T) {
 	addr := testenv.HugeReplyRedis(t)
 	for _, cfg := range []RedisConfig{{Addrs: addr}, {Addrs: addr, Cluster: true}, {Addrs: addr, SentinelMaster: "m"}} {

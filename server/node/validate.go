@@ -137,8 +137,8 @@ func (c RedisConfig) validate(key string) error {
 	)...)
 }
 
-// validateLocations rejects URLs in paths and credentials in addresses. It runs before all
-// other validation, whose errors quote the values.
+// validateLocations rejects URLs in paths and credentials in addresses. It runs before all other
+// validation, because the other errors quote the values and could leak a password.
 func (c Config) validateLocations() error {
 	paths := map[string]string{
 		"data_dir": c.DataDir, "schema": c.Schema, "audit_file": c.AuditFile, "auth.admin_key_file": c.Auth.AdminKeyFile,

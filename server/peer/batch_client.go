@@ -42,7 +42,7 @@ type batchStream struct {
 
 type pendingCall struct {
 	id      uint64
-	encoded []byte       // an item for setItems
+	encoded []byte       // the request, encoded as a one-element BatchRequest
 	stream  *batchStream // nil until sent; guarded by batchClient.mu until done is closed
 	res     *peerv1.Response
 	err     error
@@ -83,8 +83,8 @@ func (b *batchClient) prepare(ctx context.Context, req *peerv1.Request) (*pendin
 	return &pendingCall{id: req.Id, encoded: encoded, done: make(chan struct{})}, err
 }
 
-// roundTrip sends a call and waits for its response, or until ctx or responsive ends. sent reports
-// whether the request may have reached the node.
+// roundTrip sends a call and waits for its response. It gives up if ctx ends or the node becomes
+// unresponsive. The result sent reports whether the request may have reached the node.
 func (b *batchClient) roundTrip(ctx, responsive context.Context, p *pendingCall) (res *peerv1.Response, sent bool, err error) {
 	if responsive.Err() != nil {
 		return nil, false, errUnresponsive
@@ -135,7 +135,7 @@ func (b *batchClient) sendLoop(ctx context.Context) {
 	}
 }
 
-// flush sends all queued calls. If the stream breaks, receiveLoop wakes the sender again.
+// flush sends all queued calls. If the stream breaks, receiveLoop wakes sendLoop to send the rest.
 func (b *batchClient) flush(ctx context.Context) {
 	for {
 		if err := b.ensureStream(ctx); err != nil {
@@ -154,7 +154,7 @@ func (b *batchClient) flush(ctx context.Context) {
 	}
 }
 
-// ensureStream retires a closing stream, and opens a new one if calls are queued.
+// ensureStream closes the stream if the server is shutting down, and opens one if queued calls have none.
 func (b *batchClient) ensureStream(ctx context.Context) error {
 	b.mu.Lock()
 	if b.stream != nil && b.stream.closing {

@@ -45,7 +45,7 @@ func (s *callsServer) Batch(stream peerv1.Calls_BatchServer) error {
 	return err
 }
 
-// encodeResponse returns the result of req as an item for setItems.
+// encodeResponse encodes the result of req as a one-element BatchResponse.
 func encodeResponse(req *peerv1.Request, res *peerv1.Response, err error) []byte {
 	if err != nil {
 		res = &peerv1.Response{Error: encodeError(err)}

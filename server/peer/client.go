@@ -36,7 +36,7 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 		node: node, conn: conn, batch: newBatchClient(peerv1.NewCallsClient(conn)), liveness: live,
 		calls: peerv1.NewCallsClient(direct), cluster: peerv1.NewClusterClient(direct),
 		cache: peerv1.NewCacheClient(direct), Activity: pb.NewActivityClient(direct),
-		// Checks and backups are expensive to repeat, so they wait out a short pause.
+		// Checks and backups are expensive to repeat, so their calls keep waiting if liveness probes fail.
 		check: peerv1.NewCheckClient(conn), backup: peerv1.NewBackupClient(conn),
 	}
 }
@@ -85,8 +85,8 @@ func (c *Client) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Joi
 	return callUnary(ctx, c, true, c.cluster.Join, req)
 }
 
-// WatchMap calls apply with each encoded map delta after version have, until ctx ends or the stream
-// fails.
+// WatchMap calls apply with each encoded cluster map update that is newer than the given version,
+// until ctx ends or the stream fails.
 func (c *Client) WatchMap(ctx context.Context, have uint64, apply func(delta []byte) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

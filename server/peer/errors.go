@@ -16,7 +16,7 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// These error kinds are not decoded to a plain sentinel.
+// These protocol error codes have special handling in encodeError and decodeError.
 const (
 	kindOther   = 1
 	kindMoved   = 2

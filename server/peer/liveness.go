@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A node is unresponsive if a probe gets no response for probeIntervals intervals. That is 1.5 to
-// 2 seconds after it stops, about when its shards have elected other leaders.
+// A node is considered unresponsive if a probe gets no response within probeIntervals * probeInterval.
+// That happens 1.5 to 2 seconds after the node hangs, about when its shards have elected other leaders.
 const (
 	probeInterval  = 500 * time.Millisecond
 	probeIntervals = 3
@@ -62,8 +62,8 @@ func (l *liveness) unresponsive() bool { return l.responsive.Load().ctx.Err() !=
 
 func (l *liveness) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		// A failed connection changes nothing. Calls notice that themselves, and a node that is
-		// shutting down still responds to those in flight.
+		// A connection error does not change the node's liveness. Calls detect such errors
+		// themselves, and a node that is shutting down still responds to the calls in flight.
 		if err := l.probe(ctx); status.Code(err) != codes.Unavailable && l.unresponsive() {
 			l.markResponsive()
 		}
@@ -78,8 +78,8 @@ func (l *liveness) run(ctx context.Context) {
 	}
 }
 
-// probe waits for one response, and marks the node as unresponsive if it is late. It counts
-// intervals instead of setting a deadline, so a pause of this process counts only once.
+// probe sends a health check and marks the node as unresponsive if the response is late. It uses several
+// short timers instead of one deadline, so that a pause of the local process uses up only one of them.
 func (l *liveness) probe(ctx context.Context) error {
 	result := make(chan error, 1)
 	go func() {

@@ -128,7 +128,7 @@ func (e *fakeNode) LastChanges(ctx context.Context, shard uint32, slots []graph.
 	return 77, e.record(ctx, []any{shard, slots})
 }
 
-// testFills returns a fill of each kind and an omitted one.
+// testFills returns a cache fill of each kind, followed by a zero Fill, which means that no data was returned.
 func testFills() []graph.Fill {
 	note := graph.Vertex{Type: 2, ID: 9}
 	bits := make([]byte, 2)
@@ -222,7 +222,7 @@ func TestCallsForAnotherNodeAreRejected(t *testing.T) {
 	}
 }
 
-// staticMap has a map that does not change.
+// staticMap is a cluster server whose WatchMap sends one response and then blocks.
 type staticMap struct{ noCluster }
 
 func (staticMap) WatchMap(_ *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
@@ -436,7 +436,7 @@ func TestErrorsRoundTrip(t *testing.T) {
 	}
 }
 
-// The limit covers both batched and unary reads, but not writes.
+// MaxReads limits both batched and unary reads, but not writes.
 func TestConcurrentReadsAreLimited(t *testing.T) {
 	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 8)}
 	p, err := Listen("127.0.0.1:0", nil, slog.New(slog.DiscardHandler))

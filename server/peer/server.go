@@ -129,7 +129,7 @@ func (p *Server) accept() {
 			}
 			p.log.Warn("failed to accept a peer connection", "error", err)
 			select {
-			case <-time.After(50 * time.Millisecond): // out of file descriptors
+			case <-time.After(50 * time.Millisecond): // The process may be out of file descriptors.
 				continue
 			case <-p.stop:
 				return
@@ -145,7 +145,7 @@ func (p *Server) route(conn net.Conn) {
 	_ = conn.SetReadDeadline(time.Now().Add(firstByteTimeout))
 	_, err := io.ReadFull(conn, first)
 	if err != nil || conn.SetReadDeadline(time.Time{}) != nil {
-		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) { // neither a port check nor an eviction
+		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) { // Do not log TCP health checks or evicted connections.
 			p.log.Warn("rejected a peer connection", "from", conn.RemoteAddr().String(), "error", err)
 		}
 		_ = conn.Close()

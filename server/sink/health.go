@@ -17,7 +17,7 @@ type progress struct {
 	err error
 }
 
-// advanced records that new changes were processed, or that Redis confirmed the end of the stream.
+// advanced resets the stall timer and clears the error. It is called whenever the worker makes progress.
 func (p *progress) advanced() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -46,10 +46,10 @@ type Sink struct {
 }
 
 const (
-	reconcileInterval  = 200 * time.Millisecond // between checks for leadership changes
+	reconcileInterval  = 200 * time.Millisecond // time between checks for shard leadership changes
 	changeWait         = time.Second
 	errorRetryDelay    = 500 * time.Millisecond
-	conflictRetryDelay = 10 * time.Millisecond // after errConflict
+	conflictRetryDelay = 10 * time.Millisecond // wait before retrying a write that failed with errConflict
 )
 
 // New returns a Sink. Call Run to start it.
@@ -146,8 +146,8 @@ func (w *worker) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// An emptied stream has no entry that names its timeline. If its last ID is beyond the end of
-	// the log, it must come from another timeline.
+	// If consumers deleted all entries, the stream's timeline is unknown. A last ID beyond the end of
+	// the change log still shows that the stream predates a restore or belongs to another cluster.
 	if timeline == "" && last.pos > 0 {
 		now, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: graph.ChangesNow})
 		if err != nil {
@@ -196,7 +196,7 @@ func (w *worker) write(ctx context.Context) error {
 		if !rows.More() {
 			w.markCaughtUp(readAt)
 		}
-		if rows.Through > w.furthest { // This is progress even if nothing was published, as with inverse edges.
+		if rows.Through > w.furthest { // Skipping unpublished changes, such as inverse edges, is progress too.
 			w.furthest = rows.Through
 			w.progress.advanced()
 		}

@@ -286,7 +286,7 @@ func TestLostEntriesAreRewritten(t *testing.T) {
 	waitForStreams(t, g, c)
 }
 
-// Consumers may delete entries, including the last one.
+// The sink must not republish entries that consumers have deleted, even if the stream becomes empty.
 func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	_, stop := run(t, Config{Source: sourceOf(g), Client: c})

@@ -98,7 +98,7 @@ func convertChange(c *graph.Change) (out cache.Change, ok bool) {
 	case graph.EdgeUpdated:
 		out.Kind, out.Old = cache.EdgeUpdated, cache.Edge{Time: c.OldTime, Peer: c.Edge.Peer}
 	default:
-		out.Kind = cache.SlotInvalidated // a list repair or an unknown kind
+		out.Kind = cache.SlotInvalidated // After a list repair or an unknown change, invalidate the slot.
 	}
 	return out, true
 }

@@ -42,8 +42,8 @@ func NewReader(router *router.Router, g *store.Store, c *cache.Reader) *Reader {
 	return &Reader{Router: router, graph: g, cache: c, buffers: sync.Pool{New: func() any { return new(queryBuffer) }}}
 }
 
-// options converts read options, merging in the consistency token of a listing's first page. It
-// returns false if the read must bypass the cache.
+// options converts ro to cache options. When paginating, page is the consistency token of the first
+// page and is merged with ro.Token. The result ok is false if the read must bypass the cache.
 func (r *Reader) options(ro graph.ReadOptions, page string, numQueries int) (opt cache.Options, ok bool) {
 	if ro.Level <= graph.AtLeastAsFresh {
 		opt.Token, ok = parseTokens(ro.Token, page)

@@ -90,7 +90,7 @@ func rowOf(x *graph.Fill) *cache.Row {
 	for _, m := range x.Metrics {
 		f := cache.Absent
 		switch {
-		case m.ExpireAt != 0: // Do not cache it: no change is logged at the moment that it expires.
+		case m.ExpireAt != 0: // A counter expires without a change log record, so it is not cached.
 			f = cache.Unknown
 		case m.Exists:
 			f = cache.FieldOf(m.Value)

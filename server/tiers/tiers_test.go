@@ -75,7 +75,7 @@ func TestLogConvertsChanges(t *testing.T) {
 	must(t, err)
 	_, _, err = g.DeleteCounter(ctx, views)
 	must(t, err)
-	_, err = g.SetCounter(ctx, graph.CounterRef{Key: "free"}, 5, 0) // not cached
+	_, err = g.SetCounter(ctx, graph.CounterRef{Key: "free"}, 5, 0) // Counters with string keys are not cached.
 	must(t, err)
 
 	l := NewLog(g)
@@ -181,7 +181,7 @@ func TestTokenRoundTrip(t *testing.T) {
 	if !ok || encodeToken(&tok) != want.Encode() {
 		t.Errorf("%+v, %v", tok, ok)
 	}
-	// Once storage has served a slot, its inverse edges are no longer pending.
+	// A storage response for slot 4 removes the token's pending inverse edge writes to that slot.
 	mergeResponseToken(&tok, &graph.Token{Timeline: 77, Seen: []graph.SlotPosition{{Slot: 4, Pos: 3}}})
 	if len(tok.Pending) != 1 || tok.Pending[0].Dst != 7 {
 		t.Errorf("Pending = %+v, want only slot 7", tok.Pending)
@@ -194,7 +194,7 @@ func TestTokenRoundTrip(t *testing.T) {
 	}
 }
 
-// The read level decides whether a follower that has lost its leader may serve the fallback read.
+// A cache miss must pass the read level to storage, because it decides if a leaderless follower may respond.
 func TestFallbackKeepsReadLevel(t *testing.T) {
 	_, router := open(t)
 	r := NewReader(router, nil, nil)

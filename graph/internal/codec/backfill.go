@@ -56,7 +56,7 @@ func (b BackfillCursors) Find(n DerivedName) int {
 	return slices.IndexFunc(b, func(f BackfillCursor) bool { return f.DerivedName == n })
 }
 
-// Encode returns the row.
+// Encode returns the encoded row value.
 func (b BackfillCursors) Encode() []byte {
 	out := []byte{backfillVersion}
 	for i := range b {
@@ -76,13 +76,13 @@ func DecodeBackfills(row []byte) (BackfillCursors, error) {
 	return b, d.Err
 }
 
-// BackfillStep is the command that adds the vertices in (From, To] to a derived counter.
+// BackfillStep is the command that adds the edge counts of the vertices in (From, To] to a new derived counter.
 type BackfillStep struct {
 	DerivedName
 	From, To VertexPrefix
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (s BackfillStep) Encode() []byte {
 	return slices.Concat(encodeUvarints(CmdBackfill, uint64(s.Vertex), uint64(s.Metric)), s.From[:], s.To[:])
 }

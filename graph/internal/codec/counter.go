@@ -80,7 +80,7 @@ type Increments struct {
 	Ordinals  []uint32
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (v *Increments) Encode() []byte {
 	b := wire.AppendBytes([]byte{CmdIncrement}, v.RequestID)
 	b = binary.AppendUvarint(b, uint64(len(v.Items)))

@@ -14,7 +14,7 @@ import (
 //	| cursor (edge type | direction | peer)
 type Mark struct {
 	State graph.VertexState
-	// Job identifies the job by the position at which it started.
+	// Job is the job's ID, which is the change log position at which the job started.
 	Job         uint64
 	StartTime   int64
 	Total, Done uint64
@@ -26,14 +26,14 @@ type Mark struct {
 
 const markVersion = 1
 
-// Encode returns the row.
+// Encode returns the encoded row value.
 func (m *Mark) Encode() []byte {
 	b := wire.AppendBool([]byte{markVersion, byte(m.State)}, m.Scanned)
 	b = appendUvarints(b, m.Job, uint64(m.StartTime), m.Total, m.Done, m.LastRequest)
 	return appendUvarints(b, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Peer)
 }
 
-// DecodeMark decodes the row.
+// DecodeMark decodes a row written by Mark.Encode.
 func DecodeMark(row []byte) (Mark, error) {
 	d := rowDecoder("vertex mark", markVersion, row)
 	m := Mark{State: graph.VertexState(d.Byte()), Scanned: d.Byte() != 0}
@@ -59,7 +59,7 @@ func (m *Mark) HasNotReached(l graph.ListKey, peer uint64) bool {
 	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Peer < peer)
 }
 
-// RunningJob pairs a vertex with the mark of its unfinished job.
+// RunningJob pairs a vertex with the progress of its unfinished delete, hide or restore job.
 type RunningJob struct {
 	Vertex graph.Vertex
 	Mark
@@ -84,13 +84,13 @@ func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
 // first.
 func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
 
-// MarkCommand is the command that starts a vertex job.
+// MarkCommand is the command that starts a job to delete, hide or restore a vertex.
 type MarkCommand struct {
 	Op     graph.VertexOp
 	Vertex graph.Vertex
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (c MarkCommand) Encode() []byte {
 	return appendVertex([]byte{CmdMark, byte(c.Op)}, c.Vertex)
 }
@@ -105,7 +105,7 @@ func DecodeMarkCommand(b []byte) (MarkCommand, error) {
 	return c, d.Finish()
 }
 
-// JobStep is the command that makes a vertex job process up to Edges edges after From.
+// JobStep is the command that advances a vertex job from the cursor From. Edges limits the edges processed.
 type JobStep struct {
 	Vertex graph.Vertex
 	Job    uint64
@@ -113,7 +113,7 @@ type JobStep struct {
 	Edges  uint64
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (c JobStep) Encode() []byte {
 	b := appendVertex([]byte{CmdJobStep}, c.Vertex)
 	return appendUvarints(b, c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Peer, c.Edges)
@@ -134,7 +134,7 @@ type JobEnd struct {
 	Job    uint64
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (c JobEnd) Encode() []byte {
 	return binary.AppendUvarint(appendVertex([]byte{CmdJobEnd}, c.Vertex), c.Job)
 }

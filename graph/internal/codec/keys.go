@@ -52,7 +52,7 @@ func AppendVertexKey(b []byte, v graph.Vertex) []byte {
 	return binary.BigEndian.AppendUint64(b, v.ID)
 }
 
-// HeadSize is the length of a list head's key; a page's key is PageSuffix longer.
+// HeadSize is the key length of a list's head page. The keys of its other pages are PageSuffix bytes longer.
 const (
 	HeadSize   = 2 + 2 + 8 + 1 + 2 + 1
 	PageSuffix = 1 + 4

@@ -12,12 +12,12 @@ type Meta struct {
 
 const metaVersion = 3
 
-// Encode returns the row.
+// Encode returns the encoded row value.
 func (m Meta) Encode() []byte {
 	return encodeUvarints(metaVersion, m.Timeline, m.Position, m.ChangeFloor, m.ChangeBytes)
 }
 
-// DecodeMeta decodes the row.
+// DecodeMeta decodes a row written by Meta.Encode.
 func DecodeMeta(row []byte) (*Meta, error) {
 	d := rowDecoder("meta", metaVersion, row)
 	m := &Meta{d.Uvarint(), d.Uvarint(), d.Uvarint(), d.Uvarint()}

@@ -14,7 +14,7 @@ type rowGetter interface {
 	Get(dst, key []byte) ([]byte, error)
 }
 
-// ReadLocal returns a shard's single row of a family, or nil if it does not exist.
+// ReadLocal reads the shard-local row with the given key family, such as LocalMeta. It returns nil if none exists.
 func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
 	row, err := r.Get(nil, AppendLocalKey(nil, shard, family))
 	switch {

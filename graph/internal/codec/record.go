@@ -71,8 +71,8 @@ const (
 	flagDeleted = flagPrev
 )
 
-// Record is one change. In a change log the list is the one that changed; in an
-// outbox it is the list that has to change.
+// Record describes one change of an edge or counter. In a change log, List is the list that
+// changed. In an outbox, List is the list that the receiving shard must change.
 type Record struct {
 	Pos  uint64
 	Kind RecordKind
@@ -242,8 +242,8 @@ func (r *RowReader) Next() bool {
 // Err returns the decoding error that stopped Next, if any.
 func (r *RowReader) Err() error { return r.in.Err }
 
-// DecodeChanges returns the changes after a position, except those of In lists. The results alias
-// rows.
+// DecodeChanges decodes the changes whose position is greater than after. It skips changes of
+// incoming edge lists. The results alias rows.
 func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
 	var out []graph.Change
 	for _, row := range rows {
@@ -258,7 +258,7 @@ func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
 	return out, nil
 }
 
-// ForEachChange calls fn for each change in a row after a position, and returns their number.
+// ForEachChange calls fn for each change in row whose position is greater than after. It returns the call count.
 func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (n int, err error) {
 	r := ReadRow(row)
 	for r.Next() {

@@ -48,8 +48,8 @@ func DecodeClearList(b []byte) (graph.ListKey, error) {
 }
 
 // Adjustment is the command that corrects a derived counter or the totals of an edge type.
-// Concurrent writes do not change the size of the error, so a delta measured earlier is still
-// valid. ID deduplicates the command.
+// Concurrent writes change the stored value and the true value equally, so a difference measured
+// earlier is still valid. ID deduplicates the command.
 type Adjustment struct {
 	ID          string
 	Counter     graph.CounterRef // zero to adjust the totals
@@ -58,7 +58,7 @@ type Adjustment struct {
 	TotalDeltas [4]int64 // indexed by direction
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (a *Adjustment) Encode() []byte {
 	b := wire.AppendBytes([]byte{CmdAdjust}, a.ID)
 	b = binary.AppendVarint(appendCounter(b, &a.Counter), a.Delta)
@@ -82,7 +82,7 @@ func DecodeAdjustment(b []byte) (*Adjustment, error) {
 	return a, d.Finish()
 }
 
-// EncodeCheckpoint returns the command that makes every replica pin its view under a nonzero ID.
+// EncodeCheckpoint returns a command that makes every replica keep a snapshot under a nonzero ID for checksumming.
 func EncodeCheckpoint(name uint64) []byte { return binary.AppendUvarint([]byte{CmdCheckpoint}, name) }
 
 // DecodeCheckpoint decodes the body of a CmdCheckpoint.

@@ -39,7 +39,7 @@ type RestoreCommand struct {
 	Rows     []byte
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (c *RestoreCommand) Encode() []byte {
 	b := append(make([]byte, 0, 32+len(c.Schema)+len(c.Rows)), CmdRestore, byte(c.Op))
 	b = binary.BigEndian.AppendUint64(b, c.ID)

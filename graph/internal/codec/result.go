@@ -21,9 +21,9 @@ type SetResult struct{ Outcome counter.Outcome }
 // RemoveResult is the result of CmdRemoveCounter.
 type RemoveResult struct{ Existed, Rejected bool }
 
-// MutateResult is the result of CmdMutate. Waits holds the end of the stream to each shard in
-// InverseShards. A WaitBoth write waits for them even if it changed nothing, because the inverse of
-// an earlier, identical write may still be pending.
+// MutateResult is the result of CmdMutate. Waits holds the last outbox position for each remote
+// shard in InverseShards. A WaitBoth write waits until those positions are acknowledged even if it
+// changed nothing, because the inverse edge of an earlier, identical write may still be pending.
 type MutateResult struct {
 	Outcomes      []graph.Outcome
 	InverseShards []uint32 // for each mutation, the shard that stores the inverse edge
@@ -36,7 +36,7 @@ type StreamPosition struct {
 	Pos   uint64
 }
 
-// AddWait raises the position to wait for on the stream to a shard.
+// AddWait records that the write must wait until the given shard has acknowledged outbox position pos.
 func (r *MutateResult) AddWait(to uint32, pos uint64) {
 	if pos == 0 {
 		return
@@ -82,7 +82,7 @@ func DecodeDeliverResult(b []byte) (DeliverResult, error) {
 	return r, nil
 }
 
-// EditsResult is the result of CmdEdit. An outcome of 0 has the same meaning as in SetResult.
+// EditsResult is the result of CmdEdit. An outcome is 0 if the slot is not owned or the schema forbids the edit.
 type EditsResult struct{ Items []counter.EditResult }
 
 // MarkResult is the result of CmdMark. Rejected is nil if the vertex has reached or is moving to

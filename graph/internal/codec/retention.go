@@ -10,7 +10,7 @@ import (
 )
 
 // LogMark is a point at which the change log can be trimmed. The changes up to Pos were made no
-// later than Time, in Unix microseconds, and total Written bytes.
+// later than Time, in Unix microseconds. Written is their total size in bytes.
 type LogMark struct {
 	Pos     uint64
 	Time    int64
@@ -30,8 +30,8 @@ type LogRetention struct {
 	Marks   []LogMark
 }
 
-// Marks are spaced widely, so that they fit in a small row and each range tombstone covers many
-// rows.
+// These constants keep the change log's trim points (LogMarks) far apart, so that all of them fit
+// in a small row and each range tombstone covers many rows.
 const (
 	marksPerBound   = 64
 	MinMarkEntries  = 1024
@@ -39,7 +39,7 @@ const (
 	minMarkInterval = time.Second
 )
 
-// markSpacing returns the distance between marks for a retention bound.
+// markSpacing returns the distance between change log trim points for a retention limit.
 func markSpacing(bound, minimum uint64) uint64 {
 	if bound == 0 {
 		return math.MaxUint64
@@ -47,7 +47,7 @@ func markSpacing(bound, minimum uint64) uint64 {
 	return max(bound/marksPerBound, minimum)
 }
 
-// markInterval returns the maximum time between a change and the next mark, in microseconds.
+// markInterval returns the maximum time between a change and the next trim point, in microseconds.
 func markInterval(b *graph.Retention) int64 {
 	return int64(min(markSpacing(uint64(b.Age.Microseconds()), uint64(minMarkInterval.Microseconds())), math.MaxInt64))
 }
@@ -59,8 +59,8 @@ func (r *LogRetention) exceedsBounds(m LogMark, pos uint64, now int64) bool {
 		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
 }
 
-// Advance adds a mark if one is due and drops the marks outside the bounds. It reports whether
-// Marks changed.
+// Advance adds a trim point to r.Marks if one is due and drops those that exceed the retention
+// limits. It reports whether r.Marks changed.
 func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
 	if pos > last.Pos && (pos-last.Pos >= markSpacing(b.Entries, MinMarkEntries) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
@@ -73,7 +73,7 @@ func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	return changed
 }
 
-// NextTrimTime returns when Advance next has work if there are no more writes, or counter.Never.
+// NextTrimTime returns when Advance will next add or drop a trim point if writes stop, or counter.Never.
 func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 	if r.Bounds.Age == 0 || len(r.Marks) == 0 {
 		return counter.Never
@@ -88,12 +88,12 @@ func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 	return at
 }
 
-// minChangeLogBytes is what TrimChangeLogs leaves of a change log, so that consumers that keep up
-// do not miss changes.
+// minChangeLogBytes is the minimum size to which TrimChangeLogs shrinks a change log, so that
+// consumers that are nearly caught up do not miss changes.
 const minChangeLogBytes = 1 << 20
 
-// Reduced returns bounds that trim about the given fraction of the log, or false if nothing can be
-// trimmed. A log is trimmed only at marks, so the bounds reach at least the next one.
+// Reduced returns retention limits that trim about the given fraction of the log, or false if nothing can be
+// trimmed. The log can be cut only at the points in r.Marks, so the limits trim at least to the next such point.
 func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
 	if len(r.Marks) < 2 {
 		return graph.Retention{}, false
@@ -106,7 +106,7 @@ func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
 
 const retentionVersion = 1
 
-// Encode returns the row.
+// Encode returns the encoded row value.
 func (r *LogRetention) Encode() []byte {
 	b := encodeUvarints(retentionVersion, r.Bounds.Entries, r.Bounds.Bytes, uint64(r.Bounds.Age.Microseconds()))
 	var last LogMark
@@ -117,7 +117,7 @@ func (r *LogRetention) Encode() []byte {
 	return b
 }
 
-// DecodeLogRetention decodes the row. It does not set Written.
+// DecodeLogRetention decodes a row written by LogRetention.Encode. It does not set Written, which Meta stores.
 func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 	d := rowDecoder("retention", retentionVersion, row)
 	r.Bounds = DecodeRetention(&d)

@@ -62,7 +62,7 @@ type VertexScanner struct {
 	Iter       kv.Iterator
 	Type       *graph.EdgeTypeDef
 	Vertex     graph.Vertex
-	HasInEdges bool // Vertex has an In list of Type
+	HasInEdges bool // whether the current vertex has incoming edges of this type
 	buf        []byte
 }
 

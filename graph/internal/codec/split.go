@@ -51,12 +51,12 @@ type Lineage struct {
 
 const lineageVersion = 1
 
-// Encode returns the row.
+// Encode returns the encoded row value.
 func (f *Lineage) Encode() []byte {
 	return append(encodeUvarints(lineageVersion, uint64(f.Root), uint64(f.First), uint64(f.Last)), f.Base.Encode()...)
 }
 
-// DecodeLineage decodes the row.
+// DecodeLineage decodes a row written by Lineage.Encode.
 func DecodeLineage(b []byte) (*Lineage, error) {
 	d := rowDecoder("lineage", lineageVersion, b)
 	f := &Lineage{Root: d.Uint32(), First: graph.DecodeSlot(&d), Last: graph.DecodeSlot(&d)}
@@ -85,13 +85,13 @@ func DecodeSplitOrigin(row []byte) (*graph.SplitOrigin, error) {
 // EncodeSetOwners returns the command that merges o into a shard's slot owners.
 func EncodeSetOwners(o graph.Owners) []byte { return append([]byte{CmdSetOwners}, EncodeOwners(o)...) }
 
-// Split is the command that moves slot At and the shard's higher slots to a new shard.
+// Split is the command that moves a shard's upper slots to a new shard. At is the first slot that moves.
 type Split struct {
 	Child uint32
 	At    graph.Slot
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (s Split) Encode() []byte {
 	return encodeUvarints(CmdSplit, uint64(s.Child), uint64(s.At))
 }

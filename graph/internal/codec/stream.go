@@ -19,8 +19,8 @@ type Stream struct {
 
 	// The outgoing direction.
 	Trimmed     uint64 // rows up to this position are deleted
-	Last        uint64 // position of the last record, or Reach if that is higher
-	Reach       uint64 // the peer's cursor must reach this position even if no record has it
+	Last        uint64 // position of the last record, but at least Reach
+	Reach       uint64 // position that the peer must acknowledge even if no record is there
 	Predecessor Predecessor
 
 	// The incoming direction.
@@ -28,8 +28,8 @@ type Stream struct {
 	Cursor    uint64 // all records up to this position are applied
 }
 
-// Predecessor orders a child shard's stream after its parent's. The receiver rejects the child's
-// records until it has applied those of Shard up to Base. The zero value means no predecessor.
+// Predecessor orders a child shard's stream after its parent's. Shard is the parent. The receiver rejects the
+// child's records until it has applied the parent's up to position Base. The zero value means no predecessor.
 type Predecessor struct {
 	Shard uint32
 	Base  uint64
@@ -49,7 +49,7 @@ func (s *Stream) EncodeOutgoing() []byte {
 // EncodeIncoming returns the row of the incoming direction.
 func (s *Stream) EncodeIncoming() []byte { return encodeUvarints(streamVersion, s.Cursor) }
 
-// DecodeOutgoing reads the row of the outgoing direction. Last does not include the outbox rows yet.
+// DecodeOutgoing decodes a row written by EncodeOutgoing. The caller must raise s.Last to cover the outbox rows.
 func (s *Stream) DecodeOutgoing(row []byte) error {
 	d := rowDecoder("outgoing stream", streamVersion, row)
 	s.Trimmed, s.Reach, s.Predecessor = d.Uvarint(), d.Uvarint(), Predecessor{d.Uint32(), d.Uvarint()}
@@ -117,7 +117,7 @@ func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error
 	return nil
 }
 
-// Delivery is the command that carries the outbox rows of shard From that follow position After.
+// Delivery is the command that carries a sender's outbox rows. After is the position that precedes the rows.
 type Delivery struct {
 	From          uint32
 	Epoch         uint64
@@ -128,7 +128,7 @@ type Delivery struct {
 	Rows          [][]byte
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (v *Delivery) Encode() []byte {
 	n := 48
 	for _, r := range v.Rows {
@@ -162,14 +162,14 @@ func DeliveryVersion(b []byte) (uint64, error) {
 	return version, d.Err
 }
 
-// Trim is the command that deletes the outbox rows for shard To up to Pos.
+// Trim is the command that deletes acknowledged outbox rows up to position Pos. To is their destination shard.
 type Trim struct {
 	To    uint32
 	Epoch uint64
 	Pos   uint64
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (t Trim) Encode() []byte {
 	return encodeUvarints(CmdTrim, uint64(t.To), t.Epoch, t.Pos)
 }
@@ -208,7 +208,7 @@ type Skip struct {
 	Cursor, To uint64
 }
 
-// Encode returns the command.
+// Encode returns the command encoded for the Raft log.
 func (s Skip) Encode() []byte {
 	return encodeUvarints(CmdSkip, uint64(s.From), s.Epoch, s.Cursor, s.To)
 }

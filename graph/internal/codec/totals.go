@@ -39,7 +39,7 @@ func (ts *Totals) Add(l graph.ListKey, kind RecordKind) {
 	}
 }
 
-// Encode returns the row.
+// Encode returns the encoded row value.
 func (ts Totals) Encode() []byte {
 	b := append(make([]byte, 0, 64), totalsVersion)
 	for _, x := range ts {
@@ -48,7 +48,7 @@ func (ts Totals) Encode() []byte {
 	return b
 }
 
-// DecodeTotals decodes the row.
+// DecodeTotals decodes a row written by Totals.Encode.
 func DecodeTotals(b []byte) (Totals, error) {
 	d := rowDecoder("totals", totalsVersion, b)
 	var ts Totals

@@ -125,8 +125,8 @@ func IDInSlots(t graph.VertexType, first, last graph.Slot, n int) uint64 {
 	}
 }
 
-// These constants divide the slots into quarters. In a two-shard cluster, shard 1 starts at
-// HalfSlot. QuarterSlot is the midpoint of shard 0, and Upper is the midpoint of shard 1.
+// These constants divide the slots into quarters. In a two-shard cluster, shard 1 starts at HalfSlot.
+// QuarterSlot is the midpoint of shard 0, and ThreeQuarterSlot is the midpoint of shard 1.
 const (
 	QuarterSlot      = graph.Slot(graph.NumSlots / 4)
 	HalfSlot         = 2 * QuarterSlot

@@ -2,5 +2,5 @@
 
 package graphtest
 
-// RaceEnabled reports whether the race detector is on. It also enables slow checks in Pebble.
+// RaceEnabled reports whether the race detector is on. Race builds also enable slow checks in Pebble.
 const RaceEnabled = false

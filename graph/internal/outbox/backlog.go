@@ -63,7 +63,7 @@ func (s *Sender) recountBacklog() error {
 		return err
 	}
 	for _, r := range s.unacked {
-		if r.last > upTo { // It was appended during the scan.
+		if r.last > upTo { // This group was appended during the scan.
 			counted = append(counted, r)
 		}
 	}

@@ -59,8 +59,8 @@ func (a Completed) Result() (any, error) { return a.Value, nil }
 
 // Limits per stream.
 const (
-	MaxQueueBytes    = 1 << 20                // rows buffered in memory
-	MaxDeliveryBytes = 256 << 10              // rows per delivery
+	MaxQueueBytes    = 1 << 20                // size of the rows buffered in memory
+	MaxDeliveryBytes = 256 << 10              // size of the rows in one delivery
 	maxInflight      = 4                      // concurrent deliveries to a shard on the same node
 	trimInterval     = time.Second            // each trim costs a Raft command and a range tombstone
 	minBackoff       = 5 * time.Millisecond   // first delay after a failed delivery
@@ -167,7 +167,7 @@ func (o *Outbox) SortedSenders() []*Sender {
 	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *Sender) int { return cmp.Compare(a.to, b.to) })
 }
 
-// Stuck returns a stuck stream, or nil. It prefers one that a missing leader does not explain.
+// Stuck returns a stream that makes no progress, or nil. It prefers a stream whose receiver has a leader.
 func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 	now := time.Now()
 	for _, s := range o.SortedSenders() {

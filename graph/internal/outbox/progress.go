@@ -17,11 +17,11 @@ type deliveryProgress struct {
 	leaderlessSince time.Time
 	// since is when the stream last advanced or stopped being idle.
 	since time.Time
-	// err is the last delivery error after that.
+	// err is the most recent delivery error. It is cleared when the stream advances or stops being idle.
 	err error
 }
 
-// restart begins a new wait for progress.
+// restart resets the stall timer and clears the last error.
 func (p *deliveryProgress) restart() { p.since, p.err = time.Now(), nil }
 
 // responded records a response of the receiver, even one that rejects the delivery.
@@ -51,8 +51,8 @@ func (s *Sender) extend(last uint64) {
 	s.last = last
 }
 
-// Status reports whether the stream has been waiting for progress since before t. If it has waited
-// too long, Status also describes it.
+// Status reports whether the stream has been waiting for an acknowledgment since before t. If the
+// wait has also lasted at least outboxStuckAfter, stuck describes the stall.
 func (s *Sender) Status(t time.Time) (waiting bool, stuck *graph.StuckOutbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

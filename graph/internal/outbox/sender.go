@@ -30,7 +30,7 @@ type Sender struct {
 	last       uint64 // position of the last published row
 	reach      uint64 // see codec.Stream.Reach
 	pred       codec.Predecessor
-	// Records up to reroutedUpTo may have moved to another stream as of routesVersion.
+	// The routing change with version routesVersion may have moved records up to reroutedUpTo to another stream.
 	reroutedUpTo, routesVersion uint64
 	acked                       uint64
 	unacked                     []rowGroup
@@ -44,7 +44,7 @@ type Sender struct {
 	// Only run's goroutine uses the following fields.
 	trimmed  uint64
 	trimTime time.Time
-	probed   uint64 // see shouldProbe
+	probed   uint64 // number of receiver recoveries that shouldProbe has seen
 }
 
 type queuedRow struct {
@@ -52,8 +52,8 @@ type queuedRow struct {
 	row  []byte
 }
 
-// push queues the next row. If the queue is full, push discards it, and the sender reads from the
-// store instead.
+// push queues the next row. If the queue is full, push discards the whole queue, and the sender
+// reads the rows from the store instead.
 func (s *Sender) push(last uint64, row []byte) {
 	s.mu.Lock()
 	if last <= s.last && s.scanTo >= last {
@@ -158,9 +158,9 @@ func (s *Sender) rewind() uint64 {
 	return s.acked
 }
 
-// sendMore sends the rows after sent until the pipeline is full. Only one delivery to another node
-// is in flight at a time, because the network could reorder two and the receiver would reject the
-// later one.
+// sendMore sends the rows that follow position sent, up to the limit on in-flight deliveries. Only
+// one delivery to another node is in flight at a time, because the network could reorder two and
+// the receiver would reject the later one.
 func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) (uint64, []inflight, error) {
 	for len(pending) < maxInflight && (len(pending) == 0 || !pending[0].remote) && ctx.Err() == nil {
 		rows, last, reach, version, err := s.nextRows(sent)
@@ -187,8 +187,8 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) 
 	return sent, pending, nil
 }
 
-// nextRows returns the rows after sent from the queue or the store, and the schema version. If it
-// returns no rows, the stream has none up to reach.
+// nextRows returns the rows that follow position sent, from the queue or the store, and the schema version.
+// If it returns no rows, the receiver's cursor can safely advance to the returned position reach.
 func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint64, err error) {
 	s.mu.Lock()
 	scanTo := s.scanTo

@@ -81,7 +81,7 @@ func (c *Cache) part(k Key) *partition {
 	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%numPartitions]
 }
 
-// Get returns a page as of a generation. known is false on a miss. A known nil page does not exist.
+// Get returns a page as of a generation. It returns (nil, false) on a miss and (nil, true) for a nonexistent page.
 func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) {
 	p := c.part(k)
 	p.mu.RLock()
@@ -146,7 +146,7 @@ func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atom
 	p.put(k, cacheEntry{page: page, generation: generation})
 }
 
-// Replace caches a page that a generation wrote. Only the shard's state machine calls it.
+// Replace caches a page that was written at the given generation. Only the shard's state machine calls it.
 func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
 	p := c.part(k)
 	p.mu.Lock()
@@ -154,7 +154,7 @@ func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
 	p.mu.Unlock()
 }
 
-// Drop removes a page. It is used after a blind write, whose resulting page is unknown.
+// Drop evicts a page. It is used when a page was changed without being read, so its new content is unknown.
 func (c *Cache) Drop(k Key) {
 	p := c.part(k)
 	p.mu.Lock()

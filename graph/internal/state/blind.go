@@ -44,8 +44,8 @@ func treeKey(rows shardRows, l graph.ListKey) []byte {
 	return codec.AppendHeadKey(rows.key(codec.LocalTree), l)
 }
 
-// allow reports whether the next add may skip reading the list. If so, it counts toward
-// maxBlindAdds.
+// allow reports whether an edge may be added to l without reading the list. If so, allow counts the
+// add toward the limit of maxBlindAdds.
 func (bw *blindWrites) allow(l *graph.ListKey) bool {
 	h := hashList(l)
 	n := &bw.adds[h%blindTableSize]

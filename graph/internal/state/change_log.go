@@ -61,7 +61,7 @@ func (l *changeLog) write(b kv.Batch) error {
 
 func (l *changeLog) key(pos uint64) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
 
-// reserve returns a new position that does not change any slot, such as that of an outbox record.
+// reserve allocates a position without marking any slot as changed, for example to number an outbox record.
 func (l *changeLog) reserve() uint64 {
 	l.pos++
 	return l.pos
@@ -75,7 +75,7 @@ func (l *changeLog) next(slot graph.Slot) uint64 {
 	return l.pos
 }
 
-// touch makes the current position the last change of the slot.
+// touch records that the slot last changed at the current position.
 func (l *changeLog) touch(slot graph.Slot) {
 	if n := len(l.unpublished); n > 0 && l.unpublished[n-1].Slot == slot {
 		l.unpublished[n-1].Pos = l.pos
@@ -141,8 +141,8 @@ func (l *changeLog) restartAt(pos uint64, now int64) {
 	}
 }
 
-// split logs that slots have moved to a child and returns the child's log. The child continues the
-// parent's positions, so tokens stay valid.
+// split logs that slots have moved to a child shard and returns the child's log. The child
+// continues the parent's position numbering, so clients' consistency tokens stay valid.
 func (l *changeLog) split(child shardRows, at graph.Slot, now int64) *changeLog {
 	l.records.Add(&codec.Record{Pos: l.reserve(), Kind: codec.RecSplit, Value: int64(child.shard)<<16 | int64(at)})
 	l.finishRow()

@@ -132,8 +132,8 @@ func (dc *derivedCounters) setBackfills(b codec.BackfillCursors) {
 	dc.backfills, dc.backfillsDirty = b, true
 }
 
-// startBackfills starts a backfill for each derived counter that is not in the old schema, unless
-// the shard has no incoming edges of the counter's Sum type or none of its Over type.
+// startBackfills starts a backfill for each derived counter that is not in the old schema. It skips a
+// counter if the shard has no incoming edges of one of the two edge types that define the counter.
 func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 	next := slices.Clone(dc.backfills)
 	for _, d := range dc.meta.schema.DerivedAddedSince(old) {
@@ -175,7 +175,7 @@ func (dc *derivedCounters) applyBackfill(body []byte) error {
 	return nil
 }
 
-// sendSums adds the whole sum of each vertex in the step's range to the counters of its owners.
+// sendSums adds the edge count of each vertex in the step's range to its owners, such as a note's authors.
 func (dc *derivedCounters) sendSums(step codec.BackfillStep) error {
 	d := codec.FindDerivedCounter(dc.meta.schema, step.DerivedName)
 	vertices, err := dc.ownedVertices(d, step.From.ClampTo(dc.meta.own), step.To)
@@ -194,8 +194,8 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) error {
 	return nil
 }
 
-// ownedVertices returns the vertices in the range (from, to] that may have an owner, in key order. It
-// includes unwritten lists, so the sums do not depend on how a replica groups entries into batches.
+// ownedVertices returns the vertices in (from, to] that may have an incoming d.Over edge, in key order.
+// It includes unwritten lists, so the sums do not depend on how a replica groups entries into batches.
 func (dc *derivedCounters) ownedVertices(d *graph.Derived, from, to codec.VertexPrefix) ([]graph.Vertex, error) {
 	it, err := dc.rows.store.NewIter(kv.Span{Lower: from[:], Upper: codec.UpperBound(to)})
 	if err != nil {

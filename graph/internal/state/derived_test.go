@@ -38,7 +38,7 @@ func TestDerivedCounterIncludesBlindAdds(t *testing.T) {
 	m := s.machines[1]
 	for i := range 10 {
 		s.apply(m, true, graphtest.MutateCommand(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, i+1), note)))
-		m.Views().Invalidate() // Clear the cache so that the next add is also blind.
+		m.Views().Invalidate() // Clear the cache so that the next add also skips reading the list.
 	}
 	for i := range 5 {
 		s.apply(m, false, graphtest.MutateCommand(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, i+11), note)))

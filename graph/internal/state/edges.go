@@ -61,7 +61,7 @@ func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 	return res, d.Finish()
 }
 
-// resolve returns false if the schema lacks the edge type or the shard does not serve the source.
+// resolve looks up an edge's type. It returns false if the type is unknown or the shard does not serve the source.
 func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, bool) {
 	def, ok := ew.meta.schema.EdgeTypeByID(t)
 	f := forwardEdge{def, src, dst}

@@ -40,7 +40,7 @@ func (ew *edgeWriter) checkAdd(f forwardEdge) (graph.Outcome, error) {
 		return 0, nil
 	}
 	if _, _, found, err := ew.lists.get(f.list(), f.dst); found || err != nil {
-		return graph.Unchanged, err // The job has not reached this edge yet.
+		return graph.Unchanged, err // The job that hides the vertex has not reached this edge yet.
 	}
 	return graph.RejectedHidden, nil
 }
@@ -120,8 +120,8 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
 		return nil
 	}
-	// The destination may have been restored since it sent its request. This record makes it check
-	// its mark again and withdraw the request if necessary.
+	// The destination vertex may have been restored since its shard requested to hide the edge.
+	// This record makes that shard recheck the vertex's state and unhide the edge if necessary.
 	return ew.sendInverse(f, codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Pos: pos, Time: e.Time})
 }
 
@@ -180,9 +180,9 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 	return ew.derived.edgeChanged(rec.List, rec.Peer, visibleDelta(rec.Kind))
 }
 
-// enforceMark asks the source's shard to delete, hide or restore an edge whose inverse has just
-// changed, if the state of the destination vertex requires it. A job thus scans each list only
-// once.
+// enforceMark is called after an inverse edge changes. If the state of the destination vertex
+// requires it, enforceMark requests that the source's shard delete, hide or restore the edge. This
+// covers edges that arrive behind a job's cursor, so a job needs to scan each list only once.
 func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
 	switch state := ew.marks.state(rec.List.Vertex); {
@@ -197,8 +197,8 @@ func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	return nil
 }
 
-// request asks the shard of src to delete, hide or restore its edge to the vertex of inverse list
-// l.
+// request sends the shard of src a request to delete, hide or restore the edge from src to
+// l.Vertex. The key l identifies the edge's inverse list.
 func (ew *edgeWriter) request(kind codec.RecordKind, l graph.ListKey, src uint64) error {
 	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
 	rec := codec.Record{Kind: kind, Pos: ew.log.reserve(), List: def.ForwardList(src), Peer: l.Vertex.ID}

@@ -166,7 +166,7 @@ func (jr *jobRunner) processEdge(l graph.ListKey, peer uint64, state graph.Verte
 		request = codec.RecRequestHide
 	}
 	def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
-	// The forward edge of a symmetric type is stored at the smaller ID.
+	// The forward edge of a symmetric type is stored at the endpoint with the smaller ID.
 	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= peer {
 		return jr.edges.request(request, l, peer)
 	}

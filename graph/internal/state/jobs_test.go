@@ -569,7 +569,7 @@ func TestEdgeHiddenByBothEndpointsConcurrently(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.DistantPair()
 	first := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
-	for i := 2; n <= first; i++ { // Pick a note that sorts after first.
+	for i := 2; n <= first; i++ { // Pick a note with a higher ID than the first note.
 		n = graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, i)
 	}
 	user, note := graph.Vertex{Type: 1, ID: x}, graph.Vertex{Type: 2, ID: n}

@@ -42,7 +42,7 @@ type openList struct {
 	wasTree bool             // the stored list is in tree form
 	cleared bool             // the batch deletes all stored pages first
 
-	blindAdds    []edgelist.Edge // edges that were added while w was nil
+	blindAdds    []edgelist.Edge // edges that were added without reading the list
 	blindVersion uint64          // position of the last edge in blindAdds
 }
 
@@ -151,7 +151,7 @@ func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 
 // canAddBlind reports whether a record can be applied to its list without reading the list.
 func (ls *listSet) canAddBlind(rec *codec.Record) bool {
-	// Properties could grow an unread list far beyond the size limit of a page.
+	// An edge with properties needs a read, because it could grow the list far beyond the page size limit.
 	if rec.Kind != codec.RecAdd || rec.List.Dir != graph.In || len(rec.Props) > 0 {
 		return false
 	}
@@ -164,7 +164,7 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 	return !cached && ls.blind.allow(&rec.List)
 }
 
-// addBlind adds the edge of a record that canAddBlind has accepted. pos becomes the list's version.
+// addBlind adds rec's edge without reading the list, whose version becomes pos. canAddBlind must have allowed it.
 func (ls *listSet) addBlind(rec *codec.Record, pos uint64) {
 	l, ok := ls.opened[rec.List]
 	if !ok {

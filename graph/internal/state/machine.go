@@ -78,7 +78,7 @@ type batchState struct {
 	startPos     uint64
 	startTime    int64
 	countersOnly bool
-	checkpoint   uint64      // ID under which the next view is pinned, or 0
+	checkpoint   uint64      // checkpoint ID under which to keep the next view, or 0
 	child        *childShard // shard that was split off, or nil
 	lostSlots    bool
 }
@@ -263,8 +263,8 @@ func (m *Machine) applyInit(body []byte) error {
 	if own == nil {
 		return kv.Corruptionf("shard %d is not one of the %d initial shards", m.cfg.ID, shards)
 	}
-	// A new replica of a shard that has been split normally starts from a snapshot. If it replayed
-	// the log instead, it would overwrite the data of a child shard on the same node.
+	// A new replica of a shard that has been split normally starts from a snapshot. Replaying the log from
+	// the start instead could overwrite the data of a child shard on the same node, so reject any overlap.
 	for _, other := range m.otherReplicas() {
 		if other.First <= own.Last && other.Last >= own.First {
 			return fmt.Errorf("the log begins before a split: slots %d to %d belong to shard %d on this node",
@@ -288,7 +288,7 @@ func (m *Machine) finishEntry() error {
 	}
 	m.log.finishEntry(m.meta.clock.Now)
 	m.streams.finishEntry()
-	// Force a write for a checkpoint or a restore step, because what follows them reads the store.
+	// Force a write after a checkpoint or a restore step, because the checksum or the next step reads the store.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
 	if m.entry.owners != nil {
 		if err := m.adoptOwners(m.entry.owners); err != nil {
@@ -307,8 +307,8 @@ func (m *Machine) AfterEntry() statemachine.Effects { return m.entry.effects }
 // WriteBatch implements statemachine.Machine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
 	m.views.BeginWrite()
-	// A restore must come first because it deletes key ranges. A split must come last because it
-	// moves rows that the others write.
+	// The restore state is written first because it deletes key ranges. A split's child is written
+	// last because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
 		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.log.write, m.streams.write,
 		m.derived.write, m.meta.write, m.writeChild,

@@ -124,7 +124,7 @@ func (r *reopenTest) compare(what, reopened, running string) {
 
 func (r *reopenTest) compareStores() {
 	for _, s := range []*testCluster{r.running, r.reopened} {
-		for range 2 { // The second pass gives every view the rows of all shards.
+		for range 2 { // Commit twice so that each view includes the other shards' commits.
 			for _, m := range s.machines {
 				graphtest.Commit(r.t, m)
 			}

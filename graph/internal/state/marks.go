@@ -97,7 +97,7 @@ func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
 	return it.Error()
 }
 
-// retain forgets the marks outside the shard's slots. Their rows now belong to another shard.
+// retain drops the in-memory marks of vertices outside the shard's slots. Another shard now owns their rows.
 func (ms *markSet) retain(own *graph.ShardDescriptor) {
 	for v := range ms.byVertex { // any order: the marks are independent
 		if !own.Owns(graph.SlotOf(v)) {

@@ -101,7 +101,7 @@ func (md *metadata) publishOwners(views *view.Publisher) bool {
 	return true
 }
 
-// split gives the slots from at upward to a child and returns the child's metadata. pos is the
+// split assigns all slots >= at to a child shard and returns the child's metadata. pos is the
 // position of the split, and totals are the edge totals that the child inherits.
 func (md *metadata) split(child shardRows, at graph.Slot, pos uint64, totals codec.Totals) *metadata {
 	own := md.own

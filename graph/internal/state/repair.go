@@ -20,8 +20,8 @@ func (m *Machine) repairResult(err error) (codec.DeliverResult, error) {
 	return codec.DeliverResult{Cursor: m.log.pos, Owners: m.meta.owners}, err
 }
 
-// applyCheckpoint pins the view after this entry, so that all replicas compute their checksums on the
-// same state.
+// applyCheckpoint keeps a snapshot of the state after this entry, so that all replicas compute
+// their checksums on the same state.
 func (m *Machine) applyCheckpoint(body []byte) (res codec.DeliverResult, err error) {
 	m.batch.checkpoint, err = codec.DecodeCheckpoint(body)
 	return codec.DeliverResult{Cursor: m.log.pos}, err

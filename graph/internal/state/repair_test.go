@@ -25,12 +25,12 @@ func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 	props, err := graph.EncodeProps(map[string]string{"k": "v"})
 	graphtest.Must(t, err)
 	add, del := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5}, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: src, Dst: dst}
-	// An edge with properties is never added blindly, so the mismatch is detected.
+	// Adding an edge with properties always reads the inverse list, so the mismatch is detected.
 	update := graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: src, Dst: dst, Time: 9, Props: props}
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
 	for name, c := range map[string]struct {
 		before      []graph.Mutation // applied to both shards first
-		loseInverse bool             // whether the inverse or the forward list is then lost
+		loseInverse bool             // true drops the inverse list; false drops the forward list
 		next        graph.Mutation
 		want        string
 	}{

@@ -84,7 +84,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 // dumpAll commits all machines and returns their checksums and state dumps.
 func (s *testCluster) dumpAll() (out string) {
 	s.t.Helper()
-	for _, id := range slices.Repeat(s.ids(), 2) { // The second pass gives every view the rows of all shards.
+	for _, id := range slices.Repeat(s.ids(), 2) { // Commit twice so that each view includes the other shards' commits.
 		graphtest.Commit(s.t, s.machines[id])
 	}
 	for _, id := range s.ids() {

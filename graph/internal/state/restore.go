@@ -103,7 +103,7 @@ func (m *Machine) deleteOldData() {
 	m.streams.discard()
 	m.lists.totals = nil
 	m.derived.setBackfills(nil)
-	// No position may be reused, and no restored list may have a version ahead of the shard.
+	// Advance past both the old and the backup's positions, so that none is reused or lies below a list version.
 	m.log.restartAt(max(m.log.pos, r.position)+1, m.meta.clock.Now)
 	if l := m.meta.lineage; l != nil {
 		// Clear Lineage.Base, the totals inherited in a split, because the restore recounts all
@@ -112,7 +112,7 @@ func (m *Machine) deleteOldData() {
 	}
 }
 
-// installRow writes one restored row and updates what the shard derives from it.
+// installRow writes one restored row and updates the edge totals and the index of tree lists.
 func (m *Machine) installRow(key, value []byte) error {
 	r := m.restore
 	if _, isMark := codec.ParseMarkKey(key); isMark {
@@ -147,7 +147,7 @@ func (m *Machine) startNewTimeline() error {
 	m.restore.finishSwitch()
 	m.log.timeline = graph.NextTimeline(m.log.timeline)
 	m.log.restartAt(m.log.pos, m.meta.clock.Now)
-	// A late command of the old epoch may have created a stream during the switch.
+	// A delayed command from before the restore may have created a stream while the rows were being moved.
 	m.streams.discard()
 	m.restore.deleteFamilies(codec.LocalStreamOut, codec.LocalStreamIn)
 	return nil

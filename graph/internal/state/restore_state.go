@@ -142,7 +142,7 @@ func (r *restoreState) deleteFamilies(families ...byte) {
 	}
 }
 
-// split returns the state of a child, which inherits the epoch.
+// split returns the restore state of a new child shard, which inherits the parent's restore count (epoch).
 func (r *restoreState) split(child shardRows) *restoreState {
 	return &restoreState{rows: child, epoch: r.epoch, id: r.lastDone, lastDone: r.lastDone, dirty: r.epoch > 0}
 }

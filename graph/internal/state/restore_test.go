@@ -41,7 +41,7 @@ func TestRestoreResetsStreams(t *testing.T) {
 	s.apply(m, true, []byte{codec.CmdRecover})
 	var b backup.Builder
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1)}, Type: 1, Dir: graph.Out}
-	for page := range uint32(2) { // Stage more data than one switch step can move.
+	for page := range uint32(2) { // Stage more data than one RestoreOpSwitch command can move.
 		b.Add(codec.AppendPageKey(nil, list, edgelist.PageID{Num: page + 1}), make([]byte, state.MaxSwitchBytes))
 	}
 	for _, c := range []codec.RestoreCommand{

@@ -18,8 +18,8 @@ type loggedEntry struct {
 	at         int64
 }
 
-// The change log must keep every change that is within all retention limits. It may exceed a limit
-// only by the distance between two log marks. This holds across restarts and changes of the limits.
+// The change log must keep every change that is within all retention limits. It may exceed a limit only
+// by the distance between two trim points. This holds across restarts and changes of the limits.
 func TestChangeLogRespectsRetention(t *testing.T) {
 	const steps = 150
 	for name, bounds := range map[string][]graph.Retention{

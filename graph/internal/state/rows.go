@@ -31,7 +31,7 @@ func (r shardRows) scan(span kv.Span, fn func(it kv.Iterator) error) error {
 	return errors.Join(err, it.Error(), it.Close())
 }
 
-// loadRow decodes the only row of a family into dst. It leaves dst unchanged if there is no row.
+// loadRow decodes a shard-local row, such as codec.LocalMeta, into dst. A missing row leaves dst unchanged.
 func loadRow[T any](r shardRows, family byte, dst *T, decode func([]byte) (T, error)) error {
 	value, err := codec.ReadLocal(r.store, r.shard, family)
 	if value == nil || err != nil {

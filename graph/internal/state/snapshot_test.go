@@ -124,7 +124,7 @@ func TestSnapshotOverlappingAnotherReplicaIsRejected(t *testing.T) {
 	if first, end, _ := slotsOf(got.Data); first != 0 || end != int(graphtest.HalfSlot) {
 		t.Errorf("parent's snapshot replaces slots [%d, %d), want the lower half", first, end)
 	}
-	// A snapshot replaces all old slots of a lagging parent, except those that a local child owns.
+	// If the parent replica has not applied the split, the snapshot replaces all its slots but a local child's.
 	lagging := graphtest.OpenInitialized(t, newTestCluster(t, 1).store, 0, 1)
 	defer lagging.Close()
 	for _, tc := range []struct {

@@ -60,7 +60,7 @@ func (m *Machine) applySplit(body []byte) (res codec.SplitResult, err error) {
 func (m *Machine) split(s codec.Split) {
 	rows := shardRows{store: m.cfg.Store, shard: s.Child}
 	log := m.log.split(rows, s.At, m.meta.clock.Now)
-	// Dividing the totals would require reading every list, so both shards keep them as upper bounds.
+	// Dividing the edge totals would require reading every list, so both shards keep them as upper bounds.
 	totals := slices.Clone(m.lists.totals)
 	child := &childShard{rows: rows, firstSlot: s.At}
 	child.components = append(child.components,
@@ -98,7 +98,7 @@ func (m *Machine) finishSplit() error {
 	return nil
 }
 
-// applySetOwners schedules newer slot owners for the end of the entry.
+// applySetOwners queues an update of slot ownership, which takes effect at the end of the log entry.
 func (m *Machine) applySetOwners(body []byte) error {
 	owners, err := codec.DecodeOwners(body)
 	if err != nil {
@@ -118,8 +118,8 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 	}
 	next := m.meta.owners.Merge(owners)
 	own := next.OfShard(m.cfg.ID)
-	// Ignore owners that change this shard's slots, which only a split entry in its own log may do.
-	// The exception is a quorum recovery, which may have lost that entry.
+	// Ignore an update that changes this shard's own slots, because only a split entry in its log
+	// may do that. The exception is a quorum recovery, which may have lost the split entry.
 	if own == nil || m.meta.own == nil || *own != *m.meta.own && !m.entry.recovered {
 		return nil
 	}
@@ -127,8 +127,8 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 	delete(children, m.cfg.ID)
 	parents := slices.Sorted(maps.Keys(children))
 	for _, parent := range parents {
-		// Slots move only to new shards. If records were already sent to a child, the update is
-		// inconsistent.
+		// Slots move only to new shards, to which this shard cannot have sent records yet. If it
+		// has, the update is inconsistent and is ignored.
 		if slices.ContainsFunc(children[parent], func(id uint32) bool { return m.streams.get(id).Last > 0 }) {
 			return nil
 		}
@@ -139,8 +139,8 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 		}
 	}
 	if *own != *m.meta.own {
-		// The totals predate the lost split, so they no longer add up with those of related shards.
-		// Without a lineage, a check compares them with this shard's lists and repairs them.
+		// The recovery lost a split, so the edge totals no longer add up with those of related shards. Clear
+		// the lineage, so that a consistency check verifies and repairs this shard's totals on their own.
 		m.meta.setLineage(nil)
 		m.batch.lostSlots = true
 	}

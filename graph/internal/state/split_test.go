@@ -30,7 +30,7 @@ func (s *testCluster) like(op graph.Op, src, dst uint64) graph.Mutation {
 	return graph.Mutation{Op: op, Type: s.edgeType("like"), Src: src, Dst: dst, Time: 1000}
 }
 
-// split moves the slots from at upward to a new child shard. It fails the test on rejection.
+// split moves all slots >= at to a new child shard. It fails the test if the split is rejected.
 func (s *testCluster) split(id, child uint32, at graph.Slot) {
 	s.t.Helper()
 	res := s.apply(s.machines[id], false, codec.Split{Child: child, At: at}.Encode())

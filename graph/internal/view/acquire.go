@@ -78,8 +78,8 @@ func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
 // NoSlot is greater than every slot.
 const NoSlot = graph.NumSlots
 
-// BlockReadsFrom blocks reads of slot at and higher, or unblocks all reads if at is NoSlot. A
-// leader blocks reads while it proposes a split, because the child may accept writes on other nodes
+// BlockReadsFrom blocks reads of all slots >= at. Passing NoSlot unblocks all reads. A leader
+// blocks reads while it proposes a split, because the child shard may accept writes on other nodes
 // before this replica has applied the split.
 func (p *Publisher) BlockReadsFrom(at graph.Slot) {
 	p.blockedFrom.Store(uint32(at))

@@ -40,12 +40,12 @@ func (a *Activity) ListWritten(l graph.ListKey, length, deletedBytes uint64) {
 // DeletedBytes returns the sum of the deleted bytes that ListWritten has recorded.
 func (a *Activity) DeletedBytes() uint64 { return a.deleted.Load() }
 
-// LongLists returns the candidates for the longest lists. The caller must not modify the map.
+// LongLists returns roughly the longest lists seen, with their lengths. The caller must not modify the map.
 func (a *Activity) LongLists() map[graph.ListKey]uint64 { return a.longest.candidates() }
 
 // longestLists approximates the longest lists without a scan, from the lengths of lists in use.
 type longestLists struct {
-	// floor is the length of the last evicted candidate. New candidates must be longer.
+	// floor is the length of the most recently evicted list. Only longer lists are added.
 	floor atomic.Uint64
 	known atomic.Pointer[map[graph.ListKey]uint64] // copy-on-write; lengths at the time of insertion
 	mu    sync.Mutex                               // serializes writers
@@ -56,7 +56,7 @@ const (
 	shortListLength = 10 // lists up to this length are ignored
 )
 
-// observe makes a list of length n a candidate if it is long enough.
+// observe starts tracking list l, which has n edges, if it may be among the longest.
 func (t *longestLists) observe(l graph.ListKey, n uint64) {
 	if n <= shortListLength || n <= t.floor.Load() {
 		return
@@ -66,7 +66,7 @@ func (t *longestLists) observe(l graph.ListKey, n uint64) {
 	}
 }
 
-// candidates returns the current candidates. The caller must not modify the map.
+// candidates returns the tracked lists and their recorded lengths. The caller must not modify the map.
 func (t *longestLists) candidates() map[graph.ListKey]uint64 {
 	if known := t.known.Load(); known != nil {
 		return *known
@@ -74,7 +74,7 @@ func (t *longestLists) candidates() map[graph.ListKey]uint64 {
 	return nil
 }
 
-// add inserts a candidate and evicts the shortest if there are too many.
+// add starts tracking l. It evicts the shortest tracked list if there are more than maxCandidates.
 func (t *longestLists) add(l graph.ListKey, n uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Candidates keep their length at insertion, so the set may need several passes to converge.
+// A tracked list's recorded length is never updated, so finding the longest lists may take several passes.
 func TestLongestListsAreFound(t *testing.T) {
 	r := rand.New(rand.NewSource(1))
 	a := new(Activity)

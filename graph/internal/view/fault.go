@@ -27,8 +27,8 @@ func (p *Publisher) Fault() error {
 	return nil
 }
 
-// Tolerate reports whether err is corruption that the replica must live with, because the shard
-// has no quorum without it. Otherwise corruption stops the replica.
+// Tolerate reports whether err is corruption and the replica must keep running anyway, because the shard has
+// no quorum without it. If the shard can spare the replica, Tolerate stops the replica on corruption.
 func (p *Publisher) Tolerate(err error) bool {
 	if err = codec.MarkCorruption(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
 		return false

@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Fill reads a cache fill. It sets *fill to the zero value if the fill is omitted.
+// Fill reads the data that a cache requested into *fill. It zeroes *fill if a bitmap would have too few peers.
 func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	*fill = graph.Fill{Timeline: v.Timeline, Position: v.Position}
 	if req.Kind == graph.FillCounts {

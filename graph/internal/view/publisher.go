@@ -73,13 +73,13 @@ func (p *Publisher) Notify() { p.changed.Notify() }
 // IsLeader reports whether the replica leads and has applied every acknowledged write.
 func (p *Publisher) IsLeader() bool { return p.isLeader.Load() }
 
-// SetLeader sets the result of IsLeader.
+// SetLeader records whether the replica is the leader and has applied every acknowledged write.
 func (p *Publisher) SetLeader(leader bool) { p.isLeader.Store(leader) }
 
 // LastChange returns the position of the last change of a slot. It may be ahead of the current view.
 func (p *Publisher) LastChange(s graph.Slot) uint64 { return p.last[s].Load() }
 
-// SetLastChange sets the result of LastChange. It is called before the change is published.
+// SetLastChange records the position of a slot's last change. It is called before the change is published.
 func (p *Publisher) SetLastChange(s graph.Slot, pos uint64) { p.last[s].Store(pos) }
 
 // Received returns the position up to which the current view contains the deliveries of a shard.
@@ -90,7 +90,7 @@ func (p *Publisher) Received(from uint32) uint64 {
 	return p.received[from].Load()
 }
 
-// SetReceived sets the result of Received. It is called after the deliveries are published.
+// SetReceived records how far a shard's deliveries have been applied. It is called after they are published.
 func (p *Publisher) SetReceived(from uint32, cursor uint64) {
 	if from < graph.MaxShards {
 		p.received[from].Store(cursor)
@@ -169,7 +169,7 @@ func (p *Publisher) install(v *View, checkpoint uint64) {
 	if old := p.view.Swap(v); old != nil {
 		old.Release()
 	}
-	// A call that was blocked in the store can return after the replica was closed.
+	// Close may have run while the caller was blocked in the store. If so, release the new view too.
 	if p.closed.Load() {
 		p.dropView()
 	}

@@ -30,13 +30,13 @@ type View struct {
 	Totals      codec.Totals
 	Now         int64 // timestamp of the last log entry, in Unix microseconds
 	Elapsed     int64 // clock for request ID expiry, in microseconds
-	// No counter expires before Now reaches NextExpiry, and no request ID before Elapsed reaches
-	// NextRequestIDExpiry.
+	// NextExpiry is the earliest value of Now at which a counter can expire. NextRequestIDExpiry is
+	// the earliest value of Elapsed at which a request ID can expire.
 	NextExpiry, NextRequestIDExpiry int64
 
 	Owners     graph.Owners
 	Descriptor *graph.ShardDescriptor // the shard's own slots, or nil
-	// Restoring is true while the shard is closed for the restore RestoreID.
+	// Restoring is true while a restore keeps the shard from serving. RestoreID identifies that restore.
 	Restoring bool
 	RestoreID uint64
 	Lineage   *codec.Lineage
@@ -139,7 +139,7 @@ func (v *View) counterRow(key []byte) ([]byte, error) {
 	return row, nil
 }
 
-// Mark returns the mark of a vertex, or the zero Mark if the vertex is active.
+// Mark returns the state and job progress of a vertex, or the zero Mark if it is visible and has no job.
 func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	if v.MarkCount == 0 {
 		return codec.Mark{}, nil

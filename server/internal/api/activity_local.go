@@ -31,7 +31,7 @@ const (
 // localActivity implements liana.v1.Activity for this node only.
 type localActivity struct {
 	pb.UnimplementedActivityServer
-	// deps is atomic because requests from peers bypass the interceptor and may precede Attach.
+	// deps is atomic because requests from other nodes can arrive while Services.Attach is setting it.
 	deps atomic.Pointer[activityDeps]
 }
 

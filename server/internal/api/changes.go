@@ -29,8 +29,8 @@ type changeService struct {
 	backend changeWatcher
 }
 
-// Limits of one WatchResponse. The last change may exceed the byte limit, but the message stays far
-// below 4 MiB.
+// These constants limit one WatchResponse. The last change added may take the message over
+// watchMessageBytes, but the message stays far below gRPC's 4 MiB limit.
 const (
 	watchMessageBytes   = 1 << 20
 	watchMessageChanges = 10_000
@@ -52,7 +52,7 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 		token = w.Token
 		return nil
 	})
-	// The cause of a cancellation is more informative than the resulting error.
+	// If the watch was canceled for a specific reason, report that reason instead of context.Canceled.
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		err = cause
 	}

@@ -5,8 +5,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Unknown enum values are errors. They come from newer clients, whose intent this server cannot
-// honor.
+// The decode functions in this file reject unknown enum values. Such a value comes from a newer
+// client and requests behavior that this server does not implement.
 
 func decodeWait(w pb.Wait) (graph.Wait, error) {
 	switch w {

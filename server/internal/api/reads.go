@@ -10,11 +10,11 @@ import (
 )
 
 type edgeReader interface {
-	// HasEdges sets exists[i] for dsts[i]. srcs holds a single source, or one per destination.
+	// HasEdges sets exists[i] if there is an edge to dsts[i]. srcs holds one source, or one per destination.
 	HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error)
 	// GetEdge returns graph.ErrNoEdge if the edge does not exist.
 	GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
-	// CountEdges sets counts[i] for lists[i].
+	// CountEdges sets counts[i] to the number of edges of lists[i] that are in the time window w.
 	CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
 	ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 }
@@ -185,7 +185,7 @@ func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([
 	return lists, nil
 }
 
-// decodeKinds resolves the list kinds and checks the size of the batch.
+// decodeKinds returns the edge type and direction of each element of kinds. It also checks the batch size.
 func decodeKinds(
 	sc schemaCodec, field string, vertices int, kinds []*pb.ListKind,
 ) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
@@ -293,8 +293,8 @@ func (sc schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
 	return 4 + 5*2 + 3*11 + len(def.Name) + len(sc.VertexTypeName(def.From)) + len(sc.VertexTypeName(def.To))
 }
 
-// encodePage converts a page of owner's list. To save allocations, the edges share the owner
-// message and their backing arrays.
+// encodePage converts a page of the owner vertex's edge list to API messages. To save allocations,
+// it allocates the messages in bulk, and all edges point to the same owner message.
 func (sc schemaCodec) encodePage(
 	owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge,
 ) ([]*pb.Edge, error) {

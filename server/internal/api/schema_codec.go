@@ -16,8 +16,8 @@ type schemaFunc func() *graph.Schema
 
 func (f schemaFunc) codec() schemaCodec { return schemaCodec{f()} }
 
-// schemaCodec converts between API messages, which use names, and graph types, which use the
-// numeric IDs of a schema. Its field parameters are request paths for error messages.
+// schemaCodec converts between API messages, which use names, and graph types, which use numeric
+// schema IDs. In its methods, the field parameter names the request field to cite in an error.
 type schemaCodec struct {
 	*graph.Schema
 }

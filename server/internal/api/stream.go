@@ -29,7 +29,7 @@ type Limiter interface {
 	// ReserveBytes charges req to the memory budget. The caller releases size even after an error.
 	ReserveBytes(req any) (size int64, err error)
 	ReleaseBytes(size int64)
-	// PaceRejection may delay the caller if err is caused by overload.
+	// PaceRejection may sleep if err is an overload error, to slow down clients that retry immediately.
 	PaceRejection(ctx context.Context, err error, req any, size int64)
 }
 

@@ -16,10 +16,10 @@ import (
 
 // Cluster manages the cluster to which this node belongs.
 type Cluster interface {
-	// Overview polls all nodes. It returns the layout of the cluster and the input for the health
-	// model, which is nil while the cluster has no map.
+	// Overview polls all nodes. It returns the layout of the cluster and the input for
+	// health.Evaluate. The second result is nil until the cluster map has been created.
 	Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster)
-	// LastPoll returns the result of the last background poll, or nil if there is no recent one.
+	// LastPoll returns the cluster state from the last background poll of all nodes, or nil if none is recent.
 	LastPoll() *health.Cluster
 	// Bootstrapped returns an ErrBootstrapping until the shards of a new cluster have their voters.
 	Bootstrapped() error
@@ -50,7 +50,7 @@ type ScrubStats struct {
 	Duration time.Duration
 	Edges    uint64
 	Faults   uint64 // faults that could not be repaired
-	Repaired uint64 // total of all scrubs since the process started
+	Repaired uint64 // faults repaired by all scrubs since the process started
 }
 
 var (

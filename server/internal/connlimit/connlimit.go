@@ -133,7 +133,7 @@ type Conn struct {
 	closed   bool
 	writes   int // calls of Write in progress
 	reserved int
-	released int // the part of reserved that is returned when no write is in progress
+	released int // bytes to subtract from reserved once no write is in progress
 }
 
 // From returns the Conn behind conn, which TLS may have wrapped, or nil if no Listener accepted it.
@@ -160,8 +160,8 @@ func (c *Conn) MarkAuthenticated() {
 // exceeds MaxReserved, it closes the connections that hold the most, which may include c.
 func (c *Conn) Reserve(n int) { c.update(func() { c.reserveLocked(n) }) }
 
-// Release returns n reserved bytes. If a write is in progress, they stay reserved until it ends,
-// because a server cannot discard what is queued behind a blocked write.
+// Release gives n reserved bytes back to the listener's budget. If a write is in progress, the bytes stay
+// reserved until it ends, because the server cannot free data that is queued behind a blocked write.
 func (c *Conn) Release(n int) { c.update(func() { c.released += n }) }
 
 // update calls change under the lock, unless the connection is authenticated or closed.

@@ -202,8 +202,8 @@ func checkRefresh(b *browser) {
 	}
 }
 
-// checkAPIReference sends a request from Swagger UI. It is not part of the console, but testing it
-// here saves starting a second browser.
+// checkAPIReference checks that Swagger UI can send a request. Swagger UI is not part of the
+// console, but testing it here avoids starting a second browser.
 func checkAPIReference(b *browser) {
 	b.open("/docs")
 	got := eval[string](b, `(async () => {

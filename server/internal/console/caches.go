@@ -16,8 +16,8 @@ import (
 type cachesPage struct {
 	Disabled     string // why caching is disabled; empty if it is enabled
 	Tiers        []tier
-	Staleness    float64 // mean upper bound on the staleness of audited reads, in seconds
-	Lag          float64 // largest feeder lag, in seconds
+	Staleness    float64 // mean staleness bound of the reads counted in Audited, in seconds
+	Lag          float64 // largest delay in applying changes to the cache, in seconds
 	Audited      float64 // cached results that were compared with storage
 	Mismatches   float64
 	OpenBreakers float64 // Redis circuit breakers, summed over all nodes
@@ -114,7 +114,7 @@ func (p *cachesPage) addStats(nodes []*pb.NodeCacheStats) {
 	}
 }
 
-// add counts one stat. For the reader tier, every storage read is a miss.
+// add adds stat to t's hits or misses. The "reader" tier covers all caches, so a storage read is a miss.
 func (t *tier) add(stat *pb.CacheStat) {
 	cause := stat.GetReason()
 	switch stat.GetName() {

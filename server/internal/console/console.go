@@ -87,7 +87,7 @@ func (c *Console) Handler() http.Handler {
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
-// loadTimeout limits the RPCs of one page. Waiting for an unreachable node takes 2 seconds of it.
+// loadTimeout limits the RPCs that load one page. It allows for the 2-second wait for an unreachable node.
 const loadTimeout = 8 * time.Second
 
 // layoutData is the input of layout.html.

@@ -40,7 +40,7 @@ type Monitor struct {
 // pollInterval must be short enough that the writes between two polls fit in half the reserve.
 const pollInterval = time.Second
 
-// A disk returns to a better level only with reserve/hysteresisDivisor bytes to spare.
+// The Level improves only when free space exceeds the threshold by reserve/hysteresisDivisor bytes.
 const hysteresisDivisor = 16
 
 // NewMonitor monitors the file system of path until Close. reserve is in bytes. If it is 0, all
@@ -106,7 +106,7 @@ func (m *Monitor) poll() {
 	}
 }
 
-// nextLevel applies hysteresis, so that the level does not flap around a threshold.
+// nextLevel returns the Level for the given free space. It applies hysteresis so that the level does not flap.
 func nextLevel(free, reserve uint64, before Level) Level {
 	isBelow := func(level Level, bytes uint64) bool {
 		if before >= level {

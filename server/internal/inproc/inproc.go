@@ -22,8 +22,8 @@ type Conn struct {
 	errClosed     error
 	unaryMethods  map[string]unaryMethod
 	streamMethods map[string]streamMethod
-	// Each call holds running for reading. Close locks it permanently for writing, and TryRLock
-	// fails as soon as Close is waiting.
+	// Each RPC holds a read lock on running. Close takes the write lock and never releases it. New
+	// RPCs use TryRLock, which fails as soon as Close is waiting.
 	running sync.RWMutex
 }
 

@@ -62,9 +62,9 @@ const (
 	lowDiskDivisor  = 128
 	minGarbageBytes = 256 << 10
 
-	// A bulk delete is considered finished once an interval adds less than 1/quietDivisor to it.
-	// Compacting earlier would rewrite data that is about to be deleted. With a steady rate of
-	// deletes, compactions are quietDivisor intervals apart or more.
+	// A bulk delete is considered finished once the latest interval accounts for at most 1/quietDivisor of
+	// the bytes deleted since the last compaction. Compacting earlier would rewrite data that is about to be
+	// deleted. With a steady rate of deletes, compactions are at least quietDivisor intervals apart.
 	quietDivisor = 100
 
 	// retryDelay is the pause after a failed compaction.
@@ -86,13 +86,13 @@ type Reclaimer struct {
 	shrinkAt  uint64 // combined BytesIn of both stores at which shrinkLogs runs again
 
 	garbage uint64 // bytes deleted since the last compaction
-	trimmed uint64 // change log bytes trimmed since then while disk space was low
+	trimmed uint64 // change log bytes trimmed since the last compaction while space was low
 	pinned  bool   // an old snapshot was open during the last compaction
 
 	compacted   time.Time // start of the last successful compaction
 	retryAt     time.Time
 	lowDiskAt   time.Time // earliest time at which low disk space triggers another compaction
-	trimAllowed time.Time // end of the trimWindow
+	trimAllowed time.Time // time until which the change logs may be trimmed
 }
 
 // Start starts a Reclaimer. It must be closed before the stores and replicas.
@@ -173,7 +173,7 @@ func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 	if written < r.shrinkAt {
 		return nil
 	}
-	// Flush the state store first, because Raft log entries must be kept until they are flushed.
+	// Flush the state store first, because a Raft log entry must be kept until its changes are on disk.
 	err := errors.Join(r.cfg.State.ShrinkWAL(), r.cfg.TruncateRaftLogs(), r.cfg.RaftLog.ShrinkWAL(), r.cfg.RaftLog.Reclaim(ctx))
 	if err == nil {
 		r.shrinkAt = written + minGarbageBytes

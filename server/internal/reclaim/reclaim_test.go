@@ -40,7 +40,7 @@ func (n *fakeNode) TrimChangeLogs(float64) int {
 }
 
 func TestPolicy(t *testing.T) {
-	// Each phase lasts ten rounds. Its function runs before each of them, and the counts are totals.
+	// A phase calls Reclaimer.round ten times and runs do before each call. The expected counts are cumulative.
 	type phase struct {
 		do                          func(*fakeNode)
 		compactions, shrinks, trims int

@@ -49,8 +49,8 @@ const (
 	errWrongPass   = "WRONGPASS invalid username-password pair or user is disabled."
 )
 
-// login checks the credentials of AUTH or HELLO. The only user is "default", and its passwords are
-// the API keys. It runs during planning so that it applies to later commands in the same batch.
+// login checks the credentials of AUTH or HELLO. The only user is "default", and its passwords are the API
+// keys. login runs before the batch is executed, so that it applies to later commands in the same batch.
 func (c *conn) login(user, secret []byte) (errText string) {
 	caller, err := c.server.host.Authenticator.Authenticate(string(secret), c.isLocal)
 	switch {
@@ -66,7 +66,7 @@ func (c *conn) login(user, secret []byte) (errText string) {
 
 func (c *conn) isLocal() bool { return auth.IsLocal(c.net.RemoteAddr(), c.net.LocalAddr()) }
 
-// checkAuthenticated returns an error unless the connection has a valid key or needs none.
+// checkAuthenticated returns a Redis error unless the connection has a valid API key or needs none.
 func (c *conn) checkAuthenticated() (errText string) {
 	if c.caller != nil && c.caller.CheckActive() == nil {
 		return ""
@@ -94,7 +94,7 @@ func (c *conn) authorize(cmd *command) (errText string) {
 	if errText := c.checkAuthenticated(); errText != "" {
 		return errText
 	}
-	// A key that is restricted to edge types has no access to counters.
+	// An API key that is restricted to certain edge types has no access to counters.
 	if c.caller.CheckRole(cmd.role) != nil || c.caller.HasTypeRestriction() {
 		return "NOPERM this user has no permissions to run the '" + cmd.name + "' command"
 	}

@@ -10,7 +10,7 @@ import (
 // Backend stores the counters.
 type Backend interface {
 	Schema() *graph.Schema
-	// Timeline returns the timeline of current consistency tokens. A restore changes it.
+	// Timeline returns the ID of the data history that consistency tokens refer to. Restoring a backup changes it.
 	Timeline() uint64
 	// EditCounters applies the edits of each shard atomically and in order. An error means that
 	// nothing was changed.
@@ -123,8 +123,8 @@ func (b *batch) execute(ctx context.Context, backend Backend, s *graph.Session) 
 	b.read(ctx, backend, s, last, n)
 }
 
-// chunkEnd returns the end of the backend call that starts at from. A call has at most maxEdits
-// edits and does not split a transaction.
+// chunkEnd returns the end index of the edits to send in one backend call, starting at
+// b.edits[from]. A call has at most maxEdits edits and does not split a transaction.
 func (b *batch) chunkEnd(from, last int) int {
 	to := min(from+maxEdits, last)
 	for _, tx := range b.transactions {

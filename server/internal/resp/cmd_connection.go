@@ -81,7 +81,7 @@ func planQuit(p *planner, _ [][]byte) {
 func planReset(p *planner, _ [][]byte) {
 	p.conn.tx = transaction{}
 	p.conn.clearCaller()
-	_ = p.conn.checkAuthenticated() // succeeds if no key is required
+	_ = p.conn.checkAuthenticated() // succeeds if no API key is required
 	p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
 		c.w.resp3 = false
 		empty := ""
@@ -97,7 +97,7 @@ func planToken(p *planner, args [][]byte) {
 	case 1:
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.bulkString(c.session.Token()) })
 	case 2:
-		// Merge during planning, so that later reads in the same batch respect the token.
+		// Merge the token before the batch is executed, so that it applies to later reads in the batch.
 		if err := p.conn.session.Join(string(args[1])); err != nil {
 			p.fail(p.conn.server.host.FormatError(err))
 			return

@@ -7,9 +7,9 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// hashKey returns the vertex that a hash command addresses. If the key is not a vertex, hashKey
-// sets done and plans the reply itself: WRONGTYPE if the key holds a counter, and ifMissing
-// otherwise.
+// hashKey returns the vertex that a hash command addresses. If the key does not name a vertex,
+// hashKey queues the command's reply and returns done == true. That reply is WRONGTYPE if the key
+// holds a counter. Otherwise ifMissing writes the reply.
 func (p *planner) hashKey(name []byte, ifMissing replyFunc) (v graph.Vertex, done bool) {
 	k, errText := p.parseKey(name)
 	switch {
@@ -144,7 +144,7 @@ func planHExists(p *planner, args [][]byte) { p.readField(args, replyZero, reply
 
 func replyNull(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.null() }
 
-// readField plans reading one field. It uses ifMissing if the schema has no such field.
+// readField adds a read of one hash field to the batch. ifMissing replies if the schema has no such field.
 func (p *planner) readField(args [][]byte, ifMissing, reply replyFunc) {
 	v, done := p.hashKey(args[1], ifMissing)
 	if done {
@@ -203,7 +203,7 @@ func planHLen(p *planner, args [][]byte)    { p.readAllFields(args, replyZero, r
 
 func replyEmptyMap(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.mapHeader(0) }
 
-// readAllFields plans reading all fields of a hash in schema order.
+// readAllFields adds reads of all fields of a hash to the batch, in schema order.
 func (p *planner) readAllFields(args [][]byte, ifMissing, reply replyFunc) {
 	v, done := p.hashKey(args[1], ifMissing)
 	if done {
@@ -239,7 +239,7 @@ func replyValues(c *conn, s *pendingReply, res []graph.EditResult) {
 
 func replyLen(c *conn, _ *pendingReply, res []graph.EditResult) { c.w.int(int64(countExisting(res))) }
 
-// writeFields writes the names, the values or both of the fields that exist.
+// writeFields writes the hash fields that exist. The names and values flags select which parts it writes.
 func (c *conn) writeFields(s *pendingReply, res []graph.EditResult, names, values bool) {
 	edits := c.batch.edits[s.from:s.to]
 	for i := range res {

@@ -55,7 +55,7 @@ func planGet(p *planner, args [][]byte) { p.singleEdit(args[1], counter.Read, re
 
 func planGetDel(p *planner, args [][]byte) { p.singleEdit(args[1], counter.Remove, replyOldValue) }
 
-// singleEdit plans a command whose only argument is a key.
+// singleEdit adds one edit and its reply to the batch, for a command whose only argument is a key.
 func (p *planner) singleEdit(name []byte, kind counter.EditKind, reply replyFunc) {
 	ref, errText := p.stringKey(name)
 	if errText != "" {

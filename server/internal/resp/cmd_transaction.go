@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// transaction holds the commands queued since MULTI. Their keys must be in one slot, so that one
-// log entry applies them atomically. Requiring only one shard would break when the shard splits.
+// transaction holds the commands queued since MULTI. Their keys must hash to one slot, so that one Raft log
+// entry applies them atomically. Sharing a shard is not enough, because a split could separate the keys.
 type transaction struct {
 	open    bool
 	aborted bool // a command was rejected, so EXEC fails
@@ -98,7 +98,7 @@ func planExec(p *planner, _ [][]byte) {
 	p.batch.transactions = append(p.batch.transactions, span{from, len(p.batch.edits)})
 }
 
-// isSingleSlot reports whether the edits starting at from are all in the same slot.
+// isSingleSlot reports whether the counters of p.batch.edits[from:] all hash to the same slot.
 func (p *planner) isSingleSlot(from int) bool {
 	for i := from + 1; i < len(p.batch.edits); i++ {
 		if p.batch.edits[i].Counter.Slot() != p.batch.edits[from].Counter.Slot() {
@@ -108,8 +108,8 @@ func (p *planner) isSingleSlot(from int) bool {
 	return true
 }
 
-// isSingleVertexKey reports whether the edits starting at from all belong to one key that names a
-// vertex, and do not store values in both its named counter and its hash. The two are in different
+// isSingleVertexKey reports whether p.batch.edits[from:] all use one Redis key that names a vertex, and do
+// not store values in both the key's string counter and its hash. The counter and the hash are in different
 // slots, but commands such as DEL and TTL address both and must remain usable in a transaction.
 func (p *planner) isSingleVertexKey(from int) bool {
 	var first graph.Vertex

@@ -64,7 +64,7 @@ func (s *Server) newConn(n net.Conn) *conn {
 	c.name.Store(new(string))
 	c.lastSeen.Store(c.connectedAt.UnixMicro())
 	c.clearCaller()
-	_ = c.checkAuthenticated() // succeeds if no key is required
+	_ = c.checkAuthenticated() // succeeds if no API key is required
 	return c
 }
 
@@ -174,8 +174,8 @@ func (c *conn) updateReservation() error {
 	return nil
 }
 
-// updateReadDeadline extends the idle timeout if a complete command has arrived. An empty buffer is
-// not a usable signal, because every read of a busy stream may end inside a command.
+// updateReadDeadline extends the idle timeout if a complete command has arrived. It cannot wait for the
+// input buffer to empty, because on a busy connection every read may end in the middle of a command.
 func (c *conn) updateReadDeadline() {
 	if c.caller == nil {
 		_ = c.net.SetReadDeadline(c.preAuthSince.Add(preAuthTimeout)) // the next read reports any error
@@ -274,8 +274,8 @@ func (c *conn) isRetrySafe() bool {
 		!slices.ContainsFunc(c.batch.results, func(r graph.EditResult) bool { return r.Changed })
 }
 
-// planBatch plans buffered commands until the batch is full. If it returns a decoding error, the
-// caller must still execute the commands planned so far.
+// planBatch adds the buffered commands to the batch until it is full. If planBatch returns a
+// decoding error, the caller must still execute the commands added so far.
 func (c *conn) planBatch(args [][]byte) (err error) {
 	p := newPlanner(c, c.batch)
 	for ok := true; ok && err == nil; {
@@ -299,7 +299,7 @@ func (c *conn) flush() error {
 	return err
 }
 
-// disconnectReasons lists the non-empty results of disconnectReason.
+// disconnectReasons returns every reason that disconnectReason can give for an abnormal close.
 func disconnectReasons() []string {
 	return []string{"attack", "buffers", "idle", "network", "panic", "protocol", "slow_reader"}
 }

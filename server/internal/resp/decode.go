@@ -210,8 +210,8 @@ func (d *decoder) bytesNeeded() int {
 	return max(1, d.pos+d.bulkLen+2-len(d.buf))
 }
 
-// compact discards the returned commands, which invalidates their arguments. It shrinks the buffer
-// to targetSize if the remaining input fits.
+// compact discards the commands that d.next has already returned, which invalidates their
+// arguments. It shrinks the buffer to targetSize if the remaining input fits.
 func (d *decoder) compact(targetSize int) {
 	rest := d.buf[d.start:]
 	if cap(d.buf) > targetSize && len(rest)+d.bytesNeeded() <= targetSize {

@@ -46,7 +46,7 @@ type outputBuffer struct {
 	max     int
 	budget  *budget
 	written *atomic.Uint64
-	// isTLS disables direct writes, because a TLS connection is unusable after a write times out.
+	// isTLS moves all writes to the background, because a TLS connection would not survive directWriteTimeout.
 	isTLS bool
 
 	mu       sync.Mutex

@@ -48,8 +48,8 @@ func replyOK(c *conn, _ *pendingReply, _ []graph.EditResult)    { c.w.ok() }
 func replyEmpty(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.arrayHeader(0) }
 func replyZero(c *conn, _ *pendingReply, _ []graph.EditResult)  { c.w.int(0) }
 
-// plan validates, authorizes and plans one command. The argument bytes stay valid until the batch
-// is finished.
+// plan validates and authorizes one command and adds it to the batch. The argument bytes stay valid
+// until the batch is finished.
 func (p *planner) plan(args [][]byte) {
 	p.from = len(p.batch.edits)
 	p.cmd = p.conn.server.commands.find(args[0])
@@ -65,7 +65,7 @@ func (p *planner) plan(args [][]byte) {
 	if errText := p.conn.authorize(p.cmd); errText != "" {
 		p.fail(errText)
 		if name := p.cmd.name; name == "exec" || name == "discard" {
-			p.conn.tx = transaction{} // as in Redis; otherwise later commands would be queued forever
+			p.conn.tx = transaction{} // End the transaction as Redis does, or later commands stay queued.
 		}
 		p.audit(args)
 		return
@@ -78,8 +78,8 @@ func (p *planner) plan(args [][]byte) {
 	p.audit(args)
 }
 
-// audit reports a planned admin command. It includes only the first two arguments, because later
-// ones may be secrets.
+// audit writes the current command to the audit log if it requires the admin role. It includes only
+// the first two arguments, because later ones may be secrets.
 func (p *planner) audit(args [][]byte) {
 	if p.cmd.role != auth.Admin || p.conn.caller == nil {
 		return
@@ -88,7 +88,7 @@ func (p *planner) audit(args [][]byte) {
 	p.conn.server.host.Audit(p.conn.caller, p.conn.net.RemoteAddr(), p.cmd.name, request, p.batch.replies[len(p.batch.replies)-1].text)
 }
 
-// planQueued plans a command of a transaction. It was validated and authorized when it was queued.
+// planQueued adds a command queued by MULTI to the batch. The command is already validated and authorized.
 func (p *planner) planQueued(args [][]byte) {
 	p.from = len(p.batch.edits)
 	p.cmd = p.conn.server.commands.find(args[0])

@@ -16,7 +16,7 @@ type serverStats struct {
 type Stats struct {
 	Connections        int    // currently open
 	BufferBytes        int64  // current usage of Config.MaxBufferBytes
-	Accepted, Rejected uint64 // connections
+	Accepted, Rejected uint64 // total connections accepted and rejected
 	Panics             uint64
 	BytesIn, BytesOut  uint64
 	Batches            uint64

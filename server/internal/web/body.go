@@ -44,7 +44,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 	case err != nil:
 		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody, message: "failed to read the request body"}
 	}
-	_ = rc.SetReadDeadline(time.Time{}) // net/http keeps reading to detect a disconnect
+	_ = rc.SetReadDeadline(time.Time{}) // Clear the deadline: net/http keeps reading to detect a disconnect.
 	// Some HTTP libraries send an empty object with every request.
 	if content := bytes.TrimSpace(b); !hasBody && len(content) > 0 && string(content) != "{}" {
 		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody,

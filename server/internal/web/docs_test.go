@@ -64,7 +64,7 @@ func hasExample(paths []string, pattern string) bool {
 			break
 		}
 		want.WriteString(regexp.QuoteMeta(pattern[:loc[0]]))
-		if loc[4] >= 0 { // {name=**}
+		if loc[4] >= 0 { // A variable such as {name=**} can match several segments.
 			want.WriteString(".+")
 		} else {
 			want.WriteString("[^/:]+")

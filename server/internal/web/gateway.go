@@ -78,12 +78,12 @@ func New(cfg Config) (*Gateway, error) {
 func dropHeader(string) (string, bool) { return "", false }
 
 // Handler serves the API under /v1/ and passes other paths to next. Do not mount it in an
-// http.ServeMux, which would redirect a//b to a/b, a different counter key.
+// http.ServeMux, whose path cleaning would turn the counter key a//b into the different key a/b.
 func (g *Gateway) Handler(next http.Handler) http.Handler {
 	api := g.CheckHost(g.CheckOrigin(http.HandlerFunc(g.serveAPI)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		tw := &timeoutWriter{ResponseWriter: w, timeout: g.cfg.IOTimeout}
-		defer tw.setDeadline() // covers the end of the response, which net/http writes
+		defer tw.setDeadline() // net/http writes the end of the response after the handler returns
 		if strings.HasPrefix(r.URL.Path, "/v1/") {
 			api.ServeHTTP(tw, r)
 			return

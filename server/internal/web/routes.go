@@ -122,7 +122,7 @@ func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 	}
 }
 
-// checkBody rejects a body that contradicts the path. The gateway would ignore the body's value.
+// checkBody rejects a body field that conflicts with the URL path, which grpc-gateway would silently prefer.
 func (rt route) checkBody(r *http.Request, params map[string]string) error {
 	if !rt.hasBody || len(rt.pathFields) == 0 {
 		return nil

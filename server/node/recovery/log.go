@@ -84,8 +84,8 @@ func (d *Dir) repairLog(problems []error) error {
 	return errors.Join(os.Remove(d.dir.RecoveryMarkerPath()), dir.Sync())
 }
 
-// recoverReplicaLogs keeps the replicas from reusing positions and map versions that clients,
-// caches and other nodes have already seen.
+// recoverReplicaLogs appends recovery commands to each replica's Raft log. This prevents the reuse
+// of log positions and cluster map versions that clients, caches and other nodes have already seen.
 func (d *Dir) recoverReplicaLogs() error {
 	stored, err := d.stores.Shards.Replicas()
 	if err != nil {

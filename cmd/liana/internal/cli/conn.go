@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Conn is a gRPC connection that is created on first use, so that offline commands need no valid
-// address or credentials. Its fields must not change after that. It is safe for concurrent use.
+// Conn is a gRPC connection that is created on first use, so that offline commands need no valid address
+// or credentials. Its fields must not change after the first use. It is safe for concurrent use.
 type Conn struct {
 	Addr    string
 	Timeout time.Duration // deadline of each unary call

@@ -21,12 +21,12 @@ type Printer struct {
 	JSON bool
 }
 
-// Message prints m in JSON mode. Otherwise it calls table, as Table does.
+// Message prints m as JSON if p.JSON is set. Otherwise it prints the tab-separated cells that table writes.
 func (p Printer) Message(m proto.Message, table func(w io.Writer)) error {
 	return p.Value(ProtoJSON[proto.Message]{m}, table)
 }
 
-// ProtoJSON makes encoding/json encode a message as MarshalJSON does.
+// ProtoJSON wraps a protobuf message so that encoding/json encodes it with this package's MarshalJSON.
 type ProtoJSON[M proto.Message] struct{ Msg M }
 
 // MarshalJSON implements json.Marshaler.
@@ -70,7 +70,7 @@ func MarshalJSON(m proto.Message) ([]byte, error) {
 	return compact.Bytes(), nil
 }
 
-// FormatVertex returns type:id.
+// FormatVertex formats v as type:id, such as "user:42".
 func FormatVertex(v *lianav1.Vertex) string {
 	return v.GetType() + ":" + strconv.FormatUint(v.GetId(), 10)
 }

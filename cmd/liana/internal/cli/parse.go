@@ -11,7 +11,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// maxID is the largest id of a vertex.
+// maxID is the largest valid vertex ID.
 const maxID = math.MaxUint64 - 1
 
 // ParseVertex parses type:id, such as "user:42". Errors refer to the argument by name.

@@ -34,8 +34,8 @@ func (c Console) NewProgress(unit string) *Progress {
 		now: time.Now, start: now, lastShown: now}
 }
 
-// Update reports the total units completed, and the completed fraction of the work from 0 to 1. A
-// negative fraction means unknown.
+// Update records and displays the progress so far. units is the total number of units completed.
+// fraction is the completed share of the work, from 0 to 1, or negative if it is unknown.
 func (p *Progress) Update(units uint64, fraction float64) {
 	interval := logInterval
 	if p.terminal {

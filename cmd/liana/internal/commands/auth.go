@@ -86,7 +86,7 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 	if _, err := auth.ParseRole(req.Role); err != nil {
 		return cli.Usagef("--role: want read, write or admin, got %q", req.Role)
 	}
-	// Print nothing if the server is unreachable or the caller is not an admin.
+	// Call ListKeys first, so that no secret is printed if the server is down or the caller is not an admin.
 	if _, err := env.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest)); err != nil {
 		return err
 	}

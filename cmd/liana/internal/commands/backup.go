@@ -106,12 +106,12 @@ func formatSize(n int64) string {
 type backupWriter struct {
 	client   lianav1.BackupClient
 	dir      *backup.Dir
-	throttle load.Throttle // in bytes
+	throttle load.Throttle // limits the bytes transferred per second
 	bar      *cli.Progress
 	known    map[string]backup.Block // blocks of the previous backup, by blockKey
 
 	bytesRead    int
-	slotsDone    int // slots of the completed shards
+	slotsDone    int // number of hash slots in the shards copied so far
 	bytesWritten int64
 }
 
@@ -234,7 +234,7 @@ func (s *backupWriter) storeBlock(resp *lianav1.ReadBackupResponse) (backup.Bloc
 func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []byte) {
 	s.bytesRead += n
 	done := s.slotsDone
-	// Data keys start with their slot. The shard's metadata keys sort after all slots.
+	// A data key starts with its two-byte hash slot. Metadata keys sort after all data keys.
 	if slot := int(lastKey[0])<<8 | int(lastKey[1]); slot <= int(sh.GetLastSlot()) {
 		done += slot - int(sh.GetFirstSlot())
 	}

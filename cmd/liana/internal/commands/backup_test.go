@@ -21,8 +21,8 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	for range 2 {
 		startLianad(t, "--join", first.peer)
 	}
-	// The target cluster lacks this derived counter. The backup must bring its definition and
-	// values.
+	// The target cluster lacks this derived counter, so the restore must recreate both its
+	// definition and its values from the backup.
 	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n            sum: favorite\n            over: published\n"
 	schema := filepath.Join(t.TempDir(), "schema.yaml")
 	text := strings.Replace(first.run("schema show"), "  metrics:\n", derived, 1)
@@ -139,7 +139,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 			t.Errorf("restoring a backup with a %s block changed the cluster", what)
 		}
 	}
-	liana("--addr", s.addr, "backup", "create", dir, "--full").expect(t, 0) // replaces the block
+	liana("--addr", s.addr, "backup", "create", dir, "--full").expect(t, 0) // rewrites the damaged block
 	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch).expect(t, 0)
 	if s.sortedEdges() != before {
 		t.Error("the restored data differs from the backup")

@@ -20,7 +20,7 @@ const (
 	exitNotChecked = 2
 )
 
-// checkStallTimeout limits the time that the server may spend on one list.
+// checkStallTimeout limits the wait for a progress message. Checking one long edge list can take minutes.
 const checkStallTimeout = 10 * time.Minute
 
 // offlineChecker checks the data directory of a stopped node and returns the final report. Faults

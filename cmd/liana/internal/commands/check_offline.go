@@ -61,7 +61,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 }
 
 // checkRaftFiles verifies the Raft log and raft.db. It returns the number of commands in the log
-// that state has not applied.
+// that have not been applied to the state store.
 func checkRaftFiles(d *datadir.Dir, state kv.Store) (int, error) {
 	_, err := os.Stat(d.StablePath())
 	if files, _ := os.ReadDir(d.LogPath()); len(files) == 0 && errors.Is(err, fs.ErrNotExist) {

@@ -77,7 +77,7 @@ func newEmptyDataDir(t *testing.T) *datadir.Dir {
 	return d
 }
 
-// An empty state store is clean only if no node has used the directory.
+// An empty state store passes the check only if no node has used the directory.
 func TestCheckOfflineDetectsLostState(t *testing.T) {
 	d := newEmptyDataDir(t)
 	if err := os.WriteFile(d.StablePath(), nil, 0o600); err != nil {
@@ -86,7 +86,7 @@ func TestCheckOfflineDetectsLostState(t *testing.T) {
 	liana("check", "--data-dir", d.Path()).expect(t, exitNotChecked, "is empty although")
 }
 
-// An offline check fails for a locked or missing directory, and leaves a crashed one usable.
+// An offline check fails for a locked or missing directory. A crashed node can still restart after a check.
 func TestCheckOfflineAfterCrash(t *testing.T) {
 	s := startLianad(t)
 	s.run("edge add user:1 like note:1")

@@ -101,7 +101,7 @@ func describeReplicas(s *lianav1.ClusterShard) []string {
 	return out
 }
 
-// shortNodeID abbreviates a node ID for display. It returns absent if the ID is empty.
+// shortNodeID abbreviates a node ID for display. If id is empty, it returns the placeholder text in absent.
 func shortNodeID(id, absent string) string {
 	if id == "" {
 		return absent
@@ -137,7 +137,7 @@ and the cluster then moves replicas to it.`,
 	}
 }
 
-// newNodeCommand returns a command that calls change for one node, and then wait if it is non-nil.
+// newNodeCommand returns a command that runs the change callback on one node, then the optional wait callback.
 func newNodeCommand(env *cli.Env, use, short, long string,
 	change func(context.Context, lianav1.ClusterClient, string) error, wait func(context.Context, *cli.Env, string) error,
 ) *cobra.Command {
@@ -220,8 +220,8 @@ func awaitRemoved(ctx context.Context, env *cli.Env, node string) error {
 	})
 }
 
-// pollNode shows how many replicas have left a node until isDone returns true, and then prints
-// message.
+// pollNode polls the cluster until isDone returns true, and then prints message. While polling, it
+// shows how many replicas have moved off the node.
 func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 	isDone func(*lianav1.GetClusterResponse) (bool, error),
 ) error {

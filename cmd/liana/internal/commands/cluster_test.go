@@ -87,7 +87,7 @@ func TestClusterStatus(t *testing.T) {
 	}
 }
 
-// A drained node cannot be removed until the moves from it have finished.
+// A drained node cannot be removed until all replica moves away from it have finished.
 func TestReplicasOnCountsUnfinishedMoves(t *testing.T) {
 	a := &lianav1.GetClusterResponse{Shards: []*lianav1.ClusterShard{{MovingFrom: "a", Replicas: []*lianav1.ClusterReplica{{Node: "b"}}}}}
 	for node, want := range map[string]int{"a": 1, "b": 1, "c": 0} {

@@ -16,7 +16,7 @@ func newCounterCommand(env *cli.Env) *cobra.Command {
 		newCounterIncrCommand(env), newCounterGetCommand(env), newCounterSetCommand(env), newCounterDeleteCommand(env))
 }
 
-// keyFlag chooses a free-form counter instead of a vertex's metric.
+// keyFlag is the --key flag, which selects a counter by an arbitrary key instead of by vertex and metric.
 type keyFlag struct{ key string }
 
 func (f *keyFlag) register(cmd *cobra.Command) {

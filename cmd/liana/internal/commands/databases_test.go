@@ -31,8 +31,8 @@ type databaseServer struct {
 	running *exec.Cmd
 }
 
-// serviceAccount returns attributes that run a process as "nobody", and gives that user dir.
-// Database servers do not run as root. It returns nil if the test is not running as root.
+// serviceAccount returns attributes that run a process as "nobody", because database servers refuse to
+// run as root. It makes that user the owner of dir. It returns nil if the test is not running as root.
 func serviceAccount(t *testing.T, dir string) *syscall.SysProcAttr {
 	t.Helper()
 	if os.Getuid() != 0 {

@@ -65,7 +65,7 @@ generates the same likes.`,
 }
 
 func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoLike) error {
-	// Fail quickly if the server is unreachable or its schema has no likes.
+	// Fail quickly if the server is unreachable or its schema has no "like" edge type.
 	if err := migrate.CheckSchema(ctx, opts.Client, &migrate.Mapping{Type: "like", From: "user", To: "note"}); err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The demo data imitates MovieTweetings 100k. It has the same size and time span, and Zipf
-// exponents fitted to that data set.
+// The demo data imitates the MovieTweetings 100k data set of movie ratings. It has the same size
+// and time span, and its Zipf exponents are fitted to that data set.
 const (
 	demoLikes    = 100_000
 	demoUsers    = 16_554
@@ -29,8 +29,8 @@ type demoLike struct {
 	time       int64
 }
 
-// generateLikes returns the oldest limit likes for a seed, in time order. In the full set, every
-// user and note has at least one like, and the rest follow a Zipf distribution.
+// generateLikes generates the demo likes from seed and returns at most limit of them, oldest first. In
+// the full set, every user and note has at least one like. The other likes follow a Zipf distribution.
 func generateLikes(seed uint64, limit int) []demoLike {
 	rng := rand.New(rand.NewPCG(seed, demoLikes))
 	users, notes := newZipf(demoUsers, demoUserZipf, rng), newZipf(demoNotes, demoNoteZipf, rng)

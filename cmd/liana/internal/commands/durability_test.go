@@ -21,9 +21,9 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// TestRatingsSurviveRestoreAndCrashes takes MovieTweetings, or generated data of the same shape,
-// through import, backup, restore, further writes and kill -9 on three nodes. It then compares every
-// count and every list, in both directions and on every node, with a model.
+// TestRatingsSurviveRestoreAndCrashes imports the MovieTweetings data set, or similar generated data,
+// into three nodes. It then runs a backup, a restore, more writes and kill -9. Finally, it compares
+// every edge count and edge list, in both directions and on every node, with an in-memory model.
 func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	testenv.Integration(t)
 	file := ratingsFile()
@@ -41,15 +41,15 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	backups := filepath.Join(t.TempDir(), "backups")
 	liana("--addr", nodes[1].addr, "backup", "create", backups).expect(t, 0)
 
-	// The restore must undo these writes, so the model does not get them.
+	// The restore must undo these writes, so they are not applied to the model.
 	const undoneUser, newUser = 1 << 40, 1<<40 + 1
 	model.out[undoneUser] = nil
 	nodes[0].retry(fmt.Sprintf("edge add user:%d like note:%d", uint64(undoneUser), notes[0]))
 	nodes[0].retry(fmt.Sprintf("edge delete user:%d like note:%d", users[1], model.out[users[1]][0].peer))
 	liana("--addr", nodes[2].addr, "restore", backups, "--yes", "--scratch", t.TempDir()).expect(t, 0)
 
-	// All first writes have one source, so the nodes crash while the streams between shards have
-	// been used in one direction only.
+	// The first writes all have the same source vertex. When the nodes crash, inverse edges have
+	// therefore been sent between shards in only one direction.
 	for chunk := range slices.Chunk(notes[:2000], 500) {
 		for _, note := range chunk {
 			model.add(newUser, note)
@@ -58,7 +58,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	}
 	crashAll(t, nodes)
 
-	// Each node in turn misses some writes.
+	// Kill each node in turn, so that it misses some writes and must catch up.
 	for n, node := range nodes {
 		node.kill()
 		for i := 2 + n; i < len(users); i += 20 {
@@ -82,7 +82,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	}
 }
 
-// likeModel has the expected lists, and the mutations that the cluster has not received yet.
+// likeModel holds the expected edge lists, and the mutations that the cluster has not received yet.
 type likeModel struct {
 	out, in lists
 	now     int64 // time of the last added like, in microseconds
@@ -111,7 +111,7 @@ func (m *likeModel) delete(user, note uint64) {
 	m.pending = append(m.pending, &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: "like", SrcId: user, DstId: note})
 }
 
-// send repeats the pending mutations until all of them are acknowledged.
+// send sends the pending mutations to s, and retries until all of them are acknowledged.
 func (m *likeModel) send(t *testing.T, s *lianadProcess) {
 	t.Helper()
 	g := lianav1.NewGraphClient(s.dial())
@@ -128,15 +128,15 @@ func (m *likeModel) send(t *testing.T, s *lianadProcess) {
 	m.pending = nil
 }
 
-// compareReplica compares counts and lists at the default read level, which a node serves from its
-// own replicas. A ready node has caught up, so only unavailability is retried.
+// compareReplica compares one node's edge counts and lists with want. It uses the default read level, which a
+// node serves from its own replicas. A ready node has caught up, so only Unavailable errors are retried.
 func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d lianav1.Direction, want lists) {
 	t.Helper()
 	workers, ctx := errgroup.WithContext(t.Context())
 	workers.SetLimit(16)
 	for ids := range slices.Chunk(slices.Sorted(maps.Keys(want)), 500) {
 		workers.Go(func() (err error) {
-			_ = retryFor(time.Minute, func() error { // err has the result
+			_ = retryFor(time.Minute, func() error { // The result is stored in err.
 				err = compareCounts(ctx, g, vertexType, d, ids, want, math.MaxInt64)
 				for i := 0; err == nil && i < len(ids); i++ {
 					err = compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: ids[i]}, d, want[ids[i]])

@@ -23,8 +23,8 @@ import (
 // serverDir holds the binary of lianad; TestMain removes it.
 var serverDir string
 
-// buildServer builds lianad once for all tests, with the flags of `make build` so that
-// both share the compiler's cache, and returns the binary.
+// buildServer builds lianad once for all tests and returns the path of the binary. It uses the same
+// flags as `make build`, so that both share the Go build cache.
 var buildServer = sync.OnceValues(func() (binary string, err error) {
 	if serverDir, err = os.MkdirTemp("", "liana-e2e-"); err != nil {
 		return "", err

@@ -98,7 +98,7 @@ func TestEdgeTables(t *testing.T) {
 	}
 }
 
-// addLikes adds likes from user 1 to notes 1 through n. Note i gets the time i seconds.
+// addLikes adds likes from user 1 to notes 1 through n. The like of note i has the Unix time i seconds.
 func addLikes(f *fakeServer, n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -107,7 +107,7 @@ func addLikes(f *fakeServer, n int) {
 	}
 }
 
-// dstIDs lists the destinations' ids, separated by spaces.
+// dstIDs returns the destination IDs of edges, separated by spaces.
 func dstIDs(edges []*lianav1.Edge) string {
 	var ids []string
 	for _, e := range edges {

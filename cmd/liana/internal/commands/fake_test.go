@@ -36,18 +36,18 @@ type fakeServer struct {
 	edges               map[edgeKey]*lianav1.Edge
 	counters            map[string]*lianav1.Counter
 	writes              uint64 // also serves as the consistency token
-	restored            uint64 // lower tokens predate a restore
+	restored            uint64 // consistency tokens below this value predate a restore
 	failingCounterReads int
 	received            int // number of mutations received
 	pageCap             int // maximum edges per page
 	cluster             string
-	// states holds the inactive vertices, by type:id.
+	// states holds the state of each vertex that is not active, such as a hidden one, keyed by type:id.
 	states map[string]lianav1.VertexState
 	check  []*lianav1.CheckResponse
 	// wholeCluster is the cluster field of the last Check request.
 	wholeCluster bool
-	last         map[string]any        // latest request by method
-	changes      lianav1.ChangesServer // optional
+	last         map[string]any        // latest request received by each method
+	changes      lianav1.ChangesServer // implements the Changes service; may be nil
 
 	// omitRowIndex leaves the index of the invalid mutation out of errors.
 	omitRowIndex bool
@@ -56,7 +56,7 @@ type fakeServer struct {
 	failWithOutcomes bool
 	// onBatch is called before each streamed batch is applied. An error closes the stream.
 	onBatch func(n int) error
-	// onMutation is called for each mutation. A nonzero outcome is returned instead of applying it.
+	// onMutation is called for each mutation. If it returns a nonzero outcome, the mutation is not applied.
 	onMutation func(*lianav1.Mutation) (lianav1.Outcome, *lianav1.MutationError)
 	batches    int
 }

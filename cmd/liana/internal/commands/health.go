@@ -18,10 +18,10 @@ const healthHelp = `The node at --addr polls all nodes and reports the health of
 Exit codes: 0 healthy, 3 degraded (requests succeed, but redundancy is reduced),
 1 unhealthy, unknown or no response.`
 
-// healthState returns the state that a server sent. A missing state is unknown.
+// healthState returns the health state that a server sent, or "unknown" if it sent none.
 func healthState(state string) string { return cmp.Or(state, health.Unknown.String()) }
 
-// printProblems prints the problems, if there are any.
+// printProblems prints a table of the problems in the health report h, if there are any.
 func printProblems(w io.Writer, h *lianav1.Health) {
 	if len(h.GetProblems()) > 0 {
 		fmt.Fprintln(w, "\nPROBLEM\tNODE\tDETAILS")

@@ -51,7 +51,7 @@ func TestImportRedisKinds(t *testing.T) {
 			t.Errorf("%s: no %q in\n%s", line, want, got)
 		}
 	}
-	// A second import changes nothing if both sides were incremented equally.
+	// A second import changes nothing if a counter was incremented equally in Redis and in Liana.
 	s.run("INCRBY views:7 5", "DEL views:9", "DEL likes:3", "SREM likes:2 x")
 	node.run("counter incr note:7 views 5")
 	if out := mustRun(t, args...); out != "read 17 = created 0 + existing 17 + rejected 0\n" {
@@ -168,7 +168,7 @@ func TestImportRedisResumesWithinChunk(t *testing.T) {
 	}
 }
 
-// A restart changes the member order, so it must be detected even after the last SCAN page.
+// A Redis restart reorders a set's members, so the import must detect it even after the last SCAN page.
 func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
 	s := startRedis(t, "--appendonly", "yes", "--appendfsync", "always")
 	const n = 20_000

@@ -42,7 +42,7 @@ func TestImportResumes(t *testing.T) {
 			args := importArgs(addr, name, "--batch", "100", "--policy", "skip", "--rejects", rejects)
 			f.setBatchHook(failAt(31))
 			first := importJSON(t, exitFailed, args...)
-			// 30 batches of 100 good rows, and the 2 bad ones among them.
+			// The first run read 30 batches of 100 valid rows, plus the 2 invalid rows among them.
 			if first.Read != 3002 || first.Rejected != 2 || !first.Balanced() {
 				t.Errorf("first: %+v", first)
 			}
@@ -229,7 +229,7 @@ func TestImportInterrupted(t *testing.T) {
 	}
 }
 
-// A leader election during the final restore check must not fail a complete import.
+// An import ends by checking that the cluster was not restored. That check must survive a leader election.
 func TestImportRetriesFinalRestoreCheck(t *testing.T) {
 	f, addr := startFake(t)
 	f.setBatchHook(func(batch int) error {

@@ -13,7 +13,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// futureRows returns n CSV rows. The given lines have future times that only the server rejects.
+// futureRows returns n CSV rows. The lines listed in bad have future times, which only the server rejects.
 func futureRows(n int, bad ...int) string {
 	future := time.Now().Add(time.Hour).Unix()
 	var text string

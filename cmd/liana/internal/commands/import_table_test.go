@@ -60,7 +60,7 @@ func TestImportTableCornerCases(t *testing.T) {
 			check(3, 1, "1970-01-02T00:00:00Z", "")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
 			check(6, 1, "2020-01-01T00:00:00Z", "first")
-			// With --duplicates last, the last row of an edge wins.
+			// With --duplicates last, the last of several rows for the same edge wins.
 			liana(append(args, "--duplicates", "last")...).expect(t, exitPartial)
 			check(6, 1, "2021-01-01T00:00:00Z", "last")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")

@@ -295,7 +295,7 @@ func TestImportGzip(t *testing.T) {
 	r.expect(t, exitFailed, "the gzip data is truncated")
 	liana(importArgs(addr, writeTempFile(t, whole[:len(whole)-4]))...).expect(t, exitFailed, "truncated")
 	corrupt := []byte(whole)
-	corrupt[len(corrupt)-6] ^= 1 // the checksum
+	corrupt[len(corrupt)-6] ^= 1 // Corrupt the gzip checksum.
 	liana(importArgs(addr, writeTempFile(t, string(corrupt)))...).expect(t, exitFailed, "invalid checksum")
 	liana(importArgs(addr, writeTempFile(t, "1,2\n"), "--gzip")...).expect(t, exitFailed, "is not gzip")
 }
@@ -361,7 +361,7 @@ func TestImportDoesNotOverwriteInput(t *testing.T) {
 		{"--rejects", link},
 		{"--rejects", filepath.Join(filepath.Dir(name), "x", "..", "edges.tmp")},
 		{"--progress-file", name},
-		{"--progress-file", strings.TrimSuffix(name, ".tmp")}, // Its temporary file would be the input.
+		{"--progress-file", strings.TrimSuffix(name, ".tmp")}, // This name plus ".tmp" is the input file.
 		{"--progress-file", name + ".p", "--rejects", name + ".p"},
 	} {
 		liana(importArgs(addr, name, append(more, "--policy", "skip")...)...).expect(t, exitUsage, "file")

@@ -133,14 +133,14 @@ func startDualWriter(t *testing.T, addr string, source func(add bool, user, note
 	return func() { cancel(); <-done; _ = conn.Close() }
 }
 
-// runMigration follows the documented procedure: write to both sides, import, then verify.
+// runMigration follows the documented procedure: write to both the source and Liana, import, then verify.
 func runMigration(t *testing.T, n int, write func(add bool, user, note int) error, addr string, imports, verifies []string) {
 	t.Helper()
 	stop := startDualWriter(t, addr, write)
 	importWithKills(t, n, imports)
 	start := time.Now()
-	// The import can resurrect a like that was deleted after it was read. The repair removes these
-	// while writes continue.
+	// The import can resurrect a like that was deleted after the import read it. Running verify
+	// with --repair removes such likes while writes continue.
 	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--save-dir", t.TempDir())...)
 	t.Logf("verified under writes in %s: %+v", time.Since(start), v)
 	stop()

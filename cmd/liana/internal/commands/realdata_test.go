@@ -42,7 +42,7 @@ func TestImportedRatingsMatchFile(t *testing.T) {
 	}
 }
 
-// This is TestImportedRatingsMatchFile with generated data.
+// TestGeneratedRatingsMatchFile is like TestImportedRatingsMatchFile, but uses generated data.
 func TestGeneratedRatingsMatchFile(t *testing.T) {
 	importAndCompare(t, generatedRatings(t))
 }
@@ -61,16 +61,16 @@ func generatedRatings(t *testing.T) string {
 	return file
 }
 
-// entry is an expected list entry.
+// entry is an expected edge in a vertex's edge list: the vertex at the other end and the edge's time.
 type entry struct {
 	peer uint64
 	time int64
 }
 
-// lists maps vertex IDs to their expected entries, newest first.
+// lists maps each vertex ID to its expected edges, newest first.
 type lists map[uint64][]entry
 
-// readRatings computes all lists from the file alone.
+// readRatings parses a ratings file and returns the expected outgoing and incoming edge lists.
 func readRatings(t *testing.T, file string) (out, in lists) {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -136,7 +136,7 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 	workers.SetLimit(8)
 	ids := slices.Sorted(maps.Keys(want))
 	for part := range slices.Chunk(ids, 1000) {
-		// Compare the total counts, and the counts before an arbitrary like.
+		// Compare the total edge counts with want, and also the counts of edges older than an arbitrary like.
 		middle := want[part[len(part)/2]][0].time
 		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, math.MaxInt64) })
 		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, middle) })
@@ -154,7 +154,7 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 	}
 }
 
-// compareCounts compares the counts of edges before a time.
+// compareCounts checks the server's edge count for each vertex in ids against want. until is the cutoff time.
 func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string, d lianav1.Direction, ids []uint64, want lists, until int64) error {
 	req := &lianav1.CountEdgesBatchRequest{Lists: []*lianav1.ListKind{{Type: "like", Direction: d}}}
 	if until != math.MaxInt64 {
@@ -181,7 +181,7 @@ func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string
 	return nil
 }
 
-// compareList compares a whole listing.
+// compareList reads every page of v's likes in direction d, and returns an error if they differ from want.
 func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, d lianav1.Direction, want []entry) error {
 	req := &lianav1.ListEdgesRequest{Vertex: v, Type: "like", Direction: d, PageSize: 500}
 	at := 0

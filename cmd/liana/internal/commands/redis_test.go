@@ -79,7 +79,7 @@ func (s *redisServer) run(lines ...string) {
 	}
 }
 
-// addMembers adds 1 to n to a set.
+// addMembers adds the integers 1 through n to the Redis set at key.
 func (s *redisServer) addMembers(key string, n int) {
 	s.t.Helper()
 	members := make([]any, n)
@@ -94,8 +94,8 @@ func (s *redisServer) addMembers(key string, n int) {
 // testClient is the Redis client name of the test's own connections.
 const testClient = "test"
 
-// slowCommands returns the commands from other clients that take more than 50 ms. It repeats each
-// slow log entry, because a busy machine can delay any command once.
+// slowCommands returns the commands from other clients that take more than 50 ms. It reruns each command
+// in the Redis slow log to confirm that it is slow, because a busy machine can delay any command once.
 func (s *redisServer) slowCommands() (commands []string) {
 	s.t.Helper()
 	for _, entry := range s.SlowLogGet(s.t.Context(), -1).Val() {

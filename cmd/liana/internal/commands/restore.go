@@ -79,7 +79,7 @@ const (
 	restoreKeepAliveInterval = time.Minute
 )
 
-// runRestore uploads a backup, commits the restore and waits for the cluster to switch over.
+// runRestore uploads a backup, commits the restore and waits until the cluster serves the restored data.
 func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool) error {
 	client := env.Backup()
 	schema, position, err := a.Schema()

@@ -50,7 +50,7 @@ func wantOutput(t *testing.T, code int, want string, args ...string) {
 
 func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 	t.Parallel()
-	// Source, destination and time: either order, both orders with different times, and a loop.
+	// A row is {src, dst, time}. The rows cover each ID order, a pair listed both ways, and a self-loop.
 	rows := [][3]int{{2, 1, 100}, {3, 4, 200}, {6, 5, 300}, {5, 6, 400}, {7, 7, 500}, {3, 1, 600}, {3, 2, 700}}
 	for _, scheme := range []string{"mysql", "postgres", "redis"} {
 		t.Run(scheme, func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 				t.Fatalf("repair changed correct edges:\n%s\nwant:\n%s", after, before)
 			}
 
-			// Real differences are still found next to a hidden vertex.
+			// Verification still finds real differences in an edge list that contains a hidden vertex.
 			s.run("vertex hide user:2 --wait")
 			s.run("edge add user:3 follow user:8")
 			s.run("edge add user:3 follow user:9")
@@ -91,8 +91,8 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 	}
 }
 
-// startPairSource stores rows in a new server. The result returns the arguments that read
-// them as edges of a type from user to user.
+// startPairSource stores rows in a new SQL or Redis server. The returned function builds the
+// command-line arguments that read those rows as user-to-user edges of the given type.
 func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind string) []string {
 	if scheme == "redis" {
 		s := startRedis(t)
@@ -147,12 +147,12 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	}
 }
 
-// The tools that need no source run on data with every schema option, first with a hidden
-// vertex and then with vertex jobs in progress.
+// Commands that need no external database, such as export and backup, must handle every schema option.
+// The test runs them first with a hidden vertex and then with background vertex jobs in progress.
 func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	t.Parallel()
 	s := startWithAllOptions(t)
-	const users, base = 4, 1_000_000 // above the ids of the demo
+	const users, base = 4, 1_000_000 // base is above all vertex IDs in the demo data.
 	var rows strings.Builder
 	for user := 1; user <= users; user++ {
 		for peer := 1; peer <= 100; peer++ {
@@ -198,7 +198,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 		wantOutput(t, 0, state, "--addr", s.addr, "vertex", "jobs")
 	}
 
-	// A backup keeps hidden edges, and the jobs finish after a restore.
+	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
 	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes")
 	copied.run("vertex restore user:1000001 --wait")
 	eventually(t, "the vertex jobs finish", func() bool { return !strings.Contains(copied.run("vertex jobs"), "user:") })

@@ -33,7 +33,7 @@ func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
 		t.Error("an edge that is not in the source was not deleted")
 	}
 
-	// Members of likes:007 were read, but are not found under the key likes:7.
+	// The scan reads likes:007 as ID 7, but the recheck looks up likes:7. The repair must keep these edges.
 	samples := redisArgs(t, "verify", s, addr, append(keys, "--repair", "--save-dir", t.TempDir())...)
 	v := verifyJSON(t, exitFaults, samples...)
 	if edge(7, 1) == nil || edge(7, 2) == nil || v.Differences[0].Source != "not found on recheck" {
@@ -86,7 +86,7 @@ func TestRepairKeepsEdgesOfRowsThatAreRejected(t *testing.T) {
 	}
 }
 
-// Edges of inactive vertices are neither added again nor counted toward the limit of a repair.
+// A repair neither re-adds the edges of hidden or otherwise inactive vertices nor counts them toward its limit.
 func TestRepairSkipsInactiveVertices(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)

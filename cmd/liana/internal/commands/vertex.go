@@ -15,7 +15,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexCall starts or reads a vertex job.
+// vertexCall is an RPC that starts or polls the background job that hides, restores or deletes a vertex.
 type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*lianav1.VertexJob, error)
 
 const jobPollInterval = 200 * time.Millisecond

@@ -11,7 +11,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// In the fake, a hide job has finished by the first GetVertexJob call.
+// These fake methods simulate vertex jobs. A job that hides a vertex is done by the first GetVertexJob call.
 
 func (f *fakeServer) DeleteVertex(_ context.Context, r *lianav1.DeleteVertexRequest) (*lianav1.VertexJob, error) {
 	f.record("delete vertex", r)

@@ -116,9 +116,9 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	return r, nil
 }
 
-// snapshotPending follows the token in the resume file until the snapshot is complete. After an
-// interruption, the next run repeats the snapshot but keeps the original token. Otherwise it would
-// miss the deletions of edges that the first run printed.
+// snapshotPending is a marker stored after the token in the resume file until the snapshot is
+// complete. After an interruption, the next run repeats the snapshot but keeps the original token.
+// With a new token, it would miss the deletions of edges that the first run printed.
 const snapshotPending = "snapshot"
 
 // errIdle ends a watch with --until-idle once it has caught up.
@@ -246,7 +246,7 @@ func printSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags) error {
 	return nil
 }
 
-// matches applies the vertex filters, which ExportEdges does not support.
+// matches reports whether e passes the vertex filters. ExportEdges cannot apply them on the server.
 func (f *watchFlags) matches(e *lianav1.Edge) bool {
 	ends := []*lianav1.Vertex{e.GetSrc(), e.GetDst()}
 	if f.vertex != "" && cli.FormatVertex(ends[0]) != f.vertex && cli.FormatVertex(ends[1]) != f.vertex {

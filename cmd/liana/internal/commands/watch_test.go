@@ -126,7 +126,7 @@ type indexer struct {
 	committed map[string]bool
 	token     string
 
-	linesLeft int // until the next crash
+	linesLeft int // lines to consume before the next simulated crash
 	unread    []byte
 	pending   map[string]bool
 }
@@ -169,7 +169,7 @@ func (x *indexer) applyLine(line []byte) error {
 	return nil
 }
 
-// follow resumes from the committed state and crashes after the given number of lines.
+// follow runs "liana watch" from the committed token, and simulates a crash after the given number of lines.
 func (x *indexer) follow(addr string, lines int, more ...string) {
 	x.linesLeft, x.unread, x.pending = lines, nil, maps.Clone(x.committed)
 	args := append([]string{"watch", "--addr", addr, "--edge-type", "like", "--tokens", "-o", "json"}, more...)

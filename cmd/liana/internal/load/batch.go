@@ -19,10 +19,10 @@ type Batch struct {
 	Rejected []RejectedRow
 	// Vanished holds the rows that were deleted from the source before they could be read.
 	Vanished []RejectedRow
-	// Rows is counted by the source independently of the slices above, so that lost rows are
-	// detected.
+	// Rows is the number of source rows in the batch. It is counted independently of the slices
+	// above, so that lost rows can be detected.
 	Rows uint64
-	// LastRow is the number of the last row.
+	// LastRow is the source row number of the last row in the batch.
 	LastRow uint64
 	// Warnings maps each warning to the number of rows that it applies to.
 	Warnings map[string]uint64

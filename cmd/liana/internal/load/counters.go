@@ -36,8 +36,8 @@ type CounterSync struct {
 	ReadSource func(context.Context, []*CounterRow) error
 }
 
-// maxStableReadAttempts limits the reads of a counter that keeps changing. After that, the latest
-// difference is applied.
+// maxStableReadAttempts limits the reads of a source counter that keeps changing. After the last
+// attempt, the latest difference between the source and Liana is added to Liana's counter anyway.
 const maxStableReadAttempts = 5
 
 // apply writes the counters of a batch. c may be nil if the batch has none.
@@ -59,7 +59,7 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 			case row.Vanished:
 				t.Vanished = append(t.Vanished, RejectedRow{Number: row.Number, Reason: ReasonVanished, Text: []byte(row.Key)})
 			case row.Value != before[i] && attempt < maxStableReadAttempts,
-				changing[cli.FormatCounter(row.Ref)]: // A duplicate must be reread after the first increment.
+				changing[cli.FormatCounter(row.Ref)]: // This counter already has a pending increment, so reread it later.
 				unstable = append(unstable, row)
 			case current.GetExists() && current.GetValue() == row.Value && (current.GetExpireAt() != 0) == (row.ExpireAt != 0):
 				t.Existing++

@@ -61,7 +61,7 @@ type loader struct {
 	pending []*Batch // unacknowledged batches, oldest first; at most InFlight
 	// sequence is the sequence number of pending[0].
 	sequence uint64
-	// sourceErr is the error that ended the source, or nil for io.EOF.
+	// sourceDone is set once the source has ended. sourceErr is its error, or nil for io.EOF.
 	sourceDone bool
 	sourceErr  error
 	// lastProgress is when the server last accepted a batch or part of one.
@@ -87,7 +87,7 @@ func Run(ctx context.Context, opts Options) error {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.As(err, &fatal):
-			// Returned below.
+			// Do not retry. The error is unwrapped and returned after the switch.
 		case IsRejected(err):
 			err = l.resendOldest(ctx)
 		case IsRetryable(err):
@@ -184,7 +184,7 @@ func (l *loader) reportBatch(b *Batch, s Result) error {
 // mutationStream is one StreamMutations call.
 type mutationStream struct {
 	stream grpc.BidiStreamingClient[lianav1.StreamMutationsRequest, lianav1.StreamMutationsResponse]
-	// acks has room for every outstanding response, so receive never blocks.
+	// acks has room for every outstanding response, so the receiving goroutine never blocks.
 	acks chan ack
 	// broken is set if a send failed. The cause arrives on acks after the earlier responses.
 	broken bool
@@ -212,7 +212,7 @@ func (s *mutationStream) finish() {
 	<-s.acks
 }
 
-// close cancels the stream and waits for receive.
+// close cancels the stream and waits for the receiving goroutine to exit.
 func (s *mutationStream) close(cancel context.CancelFunc) {
 	cancel()
 	for range s.acks {

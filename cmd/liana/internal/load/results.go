@@ -48,8 +48,8 @@ type batchTally struct {
 	lastFailure string
 }
 
-// reject records that mutation i was rejected. It removes the request index from the reason,
-// because the user sees the row number instead.
+// reject records that mutation i was rejected. It strips "mutations[N]" from the reason, because
+// the user sees the source row number instead.
 func (t *batchTally) reject(i int, reason string) {
 	r := RejectedRow{Reason: mutationIndex.ReplaceAllString(reason, "")}
 	if i < len(t.batch.RowNumbers) {
@@ -119,7 +119,7 @@ func (l *loader) completeBatch(ctx context.Context, t *batchTally, remaining []i
 }
 
 // overwriteExisting resends existing edges as updates if Overwrite is set. Batches complete in
-// order, so the last row of an edge wins.
+// order, so if several rows describe the same edge, the last one wins.
 func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 	if !l.opts.Overwrite {
 		return nil

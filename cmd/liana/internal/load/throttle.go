@@ -10,8 +10,8 @@ import (
 // Throttle limits the rate of a bulk transfer. The zero value is unlimited.
 type Throttle struct{ limiter *rate.Limiter }
 
-// NewThrottle returns a Throttle that allows perSecond units per second. Zero means no limit.
-// It starts without credit and saves at most 100 ms of it, so a pause is not followed by a burst.
+// NewThrottle returns a Throttle that allows perSecond units per second. Zero means no limit. Its token
+// bucket starts empty and holds at most 100 ms worth of tokens, so a pause is not followed by a large burst.
 func NewThrottle(perSecond int) Throttle {
 	if perSecond == 0 {
 		return Throttle{}

@@ -30,8 +30,8 @@ type row struct {
 	after any
 }
 
-// rowReader returns rows until io.EOF. A row is valid until the next call. With a *rowError, its
-// number, text and position are still set.
+// rowReader returns rows until io.EOF. A row is valid until the next call. If next returns a
+// *rowError, the row's number, text and position are still set.
 type rowReader interface {
 	next(ctx context.Context) (row, error)
 	// fraction returns the share of the source that has been read, or -1 if it is unknown.
@@ -45,11 +45,11 @@ type batcher struct {
 	batchRows    int
 	throttle     load.Throttle
 
-	// lastRows is the size of the previous batch. The throttle delay for it comes before the next
-	// read, so that rows are sent as soon as they have been read.
+	// lastRows is the number of rows in the previous batch. They are charged to the rate limiter
+	// before the next batch is read, so that rows never wait between being read and being sent.
 	lastRows int
 	pos      any   // position after the last batched row
-	err      error // returned after the batch that precedes it
+	err      error // read error, deferred until the rows before it are returned
 }
 
 // badRowError stops an import that uses --policy stop.

@@ -20,26 +20,26 @@ type Counts struct {
 // Balanced reports whether every row that was read has exactly one outcome.
 func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Rejected }
 
-// checkpoint is the content of a progress file. All rows before Position have completed.
+// checkpoint is the content of a progress file. All rows before Position have been imported or rejected.
 type checkpoint struct {
 	Source  string `json:"source"`
 	Mapping string `json:"mapping"`
-	// Cluster is the ID of the target cluster. A different cluster needs all rows.
+	// Cluster is the ID of the target cluster. An import into a different cluster starts from the beginning.
 	Cluster string `json:"cluster"`
 	// Token is a consistency token from the start of the import. A cluster that has since been
 	// restored from a backup rejects it.
 	Token string `json:"token,omitempty"`
-	// Position is specific to the source. Nil means the start.
+	// Position is where to resume reading, in a format specific to the source. Nil means the start.
 	Position json.RawMessage `json:"position,omitempty"`
 	Counts   Counts          `json:"counts"`
 	// LastRow is the number of the last row before Position.
 	LastRow  uint64            `json:"last_row"`
 	Warnings map[string]uint64 `json:"warnings,omitempty"`
-	// RejectsSize is the size of the rejects file at Position.
+	// RejectsSize is the size in bytes that the --rejects file had when the import reached Position.
 	RejectsSize int64 `json:"rejects_size"`
 }
 
-// mismatch returns the reason why the import described by now cannot resume from c, or "".
+// mismatch compares the saved checkpoint c with the current run's. It returns why they are incompatible, or "".
 func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 	switch {
 	case c.Source != now.Source:

@@ -33,8 +33,8 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; use %s or --password-file",
 			PasswordEnv)
 	}
-	// A "/", "?" or "#" in a password ends the authority early. The parser then finds no password,
-	// and the drivers would quote its parts as the port, the database or a parameter.
+	// A "/", "?" or "#" in a password ends the URL's authority early, so url.Parse finds no password.
+	// Driver errors would then leak parts of the password as the port, the database or a parameter.
 	_, rest, _ := strings.Cut(text, "//")
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 && strings.Contains(rest[end:], "@") {
 		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, and write any other @ after the host as %%40", PasswordEnv)

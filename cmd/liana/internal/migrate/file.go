@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// FileOptions configure OpenFile. Compression is always detected; Gzip makes it required.
+// FileOptions configure OpenFile. Compression is detected automatically. If Gzip is set, plain text is rejected.
 type FileOptions struct {
 	Mapping Mapping
 	Gzip    bool

@@ -82,7 +82,7 @@ func (f *inputFile) fingerprint(r *bufio.Reader) error {
 }
 
 func (f *inputFile) detectGzip(r *bufio.Reader) error {
-	magic, _ := r.Peek(2) // A shorter file cannot be gzip.
+	magic, _ := r.Peek(2) // A file shorter than two bytes cannot be gzip.
 	if !bytes.Equal(magic, []byte{0x1f, 0x8b}) {
 		if f.compressed {
 			return fmt.Errorf("--gzip is set, but %s is not gzip data", f.name)

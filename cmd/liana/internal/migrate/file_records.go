@@ -45,8 +45,8 @@ func newRecordReader(lines *lineReader, delimiter string) *recordReader {
 	return &recordReader{lines: lines, delimiter: []byte(delimiter), quoting: utf8.RuneCountInString(delimiter) == 1}
 }
 
-// next returns the next record, or io.EOF. The record is valid until the next call. With a
-// *rowError, everything but its fields is still set.
+// next returns the next record, or io.EOF. The record is valid until the next call. If the error is
+// a *rowError, the record's line number, text and end position are still set.
 func (r *recordReader) next() (record, error) {
 	for {
 		first, err := r.lines.next()
@@ -149,8 +149,8 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 	}
 }
 
-// unquote appends text to the open quoted field up to its closing quote, and returns
-// what follows that.
+// unquote appends text to the current quoted field, up to the closing quote. It returns the text
+// after that quote, and whether the quote was found.
 func (r *recordReader) unquote(text []byte) (rest []byte, closed bool) {
 	for {
 		quote := bytes.IndexByte(text, '"')

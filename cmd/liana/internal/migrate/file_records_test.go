@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// readAll returns a description and the end position of each record, starting from at. If the file
-// is truncated, the last description is the error.
+// readAll reads file from the given position, and returns a description and the end position of
+// each record. If the file is truncated, the last description is the error.
 func readAll(file string, at filePosition, delimiter string) (texts []string, ends []filePosition) {
 	r := newRecordReader(newLineReader(strings.NewReader(file[at.Offset:]), at), delimiter)
 	for {
@@ -88,9 +88,9 @@ func TestReadsEncodingCSVOutput(t *testing.T) {
 	for range 500 {
 		var want [][]string
 		for range rng.IntN(8) {
-			row := []string{"x"} // an empty record of one field would be a blank line
+			row := []string{"x"} // A record with one empty field would be a blank line.
 			for range rng.IntN(4) {
-				// csv.Writer turns a lone \r\n inside a field into \n: leave \r out.
+				// Omit \r, because \r\n inside a field may not survive a CSV round trip.
 				row = append(row, strings.ReplaceAll(randomFile(rng, 6), "\r", ""))
 			}
 			want = append(want, row)

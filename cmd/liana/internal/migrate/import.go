@@ -72,16 +72,16 @@ type sourceInfo struct {
 	noun, rowNoun string
 	// path is the input file, if there is one. The import must not overwrite it.
 	path string
-	// ProgressFile is the default checkpoint file. It is empty if the source cannot be resumed.
+	// progressFile is the default checkpoint file. It is empty if an import of this source cannot resume.
 	progressFile string
 	// defaultTime is the time given to rows without one, in microseconds, or 0.
 	defaultTime int64
 	mappings    []*Mapping
-	// readCounters is nil if the source cannot contain counters.
+	// readCounters fills in the current source values of counters. It is nil if the source has no counters.
 	readCounters func(context.Context, []*load.CounterRow) error
 }
 
-// Summary is the result of an import. It includes the rows of the runs that it resumed.
+// Summary is the result of an import. For a resumed import, the counts include the earlier runs.
 type Summary struct {
 	Counts
 	// Warnings maps each warning to the number of rows that it applies to.
@@ -174,8 +174,8 @@ func tokenRequest(token string) *lianav1.GetCounterRequest {
 	}
 }
 
-// CheckSchema verifies that the edge type of m connects its vertex types. Mutations contain only
-// IDs, so the server could not detect wrong vertex types later.
+// CheckSchema verifies that the server's schema defines m.Type as an edge from m.From to m.To.
+// Mutations contain only vertex IDs, so the server could not detect wrong vertex types later.
 func CheckSchema(ctx context.Context, client lianav1.GraphClient, m *Mapping) error {
 	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: &lianav1.Vertex{Type: m.From, Id: 1}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: 1}})

@@ -91,8 +91,8 @@ func (r *importer) logf(format string, args ...any) {
 	fmt.Fprintf(r.stderr, format+"\n", args...)
 }
 
-// openRejects opens the rejects file and truncates it to the checkpoint, because later rows will be
-// read again.
+// openRejects opens the --rejects file and truncates it to the size recorded in the checkpoint,
+// because the rows after the checkpoint will be read again.
 func (r *importer) openRejects(name string) error {
 	if name == "" {
 		return nil

@@ -136,7 +136,7 @@ func idColumn(name, vertexType string, set func(*lianav1.Mutation, uint64)) colu
 	}
 }
 
-// timeColumn parses an integer timestamp whose unit is scale microseconds.
+// timeColumn returns a parser for integer timestamps. scale is the number of microseconds per unit.
 func (m *Mapping) timeColumn(name string, scale int64) columnParser {
 	return func(mutation *lianav1.Mutation, field []byte) error {
 		n, err := strconv.ParseInt(string(field), 10, 64)

@@ -22,18 +22,18 @@ type RedisOptions struct {
 	Sets, SortedSets, Hashes, Bitmaps, Counters []string
 	ScoreUnit, NoTime, Expiring                 string
 
-	// Set by Compile.
+	// The remaining fields are set by Compile.
 	keys        []*keyMapping
 	defaultTime int64
 	scoreMicros float64 // microseconds per score unit, or 0 if scores are not times
 }
 
-// HasEdges reports whether any compiled pattern holds edges.
+// HasEdges reports whether any Redis key pattern maps to edges. The options must have been compiled.
 func (o *RedisOptions) HasEdges() bool {
 	return slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.edges != nil })
 }
 
-// HasCounters reports whether any compiled pattern holds counters.
+// HasCounters reports whether any Redis key pattern maps to counters. The options must have been compiled.
 func (o *RedisOptions) HasCounters() bool {
 	return slices.ContainsFunc(o.keys, func(k *keyMapping) bool { return k.edges == nil })
 }

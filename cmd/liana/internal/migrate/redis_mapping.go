@@ -12,11 +12,11 @@ import (
 // keyMapping maps the Redis keys that match a pattern to edges or counters.
 type keyMapping struct {
 	rediskeys.Pattern
-	// edges is nil if the keys hold counters.
+	// edges converts the members of a key to edges. It is nil if the keys hold counters.
 	edges *Mapping
 	// inbound is set if the ID in the key is the destination and the members are sources.
 	inbound bool
-	// vertex is the vertex type of a metric. It is empty for free-form counters.
+	// vertex is the vertex type that the counters belong to. It is empty for counters named only by a key.
 	vertex string
 	// metrics lists the hash fields to import, or the one metric of a string key.
 	metrics []string

@@ -26,9 +26,9 @@ type TableOptions struct {
 	TimeZone string
 	NoTime   string
 
-	// sqlColumns is set by Compile, in the order of Mapping.Columns.
+	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
 	sqlColumns []sqltable.Column
-	// defaultTime is NoTime in microseconds, or 0 if rows without a time are rejected.
+	// defaultTime is the --no-time value in microseconds, or 0 if rows without a time are rejected.
 	defaultTime int64
 }
 

@@ -35,11 +35,11 @@ type verifier struct {
 	// types lists the distinct edge types to compare.
 	types  []comparedType
 	report Report
-	// suspects holds the edges that differed and must be rechecked.
+	// suspects holds the edges that may differ between the source and Liana, and must be rechecked.
 	suspects []edgeID
 	// overflow counts the differences beyond MaxSuspects. They are not rechecked.
 	overflow uint64
-	// seenInSource has an entry for each suspect, which is true if the source contained the edge.
+	// seenInSource records, for each edge in suspects, whether it was found when the source was read.
 	seenInSource map[edgeID]bool
 }
 
@@ -48,7 +48,7 @@ const (
 	// suggests a missing import or the wrong source.
 	MaxSuspects = 10_000
 	// A difference is rechecked up to maxRechecks times. recheckDelay gives the application time to
-	// finish a write to both sides.
+	// finish writing to both the source and Liana.
 	maxRechecks  = 3
 	recheckDelay = 500 * time.Millisecond
 )
@@ -77,7 +77,7 @@ func (v *verifier) typeIndex(m *Mapping) int {
 	return slices.IndexFunc(v.types, func(k comparedType) bool { return k.Type == m.Type })
 }
 
-// readSource calls each for every valid edge in rows. It compares counters as it finds them.
+// readSource passes every valid edge in rows to the callback. It compares any counter rows with Liana.
 func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edgeRecord, *lianav1.Mutation) error) error {
 	bar := v.console.NewProgress("rows")
 	defer bar.Clear()
@@ -132,7 +132,7 @@ func propertiesHash(properties map[string]string) uint64 {
 	return xxhash.Sum64String(cli.FormatProperties(properties)) | 1 // 0 is reserved for "not compared".
 }
 
-// compareAll sorts both sides and merges them.
+// compareAll compares every edge of the source with Liana, using an on-disk sort-merge join.
 func (v *verifier) compareAll(ctx context.Context) error {
 	dir, err := os.MkdirTemp("", "liana-verify-")
 	if err != nil {
@@ -175,7 +175,7 @@ func recordOf(typeIndex uint64, e *lianav1.Edge) edgeRecord {
 		properties: propertiesHash(e.GetProperties())}
 }
 
-// merge joins the two sorted sides and records their differences as suspects.
+// merge joins the sorted edges of the source and of Liana, and queues those that differ for a recheck.
 func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
 	var missing []edgeID
 	a, errA := source.next()
@@ -220,11 +220,11 @@ func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
 	return v.addMissing(ctx, missing)
 }
 
-// addMissing notes edges that the export lacks. It skips those of inactive vertices first,
-// because one hidden vertex can have more than MaxSuspects edges.
+// addMissing queues source edges that Liana's export lacks for a recheck. It first drops the edges of
+// hidden or otherwise inactive vertices, because one such vertex can have more than MaxSuspects edges.
 func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	all := len(ids)
-	if v.overflow > 0 { // The comparison has failed already, so further lookups are not worth their cost.
+	if v.overflow > 0 { // Verification has already failed, so use only cached vertex states.
 		ids = slices.DeleteFunc(ids, func(id edgeID) bool { return v.inactive.cached(v.endpoints(id)) })
 	} else if ids, err = withoutInactive(ctx, v.inactive, ids, v.endpoints); err != nil {
 		return err
@@ -257,7 +257,7 @@ func (v *verifier) differenceKind(source, stored edgeRecord) string {
 	return ""
 }
 
-// mismatch is an edge that differs. Its repair is nil if there is no safe way to fix it.
+// mismatch is an edge that differs between the source and Liana. repair is nil if there is no safe fix.
 type mismatch struct {
 	Difference
 	id     edgeID
@@ -265,8 +265,8 @@ type mismatch struct {
 	repair *lianav1.Mutation
 }
 
-// resolveSuspects rechecks the suspects, repairs them if requested, and reports those that still
-// differ. It repairs nothing above MaxSuspects, because the wrong source would delete every edge.
+// resolveSuspects rechecks the edges in v.suspects, repairs them if requested, and reports those that still
+// differ. If more than MaxSuspects differ, the source is probably the wrong one, so nothing is repaired.
 func (v *verifier) resolveSuspects(ctx context.Context) error {
 	repair := v.opts.Repair && v.overflow == 0
 	if v.opts.Repair && !repair {
@@ -294,8 +294,8 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 	return nil
 }
 
-// recheck compares the suspects up to maxRechecks times. It returns those that still differ, and
-// the number that now match.
+// recheck rereads the edges in v.suspects from the source and Liana, up to maxRechecks times. It
+// returns those that still differ, and the number that now match.
 func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, matched uint64, err error) {
 	for attempt := 1; attempt <= maxRechecks && len(v.suspects) > 0; attempt++ {
 		if attempt > 1 {
@@ -335,7 +335,7 @@ func (v *verifier) addDifference(d Difference) {
 	}
 }
 
-// compareEdges reads the given edges from both sides and returns those that differ.
+// compareEdges reads the given edges from the source and from Liana, and returns those that differ.
 func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
 	stored := make([]*lianav1.Edge, len(ids))
 	workers, groupCtx := errgroup.WithContext(ctx)
@@ -346,7 +346,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	if err := workers.Wait(); err != nil {
 		return nil, err
 	}
-	// Rejected rows were counted when they were first read.
+	// Restore the count of rejected rows afterward, so that rereading a row does not count it twice.
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
 	source := make(map[edgeID][]*sourceEdge)
 	for typeIndex, m := range v.types {
@@ -381,9 +381,9 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	return out, nil
 }
 
-// chooseRow returns the row of an edge that --duplicates selects, or nil if there is none. If a
-// symmetric edge has rows in both directions, Liana may agree with either: Redis has no order
-// that would say which one an import read first.
+// chooseRow picks one of the source rows for an edge according to --duplicates, or returns nil if
+// there are none. If a symmetric edge has rows in both directions, Liana may match either row.
+// Redis scans are unordered, so it is unknown which row the import read first.
 func (v *verifier) chooseRow(rows []*sourceEdge, stored *lianav1.Edge) *sourceEdge {
 	if len(rows) == 0 {
 		return nil
@@ -442,7 +442,7 @@ func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error
 	return resp.GetEdge(), nil
 }
 
-// describeDifference returns nil if both sides agree on the edge.
+// describeDifference describes how an edge differs between the source and Liana. It returns nil if they agree.
 func (v *verifier) describeDifference(id edgeID, source *sourceEdge, stored *lianav1.Edge) *Difference {
 	d := &Difference{Item: v.formatEdge(id), Source: "-", Liana: "-"}
 	if source != nil {

@@ -63,9 +63,9 @@ type Report struct {
 	Repaired        uint64       `json:"repaired"`
 	DifferenceCount uint64       `json:"difference_count"`
 	Differences     []Difference `json:"differences"`
-	// Skipped counts the edges that were not compared because a vertex is inactive.
+	// Skipped counts the edges not compared because a vertex is hidden, or is being restored or deleted.
 	Skipped uint64 `json:"skipped_edges"`
-	// SkippedCounts counts the lists that were too long (see MaxNeighbors) to compare.
+	// SkippedCounts is the number of edge counts not verified because the list exceeds MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`
 	// Plan describes what a repair would change. It is set only in a dry run.
 	Plan *RepairPlan `json:"plan,omitempty"`
@@ -95,13 +95,13 @@ func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOp
 	return v.report, err
 }
 
-// addTypes checks the edge types to compare against the schema, and notes which are symmetric.
+// addTypes validates the edge types in mappings against the server's schema, and records which are symmetric.
 func (v *verifier) addTypes(ctx context.Context, mappings []*Mapping) error {
 	response, err := v.target.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
 	if err != nil {
 		return err
 	}
-	// An option that this client does not know could change what counts as a difference.
+	// Fail on schema options that this client does not know. They could change what counts as a difference.
 	schema, err := graph.ParseSchema([]byte(response.GetYaml()))
 	if err != nil {
 		return fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
@@ -130,7 +130,7 @@ type LiveSource interface {
 	lookup(ctx context.Context, m *Mapping, edges []edgeID) (rowReader, error)
 	// count returns the number of edges of a vertex. known is false if counting would be expensive.
 	count(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64) (n uint64, known bool, err error)
-	// neighbors returns the neighbor IDs in a list whose count is known. It may stop after limit
-	// IDs, and may return duplicates.
+	// neighbors returns the IDs of a vertex's neighbors. It may be called only if count reported a
+	// known result for the same list. It may stop after limit IDs, and may return duplicates.
 	neighbors(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64, limit int) ([]string, error)
 }

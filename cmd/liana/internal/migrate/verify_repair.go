@@ -31,8 +31,8 @@ func planRepair(found []mismatch) *RepairPlan {
 	return &RepairPlan{ops[lianav1.MutationOp_ADD], ops[lianav1.MutationOp_UPDATE], ops[lianav1.MutationOp_DELETE]}
 }
 
-// repair makes Liana agree with the source. It changes nothing until all edges that it will
-// delete or overwrite are on disk.
+// repair makes Liana agree with the source. Before it changes anything, it saves a copy of every
+// edge that it will delete or overwrite to local files.
 func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	var mutations []*lianav1.Mutation
 	replaced := make([][]*lianav1.Edge, len(v.types))
@@ -68,7 +68,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 }
 
 // saveEdges writes edges to a new, synced file in the CSV format of an export, and returns its
-// path. A file holds one edge type, because an import reads one.
+// path. Each file holds a single edge type, because an import accepts only one type at a time.
 func saveEdges(dir, edgeType string, edges []*lianav1.Edge) (string, error) {
 	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv", edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
 	return name, cli.WriteFileAtomic(name, func(w io.Writer) error {

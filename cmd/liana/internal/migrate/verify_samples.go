@@ -15,7 +15,7 @@ import (
 // maxCountedLists limits the number of lists whose lengths a sampled verification compares.
 const maxCountedLists = 100
 
-// MaxNeighbors bounds the list that is read from the source to explain a count that differs.
+// MaxNeighbors is the longest edge list that is read from the source to investigate a mismatched edge count.
 const MaxNeighbors = 100_000
 
 // compareSamples checks random source edges against Liana. It also compares the edge counts of some
@@ -41,7 +41,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	if err := v.resolveSuspects(ctx); err != nil {
 		return err
 	}
-	v.report.Resolved = 0 // The samples were never known to differ.
+	v.report.Resolved = 0 // A sample that matches is not a resolved difference.
 	return v.compareCounts(ctx, ids)
 }
 
@@ -60,13 +60,13 @@ func (v *verifier) owner(l countedList) vertexID {
 	return vertexID{v.types[l.typeIndex].From, l.id}
 }
 
-// compareCounts compares the edge counts of the edges' vertices, and rechecks differences.
+// compareCounts checks that the endpoints of the given edges have equal edge counts in the source and Liana.
 func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 	var lists []countedList
 	for _, id := range ids {
 		for _, l := range []countedList{{id.typeIndex, lianav1.Direction_OUT, id.src}, {id.typeIndex, lianav1.Direction_IN, id.dst}} {
 			if v.types[l.typeIndex].symmetric {
-				l.direction = lianav1.Direction_OUT // both directions are the same list
+				l.direction = lianav1.Direction_OUT // A symmetric type has one list for both directions.
 			}
 			if !slices.Contains(lists, l) && len(lists) < maxCountedLists {
 				lists = append(lists, l)
@@ -101,7 +101,7 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 	return nil
 }
 
-// compareCount returns how the sides differ on the length of a list, or nil.
+// compareCount compares the length of an edge list in the source and Liana. It returns any difference found.
 func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) (*Difference, error) {
 	m := v.types[l.typeIndex]
 	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: l.id}
@@ -122,7 +122,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 	if err != nil || resp.GetCount() == want {
 		return nil, err
 	}
-	// So far want is an upper bound. It includes hidden edges, and symmetric edges up to twice.
+	// The source's count is only an upper bound: it includes hidden edges and may count symmetric edges twice.
 	if want <= MaxNeighbors {
 		if want, err = v.visibleCount(ctx, l); err != nil || resp.GetCount() == want {
 			return nil, err
@@ -136,7 +136,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		strconv.FormatUint(want, 10), strconv.FormatUint(resp.GetCount(), 10)}, nil
 }
 
-// directions returns the lists of the source that together make up Liana's list in direction d.
+// directions returns the directions to read from the source to match Liana's edge list in direction d.
 func (t comparedType) directions(d lianav1.Direction) []lianav1.Direction {
 	if t.symmetric {
 		return []lianav1.Direction{lianav1.Direction_OUT, lianav1.Direction_IN}
@@ -168,9 +168,9 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 	return slices.Compact(edges), nil
 }
 
-// visibleCount returns how many edges of a list of the source Liana should count. It leaves out
-// edges that are absent because a vertex is inactive. Once it finds an edge that is really
-// missing, the count differs anyway, and the result is only an upper bound.
+// visibleCount returns the length that edge list l should have in Liana, based on the source. It
+// excludes edges that Liana omits because a vertex is hidden or otherwise inactive. If an edge is
+// missing for any other reason, the counts differ anyway, so the result is then only an upper bound.
 func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, error) {
 	edges, err := v.sourceList(ctx, l)
 	if err != nil {
@@ -207,7 +207,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 	return uint64(count), nil
 }
 
-// compareCounters compares counter values, and rechecks differences.
+// compareCounters compares counter values in the source with those in Liana, and rechecks differences.
 func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow) error {
 	v.report.Counters += uint64(len(rows))
 	for attempt := 1; len(rows) > 0; attempt++ {

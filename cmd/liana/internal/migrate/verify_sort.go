@@ -81,7 +81,7 @@ func (s *edgeSorter) spill() error {
 	return nil
 }
 
-// close removes the files.
+// close closes and removes the temporary files that hold the sorted runs.
 func (s *edgeSorter) close() {
 	for _, file := range s.files {
 		_ = file.Close()

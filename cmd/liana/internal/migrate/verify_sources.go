@@ -43,7 +43,7 @@ func (s *tableSource) lookup(ctx context.Context, _ *Mapping, edges []edgeID) (r
 	return s.readerFor(rows), err
 }
 
-// listColumns returns the columns with the owner of a list and with its neighbors.
+// listColumns returns the indexes of the columns that hold a vertex's ID and its neighbors' IDs in direction d.
 func (s *tableSource) listColumns(d lianav1.Direction) (owner, neighbor int) {
 	if d == lianav1.Direction_IN {
 		return s.columnIndex("dst"), s.columnIndex("src")
@@ -92,7 +92,7 @@ func (s *redisSource) lookup(ctx context.Context, m *Mapping, edges []edgeID) (r
 	return &redisRows{opts: s.opts, reader: &items}, err
 }
 
-// listKey returns the key that holds a list, or false unless exactly one countable key does.
+// listKey returns the Redis key of a vertex's edge list. ok is false unless one non-bitmap key holds it all.
 func (s *redisSource) listKey(m *Mapping, d lianav1.Direction, id uint64) (kind rediskeys.Kind, name string, ok bool) {
 	var keys []*keyMapping
 	for _, key := range s.opts.keys {

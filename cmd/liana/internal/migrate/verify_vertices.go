@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// lookupBatch is how many edges are looked up together, by up to lookupConcurrency concurrent calls.
+	// lookupBatch is the number of edges looked up per batch. lookupConcurrency limits the parallel calls.
 	lookupBatch       = 200
 	lookupConcurrency = 16
 	// maxInactive bounds the cache of inactive vertices to a few tens of MB.
@@ -36,7 +36,7 @@ func (s *inactiveVertices) cached(vertices []vertexID) bool {
 	return slices.ContainsFunc(vertices, func(v vertexID) bool { return s.known[v] })
 }
 
-// withoutInactive removes, in place, the items that have an inactive vertex.
+// withoutInactive removes, in place, the items with a vertex that is hidden, or is being restored or deleted.
 func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T, verticesOf func(T) []vertexID) ([]T, error) {
 	if s.known == nil || len(s.known) > maxInactive {
 		s.known = make(map[vertexID]bool)

@@ -26,8 +26,8 @@ import (
 // retryTimeout limits how long an unavailable server is retried.
 const retryTimeout = 2 * time.Minute
 
-// maxReplyBytes limits the replies of one round trip. It allows about 2 KiB for each member when
-// membersPerScan members of keysPerScan keys are read together.
+// maxReplyBytes limits the total size of the replies in one round trip. The largest read fetches
+// keysPerScan*membersPerScan members, so the limit allows about 2 KiB per member.
 const maxReplyBytes = 256 << 20
 
 // dialTimeout applies if the URL has no dial_timeout.
@@ -69,7 +69,7 @@ func Open(ctx context.Context, address *url.URL, password string, logf func(stri
 // Close closes all connections.
 func (c *Client) Close() error { return c.client.Close() }
 
-// withRetry calls do again while a server is unavailable or failing over.
+// withRetry runs the callback, and retries it while a Redis server is unavailable or failing over.
 func (c *Client) withRetry(ctx context.Context, do func() error) error {
 	policy := retry.Policy{Retryable: isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		c.logf("Redis is unavailable (%v); retrying for up to %s", err, retryTimeout)
@@ -90,8 +90,8 @@ func isTransient(err error) bool {
 	return false
 }
 
-// pipeline runs the commands that fill queues, with retries. The caller must check each command for
-// an error reply.
+// pipeline calls fill to queue commands, and runs them as one Redis pipeline with retries. The
+// caller must check each command for an error reply.
 func (c *Client) pipeline(ctx context.Context, client redis.UniversalClient, fill func(redis.Pipeliner)) error {
 	return c.withRetry(ctx, func() error {
 		pipe := client.Pipeline()

@@ -24,7 +24,7 @@ func (i *Items) Next(context.Context) (*Item, error) {
 	return item, nil
 }
 
-// Lookup returns the queries whose Member exists in their Key, with Value and ID filled in.
+// Lookup checks each query's member against its Redis key. It returns those found, with Value and ID set.
 func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item) (Items, error) {
 	replies := make([]redis.Cmder, len(queries))
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {

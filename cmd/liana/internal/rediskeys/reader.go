@@ -33,12 +33,12 @@ type Item struct {
 
 // Position is the progress of a Reader. Its cursors are valid for only one Redis process.
 type Position struct {
-	// Only restricts a repeated round to the slots that moved. Nil means all slots.
+	// Only restricts a rescan to the Redis Cluster hash slots that moved. Nil means all slots.
 	Only slotMap `json:"only,omitempty"`
-	// Slots is the slot ownership at the start of this round.
+	// Slots records the owner of each hash slot at the start of this round. A round is one pass over all nodes.
 	Slots slotMap `json:"slots,omitempty"`
 	Round int     `json:"round"`
-	// Done lists the run IDs of the finished nodes. RunID and Cursor belong to the current node.
+	// Done lists the Redis run_id of each fully scanned node. RunID and Cursor belong to the current node.
 	Done   []string `json:"done,omitempty"`
 	RunID  string   `json:"run_id,omitempty"`
 	Cursor uint64   `json:"cursor"`
@@ -153,7 +153,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 		return nil
 	}
 	if r.pos.RunID != run {
-		stale := r.pos.Cursor != 0 // The keys came from another process's cursor.
+		stale := r.pos.Cursor != 0 // The cursor came from a previous Redis process, so discard this page.
 		r.restartNode(run)
 		if stale {
 			return nil
@@ -176,7 +176,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 	return r.client.readChunks(ctx, r.patterns, r.page)
 }
 
-// restartNode scans the current node from the beginning, under a new run ID.
+// restartNode resets the scan of the current node to the beginning, and records the node's new run_id.
 func (r *Reader) restartNode(run string) {
 	if r.pos.RunID != "" {
 		r.client.logf("Redis at %s has restarted or been replaced; rescanning its keys", r.nodes[0].Options().Addr)
@@ -232,7 +232,7 @@ func (r *Reader) match(key string) *keyScan {
 	return nil
 }
 
-// scan reads a page of keys and the node's run ID in one pipeline, so that they belong together.
+// scan reads a page of keys and the node's run_id in one pipeline, so both come from the same Redis process.
 func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, run string, cursor uint64, err error) {
 	var scan *redis.ScanCmd
 	var info *redis.StringCmd
@@ -250,8 +250,8 @@ func (r *Reader) scan(ctx context.Context, node *redis.Client) (keys []string, r
 	return keys, runID(info), cursor, err
 }
 
-// handleNodeError starts a new round if a cluster node stays down, because a replica may have taken
-// over its keys.
+// handleNodeError starts a new pass over all nodes if a cluster node stays down, because a replica
+// may have taken over its keys.
 func (r *Reader) handleNodeError(ctx context.Context, err error) error {
 	if r.client.cluster == nil || ctx.Err() != nil || !isTransient(err) || r.pos.Round >= maxRounds {
 		return err
@@ -271,11 +271,11 @@ func (r *Reader) startRound(ctx context.Context, only slotMap) error {
 	return nil
 }
 
-// maxRounds bounds how often moved slots are read again.
+// maxRounds limits the number of passes over a Redis cluster whose slots keep moving or whose nodes fail.
 const maxRounds = 50
 
-// finishRound returns io.EOF if no slots moved during the round. Otherwise it starts a round for
-// the moved slots, whose keys may have moved to a node that was already scanned.
+// finishRound ends a pass over all nodes. It returns io.EOF if no hash slots moved during the pass.
+// Otherwise it rescans the moved slots, whose keys may now be on a node that was already scanned.
 func (r *Reader) finishRound(ctx context.Context) error {
 	now, err := r.client.slots(ctx)
 	if err != nil {

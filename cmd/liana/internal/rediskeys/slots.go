@@ -69,7 +69,7 @@ func (c *Client) slots(ctx context.Context) (slotMap, error) {
 	return newSlotMap(&owners), nil
 }
 
-// migratingMark is appended to the owner of a migrating slot, which always counts as changed.
+// migratingMark is appended to the owner ID of a migrating slot, so that slotMap.changed always reports the slot.
 const migratingMark = "*"
 
 // parseOwnSlots parses the "myself" line of a CLUSTER NODES reply, which is authoritative. It
@@ -122,7 +122,7 @@ func (m slotMap) owner(slot int) string {
 	return m[i].Owner
 }
 
-// changed returns the slots whose keys may have moved between two maps; Owner is empty.
+// changed returns the slots whose keys may have moved between m and a later map. The result has no owners.
 func (m slotMap) changed(later slotMap) slotMap {
 	var out slotMap
 	for slot := range slotCount {

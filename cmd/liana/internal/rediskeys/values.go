@@ -72,8 +72,8 @@ func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind
 	}
 }
 
-// parseReply stores a chunk. Collections and bitmaps are never empty, so an empty first and final
-// chunk means that the key no longer exists.
+// parseReply stores the members from one reply in v. Redis collections and bitmaps are never empty,
+// so if the first reply is empty and also ends the scan, the key no longer exists.
 func (v *keyScan) parseReply(reply redis.Cmder) {
 	v.members = nil
 	v.chunkStart, v.cursor = v.cursor, 0

@@ -100,8 +100,8 @@ func (d *Database) queryValue(ctx context.Context, statement string, args ...any
 // Close closes all connections.
 func (d *Database) Close() error { return d.db.Close() }
 
-// query runs a statement and calls each for every row. The values are valid only during that call.
-// A retry starts again at the first row, so reset is called before each attempt.
+// query runs a statement and passes every row to a callback. The values are valid only during that
+// call. A retry starts again at the first row, so reset is called before each attempt.
 func (d *Database) query(ctx context.Context, reset func(), each func([]sql.RawBytes) error, statement string, args ...any) error {
 	policy := retry.Policy{Retryable: d.isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// Find returns the rows in which the columns at the given indexes equal one of the tuples in
-// values.
+// Find returns the rows that match any tuple in values. Each tuple has one value for each column
+// index in columns.
 func (t *Table) Find(ctx context.Context, columns []int, values [][]uint64) ([]Row, error) {
 	var alternatives []string
 	var args []any
@@ -40,8 +40,8 @@ func (t *Table) Find(ctx context.Context, columns []int, values [][]uint64) ([]R
 	return t.read(ctx, " WHERE "+strings.Join(alternatives, " OR ")+" ORDER BY "+strings.Join(t.key, ", "), args)
 }
 
-// Count returns the number of distinct values of distinctColumn in the rows whose column at index
-// where equals value.
+// Count runs SELECT COUNT(DISTINCT a) WHERE b = value. The parameters distinctColumn and where are
+// the indexes of columns a and b.
 func (t *Table) Count(ctx context.Context, distinctColumn, where int, value uint64) (uint64, error) {
 	arg, inRange, err := t.integerArgument(where, value)
 	if err != nil || !inRange {
@@ -55,7 +55,7 @@ func (t *Table) Count(ctx context.Context, distinctColumn, where int, value uint
 	return strconv.ParseUint(text, 10, 64)
 }
 
-// Distinct returns up to limit of the values that Count counts, as text.
+// Distinct is like Count, but returns up to limit of the distinct values themselves, as text.
 func (t *Table) Distinct(ctx context.Context, distinctColumn, where int, value uint64, limit int) ([]string, error) {
 	arg, inRange, err := t.integerArgument(where, value)
 	if err != nil || !inRange {

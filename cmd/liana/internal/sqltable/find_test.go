@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// An empty result would wrongly imply that the rows do not exist.
+// Find must fail for a column that it cannot compare exactly. An empty result would imply that no rows exist.
 func TestFindRejectsInexactColumnTypes(t *testing.T) {
 	for sqlType, dialect := range map[string]dialect{"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "TEXT": mysqlDialect{}, "FLOAT8": postgresDialect{}} {
 		table := &Table{db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"}, types: []string{sqlType, sqlType}}

@@ -55,7 +55,7 @@ func (mysqlDialect) quote(name string) string { return "`" + strings.ReplaceAll(
 
 func (mysqlDialect) placeholder(int) string { return "?" }
 
-// keyAfter expands the comparison, because MySQL does not use an index for (a, b) > (?, ?).
+// keyAfter builds the comparison from AND and OR terms, because MySQL uses no index for (a, b) > (?, ?).
 func (mysqlDialect) keyAfter(key []string, values []any) (string, []any) {
 	var alternatives []string
 	var args []any

@@ -30,8 +30,8 @@ type Row struct {
 // Key holds the values of a row's unique key.
 type Key [][]byte
 
-// Table reads the columns of a table in the order of its primary key, or of the first
-// unique key without NULL.
+// Table reads selected columns of a SQL table. Rows are ordered by the primary key, or else by the
+// first unique key whose columns are NOT NULL.
 type Table struct {
 	db     *Database
 	schema sql.NullString

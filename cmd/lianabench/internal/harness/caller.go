@@ -99,8 +99,8 @@ func resize[T any](s []T, n int) []T {
 	return s[:n]
 }
 
-// Pool is a set of workers that load one system. Their streams continue across rounds, so that no
-// round repeats earlier writes.
+// Pool is a set of workers that send requests to one system. Their operation streams continue
+// across rounds, so that no round repeats earlier writes.
 type Pool struct {
 	Callers     []*Caller
 	Workers     []measure.Worker

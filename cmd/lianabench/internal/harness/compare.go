@@ -28,7 +28,7 @@ type Entry struct {
 	Mix       *workload.Mix
 	Callers   int
 	BatchSize int    // likes per call; 0 or 1 disables batching
-	Salt      uint64 // separates the streams of entries that write to the same system
+	Salt      uint64 // varies the operations of entries that write to the same system
 
 	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
@@ -141,7 +141,7 @@ func (h *Harness) addWarnings(c *report.Comparison) {
 	}
 }
 
-// MeasureDuring runs an open loop at rate calls per second until do returns.
+// MeasureDuring measures an open-loop load of rate calls per second while the function do runs.
 func (h *Harness) MeasureDuring(
 	ctx context.Context, rate float64, callers *Pool, label string, do func(context.Context) error) (*measure.Result, error,
 ) {

@@ -47,7 +47,7 @@ func (h *Harness) Fill(
 	return int(created.Load()), time.Since(start), sendErr
 }
 
-// sendBatches groups the edges of next into batches, sends them and closes the channel.
+// sendBatches sends the edges that next emits to the channel in batches, and then closes the channel.
 func sendBatches(ctx context.Context, batches chan<- []workload.Edge, next func(emit func(workload.Edge) error) error) error {
 	defer close(batches)
 	batch := make([]workload.Edge, 0, FillBatchSize)

@@ -80,7 +80,7 @@ func (h *Harness) Notef(format string, args ...any) {
 	h.Report.Notes = append(h.Report.Notes, fmt.Sprintf(format, args...))
 }
 
-// Start starts and registers the named system with an empty store. See target.Options for lists.
+// Start starts and registers the named system with an empty store. The lists argument sets target.Options.Lists.
 func (h *Harness) Start(ctx context.Context, name string, lists bool) (*System, error) {
 	dir, err := h.NewDir(name)
 	if err != nil {

@@ -42,8 +42,8 @@ func (p *Progress) clear() {
 	}
 }
 
-// Track shows done and its rate in the status line until stop is called. If total is positive, it
-// adds a progress bar.
+// Track shows the value and growth rate of the done counter in the status line until stop is
+// called. If total is positive, Track adds a progress bar.
 func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop func()) {
 	if !p.isTerminal {
 		return func() {}

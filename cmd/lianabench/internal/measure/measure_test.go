@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeWorker takes the latency and error of its nth call from delay and err.
+// fakeWorker is a Worker whose nth call lasts for delay(n) and returns err(n).
 type fakeWorker struct {
 	prepared, ran int
 	delay         func(n int) time.Duration

@@ -40,7 +40,7 @@ func UsageOf(pids ...int) Usage {
 		u.CPU += cpuTime(proc)
 		if status, err := proc.NewStatus(); err == nil {
 			u.Resident += status.RssAnon
-			// The processes of one server map the same files and shared segments.
+			// The processes of a server map the same files and shared memory, so count those pages once.
 			file, shared = max(file, status.RssFile), max(shared, status.RssShmem)
 		}
 		if disk, err := proc.IO(); err == nil {

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// OverloadPhase holds the results of one overload phase and its concurrent point reads.
+// OverloadPhase holds the results of one overload workload and of the point reads that ran alongside it.
 type OverloadPhase struct {
 	Name string `json:"name"`
-	// Goodput is in Unit per second. It counts only calls that succeeded completely and in time.
+	// Goodput is the work per second done by calls that fully succeeded in time. Unit names the unit of work.
 	Goodput float64 `json:"goodput"`
 	Unit    string  `json:"unit"`
 	// ShareOfPeak is Goodput divided by the highest goodput of the phases with the same unit.

@@ -25,7 +25,7 @@ type cacheScenario struct {
 	ids          workload.IDs
 	load         measure.Load
 	rounds       int
-	users        int // each has 128 likes
+	users        int // number of users, each with 128 likes
 	notes        int
 	rate         float64 // calls per second during the Redis outage
 	outageTime   time.Duration
@@ -174,12 +174,12 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 // cacheCallers is the number of concurrent readers.
 const cacheCallers = 16
 
-// positionPollDelay gives a gateway time to fetch the positions of newly read slots from their
-// leaders. Until then, its reads bypass the cache.
+// positionPollDelay gives a gateway time to fetch the change log positions of newly read slots from
+// the shard leaders. Until it has them, its reads bypass the cache.
 const positionPollDelay = time.Second
 
-// warm fills the caches. It takes several passes: the gateway first learns the slot positions, then
-// fills Redis, and then fills its memory tier.
+// warm fills the caches by reading all data several times. The gateway first fetches each slot's
+// change log position, then fills Redis, and then fills its in-memory cache.
 func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	for range 4 {
 		if err := errors.Join(r.readAll(ctx, s), sleep(ctx, positionPollDelay)); err != nil {
@@ -213,7 +213,7 @@ func (r *cacheScenario) readAll(ctx context.Context, s *harness.System) error {
 	return nil
 }
 
-// measureHits compares the direct client with each cache tier when all data is cached.
+// measureHits compares direct Redis reads with reads from each gateway cache tier when all data is cached.
 func (r *cacheScenario) measureHits(
 	ctx context.Context, has *workload.Mix, redis, fromRedis, fromMemory *harness.System,
 ) error {

@@ -109,7 +109,7 @@ func (r *countersScenario) measure(ctx context.Context) error {
 	return r.compare(ctx, fmt.Sprintf("INCRBY, pipelined by %d", r.depth), r.depth, liana, redis)
 }
 
-// compare measures both systems at the given pipeline depth.
+// compare measures Liana and Redis at the given pipeline depth.
 func (r *countersScenario) compare(ctx context.Context, name string, depth int, liana, redis *harness.System) error {
 	c := &harness.Comparison{Name: name, Unit: "increments", Rounds: r.rounds, Load: r.load,
 		Description: fmt.Sprintf("%d connections, closed loop, %d keys, durable before the reply", r.clients, r.keys)}

@@ -88,7 +88,7 @@ func runFriends(ctx context.Context, h *harness.Harness, c *friendsConfig, ids w
 	if err := growList(ctx, h, s, note, c.edges, time.Now().Add(30*time.Minute)); err != nil {
 		return err
 	}
-	// Follow likers from all parts of the list, mixed with users who have no likes.
+	// The user follows a sample of the note's likers, spread over the whole list, and some users with no likes.
 	followed := make([]uint64, c.follows)
 	for i := range followed {
 		at := firstExtraEdge + i

@@ -38,7 +38,7 @@ const (
 	pageSize = 20
 	// probeBlocks is the number of times that each operation alternates between the lists.
 	probeBlocks = 10
-	// blockTime limits the duration of a block, so slow operations get fewer samples.
+	// blockTime limits each series of consecutive calls on one list, so slow operations get fewer samples.
 	blockTime = 200 * time.Millisecond
 	// firstExtraEdge is the index of the first temporary edge. No list grows this long.
 	firstExtraEdge = 1 << 27
@@ -87,7 +87,7 @@ func (p *prober) run() (report.Point, error) {
 	return point, nil
 }
 
-// measure times one operation on both lists in alternating blocks.
+// measure times one operation, alternating between series of calls on the large and the small list.
 func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 	rng := rand.New(rand.NewPCG(uint64(p.large.edges), 0x70726f62))
 	large, small := measure.NewHistogram(), measure.NewHistogram()
@@ -206,7 +206,7 @@ func (p *prober) pageAt(list *probedList, rank int) error {
 	return nil
 }
 
-// window counts the middle half of the list.
+// window counts the edges in a time range that covers the middle half of the list.
 func (p *prober) window(list *probedList, _ *rand.Rand) error {
 	from, to := list.edges/4, list.edges-list.edges/4
 	n, err := p.session.CountWindow(p.ctx, list.list(), list.star.Time(from), list.star.Time(to))

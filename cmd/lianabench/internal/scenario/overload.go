@@ -14,10 +14,10 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// How writers react to a rejection.
+// These retry policies determine how writers react to a rejected call.
 const (
-	retryBackoff   = "backoff"   // They wait as long as RetryInfo says, plus jitter.
-	retryImmediate = "immediate" // They ignore RetryInfo.
+	retryBackoff   = "backoff"   // Wait for the delay in RetryInfo, plus jitter.
+	retryImmediate = "immediate" // Retry at once, ignoring RetryInfo.
 )
 
 // Units of goodput.

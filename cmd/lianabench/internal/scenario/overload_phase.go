@@ -24,8 +24,8 @@ import (
 const (
 	// overloadVertices is the number of users, and of notes, from which writers draw uniformly.
 	overloadVertices = 1_000_000
-	// Before a phase, each of seedUsers users likes the note of the same rank, which point reads
-	// then look up. For traversals, each user has traversalDegree likes.
+	// seedUsers is the number of users loaded before a phase. User i likes note i, and point reads
+	// look up those likes. In a traversal phase, each user has traversalDegree likes.
 	seedUsers       = 2000
 	traversalDegree = 40
 
@@ -34,7 +34,7 @@ const (
 	traversalDeadline = 30 * time.Second
 )
 
-// overloadPhase is one load on a new cluster. It has either writers or traversers.
+// overloadPhase runs one workload, either writes or traversals, against a new cluster.
 type overloadPhase struct {
 	name                string
 	writers, traversers int
@@ -208,7 +208,7 @@ func newCallRecorder(start, end time.Time) *callRecorder {
 	return &callRecorder{start: start, end: end, latency: measure.NewHistogram()}
 }
 
-// do makes a call whose timeout and latency count from due, and records its result.
+// do makes a call and records its result. The timeout and latency are measured from the scheduled time, due.
 func (r *callRecorder) do(
 	ctx context.Context, due time.Time, timeout time.Duration, call func(context.Context) error,
 ) (retryDelay time.Duration, rejected bool) {

@@ -26,7 +26,7 @@ type suitePlan struct {
 	celebrity     int   // length of the note's list
 	likes         int   // likes loaded before measuring disk usage
 	restartLikes  int   // likes loaded before kill -9
-	baselineLikes int   // likes loaded into Redis and PostgreSQL for both measurements
+	baselineLikes int   // likes loaded into Redis and PostgreSQL for disk usage and restart
 	budget        time.Duration
 }
 

@@ -50,8 +50,8 @@ func StartCluster(ctx context.Context, name, dir string, nodes, replication int,
 	return c, nil
 }
 
-// awaitServing waits until the node reports that it is ready. The nodes of a new cluster
-// learn one by one that it accepts writes.
+// awaitServing waits until the node reports that it is ready. The nodes of a new cluster become
+// ready for writes at different times.
 func (s *lianaServer) awaitServing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

@@ -53,7 +53,7 @@ func (timesCodec) Name() string { return "proto" }
 
 func (timesCodec) Marshal(v any) ([]byte, error) { return proto.Marshal(v.(proto.Message)) }
 
-// Unmarshal follows the fields WatchResponse.changes, Change.edge and Edge.time.
+// Unmarshal extracts the nested field changes.edge.time from an encoded WatchResponse.
 func (timesCodec) Unmarshal(b []byte, v any) error {
 	times := v.(*[]int64)
 	return eachField(b, 1, func(change []byte, _ uint64) error {
@@ -66,7 +66,7 @@ func (timesCodec) Unmarshal(b []byte, v any) error {
 	})
 }
 
-// eachField calls do with the bytes or varint value of each field numbered want.
+// eachField passes the callback the bytes or varint value of each protobuf field with the given number.
 func eachField(b []byte, want protowire.Number, do func([]byte, uint64) error) error {
 	for len(b) > 0 {
 		num, kind, n := protowire.ConsumeTag(b)

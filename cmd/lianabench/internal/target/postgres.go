@@ -20,7 +20,7 @@ import (
 )
 
 type postgresServer struct {
-	dir     string // holds data/, owned by account
+	dir     string // parent of the PostgreSQL data directory
 	lists   bool
 	bin     string // directory of the PostgreSQL binaries
 	version string

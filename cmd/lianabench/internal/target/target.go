@@ -62,7 +62,7 @@ type Session interface {
 	// CountEdges sets counts[i] to the like count of ids[i], which is a note if in is true and a
 	// user otherwise.
 	CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error
-	// ListNewest skips the newest skip edges, and appends up to limit edges to page, newest first.
+	// ListNewest appends up to limit edges to page, newest first, starting at offset skip.
 	ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error)
 	// CountWindow counts the edges of a list with since <= time < until.
 	CountWindow(ctx context.Context, l List, since, until int64) (uint64, error)

@@ -45,10 +45,10 @@ type Star struct {
 // months.
 const starStep = 1_000_000
 
-// NewStar returns the star around the vertex of rank center. Different stars have disjoint peers
-// for the first 2^28 edges.
+// NewStar returns a generator for the edges of the vertex whose rank is center. Generators with
+// different centers share no neighbors in their first 2^28 edges.
 func NewStar(in bool, center int, ids IDs) Star {
-	// Peer ranks are outside the ID space, so their dense IDs are sequential.
+	// The neighbors' ranks exceed the size of the Space, so their dense IDs are sequential instead of permuted.
 	return Star{In: in, Center: ids.Space(1).ID(center + 1), peers: ids.Space(1), base: (center + 1) << 28}
 }
 

@@ -202,8 +202,8 @@ func (s *Stream) drawKind() Kind {
 	return s.mix.shares[0].kind
 }
 
-// fillWrite chooses an edge of the initial graph with probability exists, and a random pair
-// otherwise.
+// fillWrite sets the edge that op writes. The exists argument is the probability of choosing an
+// edge of the initial graph instead of a random user and note.
 func (s *Stream) fillWrite(op *Op, exists float64) {
 	user := s.mix.writers.Draw(s.rng)
 	note := s.mix.popular.Draw(s.rng)
@@ -225,8 +225,8 @@ func (s *Stream) existingEdge(user, note int) (int, int) {
 	return user, note
 }
 
-// fillHas builds a lookup of size notes. Each is one of the user's likes with probability
-// getExists, and otherwise comes from other.
+// fillHas makes op a batch lookup of the given size. Each note is one that the user likes with
+// probability getExists. Otherwise, the function other chooses the note.
 func (s *Stream) fillHas(op *Op, user, size int, other func() int) {
 	op.Kind, op.Vertex = Has, s.userID(user)
 	likes := s.mix.Graph.Likes(user)

@@ -12,13 +12,13 @@ type Kind uint8
 
 // Operation kinds. The comments refer to the fields of Op.
 const (
-	Add        Kind = iota // uses Edge
-	Delete                 // uses Edge
-	Update                 // sets the time of Edge
-	Has                    // checks whether user Vertex likes each of IDs
-	Count                  // counts the likes of each of IDs, in direction In
-	ListNewest             // reads the first page of list (Vertex, In)
-	ListOlder              // reads a later page of that list
+	Add        Kind = iota // operates on Op.Edge
+	Delete                 // operates on Op.Edge
+	Update                 // sets the time of Op.Edge
+	Has                    // checks which notes in Op.IDs the user Op.Vertex likes
+	Count                  // counts the likes of each vertex in Op.IDs; Op.In sets the direction
+	ListNewest             // reads the first page of the list that Op.Vertex and Op.In select
+	ListOlder              // is like ListNewest, but reads a later page
 	NumKinds
 )
 

@@ -47,8 +47,8 @@ func feedShares() []share {
 // Other parameters of LinkBench and the feed mix.
 const (
 	linkReadShape   = 0.8   // Zipf exponent of the vertices that are read
-	linkWriteShape  = 0.741 // Zipf exponent of the vertices that are written; both are independent of degree
-	linkPageLimit   = 10000 // maximum entries per getlinklist
+	linkWriteShape  = 0.741 // Zipf exponent of the vertices that are written, regardless of degree
+	linkPageLimit   = 10000 // maximum entries per list read (getlinklist in LinkBench)
 	linkTailShare   = 0.003 // fraction of list reads that fetch an older page
 	multigetP       = 0.382 // parameter of the geometric distribution of multiget sizes
 	multigetMax     = 128

@@ -33,7 +33,7 @@ func TestZipfFrequencies(t *testing.T) {
 			want := draws * math.Pow(float64(r+1), -shape) / h
 			chi += (got[r] - want) * (got[r] - want) / want
 		}
-		// With 999 degrees of freedom, the mean is 999 and the standard deviation is 45.
+		// The chi-square distribution with 999 degrees of freedom has mean 999 and standard deviation 45.
 		if chi > 999+5*45 {
 			t.Errorf("shape %v: chi-square %.0f over %d ranks", shape, chi, n)
 		}

@@ -36,8 +36,8 @@ type Monitor struct {
 	lastReading time.Duration // time of the last call to Now, relative to start
 	paused      time.Duration // total length of process pauses
 
-	slowSince    atomic.Int64 // when syncs became slow, from Now, or 0 if they are not slow
-	lastSync     atomic.Int64 // when the last sync ended, from Now
+	slowSince    atomic.Int64 // Monitor.Now when syncs became slow, or 0 if they are not slow
+	lastSync     atomic.Int64 // Monitor.Now when the last sync ended
 	syncDuration atomic.Int64
 }
 
@@ -118,7 +118,7 @@ type Timer struct {
 	monitor      *Monitor
 	name         string
 	limit        time.Duration
-	samplesSyncs bool         // whether its calls decide if the disk is slow
+	samplesSyncs bool         // whether call durations are used to detect a slow disk
 	start        atomic.Int64 // start of the current call, from Monitor.Now, or 0 between calls
 }
 

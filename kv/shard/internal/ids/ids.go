@@ -14,7 +14,7 @@ import (
 // catalog is the shard ID reserved for the cluster catalog.
 const catalog = math.MaxUint32
 
-// Shard is a shard ID for use in errors and logs. The catalog appears by name.
+// Shard is a shard ID for use in errors and logs. The catalog shard is printed by name, not by number.
 type Shard uint32
 
 // LogValue implements slog.LogValuer.

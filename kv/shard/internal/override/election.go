@@ -107,12 +107,12 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	}
 	others, need := r.OtherVoters()
 	others = slices.DeleteFunc(others, func(replica string) bool { return ids.Node(replica) == node })
-	// The order differs by shard, which spreads the new leaders over the nodes.
+	// Voters campaign one after another. The order varies by shard to spread the new leaders over the nodes.
 	rank, _ := slices.BinarySearch(slices.Sorted(slices.Values(others)), r.cfg.Replica)
 	turn := (rank + int(r.cfg.Shard)) % (len(others) + 1)
 
 	r.transport.forgetLeader(term)
-	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout) // After that, Raft's election timer takes over.
+	ctx, cancel := context.WithTimeout(r.transport.ctx, 2*r.cfg.Timeout) // After this timeout, Raft's own election timer takes over.
 	defer cancel()
 	if r.campaign(ctx, others, need, delay+time.Duration(turn)*r.cfg.Timeout/staggerDivisor) {
 		r.cfg.Logger.Info("started an election because the leader's node is unreachable", "peer", node, "term", term+1)

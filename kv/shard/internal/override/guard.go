@@ -84,7 +84,7 @@ func (g *guard) exitIfRetired() {
 	}
 }
 
-// guardedLog is the raft.LogStore that the library sees.
+// guardedLog is a raft.LogStore whose errors fail the replica instead of reaching hashicorp/raft.
 type guardedLog struct {
 	*raftlog.Log
 	guard    *guard
@@ -129,7 +129,7 @@ func (l guardedLog) DeleteRange(min, max uint64) error {
 	return l.guard.filter(l.Log.DeleteRange(min, max))
 }
 
-// guardedStable is the raft.StableStore that the library sees. It holds the keys of one replica.
+// guardedStable is one replica's raft.StableStore. Its errors fail the replica instead of reaching Raft.
 type guardedStable struct {
 	store   raft.StableStore
 	replica string

@@ -43,7 +43,7 @@ func compare[T comparable](t *testing.T, what string, unmodified, overridden T, 
 	}
 }
 
-// run runs a test of the overridden library on a fake clock.
+// run runs test on a fake clock, using Raft with this package's overrides.
 func run(t *testing.T, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) { test(newFixture(t)) })
 }
@@ -59,7 +59,7 @@ type fixture struct {
 	stable    *hookedStable
 	snapshots *raft.InmemSnapshotStore // used by the unmodified library
 
-	// start sets the remaining fields.
+	// The remaining fields are set by fixture.start.
 	lib              *raft.Raft
 	r                *Raft // nil when testing Raft without overrides
 	transport        raft.Transport
@@ -175,7 +175,7 @@ type peer struct {
 	host       *transport.Host
 	conns      *transport.Conns
 	state      *fakeState
-	overridden atomic.Pointer[Raft] // if set, it receives the node's traffic
+	overridden atomic.Pointer[Raft] // if set, handles the node's traffic instead of the script
 
 	down      atomic.Bool // dials and writes to the peer fail
 	blackhole atomic.Bool // dials hang until they time out

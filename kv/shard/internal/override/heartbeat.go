@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
 
-// isHeartbeat recognizes a heartbeat the way the library does.
+// isHeartbeat reports whether req is a heartbeat: it has no entries, previous entry or commit index.
 func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.PrevLogTerm == 0 && req.LeaderCommitIndex == 0
 }

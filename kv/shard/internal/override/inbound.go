@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
-// deliver applies all rewrites to an incoming request and passes it to the library.
+// deliver adjusts an incoming request as the package comment describes and passes it to hashicorp/raft.
 func (t *raftTransport) deliver(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:

@@ -50,8 +50,8 @@ func (r *Raft) Promote(replica string, timeout time.Duration) raft.Future {
 	return future
 }
 
-// transferDrainSends is the number of iterations after which a replication goroutine has almost
-// certainly consumed a queued request. Each iteration selects randomly among its ready channels.
+// transferDrainSends is the number of sends after which a replication goroutine has almost certainly
+// consumed the request left by a failed leadership transfer. Its select picks a ready channel at random.
 const transferDrainSends = 16
 
 // CanTransferTo returns false after a failed TransferTo until replication to the replica has resumed.

@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
 
-// The tests in this file follow the table in the package comment.
+// Each override listed in the package comment has a test in this file.
 
 func TestLibraryVersionIsPinned(t *testing.T) {
 	mod, err := os.ReadFile("../../../../go.mod")
@@ -156,7 +156,7 @@ func TestDivergentLog(t *testing.T) {
 		if !f.b.append(appendArgs{term: 1, prevIndex: 1, prevTerm: 1, entries: 9}) || !f.c.install(5, 2, 0) {
 			f.t.Fatal("setup failed")
 		}
-		f.setSnapshot(5, 2) // Even deleting the divergent log does not help the running instance.
+		f.setSnapshot(5, 2) // This deletes the divergent log, but Raft caches its last index.
 		if !f.unmodified {
 			f.r.Retire()
 			f.r.Close()
@@ -172,7 +172,7 @@ func TestUnknownCandidate(t *testing.T) {
 		if f.d.preVote(2, 1) || f.d.vote(2, 1) {
 			f.t.Error("a non-voter without a newer log received a vote")
 		}
-		return [2]bool{f.d.preVote(3, 2), f.d.vote(3, 2)} // Entry 2 promoted d.
+		return [2]bool{f.d.preVote(3, 2), f.d.vote(3, 2)} // d now claims a newer log, which could contain its promotion.
 	})
 }
 
@@ -196,7 +196,7 @@ func TestPromotion(t *testing.T) {
 	defer setSink(&metrics.BlackholeSink{})
 	compare(t, "promotion committed", false, true, func(f *fixture) bool {
 		f.startAsLeader()
-		// d acknowledges before the leader switches configurations, b afterward, and c never.
+		// Learner d acknowledges its promotion before the leader counts it as a voter. b is slower, and c is down.
 		f.b.onAppend(func(*raft.AppendEntriesRequest) { time.Sleep(20 * time.Millisecond) })
 		f.c.down.Store(true)
 		before := f.lib.CommitIndex()
@@ -283,7 +283,7 @@ func TestSlowSnapshot(t *testing.T) {
 			f.must(err)
 			conn, err := f.b.conns.Dial(f.t.Context(), idA, transport.ForSnapshot)
 			f.must(err)
-			send = func() { _, _ = out.Send(conn, 2, snapshot.NewThrottle(1)) } // Two blocks take 4 s.
+			send = func() { _, _ = out.Send(conn, 2, snapshot.NewThrottle(1)) } // The throttle delays each of the two blocks by 2 s.
 		}
 		if returnsWithin(3*time.Second, send) {
 			f.t.Fatal("the transfer ended early")

@@ -80,7 +80,7 @@ func libraryConfig(replica string, timeout time.Duration) *raft.Config {
 	// Followers of an idle leader learn the commit index after one to two of these intervals.
 	conf.CommitTimeout = min(25*time.Millisecond, timeout/2)
 	conf.ShutdownOnRemove = false
-	// The state store is the snapshot, and the shard truncates the log itself.
+	// Disable Raft's snapshots and truncation. The state store serves as the snapshot, and Shard truncates.
 	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, math.MaxUint64
 	conf.SnapshotInterval = 24 * time.Hour
 	conf.NoSnapshotRestoreOnStart = true

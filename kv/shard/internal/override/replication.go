@@ -25,10 +25,10 @@ const (
 	pipelineTimeout = transport.Timeout + time.Second
 )
 
-// follower is the leader's record of one replication goroutine.
+// follower holds the leader's replication state for one follower.
 type follower struct {
 	needsAppend   atomic.Bool   // whether a heartbeat failed or found the replica behind
-	sends         atomic.Uint64 // number of iterations of the goroutine
+	sends         atomic.Uint64 // iterations of this follower's replication goroutine
 	transferAfter atomic.Uint64 // value of sends at which a leadership transfer is allowed again
 }
 
@@ -154,13 +154,13 @@ func (q *quiescer) wake() {
 	}
 }
 
-// parkIf waits for the next wake if idle returns true.
+// parkIf calls idle and, if it returns true, blocks until the next call to q.wake.
 func (q *quiescer) parkIf(idle func() bool) {
 	q.mu.Lock()
 	if q.woken == nil {
 		q.woken = make(chan struct{})
 	}
-	woken := q.woken // Subscribe before calling idle, so that no wake is lost.
+	woken := q.woken // Get the channel before calling idle, so that no wakeup is lost.
 	q.mu.Unlock()
 	if idle() {
 		select {

@@ -77,7 +77,7 @@ func TestDisconnectUnparks(t *testing.T) {
 	})
 }
 
-// A deposed idle leader learns of the new term only from an append that it would normally drop.
+// An idle leader that sees a later term must resume appends, because only their responses depose it.
 func TestLaterTermUnparks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, inner := newTestPipeline(9)

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// stateSnapshotID names the state store itself, and receivedSnapshotID the last received handle.
+	// These are the snapshot IDs of the local state store and of the most recently received snapshot.
 	stateSnapshotID    = "state"
 	receivedSnapshotID = "received"
 	// Raft allows InstallSnapshot one network timeout per snapshotTimeoutScale bytes of data. This
@@ -107,7 +107,7 @@ func stateMeta(p snapshot.Position) (*raft.SnapshotMeta, error) {
 	}, err
 }
 
-// Create returns a sink for an incoming handle.
+// Create returns a sink for the encoded snapshot.Handle that the leader sends in place of the data.
 func (s *snapshotStore) Create(
 	version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {

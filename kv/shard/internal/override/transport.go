@@ -29,7 +29,7 @@ type raftTransport struct {
 	heartbeatHandler  func(raft.RPC)            // Raft's heartbeat fast path, which bypasses its main goroutine
 	failedTimeoutNows atomic.Uint64
 
-	mu        sync.Mutex // guards followers and keeps tasks from starting during Close
+	mu        sync.Mutex // guards the followers map; blocks spawn during Close
 	followers map[raft.ServerAddress]*follower
 }
 
@@ -108,7 +108,7 @@ func rpcHeader(from string) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: id, Addr: id}
 }
 
-// lastEntry identifies the last log entry, or the last written one if the log is empty.
+// lastEntry returns the index and term of the last log entry, or of the stored state if the log is empty.
 func (t *raftTransport) lastEntry() (index, term uint64) {
 	var entry raft.Log
 	if _, last := t.cfg.Log.Bounds(); last > 0 && t.cfg.Log.GetLog(last, &entry) == nil {

@@ -26,8 +26,8 @@ type Committer struct {
 
 	mu      sync.Mutex
 	busy    bool   // whether a writer is gathering or syncing a batch
-	syncing uint64 // number of the batch being synced, or 0
-	last    uint64 // number of the last batch
+	syncing uint64 // sequence number of the batch being synced, or 0
+	last    uint64 // sequence number of the most recent batch
 	waiting []*pendingWrite
 	wakeups []func() // called when the current sync ends
 }
@@ -98,7 +98,7 @@ func (c *Committer) release(number uint64) {
 	}
 }
 
-// gather yields the CPU while more writes keep arriving.
+// gather yields the CPU while writes keep arriving, so that they can share the next sync.
 func (c *Committer) gather() {
 	start := time.Now()
 	for n, yields := 0, 0; yields < maxYields && time.Since(start) < maxGatherTime; yields++ {

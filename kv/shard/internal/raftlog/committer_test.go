@@ -70,7 +70,7 @@ func TestGroupsShareASync(t *testing.T) {
 	})
 }
 
-// Faster groups must not be able to starve a proposer.
+// A proposer must not wait forever while other Raft groups keep starting new syncs.
 func TestProposerWaitsForAtMostOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &gatedStore{Store: kv.NewMem(nil), started: make(chan int), gate: make(chan error)}

@@ -77,7 +77,7 @@ func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
 	wantBounds(t, other, 1, 3)
 }
 
-// Raft compares the error with ==.
+// GetLog must return raft.ErrLogNotFound unwrapped, because Raft compares errors with ==.
 func TestGetLogDistinguishesMissingFromCorrupt(t *testing.T) {
 	store := kv.NewMem(nil)
 	l, _ := openTestLog(t, store)

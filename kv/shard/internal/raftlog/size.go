@@ -16,7 +16,7 @@ type sizeMark struct {
 	end   int64
 }
 
-// add accounts for appended entries that end at index, and returns the change in size.
+// add records that entries up to index were appended, and returns the change in the log's size.
 func (s *sizeEstimate) add(index uint64, bytes int64) int64 {
 	s.end += bytes
 	last := s.start

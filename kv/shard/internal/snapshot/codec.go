@@ -30,9 +30,9 @@ const (
 type responseCode byte
 
 const (
-	codeSendRows responseCode = 1 // send the rows
-	codeUpToDate responseCode = 2 // the receiver is already at this index; send only the handle
-	codeReceived responseCode = 3 // all rows have arrived; send the handle
+	codeSendRows responseCode = 1 // the receiver is ready for the rows
+	codeUpToDate responseCode = 2 // the receiver has this state already and needs only the Handle
+	codeReceived responseCode = 3 // the receiver has all rows and is ready for the Handle
 	codeRejected responseCode = 4
 )
 
@@ -57,7 +57,7 @@ type header struct {
 
 // Handle identifies a transferred snapshot.
 type Handle struct {
-	ID       uint64 // random
+	ID       uint64 // chosen at random for each transfer
 	Position Position
 }
 

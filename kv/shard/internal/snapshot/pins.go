@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// pinTimeout is how long a pin lasts after a transfer if the recipient makes no progress.
+// pinTimeout is how long log entries are retained for a snapshot recipient that makes no progress.
 const pinTimeout = 60 * time.Second
 
 // Pins prevents log truncation from passing a snapshot until its recipient has caught up.
@@ -80,8 +80,8 @@ func (p *Pins) Recipients() []string {
 	return out
 }
 
-// Advance moves the pin of a replica to its last index. It removes the pin once the replica is
-// within kept entries of the end of the log.
+// Advance moves the pin of replica to last, the replica's last index. It removes the pin if
+// last+kept reaches end, the leader's last index.
 func (p *Pins) Advance(replica string, last, end, kept uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

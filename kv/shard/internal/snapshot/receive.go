@@ -71,7 +71,7 @@ func (r *Receiver) Take(id uint64) *Incoming {
 	return in
 }
 
-// discard deletes a snapshot unless it was taken.
+// discard deletes a received snapshot unless Take has already returned it.
 func (r *Receiver) discard(in *Incoming) error {
 	r.mu.Lock()
 	if r.newest == in {
@@ -174,7 +174,7 @@ func (in *Incoming) receiveRows() error {
 	for range readAheadBlocks {
 		empty <- nil
 	}
-	var readErr error // valid once full is closed
+	var readErr error // set before the reader goroutine closes its output channel
 	go func() {
 		defer close(full)
 		readErr = readBlocks(in.conn, full, empty)

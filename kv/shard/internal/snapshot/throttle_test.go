@@ -19,8 +19,8 @@ func TestThrottle(t *testing.T) {
 		{700 * ms, 50, 0},
 		{10 * time.Second, 9000, maxDelay},
 		{0, 1, maxDelay},
-		{maxDelay, 1, ms},           // Bytes beyond maxDelay are not charged later.
-		{time.Hour, 1000, 900 * ms}, // Idle time earns only one burst.
+		{maxDelay, 1, ms},           // The wait that maxDelay cut short is not carried over.
+		{time.Hour, 1000, 900 * ms}, // A long idle period allows only one burst.
 		{0, 1000, 1900 * ms},
 		{500 * ms, 1, 1401 * ms},
 	} {

@@ -42,9 +42,9 @@ type pendingHeartbeat struct {
 	result    chan HeartbeatResult
 }
 
-// coalesceDelay is how long a heartbeat waits for others, and how long a response waits for a busy
-// replica. Together these use half of the heartbeat timeout. A longer delay would save idle CPU,
-// but would cause elections on an overloaded machine.
+// coalesceDelay is how long a heartbeat waits to be batched with others, and how long a batched
+// response waits for a busy replica. The two waits add up to half of the heartbeat timeout. A
+// longer delay would save idle CPU, but would cause elections on an overloaded machine.
 func (c *Config) coalesceDelay() time.Duration { return c.HeartbeatTimeout / 4 }
 
 // SendHeartbeat queues hb for the next message to its node and returns a channel that always
@@ -75,7 +75,7 @@ type heartbeatSender struct {
 
 	// These fields are owned by the run goroutine.
 	conn        net.Conn
-	timestamp   uint64 // from the last response on conn, or 0
+	timestamp   uint64 // the peer's timestamp in its last response on conn, or 0
 	unreachable bool
 }
 

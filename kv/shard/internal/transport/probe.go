@@ -26,7 +26,7 @@ const (
 // Status is a replica's response to a probe.
 type Status struct {
 	Term         uint64 // current Raft term
-	OpenTerm     uint64 // the term in which it accepts proposals, or 0
+	OpenTerm     uint64 // term in which the replica leads and accepts proposals, or 0
 	AppliedIndex uint64
 	LastIndex    uint64
 

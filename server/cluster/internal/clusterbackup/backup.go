@@ -53,11 +53,11 @@ const (
 	maxSnapshotAttempts = 20 // Attempts fail during elections and splits.
 	snapshotRetryDelay  = 100 * time.Millisecond
 	retainTimeout       = time.Second
-	// maxWritePause is how long a write barrier lasts if it is not released.
+	// maxWritePause is how long a node pauses writes for a snapshot if no request resumes them.
 	maxWritePause = time.Second
-	// An attempt that paused writes for a long time counts as slowAttemptWeight attempts. The next
-	// one waits retryDelayFactor times as long as it took, so that one slow shard cannot keep the
-	// whole cluster paused.
+	// A snapshot attempt that paused writes for a long time counts as slowAttemptWeight attempts.
+	// The delay before a retry is retryDelayFactor times the duration of the failed attempt, so
+	// that one slow shard cannot keep the whole cluster paused.
 	slowAttemptWeight = 5
 	retryDelayFactor  = 10
 )
@@ -74,8 +74,8 @@ func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse,
 	})
 }
 
-// snapshot pins a view of every shard while writes and deliveries are paused on all leaders, so
-// that the views form a consistent cut. It retries transient failures. validate can reject a shard.
+// snapshot takes a snapshot of every shard while all leaders pause writes and cross-shard updates, so the
+// snapshots are consistent with each other. It retries transient failures. validate can reject a shard.
 func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f snapshot.Info) error) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {
@@ -84,7 +84,7 @@ func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f s
 		attemptStart := time.Now()
 		res, err := c.trySnapshot(ctx, backupID, validate)
 		elapsed := time.Since(attemptStart)
-		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // Nothing was paused or pinned.
+		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // The attempt paused no writes, so no cleanup is needed.
 			if time.Since(start)+elapsed > graph.LeaderTimeout {
 				return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
 			}
@@ -179,7 +179,7 @@ func (c *Coordinator) forEachNode(nodes map[string]bool, fn func(peer.BackupSour
 	return all
 }
 
-// pauseWrites pauses writes and deliveries on the nodes for d. A duration of 0 resumes them.
+// pauseWrites pauses writes and cross-shard updates on the nodes for d. A duration of 0 resumes them.
 func (c *Coordinator) pauseWrites(ctx context.Context, nodes map[string]bool, backupID uint64, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWritePause/2)
 	defer cancel()

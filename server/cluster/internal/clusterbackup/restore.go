@@ -89,7 +89,7 @@ func (c *Coordinator) CommitRestore(ctx context.Context, req *pb.CommitRestoreRe
 		if !errors.Is(noSpace, graph.ErrRestore) {
 			return noSpace
 		}
-		// The drop is rejected if this request is a retry and the restore is already committed.
+		// Abort the restore. DropRestore returns ErrRestore if an earlier request has already committed it.
 		if err := c.shards.DropRestore(ctx, restore); !errors.Is(err, graph.ErrRestore) {
 			return cmp.Or(err, noSpace)
 		}

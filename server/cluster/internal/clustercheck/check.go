@@ -30,9 +30,9 @@ import (
 
 const (
 	repairDeliveryTimeout = 30 * time.Second
-	// maxPasses limits the passes of a repair that make no progress. Normally one pass repairs
-	// edges, one repairs counters and one verifies the result. Concurrent writes can require
-	// another.
+	// maxPasses limits the check-and-repair passes that do not reduce the number of faults.
+	// Normally one pass repairs edges, one repairs counters and one verifies the result. Concurrent
+	// writes can make an additional pass necessary.
 	maxPasses = 5
 )
 

@@ -16,8 +16,8 @@ const rebuildTimeout = 10 * time.Minute
 
 const rebuildPollInterval = 500 * time.Millisecond
 
-// repair fixes the faults of this pass and reports whether another pass is needed. Corrupt replicas
-// are rebuilt in a pass of their own, because their other findings cannot be trusted.
+// repair fixes the faults that this pass found and reports whether another pass is needed. If it
+// rebuilds corrupt replicas, it fixes nothing else, because faults found in their data may be spurious.
 func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	if rebuild := c.replicasToRebuild(); len(rebuild) > 0 {
 		for _, p := range rebuild {
@@ -34,7 +34,7 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 		return true, c.waitForRebuild(ctx)
 	}
 	if c.topology(ctx).OutboxStuck {
-		return false, nil // Repairs travel through the outboxes, so they would not arrive.
+		return false, nil // Repairs are sent through shard outboxes, and one of them is stuck.
 	}
 	// An unreadable list is cleared and refilled only if its shard has a single replica. Otherwise
 	// the list is restored by rebuilding the replica.

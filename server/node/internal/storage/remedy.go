@@ -40,8 +40,8 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 	return fmt.Errorf("%w; %s (docs/recovery.md, \"Corrupt log or raft.db\")", err, remedy)
 }
 
-// rebuildSources returns the addresses of a few nodes through which node can join again. It
-// returns none if node holds the only replica of any shard.
+// rebuildSources returns the addresses of a few peers through which the given node can rejoin the
+// cluster. It returns nil if that node holds the only replica of any shard.
 func rebuildSources(m *catalog.Map, node string) (addrs []string) {
 	const limit = 3
 	for _, s := range append([]catalog.Shard{m.Catalog}, m.Shards...) {
@@ -57,7 +57,7 @@ func rebuildSources(m *catalog.Map, node string) (addrs []string) {
 	return addrs
 }
 
-// SharesShards reports whether a shard on node has a replica on another node.
+// SharesShards reports whether any shard on the given node also has a replica on another node.
 func SharesShards(m *catalog.Map, node string) bool {
 	shared := func(s catalog.Shard) bool {
 		return s.ReplicaIndex(node) >= 0 && len(s.Replicas) > 1 || s.Moving.Adds(node)

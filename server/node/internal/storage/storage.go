@@ -30,7 +30,7 @@ type Stores struct {
 	Shards     *shard.Node // nil until OpenShards
 
 	dir *datadir.Dir
-	// The engines start their goroutines before these callbacks are set.
+	// These callbacks are atomic because the storage engines start their goroutines before the callbacks are set.
 	onFlush        atomic.Pointer[func()]
 	onCorruptTable atomic.Pointer[func(*pebblekv.CorruptTableError)]
 }
