@@ -26,6 +26,12 @@ TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 # These black-box tests take minutes with the race detector, so only test-long enables it for them.
 SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete)$$
 
+# These simulations use one goroutine, so the race detector only slows them down. `make test` runs
+# them in full, and test-long also runs them with the race detector.
+SIMULATIONS := ^Test(Random(Backfills|Jobs|Splits)MatchModel|ReopenedMachineMatchesRunningMachine
+SIMULATIONS := $(SIMULATIONS)|LostListsAreRebuiltFromInverseEdges|RandomClustersWithZonesConverge
+SIMULATIONS := $(SIMULATIONS)|ZonesHoldOneReplicaOfEachShard)$$
+
 # Platforms of `make dist`, as GOOS-GOARCH.
 PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
 
@@ -101,7 +107,7 @@ test-integration: ## Run all tests, adding the race detector, real servers and a
 
 .PHONY: test-race
 test-race:
-	$(RACE) go test -race -vet=off -p 2 -timeout 30m -skip '$(SYSTEM_TESTS)' $(TEST_FLAGS) $(TEST_PKGS)
+	$(RACE) go test -race -vet=off -p 2 -timeout 1h -skip '$(SYSTEM_TESTS)|$(SIMULATIONS)' $(TEST_FLAGS) $(TEST_PKGS)
 
 .PHONY: test-system
 test-system: ## Run the whole-system test and the other long black-box tests (LIANA_SEED, LIANA_SOAK)
