@@ -73,7 +73,7 @@ func defaultDoc() schemaDoc {
 func DefaultSchema() *Schema {
 	s, err := newSchema(defaultDoc())
 	if err != nil {
-		panic("graph: invalid default schema: " + err.Error())
+		panic("bug: invalid default schema: " + err.Error())
 	}
 	return s
 }
@@ -97,7 +97,7 @@ func ParseSchema(text []byte) (*Schema, error) {
 func (s *Schema) YAML() string {
 	b, err := yaml.Marshal(s.doc())
 	if err != nil {
-		panic("graph: cannot encode schema: " + err.Error())
+		panic("bug: cannot encode schema: " + err.Error())
 	}
 	return string(b)
 }
@@ -106,7 +106,7 @@ func (s *Schema) YAML() string {
 func (s *Schema) Encode() []byte {
 	b, err := json.Marshal(s.doc())
 	if err != nil {
-		panic("graph: cannot encode schema: " + err.Error())
+		panic("bug: cannot encode schema: " + err.Error())
 	}
 	return b
 }

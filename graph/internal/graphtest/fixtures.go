@@ -60,7 +60,7 @@ func WithFriends() *graph.Schema {
 	const version = 2
 	s, err := ExtendedSchema(version, true, false)
 	if err != nil {
-		panic(err)
+		panic("bug: " + err.Error())
 	}
 	return s
 }
