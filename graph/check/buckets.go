@@ -38,7 +38,7 @@ func (b *buckets) addDerived(p DerivedPart) {
 	b.sums[h%numBuckets] += (h | 1) * uint64(p.Sum-p.Value) // An odd factor keeps the product nonzero.
 }
 
-// nonzero returns the indexes of the sums that did not cancel out.
+// nonzero returns the indexes of the hash buckets whose sum is not zero, which indicates a mismatch.
 func nonzero(sums []uint64) (indexes []uint32) {
 	for i, sum := range sums {
 		if sum != 0 {

@@ -18,11 +18,11 @@ type Source interface {
 	SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
 	// FindEdges returns up to 50,000 forward or inverse edges that hash to the given buckets.
 	FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]Entry, error)
-	// ObserveEdges reads the current state of the given edges and the shard's sent and received positions.
+	// ObserveEdges reads the given edges, and how far outbox delivery to and from the shard has progressed.
 	ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []Entry) (*Observation, error)
-	// SumDerived hashes the shard's derived counters and contributions into buckets and returns the sums.
+	// SumDerived returns, per hash bucket, a checksum of the shard's edge counts minus its derived counters.
 	SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	// FindDerived returns the shard's values of and contributions to the counters in the requested buckets.
+	// FindDerived returns the shard's stored value and edge count for each counter in the requested buckets.
 	FindDerived(ctx context.Context, req DerivedRequest) (*DerivedParts, error)
 }
 
@@ -142,8 +142,8 @@ func (e suspect) unchangedSince(old suspect) bool {
 	return old.states[forward].Before == e.states[forward].After && old.states[inverse].Before == e.states[inverse].After
 }
 
-// caughtUp reports whether each side of a stream has reached the position that the other side had
-// at the previous observation.
+// caughtUp reports whether the receiver has applied all outbox records that had been sent at observation
+// prev, and whether the sender's replica has sent all records that had been received at prev.
 func caughtUp(prev, cur map[uint32]*Observation, from, to uint32) bool {
 	return cur[to].Received[from] >= prev[from].Sent[to] && cur[from].Sent[to] >= prev[to].Received[from]
 }
@@ -160,7 +160,7 @@ func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*
 		}
 	}
 	responses := map[uint32]*Observation{}
-	for id, entries := range requests { // any order: confirmation does not depend on the order of reads
+	for id, entries := range requests { // any order: each request fills in different entries
 		obs, err := c.Source.ObserveEdges(ctx, id, c.Seed, entries)
 		if err != nil {
 			return nil, err

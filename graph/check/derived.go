@@ -41,7 +41,7 @@ func (p *DerivedPart) hash(seed uint64) uint64 {
 // A DerivedFault is a derived counter whose Value differs from the Sum over all shards.
 type DerivedFault DerivedPart
 
-// A DerivedRequest requests a shard's values of and contributions to the derived counters in some hash buckets.
+// A DerivedRequest selects, by hash bucket, the derived counters that FindDerived reads from a shard.
 type DerivedRequest struct {
 	Shard   uint32
 	Seed    uint64
@@ -55,7 +55,7 @@ type DerivedRequest struct {
 // DerivedParts is the response to a DerivedRequest. It is read from one view.
 type DerivedParts struct {
 	Parts    []DerivedPart
-	Received map[uint32]uint64 // stream cursors, by sending shard
+	Received map[uint32]uint64 // last outbox position applied, by sending shard
 	Slots    int               // number of slots that the shard owns
 	// Retry reports that the comparison must start over, because a requested position is trimmed or
 	// not yet applied, or because there are too many parts. Parts is then empty.
@@ -93,7 +93,7 @@ func (c *Comparison) CheckDerived(ctx context.Context) error {
 	return c.confirmDerived(ctx, buckets)
 }
 
-// confirmDerived reports the wrong counters in the given buckets.
+// confirmDerived rechecks the derived counters in the given hash buckets and reports those that are wrong.
 func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error {
 	if len(buckets) == 0 {
 		return nil
@@ -200,7 +200,7 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 			r.Retry = len(sums) > maxResults
 		}
 	}
-	// Subtract the contributions that the other shards had not received.
+	// Subtract the counter updates in the outbox that their destination shards had not yet applied.
 	for to, cursor := range req.Received { // any order: addition commutes
 		if s := streams[to]; s != nil && cursor < s.Trimmed || cursor > v.Position {
 			r.Retry = true

@@ -78,10 +78,10 @@ type EntryState struct {
 	Moved bool
 }
 
-// An Observation holds entries and stream positions that were read from one view of a shard.
+// An Observation holds the state of some edges and of outbox delivery, read from one snapshot of a shard.
 type Observation struct {
 	Entries        []EntryState      // in request order
-	Sent, Received map[uint32]uint64 // last position, by peer shard
+	Sent, Received map[uint32]uint64 // position of the last outbox record, by peer shard
 }
 
 // SumEdges implements [Source].
@@ -155,7 +155,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	return obs, nil
 }
 
-// read sets Hash and Time if the entry exists.
+// read looks up one copy of an edge in v and sets s.Hash and s.Time if it exists.
 func (s *EntryState) read(v *view.View, seed uint64, name graph.EdgeName, at location) error {
 	list, err := openList(v, at.list)
 	if err != nil {

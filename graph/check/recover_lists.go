@@ -66,7 +66,7 @@ func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs) (lost 
 		return nil, 0, err
 	}
 	b := listRebuilder{views: &s.views, corrupt: s.corrupt, edges: map[graph.ListKey]map[uint64]recoveredEdge{}}
-	for l := range s.corrupt { // any order: a set
+	for l := range s.corrupt { // any order: only counts lists and fills a map
 		if l.IsInverse() {
 			lostInverse++
 		} else if _, known := s.views.of(l.Vertex).Schema.EdgeTypeByID(l.Type); known {
@@ -133,7 +133,7 @@ func (b *listRebuilder) applyUndelivered(host offlineHost, logs StoppedLogs) err
 			return host[v.Shard].ForEachUnappliedRecord(cmd, collect)
 		}))
 	}
-	// Positions order all records of an edge, even across a split of its shard.
+	// Sort the records into write order. Their positions keep increasing even across a shard split.
 	slices.SortStableFunc(records, func(a, b codec.Record) int { return cmp.Compare(a.Pos, b.Pos) })
 	for i := range records {
 		b.applyRecord(&records[i])

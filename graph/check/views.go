@@ -115,7 +115,7 @@ func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.R
 	return nil
 }
 
-// streamPositions returns the last position sent to and received from each peer shard.
+// streamPositions returns the position of the last outbox record sent to and received from each other shard.
 func streamPositions(streams map[uint32]*codec.Stream) (sent, received map[uint32]uint64) {
 	sent, received = map[uint32]uint64{}, map[uint32]uint64{}
 	for peer, s := range streams { // any order: fills maps

@@ -111,7 +111,8 @@ func (m *Map) validateShards() error {
 		case s.First > s.Last || s.Last >= kv.NumSlots:
 			return fmt.Errorf("%s has invalid slots %d to %d (there are %d slots)", ShardName(s.ID), s.First, s.Last, kv.NumSlots)
 		case int(s.First) != next:
-			return fmt.Errorf("%s begins at slot %d, and the one before it ends at %d", ShardName(s.ID), s.First, next-1)
+			return fmt.Errorf("%s begins at slot %d, but the previous shard ends at %d; slot ranges must have no gaps or overlaps",
+				ShardName(s.ID), s.First, next-1)
 		}
 		if v := s.Splitting; v != nil && (v.At <= s.First || v.At > s.Last || v.New >= kv.NumSlots || s.Moving != nil) {
 			return fmt.Errorf("%s has an invalid split at slot %d into shard %d", ShardName(s.ID), v.At, v.New)

@@ -72,7 +72,7 @@ func (f *statList) addGatewayStats(admin *Admin) {
 	f.miss("redis", "corrupt", &t.Corrupt)
 	f.counter("redis", "fills_total", "Entries stored in Redis.", &t.Fills)
 	f.counter("redis", "fills_rejected_total",
-		"Entries not stored in Redis because their slot changed while they were being loaded.", &t.FillsRejected)
+		"Entries not stored in Redis because they may have become stale while being loaded.", &t.FillsRejected)
 	f.counter("redis", "throttled_total",
 		"Lookups and fills skipped because of rate or size limits, a concurrent fill, or a full Redis.", &t.Throttled)
 	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))

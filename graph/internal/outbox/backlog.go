@@ -58,7 +58,7 @@ func (s *Sender) recountBacklog() error {
 	counted, err := s.readGroups(after, upTo, at)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil || s.needsRecount { // The stream may have been rerouted again.
+	if err != nil || s.needsRecount { // A split may have moved rows during the scan.
 		s.needsRecount = true
 		return err
 	}

@@ -26,7 +26,7 @@ type Outbox struct {
 	done      sync.WaitGroup
 }
 
-// Transport connects an outbox to the shards.
+// A Transport submits an outbox's commands to other shards and to its own shard.
 type Transport interface {
 	// Send submits a command to a shard's leader without waiting. remote is true if the leader is
 	// on another node.
@@ -57,7 +57,7 @@ func (Completed) Done() <-chan struct{} {
 // Result returns Value.
 func (a Completed) Result() (any, error) { return a.Value, nil }
 
-// Limits per stream.
+// These limits apply separately to each destination shard.
 const (
 	MaxQueueBytes    = 1 << 20                // size of the rows buffered in memory
 	MaxDeliveryBytes = 256 << 10              // size of the rows in one delivery
@@ -72,7 +72,7 @@ func New(views *view.Publisher, p Transport) *Outbox {
 	return &Outbox{views: views, transport: p, senders: map[uint32]*Sender{}}
 }
 
-// Start starts a sender for every stream that has ever had a record. The outbox must be stopped.
+// Start starts a Sender for each shard that this shard has ever had records for. The outbox must be stopped.
 func (o *Outbox) Start(epoch uint64, streams []*codec.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -97,7 +97,7 @@ func (o *Outbox) Stop() {
 	clear(o.senders)
 }
 
-// Append queues a new row of a stream. The row ends at position last.
+// Append queues an outbox row for delivery to shard s.Peer. last is the position of the row's last record.
 func (o *Outbox) Append(s *codec.Stream, last uint64, row []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -106,8 +106,8 @@ func (o *Outbox) Append(s *codec.Stream, last uint64, row []byte) {
 	}
 }
 
-// ensureSender returns the sender of a stream. A new one starts at the trimmed position, and the
-// first response corrects it if the receiver is further ahead. o.mu must be held.
+// ensureSender returns the Sender for shard s.Peer, starting one if needed. A new Sender begins at the
+// oldest stored row and skips ahead if the receiver reports that it already has it. o.mu must be held.
 func (o *Outbox) ensureSender(s *codec.Stream) *Sender {
 	ctx, to := o.ctx, s.Peer
 	if snd := o.senders[to]; snd != nil {
@@ -167,7 +167,7 @@ func (o *Outbox) SortedSenders() []*Sender {
 	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *Sender) int { return cmp.Compare(a.to, b.to) })
 }
 
-// Stuck returns a stream that makes no progress, or nil. It prefers a stream whose receiver has a leader.
+// Stuck describes a stalled Sender, or returns nil. It prefers one whose destination shard has a leader.
 func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 	now := time.Now()
 	for _, s := range o.SortedSenders() {
@@ -180,7 +180,7 @@ func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 
 // AckedUpTo reports whether every record up to pos has been acknowledged on every stream.
 func (o *Outbox) AckedUpTo(pos uint64) bool {
-	for _, s := range o.Senders() { // any order: all senders must agree
+	for _, s := range o.Senders() { // any order: the result is true only if it holds for every sender
 		s.mu.Lock()
 		done := s.acked >= min(pos, s.last)
 		s.mu.Unlock()

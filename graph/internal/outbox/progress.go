@@ -43,7 +43,7 @@ func (p *deliveryProgress) leaderless() time.Duration {
 	return time.Since(p.leaderlessSince)
 }
 
-// extend records that the stream now ends at last. s.mu is held.
+// extend records last as the position of the newest record to deliver. s.mu must be held.
 func (s *Sender) extend(last uint64) {
 	if s.acked >= s.last {
 		s.progress.restart()

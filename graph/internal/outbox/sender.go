@@ -15,7 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/wait"
 )
 
-// Sender is the outgoing end of a stream.
+// A Sender delivers this shard's outbox records to one destination shard.
 type Sender struct {
 	views     *view.Publisher
 	transport Transport
@@ -26,7 +26,7 @@ type Sender struct {
 	mu         sync.Mutex
 	queue      []queuedRow // unsent rows after scanTo
 	queueBytes int
-	scanTo     uint64 // rows up to here are read from the store
+	scanTo     uint64 // rows up to this position are read from the store, not from queue
 	last       uint64 // position of the last published row
 	reach      uint64 // see codec.Stream.Reach
 	pred       codec.Predecessor
@@ -76,7 +76,7 @@ func (s *Sender) push(last uint64, row []byte) {
 	}
 }
 
-// reroute implements Outbox.Reroute. All waiters get ErrRerouted.
+// reroute reloads the Sender's positions from st after a split. Pending WaitAcked calls return ErrRerouted.
 func (s *Sender) reroute(st *codec.Stream, routesVersion uint64) {
 	s.mu.Lock()
 	s.queue, s.queueBytes = nil, 0
@@ -135,7 +135,7 @@ func (s *Sender) run(ctx context.Context) {
 			continue
 		}
 		s.recordError(err)
-		// Later deliveries will be resent, so their results do not matter.
+		// Forget the deliveries still in flight. All unacknowledged rows are resent after the backoff.
 		pending, s.probed = nil, 0
 		if wait.Sleep(ctx, delay.NextBackOff()) != nil {
 			return
@@ -172,7 +172,7 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) 
 			if sent >= reach && !s.shouldProbe(sent) {
 				break
 			}
-			d.UpTo, last = max(sent, reach), max(sent, reach) // An empty delivery advances or probes the cursor.
+			d.UpTo, last = max(sent, reach), max(sent, reach) // An empty delivery advances or queries the receiver's position.
 		}
 		if d.Predecessor = s.pred; s.ackedPosition() >= s.pred.Base {
 			d.Predecessor = codec.Predecessor{}
@@ -212,7 +212,7 @@ func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint
 	defer v.Release()
 	if sent < scanTo {
 		rows, last, err = v.OutboxRows(s.to, sent, scanTo, MaxDeliveryBytes)
-		if len(rows) == 1 && len(rows[0]) > MaxQueueBytes { // Such a row never fits in the queue.
+		if len(rows) == 1 && len(rows[0]) > MaxQueueBytes { // Send an oversized row in parts. It is never queued in memory.
 			rows[0], last, err = sliceRow(rows[0], sent, MaxQueueBytes)
 		}
 	}
@@ -254,8 +254,8 @@ func (s *Sender) handleResult(ctx context.Context, f inflight) error {
 	return nil
 }
 
-// observeOwners proposes the receiver's slot owners to the sender's shard if they are newer.
-// Applying them moves pending records to the right streams.
+// observeOwners proposes the receiver's slot-to-shard map to this shard if it is newer than the local
+// map. Applying the proposal redirects undelivered records to the shards that now own their slots.
 func (s *Sender) observeOwners(o graph.Owners) {
 	if o == nil {
 		return

@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// ErrRerouted means that a split may have moved the awaited records. The caller must look up their
-// stream again.
+// ErrRerouted means that a shard split may have redirected the records that WaitAcked was waiting
+// for. The caller must look up their destination shard again.
 var ErrRerouted = errors.New("records may have moved to another stream")
 
 // WaitAcked waits until the receiver has applied all records up to pos. It returns
@@ -54,7 +54,7 @@ func (s *Sender) waitResult(acked bool) error {
 	return fmt.Errorf("shard %d changed leaders or shard %d is unavailable: %w", s.views.Shard(), s.to, graph.ErrInversePending)
 }
 
-// markStopped fails all current and future waits.
+// markStopped makes pending and future WaitAcked calls for unacknowledged records return an error.
 func (s *Sender) markStopped() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +73,7 @@ func (s *Sender) recordError(err error) {
 	}
 }
 
-// failWaiters fails all current waits. s.mu must be held.
+// failWaiters makes all pending WaitAcked calls return an error. s.mu must be held.
 func (s *Sender) failWaiters() {
 	for _, w := range s.waiters {
 		w.failed, w.index = true, -1
@@ -82,7 +82,7 @@ func (s *Sender) failWaiters() {
 	s.waiters = nil
 }
 
-// waiter waits for a stream to be acknowledged up to pos.
+// A waiter is a WaitAcked call that blocks until the destination shard acknowledges position pos.
 type waiter struct {
 	pos      uint64
 	index    int

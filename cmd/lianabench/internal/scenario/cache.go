@@ -174,8 +174,8 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 // cacheCallers is the number of concurrent readers.
 const cacheCallers = 16
 
-// positionPollDelay gives a gateway time to fetch the change log positions of newly read slots from
-// the shard leaders. Until it has them, its reads bypass the cache.
+// positionPollDelay gives a gateway time to fetch change log positions from the shard leaders. The
+// gateway needs them to check that cached entries are fresh, and bypasses the cache until it has them.
 const positionPollDelay = time.Second
 
 // warm fills the caches by reading all data several times. The gateway first fetches each slot's

@@ -22,7 +22,7 @@ type friendsConfig struct {
 	load                   measure.Load
 }
 
-// likingFriendInterval makes every fifth followed user like the note.
+// likingFriendInterval is the ratio of all followed users to those who like the popular note.
 const likingFriendInterval = 5
 
 func newFriendsCommand() *cobra.Command {
@@ -51,8 +51,8 @@ of every result is verified.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&c.edges, "edges", 1_000_000, "number of likes on the note")
-	f.IntVar(&c.follows, "follows", 500, "number of users that the user follows")
+	f.IntVar(&c.edges, "edges", 1_000_000, "number of users who like the popular note")
+	f.IntVar(&c.follows, "follows", 500, "number of users that the querying user follows")
 	f.IntVar(&c.rounds, "rounds", 3, "number of rounds per concurrency level")
 	f.DurationVar(&c.load.Duration, "seconds", 3*time.Second, "duration of each round")
 	return cmd

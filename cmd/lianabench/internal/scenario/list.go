@@ -65,7 +65,7 @@ func (c *listConfig) addListFlags(cmd *cobra.Command, edges []int, side string) 
 	f.IntSliceVar(&c.edges, "edges", edges, "list lengths to measure, in increasing order")
 	f.StringVar(&c.side, "side", side, "list to grow: out (a user's likes), in (a note's likers) or both")
 	f.IntVar(&c.small, "small", 100, "length of the small reference list")
-	f.IntVar(&c.probes, "probes", 2000, "calls per operation and list, limited to two seconds")
+	f.IntVar(&c.probes, "probes", 2000, "maximum number of times to run each operation on each list (stops after 2s)")
 	f.DurationVar(&c.budget, "budget", defaultListBudget,
 		"time limit for growing a list; the measurement uses the length reached by then")
 }

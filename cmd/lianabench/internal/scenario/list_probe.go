@@ -68,7 +68,7 @@ func (p *prober) operations() []probeOp {
 		{name: "delete", before: p.add, call: p.del, isWrite: true},
 	}
 	if p.large.star.In {
-		// Membership checks read the user's list, so they would not exercise the note's large list.
+		// Skip "has edge". It reads a user's likes, so it would not exercise the large list of a note's likers.
 		return all[1:]
 	}
 	return all

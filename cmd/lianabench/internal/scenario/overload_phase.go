@@ -99,7 +99,7 @@ func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, e
 	start := time.Now().Add(p.plan.warmup)
 	end := start.Add(p.plan.duration)
 	calls, reads := newCallRecorder(start, end), newCallRecorder(start, end)
-	// A deadline on this context would shorten the deadlines of the last calls.
+	// Cancel with a timer, because a context deadline would shorten the deadlines of the last calls.
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	defer time.AfterFunc(time.Until(end), cancel).Stop()
@@ -149,7 +149,7 @@ func (p *overloadPhase) traverse(ctx context.Context, rng *rand.Rand, rec *callR
 	}
 }
 
-// callWithRetries repeats call for as long as it is rejected.
+// callWithRetries retries call for as long as the server rejects it.
 func (p *overloadPhase) callWithRetries(
 	ctx context.Context, rec *callRecorder, timeout time.Duration, call func(context.Context) error,
 ) {
@@ -159,7 +159,7 @@ func (p *overloadPhase) callWithRetries(
 			return
 		}
 		if p.retry == retryBackoff {
-			_ = sleep(ctx, delay+rand.N(delay+1)) // The loop checks ctx.
+			_ = sleep(ctx, delay+rand.N(delay+1)) // The loop detects a canceled ctx.
 		}
 	}
 }

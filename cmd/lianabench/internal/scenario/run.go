@@ -148,7 +148,7 @@ func compareMix(ctx context.Context, h *harness.Harness, mix *workload.Mix, c *r
 		if err := h.Preload(ctx, s, mix); err != nil {
 			return err
 		}
-		// With --liana-addr, several targets can share a server, so each needs a distinct stream.
+		// With --liana-addr, targets can share a server, so each needs a different sequence of operations.
 		salt := uint64(slices.Index(c.Targets, name))
 		if c.Liana.Addr == "" {
 			salt = 0

@@ -22,11 +22,11 @@ type suitePlan struct {
 	hasUsers      int
 	graphUsers    int
 	openRate      float64
-	curve         []int // lengths of the user's list
-	celebrity     int   // length of the note's list
+	curve         []int // numbers of likes by a single user at which latency is measured
+	celebrity     int   // number of users who like the single popular note
 	likes         int   // likes loaded before measuring disk usage
-	restartLikes  int   // likes loaded before kill -9
-	baselineLikes int   // likes loaded into Redis and PostgreSQL for disk usage and restart
+	restartLikes  int   // likes loaded before measuring the restart time after a crash
+	baselineLikes int   // replaces likes and restartLikes for Redis and PostgreSQL
 	budget        time.Duration
 }
 
@@ -273,8 +273,8 @@ func (s *suite) noteList(ctx context.Context) error {
 	return measureList(ctx, s.h, system, s.listConfig([]int{s.plan.celebrity}), s.ids, true)
 }
 
-// sizeAndRestart measures disk usage and restart time. Liana runs with both kinds of IDs, and the
-// other systems with a smaller data set.
+// sizeAndRestart measures disk usage and restart time. It measures Liana once per ID distribution,
+// and the other systems with a smaller data set.
 func (s *suite) sizeAndRestart(ctx context.Context) error {
 	c := sizeConfig{Config: *s.h.Config, likes: s.plan.likes, shape: 0.9, budget: s.plan.budget}
 	var errs []error

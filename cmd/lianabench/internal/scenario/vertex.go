@@ -29,7 +29,7 @@ type vertexScenario struct {
 	c   *vertexConfig
 	ids workload.IDs
 
-	p99   []float64 // write p99 during the deletion divided by the baseline, per round
+	p99   []float64 // ratio of write p99 during the deletion to p99 before it, per round
 	speed []float64 // edges deleted per second, per round
 }
 
@@ -59,7 +59,7 @@ p99 latency of those writes before and during the deletion.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&c.edges, "edges", 1_000_000, "number of likes on the note")
+	f.IntVar(&c.edges, "edges", 1_000_000, "number of users who like the popular note")
 	f.IntVar(&c.rounds, "rounds", 3, "number of notes to delete")
 	f.Float64Var(&c.rate, "rate", 1000, "writes per second")
 	f.DurationVar(&c.baselineTime, "baseline", 10*time.Second, "how long to measure baseline writes before each deletion")

@@ -34,7 +34,7 @@ type watchScenario struct {
 	c   *watchConfig
 	ids workload.IDs
 
-	p99 []float64 // lag per round, in milliseconds
+	p99 []float64 // p99 delay from write to delivery in each round, in milliseconds
 }
 
 func newWatchCommand() *cobra.Command {
@@ -116,7 +116,7 @@ func (s timestampingCaller) Run(ctx context.Context) (measure.Outcome, error) {
 	return s.Caller.Run(ctx)
 }
 
-// watcher records the lag of the likes that one watch receives.
+// watcher records the delay from write to delivery for each like that one watch stream receives.
 type watcher struct {
 	lag  *hdrhistogram.Histogram
 	seen atomic.Int64

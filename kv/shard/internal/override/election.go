@@ -86,7 +86,7 @@ func (r *Raft) NodeSilent(node string) {
 	r.transport.spawn(func() {
 		contact := r.LastContact()
 		if sleep(r.transport.ctx, time.Until(contact.Add(r.cfg.Timeout*3/2))) && r.LastContact().Equal(contact) {
-			// The delay avoids a split vote with a voter that noticed the silence earlier.
+			// Add a delay to avoid a split vote with a voter that detected the unresponsive leader earlier.
 			r.replaceLeaderOn(node, r.cfg.Timeout/staggerDivisor/2)
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/stablestore"
 )
 
-// guard hides store errors from the library. A call that fails or times out fails the replica and
-// never returns. Its goroutine is parked until shutdown and then exits through runtime.Goexit,
+// guard hides storage errors from hashicorp/raft. A storage call that fails or times out stops the
+// replica and never returns. Its goroutine blocks until shutdown and then exits through runtime.Goexit,
 // which runs the library's deferred cleanup. During startup, errors are returned normally.
 //
 // Safety: after a failed append, the library continues with a last index that is not in its log.
@@ -27,11 +27,11 @@ type guard struct {
 	state            State
 	started, retired atomic.Bool
 	releaseOnce      sync.Once
-	released         chan struct{} // closed when parked goroutines may exit
+	released         chan struct{} // closed to terminate the goroutines blocked in failed calls
 }
 
-// ReleaseFailedCalls lets goroutines that are parked after a store error exit. Their cleanup
-// completes the library's pending futures.
+// ReleaseFailedCalls terminates the hashicorp/raft goroutines that are blocked in a failed storage
+// call. As they exit, their deferred cleanup completes the pending Raft futures.
 func (r *Raft) ReleaseFailedCalls() { r.guard.release() }
 
 // Retire prevents this instance from changing the log again. The caller must close it and start a

@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
-// deliver adjusts an incoming request as the package comment describes and passes it to hashicorp/raft.
+// deliver rewrites an incoming request to work around hashicorp/raft's defects and then passes it to Raft.
 func (t *raftTransport) deliver(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:

@@ -63,7 +63,7 @@ func (r *Raft) CanTransferTo(replica string) bool {
 	return r.transport.follower(raft.ServerAddress(replica)).canTransfer()
 }
 
-// TransferTo starts a leadership transfer. The future's Error method records a failure for CanTransferTo.
+// TransferTo starts a leadership transfer. If the future reports an error, CanTransferTo is false for a while.
 func (r *Raft) TransferTo(replica string) raft.Future {
 	target := raft.ServerAddress(replica)
 	return transferFuture{r.LeadershipTransferToServer(raft.ServerID(replica), target), r.transport.follower(target)}

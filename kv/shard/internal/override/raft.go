@@ -22,7 +22,7 @@ import (
 type State interface {
 	raft.BatchingFSM
 	AppliedIndex() uint64
-	// Written returns the position of the state in the store.
+	// Written returns the position of the last log entry whose effects are written to the state store.
 	Written() snapshot.Position
 	// WasSplit reports whether the written state is the result of a split. MaySplit reports
 	// whether the rest of the log may contain one.
@@ -80,7 +80,7 @@ func libraryConfig(replica string, timeout time.Duration) *raft.Config {
 	// Followers of an idle leader learn the commit index after one to two of these intervals.
 	conf.CommitTimeout = min(25*time.Millisecond, timeout/2)
 	conf.ShutdownOnRemove = false
-	// Disable Raft's snapshots and truncation. The state store serves as the snapshot, and Shard truncates.
+	// Disable automatic snapshots and log truncation. The state store is the snapshot; Shard truncates the log.
 	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, math.MaxUint64
 	conf.SnapshotInterval = 24 * time.Hour
 	conf.NoSnapshotRestoreOnStart = true
@@ -159,7 +159,7 @@ func (r *Raft) Conns() *transport.Conns { return r.transport.conns }
 // Status implements transport.Replica.
 func (r *Raft) Status() transport.Status {
 	_, last := r.cfg.Log.Bounds()
-	applied := r.cfg.State.AppliedIndex() // The log is empty after a snapshot or split.
+	applied := r.cfg.State.AppliedIndex() // This is the last index if a snapshot or split left the log empty.
 	return transport.Status{Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: max(last, applied)}
 }
 

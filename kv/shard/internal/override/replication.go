@@ -15,8 +15,8 @@ const (
 	maxAppendBytes = 4 << 20
 	minRetryDelay  = 10 * time.Millisecond
 	maxRetryDelay  = 200 * time.Millisecond
-	// maxQuiesce limits how long a replication goroutine is parked. While parked, it cannot see
-	// the library's request to stop.
+	// maxQuiesce limits how long the replication goroutine of an idle group sleeps. While it
+	// sleeps, it cannot see a request from hashicorp/raft to stop.
 	maxQuiesce = 2 * time.Second
 	// pipelineTimeout closes a pipeline on which a send blocks for longer than any response takes.
 	//
@@ -135,7 +135,7 @@ func (p *pipeline) mustSend(term uint64) bool {
 	return p.quiescer.peerTerm.Load() > term || p.follower.needsAppend.Load() || !p.follower.canTransfer()
 }
 
-// quiescer parks the replication goroutines of an idle group.
+// quiescer blocks the leader's replication goroutines while the Raft group has nothing to replicate.
 type quiescer struct {
 	stop      <-chan struct{}
 	logBounds func() (first, last uint64)
@@ -154,7 +154,7 @@ func (q *quiescer) wake() {
 	}
 }
 
-// parkIf calls idle and, if it returns true, blocks until the next call to q.wake.
+// parkIf blocks if idle returns true. It resumes on q.wake, on shutdown or after maxQuiesce.
 func (q *quiescer) parkIf(idle func() bool) {
 	q.mu.Lock()
 	if q.woken == nil {

@@ -118,7 +118,7 @@ func (s *snapshotStore) Create(
 	return sink, nil
 }
 
-// Open returns the received handle or the current state, which may be newer than List reported.
+// Open opens the snapshot received from the leader, or the local state, which may be newer than List reported.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == receivedSnapshotID {
 		if sink := s.received.Swap(nil); sink != nil {

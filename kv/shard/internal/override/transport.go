@@ -66,7 +66,7 @@ func newTransport(cfg *Config, logger hclog.Logger) *raftTransport {
 	return t
 }
 
-// spawn runs task in a goroutine that Close waits for. It returns false after a disconnect.
+// spawn runs task in a goroutine that Close waits for. If the transport is closed, it only returns false.
 func (t *raftTransport) spawn(task func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
