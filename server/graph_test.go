@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
@@ -46,6 +48,22 @@ func openGraph(t *testing.T) routedStore {
 type routedStore struct {
 	*router.Router
 	localStore
+}
+
+// Queries read the store directly, because the largest ones can exceed the router's timeout for one
+// attempt under the race detector.
+func (s routedStore) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error) {
+	return query.IntersectMany(ctx, s.Metadata, s.Store, ro, q)
+}
+
+func (s routedStore) Combine(ctx context.Context, ro graph.ReadOptions, q query.SetQuery) (query.SetPage, error) {
+	return query.Combine(ctx, s.Metadata, s.Store, ro, q)
+}
+
+func (s routedStore) Traverse(
+	ctx context.Context, ro graph.ReadOptions, q query.TraverseQuery, emit func([]query.Reached) error,
+) (query.TraverseResult, error) {
+	return query.Traverse(ctx, s.Metadata, s.Store, ro, q, emit)
 }
 
 // localStore embeds the store one level deeper, so that the router's methods take precedence.

@@ -98,13 +98,14 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		p.Metrics = got.GetCounters()
 		return err
 	})
-	g.Go(func() error { return c.countLists(ctx, &p) })
 	if i := slices.IndexFunc(p.Lists, func(l listRow) bool { return l.Selected }); i >= 0 {
+		selected := p.Lists[i] // Copy the row before countLists starts to modify it.
 		g.Go(func() (err error) {
-			p.Selected, err = c.loadList(ctx, p.Vertex, &p.Lists[i], q)
+			p.Selected, err = c.loadList(ctx, p.Vertex, &selected, q)
 			return err
 		})
 	}
+	g.Go(func() error { return c.countLists(ctx, &p) })
 	if err := g.Wait(); err != nil {
 		p.Vertex = nil // do not render partial results
 		return p, err

@@ -242,7 +242,7 @@ func (r *cacheScenario) measureHits(
 		Load: r.load, Description: description + "GET", Entries: entries(count, direct)})
 }
 
-// redisCountReader is a measure.Worker that reads like counts directly from Redis.
+// redisCountReader is a measure.Worker that reads the number of likes directly from Redis.
 type redisCountReader struct {
 	client *target.RESPClient
 	stream *workload.Stream

@@ -8,7 +8,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// StartGateway starts a gateway-only node that joins the cluster of storage.
+// StartGateway starts a gateway-only node that joins the given storage node's cluster.
 func StartGateway(ctx context.Context, name, dir string, storage Server, o LianaOptions) (Server, error) {
 	node, ok := storage.(*lianaServer)
 	if !ok || node.peer == "" {
