@@ -143,6 +143,12 @@ func TestFailedReadIsNotErrNotFound(t *testing.T) {
 		t.Errorf("iterator: %v", err)
 	}
 	on.Store(false)
+	// Pebble also opens the table in the background to collect statistics. A read shares the result of
+	// an attempt that is still in progress, and that attempt may have hit the injected error.
+	waitFor(t, "failed attempts to open the table to end", func() bool {
+		_, err := s.Get(nil, []byte("a"))
+		return !errors.Is(err, errorfs.ErrInjected)
+	})
 	if v, err := s.Get(nil, []byte("a")); string(v) != "v" || err != nil {
 		t.Errorf("a = %q, %v", v, err)
 	}
