@@ -16,8 +16,8 @@ import (
 // cannot: bugs and manual edits in Redis. It wraps the top tier, so it sees the entries that are
 // actually served.
 //
-// Storage keeps no old versions, so a sample is skipped if its slot has changed since the entry's
-// position.
+// Storage keeps no old versions to compare with, so the Auditor skips a sampled entry if the
+// entry's slot has had newer writes.
 type Auditor struct {
 	next       Source
 	storage    AuditSource
@@ -137,8 +137,9 @@ func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (Position, bool)
 	return p, ok && err == nil
 }
 
-// Verify returns an error if e contradicts stored, which must describe the same state. It is not an
-// error for e to contain less information, such as a row that predates a schema change.
+// Verify returns an error if the cached entry e contradicts stored, the same entry as loaded from
+// storage. Both must reflect the same writes. It is not an error for e to contain less information,
+// such as a row that predates a schema change.
 func (e *Entry) Verify(stored *Entry) error {
 	switch {
 	case e.Row != nil && stored.Row != nil:
@@ -147,18 +148,18 @@ func (e *Entry) Verify(stored *Entry) error {
 		return e.Window.verify(stored.Window)
 	case e.Chunk != nil && stored.Chunk != nil:
 		if !bytes.Equal(e.Chunk.Bits, stored.Chunk.Bits) {
-			return fmt.Errorf("bitmap is %x, want %x", e.Chunk.Bits, stored.Chunk.Bits)
+			return fmt.Errorf("cached membership bitmap is %x, but storage has %x", e.Chunk.Bits, stored.Chunk.Bits)
 		}
 		return nil
 	}
-	return fmt.Errorf("entry has the wrong kind")
+	return fmt.Errorf("cached entry and the entry loaded from storage are of different kinds")
 }
 
 func (r *Row) verify(stored *Row) error {
 	for i := range max(len(r.Fields()), len(stored.Fields())) {
 		got, want := r.field(i), stored.field(i)
 		if got != want && got != Unknown && want != Unknown {
-			return fmt.Errorf("field %d is %d, want %d", i, got, want)
+			return fmt.Errorf("field %d of the vertex's cached counters is %d, but storage has %d", i, got, want)
 		}
 	}
 	return nil
@@ -166,18 +167,18 @@ func (r *Row) verify(stored *Row) error {
 
 func (w *Window) verify(stored *Window) error {
 	if w.Total != stored.Total {
-		return fmt.Errorf("list has %d edges, want %d", w.Total, stored.Total)
+		return fmt.Errorf("cached list has %d edges, but storage has %d", w.Total, stored.Total)
 	}
 	// Either window may be longer, so compare only the newest n edges.
 	got, want := w.Edges, stored.Edges
 	n := min(len(got), len(want))
 	got, want = got[len(got)-n:], want[len(want)-n:]
 	if !slices.Equal(got, want) {
-		return fmt.Errorf("newest edges are %v, want %v", got, want)
+		return fmt.Errorf("newest edges of the cached list are %v, but storage has %v", got, want)
 	}
 	if older := stored.Edges[:len(stored.Edges)-n]; !w.Complete() && len(w.Edges) == n && len(older) > 0 {
 		if next := older[len(older)-1]; next.Compare(w.Floor) >= 0 {
-			return fmt.Errorf("window with floor %v is missing edge %v", w.Floor, next)
+			return fmt.Errorf("cached list should hold edge %v and all newer edges, but is missing edge %v", w.Floor, next)
 		}
 	}
 	return nil

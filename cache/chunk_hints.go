@@ -12,8 +12,8 @@ const chunkRetryInterval = 64
 // (the newest edges). Hints only affect which entry is tried first, so they may be wrong or lost.
 type chunkHints struct {
 	// Each cell holds the hash of a chunk key, with the lowest bit set if the chunk is preferred.
-	// The table is large (1 MiB) because a collision can cost a 16 KiB window read and another
-	// round trip.
+	// The table is large (1 MiB) because a collision overwrites a hint. A query without its hint may
+	// fetch a 16 KiB Window and then need another round trip for the Chunk.
 	table   [1 << 17]atomic.Uint64
 	retries atomic.Uint64 // counts Window reads made because the Chunk was missing
 }

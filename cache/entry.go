@@ -27,8 +27,9 @@ func (e Edge) Compare(o Edge) int {
 	return 0
 }
 
-// Position is a change sequence number within a timeline. Each restore starts a new timeline, and
-// positions on different timelines are not comparable. Timeline 0 means unset.
+// Position is a sequence number in a shard's change log. Timeline identifies the history that the
+// number belongs to. Each restore from backup starts a new timeline, and positions on different
+// timelines are not comparable. Timeline 0 means unset.
 type Position struct {
 	Timeline uint64
 	Number   uint64
@@ -63,15 +64,15 @@ type Key struct {
 	Chunk  uint64          // peer ID / ChunkPeers; set only for chunks
 }
 
-// RowKey returns the key of a vertex's row.
+// RowKey returns the key of the entry that holds a vertex's edge counts and metrics.
 func RowKey(s graph.Slot, v graph.Vertex) Key { return Key{Slot: s, Kind: KindRow, Vertex: v} }
 
-// WindowKey returns the key of a list's window.
+// WindowKey returns the key of the entry that holds a list's newest edges.
 func WindowKey(s graph.Slot, l graph.ListKey) Key {
 	return Key{Slot: s, Kind: KindWindow, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}
 }
 
-// ChunkKey returns the key of the list's chunk that covers peer.
+// ChunkKey returns the key of the list's membership bitmap whose ID range includes peer.
 func ChunkKey(s graph.Slot, l graph.ListKey, peer uint64) Key {
 	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir, Chunk: peer / ChunkPeers}
 }
@@ -89,8 +90,8 @@ func (k Key) String() string {
 	return fmt.Sprintf("window of list %v", k.List())
 }
 
-// Entry is an immutable row, window or chunk as of position At. Exactly one pointer is set, except
-// in the zero Entry, which represents a miss.
+// Entry is an immutable cached value that includes all changes up to change log position At.
+// Exactly one pointer is set, except in the zero Entry, which represents a miss.
 type Entry struct {
 	At     Position
 	Row    *Row

@@ -30,15 +30,15 @@ type MemoryStats struct {
 	Stale  atomic.Uint64 // the entry was older than the required position
 }
 
-// memoryTTL limits how long a gateway keeps serving an entry if it misses an operator's
-// invalidation. Consistency does not depend on it.
+// memoryTTL limits how long a gateway keeps serving an entry if an operator's request to drop the
+// entry never reaches that gateway. Consistency does not depend on this limit.
 const memoryTTL = 10 * time.Second
 
 // NewMemoryTier returns a MemoryTier that loads from next. It caches an entry after admitAfter
 // recent misses and holds up to maxBytes. If maxBytes is 0, it only tracks hot keys.
 //
-// A nonzero loadTimeout limits the wait for next; see FallbackTimeout. Loads need a shard leader,
-// whereas a follower may still be able to serve the query.
+// A nonzero loadTimeout limits the wait for next; see FallbackTimeout. Loading an entry needs the
+// shard leader. If the leader is down, the timeout leaves time to query a follower instead.
 func NewMemoryTier(next Source, top *TopK, admitAfter, maxBytes uint64, loadTimeout time.Duration) *MemoryTier {
 	m := &MemoryTier{flights: NewSingleFlight(next), top: top, now: time.Now, reads: new(readCounter), admitAfter: admitAfter, loadTimeout: loadTimeout}
 	if maxBytes > 0 {

@@ -26,9 +26,9 @@ func (p *Poller) toMono(t time.Time) monoTime { return monoTime(t.Sub(p.start)) 
 
 func (p *Poller) now() monoTime { return p.toMono(time.Now()) }
 
-// Poller enforces the staleness bound by polling shard leaders for the positions of recently read
-// slots. If a poll sent at time t returns position p, every entry at or after p includes all writes
-// acknowledged before t. Only the local monotonic clock is used.
+// Poller enforces the staleness bound by polling shard leaders for the change log positions of
+// recently read slots. If a poll sent at time t returns position p, every entry at or after p
+// includes all writes acknowledged before t. Only the local monotonic clock is used.
 type Poller struct {
 	bound time.Duration
 	start time.Time
@@ -89,8 +89,9 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 	return &(*block)[slot%slotsPerBlock]
 }
 
-// setMinPositions sets each query's minimum position from the poll history. A query bypasses the
-// cache if its slot has no poll within the staleness bound. The slots are marked as recently read.
+// setMinPositions uses the poll history to set, for each query, the change log position that a
+// cache entry must have reached. A query bypasses the cache if its slot has no poll within the
+// staleness bound. The slots are marked as recently read.
 func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

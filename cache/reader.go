@@ -196,7 +196,8 @@ func (b *batch) readFromStorage(ctx context.Context) (graph.Token, error) {
 	}
 	b.r.stats.StorageReads.Add(uint64(len(qs)))
 	results := make([]Result, len(qs))
-	// Pass the request's token, not b.token: these results need not be as new as the cache hits.
+	// Pass the request's token. b.token also covers the cache hits, so it would make storage wait for
+	// writes that the caller did not require.
 	t, err := b.r.storage.Read(ctx, *b.opt, qs, results)
 	if err != nil {
 		return graph.Token{}, err

@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Request identifies an entry and the oldest acceptable position.
+// Request identifies a cache entry and the change log position that the entry must have reached.
 type Request struct {
 	Key Key
 	Min Position
@@ -15,8 +15,8 @@ type Request struct {
 // Source provides entries. A cache tier is a Source that wraps another Source.
 type Source interface {
 	// Load sets got[i] to an entry at or after reqs[i].Min, or leaves it zero to make the query
-	// fall back to storage. An empty list or missing counter has an entry too. got must be zeroed
-	// and as long as reqs, and Load must not retain either slice.
+	// fall back to storage. An empty list or a missing counter yields a nonzero entry, so it can be
+	// cached. got must be zeroed and as long as reqs, and Load must not retain either slice.
 	//
 	// Errors come only from storage. A failing cache tier leaves entries zero instead.
 	Load(ctx context.Context, reqs []Request, got []Entry) error
@@ -44,7 +44,7 @@ const (
 	MaxWindows = 128
 )
 
-// Leaders reports the current positions of slots.
+// Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {
 	// Poll calls emit, possibly concurrently, with a position at or after each slot's last change.
 	// It must be linearizable: the positions include every write acknowledged before the call.
@@ -95,7 +95,7 @@ type Result struct {
 	ExpireAt int64
 }
 
-// Log gives a feeder access to the change logs of the shards that this node leads.
+// Log gives a rediscache.Feeder access to the change logs of the shards that this node leads.
 type Log interface {
 	// LeaderShards returns the shards that this node leads. Bounds and Changes fail if a shard's
 	// slot range has changed since the last call.
@@ -108,7 +108,8 @@ type Log interface {
 	Changes(ctx context.Context, shard uint32, after uint64, limit int, emit func(*Change)) (through uint64, err error)
 }
 
-// Shard describes a shard's slot range and timeline.
+// Shard describes the range of slots that a shard owns. Timeline changes with each restore from
+// backup; see Position.
 type Shard struct {
 	ID       uint32
 	Timeline uint64

@@ -3,7 +3,8 @@ package cache
 import "github.com/lianadb/liana/graph"
 
 // Observe records in t that slot was read at the given position. A zero token adopts the position's
-// timeline. Positions on any other timeline are ignored.
+// timeline. If t and the position have different timelines, a restore from backup separates them,
+// and the position is ignored.
 func Observe(t *graph.Token, slot graph.Slot, at Position) {
 	if t.Timeline == 0 {
 		t.Timeline = at.Timeline

@@ -6,9 +6,10 @@ import (
 )
 
 // AppendInsert appends to dst a merge operand that inserts edges into a list without reading it (a
-// blind write) and sets the list's version. The caller must know that the list is packed or absent
-// and contains none of the peers; an existing edge would be overwritten. The list may grow beyond
-// Options.SplitEntries until a Writer next modifies it.
+// blind write) and sets the list's version. The caller must know that the list is absent or stored
+// in a single page. The list must not already have an edge to any of the peers, because that edge
+// would be overwritten. The list may grow beyond Options.SplitEntries until a Writer next modifies
+// it.
 func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	var puts, drops table
 	puts.reserve(kindPacked, len(edges))
@@ -22,7 +23,7 @@ func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	slices.SortFunc(sorted, func(a, b Edge) int { return cmp.Compare(a.Peer, b.Peer) })
 	for i := range sorted {
 		if i > 0 && sorted[i-1].Peer == sorted[i].Peer {
-			return nil, corruptf("peer %d is added twice", sorted[i].Peer)
+			return nil, corruptf("the edge to peer %d is added twice in one insert", sorted[i].Peer)
 		}
 		puts.append(&row{id: sorted[i].Peer, time: sorted[i].Time, props: sorted[i].Props})
 	}

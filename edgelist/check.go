@@ -57,7 +57,7 @@ type checker struct {
 // checkPage verifies the invariants that involve only one page.
 func (c *checker) checkPage(id PageID, p *Page) error {
 	if c.used[id] {
-		return corruptf("page %s is used twice", id)
+		return corruptf("page %s is used twice in the list's B+ trees", id)
 	}
 	c.used[id] = true
 	c.stats.Pages++
@@ -210,7 +210,8 @@ func mix(x uint64) uint64 {
 
 // checkTreesMatch verifies that both trees contain the same edges. It compares checksums, because
 // looking up every edge would cost a page read each. On a mismatch it does the lookups to identify
-// the edge. One direction suffices: the trees have equal counts and no duplicates.
+// the edge. Looking up the by-id edges in the by-time tree is enough, because the trees have equal
+// counts and no duplicates.
 func (c *checker) checkTreesMatch() error {
 	if c.checksums[ByID] == c.checksums[ByTime] {
 		return nil
@@ -238,7 +239,7 @@ func (c *checker) checkOrphans(pages func() ([]PageID, error)) error {
 	seen := 0
 	for _, id := range ids {
 		if !c.used[id] {
-			return corruptf("page %s is orphaned", id)
+			return corruptf("page %s is orphaned: it is stored, but the list does not reference it", id)
 		}
 		if id != (PageID{}) {
 			seen++

@@ -44,7 +44,7 @@ const (
 	numCols
 )
 
-// columns lists column IDs in stored order. It is a string so that values can be constants.
+// columns lists column IDs in stored order. It is a string because a slice cannot be a constant.
 type columns string
 
 // columns returns the columns that a page of kind k stores. It returns none for kindTree and unknown kinds.

@@ -19,8 +19,8 @@
 //	leaf    leaf      leaf    leaf       id, time, properties | time, id
 //
 // A page is split when it exceeds the limits in [Options] and merged when it is less than a quarter
-// full. A tree is packed again when it fits in half a page. The distance between these thresholds
-// prevents repeated restructuring.
+// full. A tree is packed again when it fits in half a page. The thresholds are far apart so that
+// alternating inserts and deletes do not repeatedly split and merge the same pages.
 //
 // # Page layout
 //
@@ -63,7 +63,8 @@
 //	           block of puts | block of drops (key columns only)
 //
 // The weight of an operand is the number of changes that it represents. The default is its number
-// of entries, or 1 if it has none. Fold adds the weights to the page, and a Writer rewrites a page
-// whose weight reaches Options.MaxDeltas. This bounds the chain of operands even if the page is
-// never cached.
+// of entries, or 1 if it has none. Fold adds the weights of the operands to the weight stored in
+// the page, and a Writer rewrites a page whose weight reaches Options.MaxDeltas. Because the weight
+// is stored, the number of operands per page stays bounded even if the page is not cached between
+// writes.
 package edgelist

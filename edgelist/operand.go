@@ -187,7 +187,7 @@ func Fold(base []byte, operands [][]byte) ([]byte, error) {
 	}
 	if len(operands) == 0 {
 		if base == nil {
-			return nil, corruptf("nothing to fold")
+			return nil, corruptf("Fold was called with neither a page nor merge operands")
 		}
 		return bytes.Clone(base), nil
 	}

@@ -162,8 +162,9 @@ func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 	return dst
 }
 
-// sizeBound returns the worst-case encoded size of a page. It depends only on the content, so
-// splits do not depend on which operands the engine has folded.
+// sizeBound returns the worst-case encoded size of a page. The bound depends only on the page's
+// entries, not on their current encoding. A page therefore splits at the same point whether or not
+// the storage engine has applied its merge operands yet.
 func sizeBound(k kind, n, propBytes int) int {
 	per := leafRowBytes
 	if k.isBranch() {

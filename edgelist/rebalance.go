@@ -227,8 +227,8 @@ func (w *Writer) pageNumber(o Order, nums []uint32, i int) (uint32, error) {
 // fits reports whether rows fit in one page.
 func (w *Writer) fits(rows *table) bool { return !w.exceedsLimits(rows.kind, rows.n, rows.propsLen()) }
 
-// partition splits rows into parts that each fit in a page. The bias applies only if two parts are
-// enough.
+// partition splits rows into parts that each fit in a page. It first tries one split at the point
+// that bias selects, and ignores bias if either part would still be too large.
 func (w *Writer) partition(rows *table, bias splitBias) []table {
 	if w.fits(rows) {
 		return []table{*rows}

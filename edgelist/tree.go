@@ -218,7 +218,7 @@ func (w *Writer) removeSubtree(o Order, num uint32, height uint8) error {
 	}
 	id := PageID{Order: o, Num: num}
 	if s := w.pages[id.pack()]; s != nil && s.removed {
-		return corruptf("page %s is used twice", id)
+		return corruptf("page %s is used twice in the list's B+ trees", id)
 	}
 	w.remove(id)
 	return nil

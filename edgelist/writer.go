@@ -158,8 +158,8 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	return Edge{Peer: e.Peer, Time: r.time, Props: r.props}, true, nil
 }
 
-// SetVersion records the sequence number of the list's last change. An empty list keeps its head in
-// order to preserve a nonzero version.
+// SetVersion records the sequence number of the list's last change. If the version is nonzero, the
+// head page stays stored even when the list is empty, so that the version is not lost.
 func (w *Writer) SetVersion(v uint64) {
 	if v == w.Version() {
 		return

@@ -27,7 +27,8 @@ const (
 // Change is a decoded change log record. Writing an edge changes two lists, and each change is
 // logged by the shard that stores the list.
 type Change struct {
-	// Position increases within a shard's log and may have gaps.
+	// Position is the change's sequence number in its shard. The numbers increase but may have
+	// gaps.
 	Position uint64
 	Kind     ChangeKind
 

@@ -20,12 +20,12 @@ var (
 	ErrOldTimeline = errors.New("token is from before a restore")
 	// ErrNotFresh means that a replica or node did not catch up in time. The request can be
 	// retried.
-	ErrNotFresh = errors.New("the shard has not reached the token's position")
+	ErrNotFresh = errors.New("the replica has not yet applied the changes that the request depends on")
 	// ErrNoEdge means that the edge to get or update does not exist.
 	ErrNoEdge = errors.New("no such edge")
 	// ErrOverflow means that the result of an increment does not fit in an int64.
 	ErrOverflow = errors.New("counter would overflow; nothing was changed")
-	// ErrDerived means that a client tried to write a derived counter.
+	// ErrDerived means that a client tried to write a counter that the server computes from edges.
 	ErrDerived = errors.New("metric is derived and cannot be written")
 	// ErrDedupeFull means that a shard has no room to store another request ID for deduplication.
 	ErrDedupeFull = errors.New("too many request IDs in the deduplication window; nothing was changed")
@@ -40,7 +40,7 @@ var (
 	// ErrHidden means that an endpoint of a new edge is hidden.
 	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
 	// ErrTooManyJobs means that a shard already runs the maximum number of vertex jobs.
-	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden or restored")
+	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden or unhidden")
 	// ErrTooManyReads means that a node has reached its limit of reads forwarded by other nodes.
 	ErrTooManyReads = errors.New("too many concurrent reads on the node that stores the data")
 	// ErrReplicaBehind means that a replica lags, or that it installed a snapshot during the read.

@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 )
 
-// FillKind selects the contents of a cache fill.
+// FillKind selects the data to read for a fill, which is a read that populates one cache entry.
 type FillKind uint8
 
 // Fill kinds.
@@ -60,7 +60,7 @@ func ValidateFills(reqs []FillRequest) error {
 		wraps := req.First+req.Span < req.First && req.First+req.Span != 0
 		if req.Span > MaxFillSpan || req.Span%8 != 0 || wraps || req.Edges < 0 || req.Edges > maxFillEdges {
 			return Invalidf(fmt.Sprintf("wants[%d]", i), "a span that is a multiple of 8 up to 32768, and up to 1000 edges",
-				"%d peers starting at %d, and %d edges", req.Span, req.First, req.Edges)
+				"cannot read %d peer IDs starting at %d and %d edges for a cache entry", req.Span, req.First, req.Edges)
 		}
 	}
 	return nil

@@ -28,8 +28,8 @@ func NewMetadata(timeline uint64, o Owners, pageKey []byte, clock func() time.Ti
 // Schema returns the current schema.
 func (md *Metadata) Schema() *Schema { return md.schema.Load() }
 
-// ObserveSchema adopts s if its version is higher than the current one. The store then proposes it
-// to the shards that this node leads.
+// ObserveSchema makes s the node's schema if its version is higher than the current one. Package
+// store then proposes the new schema to the shards that this node leads.
 func (md *Metadata) ObserveSchema(s *Schema) {
 	for old := md.schema.Load(); old == nil || s.Version > old.Version; old = md.schema.Load() {
 		if md.schema.CompareAndSwap(old, s) {
@@ -38,10 +38,12 @@ func (md *Metadata) ObserveSchema(s *Schema) {
 	}
 }
 
-// Timeline returns the current timeline, which every token carries. A restore starts a new one.
+// Timeline returns the ID of the cluster's current history. Restoring a backup changes the ID.
+// Every consistency token carries it, so that tokens from before the restore can be rejected.
 func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
 
-// ObserveTimeline adopts a timeline if it is later than the current one.
+// ObserveTimeline updates the node's cluster history ID (see Timeline) if the given ID results from
+// a later backup restore.
 func (md *Metadata) ObserveTimeline(timeline uint64) {
 	for current := md.timeline.Load(); timeline != current && TimelineAfter(timeline, current); current = md.timeline.Load() {
 		if md.timeline.CompareAndSwap(current, timeline) {

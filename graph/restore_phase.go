@@ -8,8 +8,9 @@ package graph
 // all have closed, and none serves until all have switched, so clients never see a mix of old and
 // new data. The phases alone determine the outcome of an interrupted restore.
 //
-// The restored data has a new stream epoch, which rejects late deliveries, and a new timeline,
-// which invalidates tokens and cache entries.
+// A restore increments the epoch of the streams between shards, so that records sent before the
+// restore are rejected. It also changes the cluster history ID (timeline), which invalidates old
+// consistency tokens and cache entries.
 type RestorePhase byte
 
 // Restore phases, in order.

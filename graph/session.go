@@ -1,8 +1,8 @@
 package graph
 
-// Session provides read-your-writes consistency for protocols in which the connection, not the
-// client, remembers positions. Unlike a Token, it has room for every slot. It is not safe for
-// concurrent use.
+// Session provides read-your-writes consistency for protocols whose clients do not pass consistency
+// tokens. It remembers the latest change sequence number (position) that a connection has seen for
+// each slot. Unlike a Token, it has room for every slot. It is not safe for concurrent use.
 type Session struct {
 	timeline    uint64
 	sparse      map[Slot]uint64
@@ -12,7 +12,7 @@ type Session struct {
 	undelivered bool
 }
 
-// NewSession returns an empty session on the given timeline.
+// NewSession returns an empty session. timeline is the cluster history ID from Metadata.Timeline.
 func NewSession(timeline uint64) *Session {
 	return &Session{timeline: timeline, sparse: map[Slot]uint64{}}
 }
@@ -31,7 +31,8 @@ func (s *Session) advance(timeline uint64) bool {
 	return timeline == s.timeline
 }
 
-// ObserveEdit records the position of an edit's result.
+// ObserveEdit records the change sequence number of a counter edit, so that later reads in the
+// session see the edit.
 func (s *Session) ObserveEdit(c *CounterRef, r *EditResult) {
 	if r.Err != nil {
 		return

@@ -2,7 +2,7 @@ package graph
 
 import "github.com/lianadb/liana/kv"
 
-// NumSlots is the number of hash slots. Stored keys depend on it.
+// NumSlots is the number of hash slots. It must not change, because stored keys contain slots.
 const NumSlots = kv.NumSlots
 
 // MaxShards is the maximum number of shards, one per slot. Shard IDs are less than MaxShards.
@@ -26,7 +26,8 @@ func SlotOfKey(key string) Slot {
 	return Slot(Mix64(h) >> 52)
 }
 
-// Mix64 is the finalizer of the SplitMix64 generator. Stored keys depend on it.
+// Mix64 is the finalizer of the SplitMix64 generator. It must not change, because it determines the
+// slots in stored keys.
 func Mix64(x uint64) uint64 {
 	x ^= x >> 30
 	x *= 0xbf58476d1ce4e5b9

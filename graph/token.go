@@ -10,16 +10,18 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Token is a decoded consistency token. It lists the slot positions that a client has seen and the
-// inverse edges that were still pending when its writes returned. A read with the token reflects
-// all of them. Fields without a size in bytes are uvarints:
+// Token is a decoded consistency token. It lists the latest change sequence number (position) that
+// a client has seen for each slot, and the inverse edges that were still pending when the client's
+// writes returned. A read with the token reflects all of those changes. In the encoding, fields
+// without a size in bytes are uvarints:
 //
 //	base64url( version [1] | flags [1] | timeline [8] | n | n × (slot, position)
 //	           | n | n × (source shard, position, destination slot) | CRC-32C [4] )
 type Token struct {
 	Timeline uint64
-	// Overflow is set if a position did not fit in Seen or Pending. It may belong to any slot, even
-	// a listed one, so every read with this token must be linearizable.
+	// Overflow is set if an entry was dropped because Seen or Pending was full. The dropped entry
+	// could concern any slot, even a listed one, so every read with this token must be
+	// linearizable.
 	Overflow bool
 	// Undelivered is set if a write returned before its inverse edge was applied. If Overflow is
 	// set too, a read must wait for everything that other shards have queued for the shard it
@@ -29,7 +31,8 @@ type Token struct {
 	Pending     []PendingInverse
 }
 
-// SlotPosition pairs a slot with a position of the shard that owns it.
+// SlotPosition pairs a hash slot with a position: a sequence number in the change log of the shard
+// that owns the slot. In a Token, it means that reads of Slot must reflect all changes up to Pos.
 type SlotPosition struct {
 	Slot Slot
 	Pos  uint64
@@ -52,7 +55,8 @@ const (
 	tokenUndelivered = 2
 )
 
-// Observe raises the position of slot to at least pos. It sets Overflow if the token is full.
+// Observe records that the client has seen the changes of slot up to sequence number pos. It sets
+// Overflow if the token has no room for another slot.
 func (t *Token) Observe(slot Slot, pos uint64) {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {
@@ -82,7 +86,8 @@ func (t *Token) AddPending(p PendingInverse) {
 	t.Pending = append(t.Pending, p)
 }
 
-// Position returns the position of slot, or 0 if the token has none.
+// Position returns the change sequence number that reads of slot must reflect, or 0 if the token
+// does not list the slot.
 func (t *Token) Position(slot Slot) uint64 {
 	for i := range t.Seen {
 		if t.Seen[i].Slot == slot {

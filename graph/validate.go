@@ -184,7 +184,7 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err erro
 			return false, ValidateCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
 		}
 		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
-			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "%d, %#x", e.Kind, byte(e.If))
+			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
 		}
 		if e.ExpireAt < 0 {
 			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "microseconds since 1970, or 0 for never", "got %d", e.ExpireAt)
@@ -232,7 +232,7 @@ func ValidateLookups(lists []ListKey, peers []uint64) error {
 		return Invalidf("peers", fmt.Sprintf("at most %d with %d lists", MaxLookups/len(lists), len(lists)), "got %d", len(peers))
 	}
 	if !slices.IsSorted(peers) {
-		return Invalidf("peers", "ascending", "not sorted")
+		return Invalidf("peers", "IDs in ascending order", "the peer IDs are not sorted")
 	}
 	return nil
 }

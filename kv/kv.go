@@ -6,7 +6,8 @@
 // package kvtest.
 //
 // A batch committed with [NoSync] can be lost even if only the process crashes. The caller must be
-// able to replay it, and must record its replay position in the same batch.
+// able to replay it, and must record where replay should resume (such as the applied Raft index) in
+// the same batch.
 package kv
 
 import (
@@ -136,9 +137,9 @@ type Batch interface {
 	Len() int
 	Count() int
 	// Commit applies the batch atomically and may be called once. With Sync, it returns when this
-	// batch and all earlier ones would survive a power loss. With NoSync, a crash may lose a suffix
-	// of the committed batches, but never part of one. This includes kill -9, because Pebble
-	// buffers up to 32 KiB of its write-ahead log.
+	// batch and all earlier ones would survive a power loss. With NoSync, a crash may lose a suffix of
+	// the committed batches, but never part of one. Even a process crash (kill -9) can lose batches,
+	// because Pebble buffers up to 32 KiB of its write-ahead log.
 	Commit(sync Durability) error
 	// Close releases the batch. It must be called even after Commit.
 	Close() error

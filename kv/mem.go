@@ -83,7 +83,7 @@ func (m *Mem) value(row memRow) ([]byte, error) {
 	}
 	v, err := m.merger.Fold(row.key, row.base, row.operands)
 	if err != nil {
-		return nil, fmt.Errorf("kv: fold %x: %w", row.key, err)
+		return nil, fmt.Errorf("kv: apply merge operands to key %x: %w", row.key, err)
 	}
 	return v, nil
 }

@@ -33,8 +33,9 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 		return context.WithValue(ctx, callerKey{}, caller), nil
 	}
 	if !c.earlyRejections.allow(ctx) {
-		// Rejecting a call here holds memory until its deadline, and the limit on such calls is reached.
-		// Let the interceptor reject this call, or close the connection if it has too many open calls.
+		// gRPC keeps a call that is rejected here in memory until the call's deadline, and it
+		// already holds maxEarlyRejections such calls. Let the interceptor reject this call, or
+		// close the connection if it has too many open calls.
 		if conn.admitCall(method) != nil {
 			_ = conn.limited.Close()
 		}
@@ -78,8 +79,8 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	return caller, caller.CheckRole(c.methods.requiredRole(method))
 }
 
-// isForwarded reports whether a request came through a proxy. Such a request does not count as
-// local, even if the proxy is.
+// isForwarded reports whether a request came through a proxy. Such a request is treated as remote,
+// even if the proxy runs on this machine.
 func isForwarded(headers map[string][]string) bool {
 	const family = "x-forwarded-"
 	for name := range headers { // any order: one match is enough

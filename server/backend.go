@@ -23,8 +23,8 @@ type Backend interface {
 // DataBackend reads and writes data on any shard of the cluster.
 type DataBackend interface {
 	api.DataBackend
-	// EditCounters serves the Redis protocol. Edits on the same shard are applied together, in
-	// order.
+	// EditCounters applies the counter operations of Redis commands. Edits on the same shard are
+	// applied together, in order.
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 }
 
@@ -55,11 +55,11 @@ type Attachment struct {
 	Cluster backend.Cluster
 	Cache   backend.Cache // may be nil
 	Backup  backend.Backup
-	// Sinks, if non-nil, returns the progress of the change streams that this node writes.
+	// Sinks, if non-nil, returns the progress of this node's export of changes to Redis streams.
 	Sinks func() []health.Sink
 	// ActivityPeers, if non-nil, returns clients for the other nodes by node ID.
 	ActivityPeers func() map[string]pb.ActivityClient
-	// Admission is the admission control of Backend. It may be nil.
+	// Admission decides which writes Backend accepts under overload. It may be nil.
 	Admission Admission
 	// Metrics are additional collectors for /metrics.
 	Metrics []prometheus.Collector

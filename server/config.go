@@ -151,8 +151,8 @@ func (h HTTPConfig) validate() error {
 
 // DiskConfig configures the disk space reserve.
 type DiskConfig struct {
-	// ReserveBytes is the free space below which writes are rejected. Deletes are accepted down to
-	// half of it. Zero disables the reserve.
+	// ReserveBytes is the free space below which writes are rejected. Deletes are still accepted
+	// until the free space falls below half of ReserveBytes. Zero disables the reserve.
 	ReserveBytes uint64 `yaml:"reserve_bytes"`
 }
 
@@ -240,10 +240,10 @@ const (
 func (c Config) validateDurations() error {
 	var errs []error
 	if c.StopTimeout < 100*time.Millisecond || c.StopTimeout > maxStopTimeout {
-		errs = append(errs, fmt.Errorf("stop_timeout: %v (allowed: 100ms to %v)", c.StopTimeout, maxStopTimeout))
+		errs = append(errs, fmt.Errorf("stop_timeout: %v is out of range (allowed: 100ms to %v)", c.StopTimeout, maxStopTimeout))
 	}
 	if c.SlowCallThreshold < 0 {
-		errs = append(errs, fmt.Errorf("slow_call_threshold: %v (allowed: 0 or more)", c.SlowCallThreshold))
+		errs = append(errs, fmt.Errorf("slow_call_threshold: %v is out of range (allowed: 0 or more)", c.SlowCallThreshold))
 	}
 	return errors.Join(errs...)
 }
@@ -251,24 +251,24 @@ func (c Config) validateDurations() error {
 func (l Limits) validate() error {
 	var errs []error
 	if l.MaxMessageBytes < minMessageBytes || l.MaxMessageBytes > maxMessageBytes {
-		errs = append(errs, fmt.Errorf("limits.max_message_bytes: %d (allowed: %d to %d)",
+		errs = append(errs, fmt.Errorf("limits.max_message_bytes: %d is out of range (allowed: %d to %d)",
 			l.MaxMessageBytes, minMessageBytes, maxMessageBytes))
 	}
 	if l.MaxConnections < 1 {
-		errs = append(errs, fmt.Errorf("limits.max_connections: %d (allowed: 1 or more)", l.MaxConnections))
+		errs = append(errs, fmt.Errorf("limits.max_connections: %d is out of range (allowed: 1 or more)", l.MaxConnections))
 	}
 	if l.MaxCalls < 1 {
-		errs = append(errs, fmt.Errorf("limits.max_calls: %d (allowed: 1 or more)", l.MaxCalls))
+		errs = append(errs, fmt.Errorf("limits.max_calls: %d is out of range (allowed: 1 or more)", l.MaxCalls))
 	}
 	if l.MaxCallBytes < l.MaxMessageBytes {
-		errs = append(errs, fmt.Errorf("limits.max_call_bytes: %d (allowed: limits.max_message_bytes, %d, or more)",
+		errs = append(errs, fmt.Errorf("limits.max_call_bytes: %d is less than limits.max_message_bytes (allowed: %d or more)",
 			l.MaxCallBytes, l.MaxMessageBytes))
 	}
 	if l.MaxStreams < 1 {
-		errs = append(errs, fmt.Errorf("limits.max_streams: %d (allowed: 1 or more)", l.MaxStreams))
+		errs = append(errs, fmt.Errorf("limits.max_streams: %d is out of range (allowed: 1 or more)", l.MaxStreams))
 	}
 	if l.RequestTimeout < time.Millisecond {
-		errs = append(errs, fmt.Errorf("limits.request_timeout: %v (allowed: 1ms or more)", l.RequestTimeout))
+		errs = append(errs, fmt.Errorf("limits.request_timeout: %v is out of range (allowed: 1ms or more)", l.RequestTimeout))
 	}
 	return errors.Join(errs...)
 }

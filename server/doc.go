@@ -16,8 +16,9 @@
 // JSON calls enter at step 3 through internal/inproc and are authorized there. The role and
 // request class of each method are declared in its .proto file (methods.go).
 //
-// The router decides which writes to admit. This package paces the rejections and reserves
-// capacity, so that queued writes cannot lock out point reads (overload.go).
+// Under overload, graph.Router decides which writes to admit. This package delays the responses to
+// rejected writes, which slows down retries. It also reserves capacity for reads, so that queued
+// writes cannot lock out point reads (overload.go).
 //
 // # Startup and shutdown
 //

@@ -54,7 +54,8 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 }
 
 // unreadBodyTimeout limits the wait for a request body that the handler ignores. net/http drains
-// the body before it responds, so this must leave part of the request timeout for the response.
+// the body before it responds, so this timeout must leave part of the request timeout for the
+// response.
 const unreadBodyTimeout = 10 * time.Second
 
 // withBodyDeadline sets a default read deadline. Handlers that read the body override it.

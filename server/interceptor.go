@@ -43,7 +43,8 @@ type interceptor struct {
 	publicStreams atomic.Int64 // open health and reflection streams
 	requestBytes  atomic.Int64 // encoded size of the requests in flight
 
-	// stopping is canceled when shutdown starts. That ends streams but not unary calls.
+	// stopping is canceled when shutdown starts. The cancellation ends open streams, but unary
+	// calls keep running.
 	stopping context.Context
 	stop     context.CancelFunc
 	// streamIO tracks the goroutines that call SendMsg and RecvMsg, which gRPC cannot interrupt.
@@ -138,8 +139,8 @@ func (c *interceptor) unary(
 const maxResponseMargin = 100 * time.Millisecond
 
 // handlerDeadline returns when a handler must give up: after limit, or shortly before the client's
-// deadline. At that deadline gRPC resets the stream, and the client would not learn whether its
-// write was applied.
+// deadline. The handler must respond early because gRPC resets the stream at the client's deadline,
+// and the client would then not learn whether its write was applied.
 func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) time.Time {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout := deadline.Sub(start)
@@ -148,9 +149,9 @@ func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) 
 	return start.Add(limit)
 }
 
-// ReserveBytes charges req to the budget for requests in flight. The caller must release size even
-// after an error. gRPC has already decoded the request, so the budget bounds only the memory of
-// requests that wait for disks and other nodes.
+// ReserveBytes charges req to the budget for requests in flight. The caller must pass size to
+// ReleaseBytes even after an error. gRPC has already decoded the request, so the budget bounds only
+// the memory of requests that wait for disks and other nodes.
 func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
 	if m, ok := req.(proto.Message); ok {
 		size = int64(proto.Size(m))
@@ -211,7 +212,7 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 }
 
 // serverStream makes SendMsg fail if the context is done or the client stops reading. Otherwise a
-// stalled client could hold a snapshot and block other checks and exports indefinitely.
+// stalled client could hold a snapshot and block other consistency checks and exports indefinitely.
 type serverStream struct {
 	grpc.ServerStream
 	ctx         context.Context

@@ -15,7 +15,8 @@ import (
 
 const (
 	// smallRequestBytes is the size up to which a request is exempt from Limits.MaxCallBytes, so
-	// that queued batches cannot lock out point reads. Limits.MaxCalls bounds such requests.
+	// that queued batches cannot lock out point reads. Limits.MaxCalls still limits the number of
+	// small requests, and therefore their memory.
 	smallRequestBytes = 1 << 10
 	// respCommandBytes is the typical size of a Redis-protocol write command.
 	respCommandBytes = 32
@@ -31,7 +32,8 @@ func (c *interceptor) maxCalls(method string) int {
 }
 
 // PaceRejection delays the response to a write if err is an overload error and such rejections are
-// frequent. It clears req, which may be nil, to free its memory during the delay.
+// frequent. The delay slows down clients that retry immediately. PaceRejection clears req, which
+// may be nil, to free its memory during the delay.
 func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, size int64) {
 	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, rpcerr.ErrTooManyCalls) {
 		return

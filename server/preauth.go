@@ -15,7 +15,8 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// Limits of an unauthenticated gRPC connection, which may use health and reflection.
+// These limits apply to a gRPC connection until it authenticates. Such a connection can call only
+// the health and reflection services.
 const (
 	// maxPreAuthCalls limits the open calls on the connection.
 	maxPreAuthCalls = 16
@@ -49,7 +50,8 @@ func (c *preAuthConn) Read(b []byte) (int, error) {
 	if c.limited.Authenticated() {
 		return c.Conn.Read(b)
 	}
-	// Do not read past the current frame, so that c.newest is the stream for which gRPC calls admitCall.
+	// Do not read past the current frame, because admitCall gets the call's stream ID from
+	// c.newest. Reading ahead could overwrite c.newest with the ID of a later stream.
 	n, err := c.Conn.Read(b[:min(len(b), c.in.remaining())])
 	c.in.scan(b[:n], c.onReceive)
 	return n, err
@@ -105,7 +107,7 @@ func (c *preAuthConn) admitCall(method string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= maxPreAuthCalls {
-		return fmt.Errorf("%w (allowed: %d on a connection without a key)", rpcerr.ErrTooManyCalls, maxPreAuthCalls)
+		return fmt.Errorf("%w (allowed: %d on a connection without an API key)", rpcerr.ErrTooManyCalls, maxPreAuthCalls)
 	}
 	call := preAuthCall{cost: preAuthCallCost}
 	if strings.Contains(method, "grpc.reflection.") {

@@ -14,8 +14,8 @@ const (
 	httpRequestCost = 128 << 10
 	// http2BodyBuffer is how much of a body net/http buffers before the handler reads it.
 	http2BodyBuffer = 1 << 20
-	// http2FrameSize limits the frame size, because net/http allocates the length a client
-	// declares.
+	// http2FrameSize limits the frame size, because net/http allocates a buffer of whatever length
+	// the client declares in the frame header.
 	http2FrameSize = 16 << 10
 )
 

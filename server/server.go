@@ -211,7 +211,8 @@ func (s *Server) Attach(a Attachment) {
 	s.attached.Store(&a)
 }
 
-// Activity returns the Activity service for the peer port, which reports only on this node.
+// Activity returns an Activity service that reports only this node's load. Other nodes call the
+// service through the peer port.
 func (s *Server) Activity() pb.ActivityServer { return s.services.LocalActivity() }
 
 // Authenticator returns the server's authenticator. The caller must keep its API keys up to date.
@@ -280,9 +281,9 @@ func (s *Server) watchReadiness() {
 			tick.Reset(healthInterval)
 			close(s.ready)
 		case serving:
-			s.log.Info("ready again")
+			s.log.Info("node is ready again")
 		default:
-			s.log.Warn("not ready", "reason", rpcerr.FirstLine(err.Error()))
+			s.log.Warn("node is not ready to serve requests", "reason", rpcerr.FirstLine(err.Error()))
 		}
 	}
 }
@@ -346,7 +347,8 @@ func (s *Server) stopGRPC() {
 	s.grpc.GracefulStop()
 }
 
-// httpGrace lets a metrics scrape finish during shutdown, but not a long CPU profile.
+// httpGrace is how long shutdown waits for HTTP requests. It is enough for a metrics scrape to
+// finish, but not for a long CPU profile.
 const httpGrace = 500 * time.Millisecond
 
 func (s *Server) stopHTTP(ctx context.Context) {

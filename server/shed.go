@@ -21,8 +21,8 @@ import (
 type Admission interface {
 	// AdmissionStats returns the admission statistics of small writes and of batches.
 	AdmissionStats() (small, batch admission.Stats)
-	// Shed returns admission.ErrOverloaded if a write of that size must be rejected without
-	// queuing.
+	// Shed returns admission.ErrOverloaded if a write with the given number of items must be
+	// rejected without queuing.
 	Shed(ctx context.Context, items int) error
 }
 

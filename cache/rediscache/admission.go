@@ -8,7 +8,8 @@ import (
 )
 
 // admission keeps large, rarely read entries out of a full Redis. Redis ignores size when it
-// evicts, so a single 1,000-edge window could displace a hundred rows.
+// evicts, so one cached list of 1,000 edges could displace the cached counters of a hundred
+// vertices.
 //
 // Redis is considered full when entries that this gateway stored recently go missing. Until then,
 // all entries are admitted.

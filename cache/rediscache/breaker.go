@@ -25,7 +25,7 @@ const (
 )
 
 // errCallerGaveUp marks a failed call that says nothing about the server's health.
-var errCallerGaveUp = errors.New("caller was canceled or its deadline was too short")
+var errCallerGaveUp = errors.New("call to Redis was canceled, or its deadline left too little time for a reply")
 
 // breakers holds one circuit breaker per failing Redis server. A breaker is created on the first
 // failure and discarded on the next success, so calls take no lock while all servers are healthy.

@@ -56,7 +56,8 @@ func (c *redisConn) do(ctx context.Context, calls []call) []reply {
 	}
 	c.pipeline(ctx, calls, replies, all, false)
 	// Retry with the script source if a server has lost its script cache. This cannot apply changes
-	// out of order, because each push is a compare-and-set on the slot header.
+	// out of order, because the script that applies changes does nothing unless the slot header shows
+	// that the preceding changes were applied.
 	var unknown []int
 	for i := range replies {
 		if replies[i].err != nil && redis.HasErrorPrefix(replies[i].err, "NOSCRIPT") {

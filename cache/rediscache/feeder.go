@@ -16,8 +16,8 @@ import (
 
 // FeederConfig configures a Feeder.
 type FeederConfig struct {
-	// Tick is the interval between syncs. It should be at most a tenth of the staleness bound. The
-	// default is 100 ms.
+	// Tick is how often the Feeder sends new changes to Redis. It should be at most a tenth of the
+	// staleness bound. The default is 100 ms.
 	Tick time.Duration
 	// IdleAdvanceInterval is how often the change log position that Redis stores for an idle slot
 	// is advanced, so that the log is not trimmed past it. The default is 1 minute.
@@ -51,8 +51,8 @@ func (c *FeederConfig) setDefaults() {
 }
 
 // Feeder applies the change logs of the shards that this node leads to the entries in Redis. Its
-// progress is stored in Redis next to the entries, so a failover cannot lose one without the other.
-// Several feeders may safely feed the same slot.
+// progress is stored in Redis next to the entries, so a Redis failover rolls both back to the same
+// point. Several feeders may safely update the same slot.
 //
 // Run and Sync must not be called concurrently.
 type Feeder struct {
@@ -68,7 +68,7 @@ type Feeder struct {
 // FeederStats counts a Feeder's activity.
 type FeederStats struct {
 	Changes    atomic.Uint64 // changes sent, including retries
-	Pushes     atomic.Uint64 // successful calls of the push script
+	Pushes     atomic.Uint64 // successful calls of push.lua, which applies changes to a slot
 	SlotInits  atomic.Uint64 // slot headers created
 	SlotResets atomic.Uint64 // slots invalidated by starting a new generation
 	Errors     atomic.Uint64 // failed calls
@@ -140,7 +140,7 @@ func (f *Feeder) Sync(ctx context.Context) error {
 			f.shards[sh.ID] = s
 		}
 		if err := s.sync(ctx); err != nil {
-			errs = append(errs, fmt.Errorf("feed shard %d: %w", sh.ID, err))
+			errs = append(errs, fmt.Errorf("apply changes of shard %d to the Redis cache: %w", sh.ID, err))
 		}
 	}
 	for id := range f.shards { // any order: only deletes

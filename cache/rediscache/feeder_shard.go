@@ -23,7 +23,8 @@ const (
 	headerCheckInterval = time.Second
 )
 
-// uncachedAdvanceInterval is how often a slot's position in Redis moves past changes to uncached data.
+// uncachedAdvanceInterval is how often the feeder advances the change log position in a slot's
+// header if the slot's only new changes are to data that is not cached.
 const uncachedAdvanceInterval = time.Second
 
 // shardFeeder applies one shard's change log to the cache entries in Redis.
@@ -60,7 +61,7 @@ func (s *shardFeeder) sync(ctx context.Context) error {
 		return err
 	}
 	if b.Last > cache.MaxNumber {
-		return fmt.Errorf("position %d exceeds the maximum cacheable position", b.Last)
+		return fmt.Errorf("change log position %d exceeds 2^53-1, the largest that Redis scripts can handle", b.Last)
 	}
 	// Run every step even after an error, so that slots on healthy servers make progress.
 	err = errors.Join(s.refreshHeaders(ctx, b), s.pushLog(ctx, b.Last), s.advanceIdleSlots(ctx, b.Last))
@@ -182,7 +183,7 @@ func (s *shardFeeder) pushLog(ctx context.Context, last uint64) error {
 			return err
 		}
 		if through <= from {
-			return fmt.Errorf("change log ends at position %d, expected %d", through, last)
+			return fmt.Errorf("reading the change log stopped at position %d, before its reported end at position %d", through, last)
 		}
 		if err := s.pushPending(ctx, through); err != nil {
 			return err
@@ -323,7 +324,8 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	for i := range s.slots {
 		sl := &s.slots[i]
 		interval := s.cfg.IdleAdvanceInterval
-		// Reads miss the cache until the header's position reaches lastUncached, so advance sooner.
+		// Even a change to uncached data makes the slot's entries look stale until the header's position
+		// includes that change, so advance sooner.
 		if sl.lastUncached > sl.header.applied {
 			interval = min(interval, uncachedAdvanceInterval)
 		}

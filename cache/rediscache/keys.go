@@ -14,8 +14,8 @@ import (
 const keyVersion = "l2"
 
 // generation is a random 48-bit ID that is part of every entry key. Changing the generation in a
-// slot's header invalidates all of its entries. It also separates timelines, which have different
-// headers.
+// slot's header invalidates all of its entries. After a restore from backup, each slot gets a new
+// header and generation, so older entries are not read.
 type generation uint64
 
 const (
@@ -25,7 +25,8 @@ const (
 
 func newGeneration(rand func() uint64) generation { return generation(rand() & (1<<genBits - 1)) }
 
-// Keys use base 64 because they account for more than half of a row's memory in Redis.
+// Numbers in keys use base 64 to keep keys short. The key accounts for more than half of the memory
+// that a cache.Row uses in Redis.
 const (
 	digits    = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
 	digitBits = 6

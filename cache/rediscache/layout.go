@@ -108,7 +108,8 @@ func allocFrom[T any](slab *[]T, n int) *T {
 	return one
 }
 
-// decodeEntry decodes a Redis value. The entry has its stored position, which may lag the slot header's.
+// decodeEntry decodes a Redis value. The entry gets the change log position stored in the value,
+// which may be lower than the position in the slot header.
 func decodeEntry(k cache.Kind, b []byte) (cache.Entry, error) {
 	return new(entryDecoder).decode(k, b, 1)
 }
@@ -120,20 +121,20 @@ func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 	}
 	e.At.Number = binary.BigEndian.Uint64(b)
 	if e.At.Number > cache.MaxNumber {
-		return e, corruptf("entry position %d is out of range", e.At.Number)
+		return e, corruptf("entry's change log position %d is out of range", e.At.Number)
 	}
 	switch k {
 	case cache.KindRow:
 		row := allocFrom(&s.rows, n)
 		if row.Bytes = b[numberSize:]; !row.Valid() {
-			return e, corruptf("malformed row %x", row.Bytes)
+			return e, corruptf("cached vertex counters %x are malformed", row.Bytes)
 		}
 		e.Row = row
 	case cache.KindWindow:
 		e.Window, err = decodeWindow(b)
 	case cache.KindChunk:
 		if len(b) != numberSize+cache.ChunkBytes {
-			return e, corruptf("chunk has invalid length %d", len(b))
+			return e, corruptf("cached membership bitmap has invalid length %d", len(b))
 		}
 		e.Chunk = allocFrom(&s.chunks, n)
 		e.Chunk.Bits = b[numberSize:]
@@ -145,12 +146,12 @@ func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 
 func decodeWindow(b []byte) (*cache.Window, error) {
 	if len(b) < windowHeader || len(b) > maxWindowSize {
-		return nil, corruptf("window has invalid length %d", len(b))
+		return nil, corruptf("cached edge list has invalid length %d", len(b))
 	}
 	flags, size := b[numberSize], len(b)
 	partial := flags&flagPartial != 0
 	if flags > flagProps|flagPartial || partial && size < windowHeader+partialHeaderSize {
-		return nil, corruptf("window has invalid length %d or flags %#x", size, flags)
+		return nil, corruptf("cached edge list has invalid length %d or flags %#x", size, flags)
 	}
 	w := &cache.Window{HasProps: flags&flagProps != 0}
 	b = b[windowHeader:]
@@ -159,13 +160,13 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 		b = b[partialHeaderSize:]
 	}
 	if len(b)%edgeSize != 0 {
-		return nil, corruptf("window has invalid length %d or flags %#x", size, flags)
+		return nil, corruptf("cached edge list has invalid length %d or flags %#x", size, flags)
 	}
 	w.Edges = make([]cache.Edge, len(b)/edgeSize)
 	for i := range w.Edges {
 		w.Edges[i] = decodeEdge(b[edgeSize*i:])
 		if i > 0 && w.Edges[i-1].Compare(w.Edges[i]) >= 0 {
-			return nil, corruptf("window edge %d is out of order", i)
+			return nil, corruptf("edge %d of a cached edge list is out of order", i)
 		}
 	}
 	n := uint64(len(w.Edges))
@@ -174,10 +175,10 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 		return w, nil
 	}
 	if n >= w.Total || w.Total > cache.MaxNumber {
-		return nil, corruptf("partial window with %d edges has invalid total %d", n, w.Total)
+		return nil, corruptf("partially cached list with %d cached edges has invalid total edge count %d", n, w.Total)
 	}
 	if n > 0 && w.Edges[0].Compare(w.Floor) < 0 {
-		return nil, corruptf("window has an edge below its floor")
+		return nil, corruptf("partially cached list has an edge older than the start of its cached range")
 	}
 	return w, nil
 }

@@ -70,8 +70,9 @@ type slotGroup struct {
 	retry       bool
 }
 
-// groupBySlot groups the requests by slot. It skips windows beyond cache.MaxWindows, because a very
-// large reply would time out and open the circuit breaker for all callers.
+// groupBySlot groups the requests by slot. It skips requests for edge lists after the first
+// cache.MaxWindows, because a very large reply would time out and open the circuit breaker for all
+// callers.
 func (l *lookup) groupBySlot() []slotGroup {
 	groups, index, windows := l.groups[:0], &l.index, 0
 	for i := range l.reqs {
@@ -252,8 +253,9 @@ func (l *lookup) fillable(i int) bool {
 	return !e.IsZero() && l.outcomes[i] != unavailable && e.At.Timeline == l.reqs[i].Min.Timeline && e.At.Number <= cache.MaxNumber
 }
 
-// selectLoads applies limits and acquires leases, and returns the indexes of the requests to load.
-// Queries that need the other entries fall back to storage.
+// selectLoads returns the indexes of the missing entries to load from storage. It applies the load
+// limits, and takes a lease in Redis so that only one gateway loads each entry. Queries that need
+// the other entries fall back to storage.
 func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 	var calls []call
 	var leased []int
@@ -283,8 +285,8 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
-		// Only the lease holder records a miss. Others may have read just before the holder's fill,
-		// which would look like an eviction.
+		// Only the lease holder records a miss. Another caller may have missed just before the holder
+		// stored the entry, and recordMiss would mistake that miss for an eviction.
 		if i := leased[j]; l.outcomes[i] == absent {
 			l.t.admission.recordMiss(l.entryKey(i))
 		}

@@ -73,14 +73,14 @@ func parseMGetReply(text []byte) ([][]byte, error) {
 	values := make([][]byte, n)
 	for i := range values {
 		if kind, rest, text, ok = cutLine(text); !ok || kind != '$' && kind != '_' {
-			return nil, fmt.Errorf("%w: value %d", errMalformedReply, i)
+			return nil, fmt.Errorf("%w: cannot parse the value at index %d", errMalformedReply, i)
 		}
 		if kind == '_' || len(rest) == 2 && rest[0] == '-' {
 			continue
 		}
 		size, err := strconv.Atoi(string(rest))
 		if err != nil || size < 0 || size > len(text)-2 {
-			return nil, fmt.Errorf("%w: value %d", errMalformedReply, i)
+			return nil, fmt.Errorf("%w: cannot parse the value at index %d", errMalformedReply, i)
 		}
 		values[i], text = text[:size:size], text[size+2:]
 	}

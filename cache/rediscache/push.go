@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// entryOps holds the operations that a push applies to one entry.
+// entryOps holds the operations that one call of push.lua applies to one entry.
 type entryOps struct {
 	key cache.Key
 	ops []byte // letterOf(key.Kind), followed by the encoded operations

@@ -29,7 +29,8 @@ type slotHint struct {
 const maxHeaderAge = time.Second
 
 // canSkipHeader reports whether a lookup can omit the slot header because the entries' own positions are
-// likely to be at least min. They are if the slot has not changed since the entries were written.
+// likely to be at least min. That is the case if the slot has not changed since the entries were
+// written.
 func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
 	return k.minEntryPos >= min && k.stalePos != min && now-k.readAt < maxHeaderAge
 }

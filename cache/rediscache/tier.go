@@ -65,17 +65,17 @@ type Tier struct {
 	slots     slotHints
 }
 
-// Stats counts a Tier's lookups and fills by result.
+// Stats counts, by result, a Tier's lookups and its attempts to store entries in Redis (fills).
 type Stats struct {
 	Hits          atomic.Uint64
 	Absent        atomic.Uint64 // the entry did not exist
-	Stale         atomic.Uint64 // the entry was older than the required position
+	Stale         atomic.Uint64 // the entry was older than the read allows
 	Uninitialized atomic.Uint64 // no feeder had created the slot header yet
 	Unavailable   atomic.Uint64 // the call failed or the circuit breaker was open
 	Corrupt       atomic.Uint64
 	Fills         atomic.Uint64
-	FillsRejected atomic.Uint64 // entries not stored because their slot changed during the load
-	Throttled     atomic.Uint64 // entries skipped because of a size or rate limit, or a lease held elsewhere
+	FillsRejected atomic.Uint64 // loaded entries not stored because they were outdated or already in Redis
+	Throttled     atomic.Uint64 // entries skipped due to a size or rate limit, or because another caller was loading them
 }
 
 // NewTier returns a Tier that loads missing entries from next. The client must be configured with
@@ -160,7 +160,7 @@ func (t *Tier) do(ctx context.Context, calls []call) []reply {
 	})
 }
 
-// randomTTL returns the configured TTL ±25%, so that entries filled together do not expire
+// randomTTL returns the configured TTL ±25%, so that entries stored together do not expire
 // together.
 func (t *Tier) randomTTL() time.Duration {
 	half := uint64(t.cfg.TTL / 2)

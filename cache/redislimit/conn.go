@@ -2,7 +2,8 @@
 //
 // go-redis allocates whatever length a reply announces. This package wraps its dialer, which also
 // covers sentinels and cluster nodes, and withholds each reply until it is complete. Otherwise a
-// header alone could make every pooled connection allocate up to the limit.
+// server could announce a large length without sending the data, and make every pooled connection
+// allocate up to the limit.
 package redislimit
 
 import (

@@ -66,12 +66,12 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 		return true, nil
 	case '$', '!', '=', '*', '~', '>', '%', '|':
 	default:
-		return false, fmt.Errorf("unknown type %q; check that the server is Redis", line[0])
+		return false, fmt.Errorf("reply has unknown type %q; check that the server is Redis", line[0])
 	}
 	digits, whole := bytes.CutSuffix(line[1:], []byte("\r\n"))
 	n, err := strconv.ParseInt(string(digits), 10, 64)
 	if err != nil || !whole || n < -1 || n == -1 && line[0] != '$' && line[0] != '*' {
-		return false, errors.New("invalid length")
+		return false, errors.New("reply header has an invalid length")
 	}
 	if n == -1 {
 		return true, nil
@@ -90,7 +90,7 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 		return true, nil
 	}
 	if len(s.missing) == maxDepth {
-		return false, fmt.Errorf("nested deeper than %d levels", maxDepth)
+		return false, fmt.Errorf("reply is nested deeper than %d levels", maxDepth)
 	}
 	s.missing = append(s.missing, n)
 	return false, s.charge(n * elementCost)
@@ -109,7 +109,7 @@ func (s *scanner) endValue() bool {
 
 func (s *scanner) charge(n int64) error {
 	if s.used += n; s.used > s.limit {
-		return fmt.Errorf("larger than the limit of %d bytes per round trip; look for oversized values with redis-cli --bigkeys", s.limit)
+		return fmt.Errorf("replies are larger than the limit of %d bytes per round trip; look for oversized values with redis-cli --bigkeys", s.limit)
 	}
 	return nil
 }

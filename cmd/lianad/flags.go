@@ -48,9 +48,9 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag(&c.Schema, "schema", "YAML file of vertex types, edge types and metrics (default: the stored schema)")
 	stringFlag(&c.GRPCAddr, "grpc-addr", "listen address of the gRPC API; port 0 picks a free port")
 	stringFlag(&c.HTTPAddr, "http-addr", "listen address of the JSON API, console, health checks and metrics")
-	stringFlag(&c.RESPAddr, "resp-addr", "listen address of the Redis protocol")
-	stringFlag(&c.PeerAddr, "peer-addr", "address at which other nodes connect to this one")
-	stringFlag(&c.Cluster.Join, "join", "comma-separated peer addresses of the cluster to join")
+	stringFlag(&c.RESPAddr, "resp-addr", "listen address of the Redis-compatible API (RESP)")
+	stringFlag(&c.PeerAddr, "peer-addr", "listen address for traffic between nodes; other nodes must be able to reach it")
+	stringFlag(&c.Cluster.Join, "join", "comma-separated --peer-addr values of nodes in the cluster to join")
 	stringFlag(&c.Cluster.Roles, "roles", "comma-separated roles: gateway (serves clients), storage (holds replicas)")
 	stringFlag(&c.Redis.Addrs, "redis", "host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")
 	stringFlag(&c.LogFormat, "log-format", "log format: text or json")
@@ -59,7 +59,7 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
 		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")
 	set.BoolVar(&c.Insecure, "insecure", c.Insecure,
-		"allow non-loopback addresses without TLS, and remote clients while no API key exists")
+		"allow non-loopback addresses without TLS, and accept unauthenticated remote clients until an API key is created")
 }
 
 // loadConfig starts from the defaults, applies the file at path, if any, and then the flags that were set.

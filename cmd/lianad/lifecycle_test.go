@@ -120,7 +120,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 
-	launch(t, startArgs(dir, "--shards", "3")...).wantExit(exitFailed, "it has 2, but 3 were requested")
+	launch(t, startArgs(dir, "--shards", "3")...).wantExit(exitFailed, "the directory has 2, but 3 were requested")
 
 	d = launch(t, startArgs(dir)...).daemon() // Without --shards, the stored count applies.
 	if d.info["shards"] != "2" || d.countLikes(1) != 1 {

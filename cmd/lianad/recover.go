@@ -73,7 +73,7 @@ rebuilds corrupt replicas automatically. If the command is interrupted, run it a
 		Example: "  lianad recover lists --data-dir /var/lib/liana\n  lianad recover lists --data-dir /var/lib/liana --yes",
 		Args:    noArguments,
 	}
-	yes := cmd.Flags().Bool("yes", false, "rebuild the lists; edges without a readable inverse are permanently lost")
+	yes := cmd.Flags().Bool("yes", false, "rebuild the lists; edges that cannot be read from a list of incoming edges are permanently lost")
 	return withDataDir(host, cmd, func(dir *recovery.Dir) error { return dir.RecoverLists(cmd.Context(), *yes) })
 }
 

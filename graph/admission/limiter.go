@@ -26,7 +26,8 @@ const (
 	// bounds. The lower bound keeps one client with short deadlines from throttling the others.
 	minTarget = 250 * time.Millisecond
 	maxTarget = time.Second
-	// maxQueueDelay is the expected wait above which new requests are rejected, once burst items are queued.
+	// maxQueueDelay is the expected wait above which new requests are rejected. It applies only if
+	// the queue holds at least Limiter.burst items.
 	maxQueueDelay = 5 * time.Second
 	// defaultTimeout is the remaining time that is assumed for a request without a deadline.
 	defaultTimeout = time.Minute

@@ -13,7 +13,7 @@ const (
 	rejectedBytesPerSecond = 512 << 10
 	// requestOverhead is the fixed cost of a request, expressed in bytes.
 	requestOverhead = 512
-	// rejectionBurst is how much unused rejectedBytesPerSecond budget can accumulate, expressed as time.
+	// rejectionBurst limits bursts. A Pacer saves up unused budget for at most this long.
 	rejectionBurst    = 2 * time.Second
 	maxRejectionDelay = 4 * time.Second
 	// maxDelayed bounds the goroutines that wait in a Pacer.

@@ -76,7 +76,8 @@ func (n *network) close() {
 
 func (n *network) waitUntilDrained(ctx context.Context) error {
 	for last, lastProgress := n.started.Load(), time.Now(); ; {
-		// A command can add outbox records, so none may run while the outboxes are inspected.
+		// Applying a command can add outbox records. Empty outboxes therefore count as drained only if
+		// no command ran while they were inspected.
 		started := n.started.Load()
 		drained := n.finished.Load() == started
 		for _, r := range n.replicas {

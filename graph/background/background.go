@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/wait"
 )
 
-// Background marks a context as low priority. Work that calls Yield with it sleeps as long as it
-// runs, and so uses at most half a core.
+// Background returns a low-priority context. With that context, Yield sleeps for as long as the
+// caller has worked since the last sleep, so the caller uses at most half a core.
 func Background(ctx context.Context) context.Context {
 	r := &throttle{}
 	r.since.Store(time.Now().UnixNano())

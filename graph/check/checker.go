@@ -67,9 +67,9 @@ func (c *Checker) Check(ctx context.Context, progress func(Progress)) (Report, e
 	return s.report, err
 }
 
-// checkOutboxes reports every stuck stream of the shards that this node leads as a fault. It waits
-// until each stream with pending changes either advances or counts as stuck, so that a check right
-// after a restart reaches the same verdict as a later one.
+// checkOutboxes reports a fault for each stuck outbox stream of the shards that this node leads. It
+// waits until each stream with pending changes either advances or is considered stuck. Otherwise a
+// check right after a restart would miss streams that a later check reports.
 func (s *scan) checkOutboxes(ctx context.Context, replicas []*Replica) error {
 	start := time.Now()
 	for _, r := range replicas {

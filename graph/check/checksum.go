@@ -27,8 +27,9 @@ type Checksum struct {
 	Hash    uint64
 }
 
-// Checkpoint makes all replicas of a shard pin a view at the same log index, under a nonzero ID.
-// Under load, replicas could not otherwise be read at the same index.
+// Checkpoint makes all replicas of shard id pin a view at the same Raft log index, so that they can
+// be compared while writes continue. checkpoint is a nonzero ID that the caller chooses and later
+// passes to Checksum.
 func (c *Checker) Checkpoint(ctx context.Context, id uint32, checkpoint uint64) error {
 	return c.host.Execute(ctx, id, codec.EncodeCheckpoint(checkpoint))
 }

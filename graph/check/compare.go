@@ -142,8 +142,10 @@ func (e suspect) unchangedSince(old suspect) bool {
 	return old.states[forward].Before == e.states[forward].After && old.states[inverse].Before == e.states[inverse].After
 }
 
-// caughtUp reports whether the receiver has applied all outbox records that had been sent at observation
-// prev, and whether the sender's replica has sent all records that had been received at prev.
+// caughtUp reports whether delivery lag from one shard to another can be ruled out as the cause of
+// a mismatch. By observation cur, the receiver must have applied every outbox record that was sent
+// by observation prev. The observed replica of the sender, which may be a lagging follower, must
+// also know of every record that was received by prev.
 func caughtUp(prev, cur map[uint32]*Observation, from, to uint32) bool {
 	return cur[to].Received[from] >= prev[from].Sent[to] && cur[from].Sent[to] >= prev[to].Received[from]
 }

@@ -46,8 +46,9 @@ type DerivedRequest struct {
 	Shard   uint32
 	Seed    uint64
 	Buckets []uint32
-	// Outgoing selects the counters of other shards instead of the shard's own. Contributions are
-	// computed as of the stream positions in Received, which is keyed by the receiving shard.
+	// Outgoing requests the shard's contributions to counters that other shards store, instead of its
+	// own counters. Received then maps each of those shards to the sequence number of the last outbox
+	// record that it has applied from this shard. Later contributions are excluded.
 	Outgoing bool
 	Received map[uint32]uint64
 }
@@ -57,8 +58,9 @@ type DerivedParts struct {
 	Parts    []DerivedPart
 	Received map[uint32]uint64 // last outbox position applied, by sending shard
 	Slots    int               // number of slots that the shard owns
-	// Retry reports that the comparison must start over, because a requested position is trimmed or
-	// not yet applied, or because there are too many parts. Parts is then empty.
+	// Retry reports that the comparison must start over, and that Parts is empty. It is set if the
+	// outbox records after DerivedRequest.Received have been trimmed, if this replica has not reached
+	// that point yet, or if there are too many parts.
 	Retry bool
 }
 
@@ -102,8 +104,8 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 	if err != nil {
 		return err
 	}
-	// Count unexamined buckets as skipped, so that the report shows that the check is incomplete. Omit this
-	// if wrong counters were found, because Repair does not fix counters if the report has skipped items.
+	// Unexamined buckets count as skipped, to show that the check is incomplete. They do not count if
+	// wrong counters were found, because skipped items keep Repair from fixing counters.
 	if !conclusive || len(wrong) == 0 && len(buckets) > maxDerivedBuckets {
 		c.Report.Skipped++
 	}

@@ -72,7 +72,8 @@ func locate(s *graph.Schema, n graph.EdgeName) ([2]location, error) {
 type EntryState struct {
 	Hash uint64 // as in Entry, or 0 if the entry does not exist
 	Time int64  // the edge's time in Unix microseconds
-	// Before and After hold the position of the slot's last change, sampled before and after the edge was read.
+	// Before and After hold the sequence number of the last change to the entry's slot, sampled
+	// before and after the edge was read. If they are equal, the slot did not change in between.
 	Before, After uint64
 	// Moved reports that the shard does not serve the entry's slot.
 	Moved bool

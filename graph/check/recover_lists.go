@@ -26,10 +26,10 @@ import (
 // Undelivered records count as applied. They are in the sender's outbox or, if that was trimmed, in
 // the receiver's Raft log.
 //
-// Other shards may have received changes that the shard's stored state does not contain yet. The
-// rebuilt list includes those changes, so log replay would assign different positions than it did
-// originally. The shard therefore skips ahead as it does after the loss of a quorum. Replay can
-// count some changes twice, which a later repair corrects.
+// Other shards may have received changes that this shard's stored state does not contain yet. The
+// rebuilt list includes those changes, so log replay would assign different change sequence numbers
+// than it did originally. To avoid reusing numbers, the shard skips its sequence ahead, as it does
+// after the loss of a quorum. Replay can count some changes twice, which a later repair corrects.
 
 // StoppedLogs gives access to the Raft logs of a stopped node. *shard.Node implements it.
 type StoppedLogs interface {
@@ -133,7 +133,7 @@ func (b *listRebuilder) applyUndelivered(host offlineHost, logs StoppedLogs) err
 			return host[v.Shard].ForEachUnappliedRecord(cmd, collect)
 		}))
 	}
-	// Sort the records into write order. Their positions keep increasing even across a shard split.
+	// Sort the records into write order. Their sequence numbers increase even across a shard split.
 	slices.SortStableFunc(records, func(a, b codec.Record) int { return cmp.Compare(a.Pos, b.Pos) })
 	for i := range records {
 		b.applyRecord(&records[i])
@@ -215,9 +215,10 @@ func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, erro
 	return !inSibling, err
 }
 
-// hiddenBits infers which endpoints hide an edge, which the inverse entry does not store. If
-// neither endpoint is hidden, one is being restored. That is the source if its job has not reached
-// the edge yet. Otherwise it is the destination, whose request is still in flight.
+// hiddenBits infers which endpoints caused an edge to be hidden, because the inverse entry does not
+// store that. If neither endpoint is hidden now, one of them is being unhidden. The cause is then
+// the source if the source's unhide job has not reached the edge yet. Otherwise the cause is the
+// destination, whose request to unhide the edge is still in flight.
 func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (bits byte) {
 	source, dest := b.markOf(l.Vertex), b.markOf(def.InverseList(dst).Vertex)
 	if source.State.HidesEdges() {
@@ -236,7 +237,7 @@ func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst 
 }
 
 func (b *listRebuilder) markOf(v graph.Vertex) codec.Mark {
-	mark, _ := b.views.of(v).Mark(v) // Opening the state machine has verified all marks.
+	mark, _ := b.views.of(v).Mark(v) // Opening the state machine has verified all vertex state rows.
 	return mark
 }
 

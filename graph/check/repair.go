@@ -51,7 +51,7 @@ func (r *Repairs) Add(other *Repairs) {
 // Repair applies one stage of a report's repairs and returns how many it applied. The caller checks
 // again until no faults remain. Writes may continue.
 //
-// The stages are lists, edges, and finally counters and totals. Those come last because a missing
+// The stages are lists, edges, and finally counters and totals. The order matters because a missing
 // edge makes a correct counter appear wrong.
 func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err error) {
 	repairs := &report.Repairs

@@ -71,7 +71,8 @@ func (s *scan) run(ctx context.Context, c *Comparison, confirm confirmFunc) erro
 	return c.confirmDerived(ctx, nonzero(s.derived.sums))
 }
 
-// verifyRows is the first pass. It verifies each list and counter row and fills the buckets.
+// verifyRows is the first pass of a check. It verifies each list and counter row, and adds the
+// edges and derived counters to the hash buckets.
 func (s *scan) verifyRows(ctx context.Context) error {
 	totals := totalsCheck{report: &s.report, schema: s.views.schema}
 	for _, v := range s.views.all {
@@ -138,9 +139,9 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		case err != nil:
 			return err
 		case marked && !stats.Tree:
-			s.report.Faultf("%s: marked as a tree, but stored in packed form", listName(v.Schema, l))
+			s.report.Faultf("%s: the shard's metadata has the list marked as a tree, but it is stored in packed form", listName(v.Schema, l))
 		case !marked && stats.Tree:
-			s.report.Faultf("%s: stored as a tree, but not marked as one", listName(v.Schema, l))
+			s.report.Faultf("%s: the list is stored as a tree, but not marked as one in the shard's metadata", listName(v.Schema, l))
 		}
 	}
 	list, err := edgelist.Open(src)

@@ -94,7 +94,8 @@ func forEachEntry(ctx context.Context, v *view.View, skip map[graph.ListKey]bool
 	})
 }
 
-// forEachOutboxRecord calls fn with the records after a position in the outbox to another shard.
+// forEachOutboxRecord calls fn with each outbox record that is addressed to the given shard and has
+// a sequence number greater than after.
 func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.Record)) error {
 	it, err := v.Snapshot.NewIter(kv.Span{
 		Lower: codec.OutboxKey(nil, v.Shard, to, after+1),
@@ -115,7 +116,8 @@ func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.R
 	return nil
 }
 
-// streamPositions returns the position of the last outbox record sent to and received from each other shard.
+// streamPositions returns the sequence numbers of the last outbox records sent to and received from
+// each other shard.
 func streamPositions(streams map[uint32]*codec.Stream) (sent, received map[uint32]uint64) {
 	sent, received = map[uint32]uint64{}, map[uint32]uint64{}
 	for peer, s := range streams { // any order: fills maps

@@ -42,7 +42,8 @@ const (
 	DefaultSetEdges = 100_000
 )
 
-// SetMember is a peer, and the times of its edges in the lists that have it.
+// SetMember is a vertex in the result of a set operation. InA and InB report which lists contain
+// the vertex. TimeA and TimeB are the timestamps of its edges in those lists.
 type SetMember struct {
 	ID           uint64
 	InA, InB     bool

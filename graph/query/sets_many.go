@@ -30,8 +30,9 @@ const (
 	maxTotalMembers = 100_000
 )
 
-// ManyResult is the intersection of A with one list, which takes the role of B. Members are ordered
-// newest first by the shorter of the two lists.
+// ManyResult is the intersection of ManyQuery.A with one of ManyQuery.Lists. The InB and TimeB
+// fields of each member refer to the latter. Members are ordered newest first by their edge times
+// in the shorter of the two lists.
 type ManyResult struct {
 	Members []SetMember
 	// More is true if a limit may have truncated Members. Combine can page through all of them.

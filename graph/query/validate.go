@@ -15,7 +15,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 		return err
 	}
 	if q.Depth < len(q.Steps) {
-		return graph.Invalidf("depth", "at least the number of steps", "depth %d is less than the %d steps", q.Depth, len(q.Steps))
+		return graph.Invalidf("depth", "at least the number of steps", "depth %d is less than the %d steps in the query", q.Depth, len(q.Steps))
 	}
 	if err := normalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
 		return err
@@ -62,7 +62,7 @@ func stepError(i, steps int, err error) error {
 
 func normalizeSetQuery(s *graph.Schema, q *SetQuery) error {
 	if q.Op < Intersect || q.Op > Union {
-		return graph.Invalidf("op", "intersect, difference or union", "got %d", q.Op)
+		return graph.Invalidf("op", "intersect, difference or union", "unknown set operation %d", q.Op)
 	}
 	if err := normalizeSides(s, q); err != nil {
 		return err
@@ -88,7 +88,7 @@ func normalizeSides(s *graph.Schema, q *SetQuery) error {
 	a, b := peerType(s, q.A.List.Type, q.A.List.Dir), peerType(s, q.B.List.Type, q.B.List.Dir)
 	if a != b {
 		return graph.Invalidf("b.type", "an edge type that leads to "+s.VertexTypeName(a),
-			"list b contains vertices of type %s, which differs from list a", s.VertexTypeName(b))
+			"list b contains vertices of type %s, but list a contains a different type", s.VertexTypeName(b))
 	}
 	if err := graph.ValidateWindow(q.A.Window); err != nil {
 		return prefixField("a", err)
@@ -101,7 +101,7 @@ func normalizeSides(s *graph.Schema, q *SetQuery) error {
 
 func normalizeManyQuery(s *graph.Schema, q *ManyQuery) error {
 	if len(q.Lists) == 0 || len(q.Lists) > MaxManyLists {
-		return graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "got %d", len(q.Lists))
+		return graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "got %d vertices", len(q.Lists))
 	}
 	for i, l := range q.Lists {
 		both := SetQuery{A: q.A, B: SetSide{List: l, Window: q.Window}}

@@ -22,7 +22,8 @@ type Barrier struct {
 	changed   wait.Notifier
 }
 
-// Hold holds the barrier on behalf of a backup for d, at most MaxPause. Zero releases it.
+// Hold pauses writes on behalf of a backup for d, or for MaxPause if that is shorter. If d is zero,
+// Hold ends that backup's pause.
 func (b *Barrier) Hold(backupID uint64, d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

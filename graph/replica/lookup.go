@@ -62,8 +62,8 @@ func (s *Set) View(id uint32) (*view.View, error) {
 // Activity returns the access statistics that the replicas share.
 func (s *Set) Activity() *view.Activity { return &s.activity }
 
-// LastChange returns the position of the last change to a slot in the local replica of a shard, or
-// 0 if there is no replica.
+// LastChange returns the position (the shard's change sequence number) of the last change to a slot
+// in the local replica of a shard, or 0 if there is no replica.
 func (s *Set) LastChange(id uint32, slot graph.Slot) uint64 {
 	if r := s.Get(id); r != nil {
 		return r.Views.LastChange(slot)

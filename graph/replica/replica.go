@@ -1,8 +1,9 @@
 // Package replica runs the shard replicas of one node.
 //
-// A [Replica] connects a Raft group, a state machine and an outbox. The [Set] starts, finds, splits
-// and destroys replicas. The [Transport] carries commands to the leader of any shard, and the
-// [Barrier] pauses it while a backup snapshot is taken.
+// A [Replica] connects a Raft group, a state machine and an outbox, which queues changes for other
+// shards. The [Set] starts, finds, splits and destroys replicas. The [Transport] carries commands
+// to the leader of any shard. The [Barrier] pauses those commands and client writes while a backup
+// snapshot is taken.
 //
 // A corrupt replica does not affect the others. If it cannot be opened, the Set records it as failed
 // and continues. If the corruption is found later, the replica stops so that the cluster can rebuild

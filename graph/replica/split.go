@@ -19,7 +19,8 @@ const (
 	// minEstimateBytes is the shard size below which disk usage estimates are too coarse to choose a
 	// split point. Slots are hashes, so the middle slot is a good guess.
 	minEstimateBytes = 64 << 20
-	// campaignTimeout limits the election that a child shard starts at once. If it fails, a regular one follows.
+	// campaignTimeout limits the election that a child shard starts immediately after a split. If
+	// that election fails, the normal Raft election timeout triggers another.
 	campaignTimeout = time.Second
 )
 
@@ -64,7 +65,7 @@ func (s *Set) SplitPoint(id uint32) (graph.Slot, error) {
 	defer v.Release()
 	desc := v.Descriptor
 	if desc == nil || desc.First == desc.Last {
-		return 0, fmt.Errorf("shard %d: %w: it has fewer than two slots", id, graph.ErrSplitRejected)
+		return 0, fmt.Errorf("shard %d: %w: the shard owns fewer than two slots", id, graph.ErrSplitRejected)
 	}
 	sizeThrough := func(last graph.Slot) (uint64, error) {
 		return s.cfg.Store.EstimateDiskUsage(codec.DataSpan(&graph.ShardDescriptor{First: desc.First, Last: last}))

@@ -111,7 +111,7 @@ func (t *Transport) Execute(ctx context.Context, to uint32, cmd []byte) (codec.D
 func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
 	if err := errors.Join(validateID(to), codec.CheckDelivery(cmd)); err != nil {
 		// The error is not wrapped, because it must not count as local corruption.
-		return nil, fmt.Errorf("delivery to shard %d: %v", to, err)
+		return nil, fmt.Errorf("rejected an invalid delivery to shard %d: %v", to, err)
 	}
 	p, err := t.propose(to, cmd)
 	if err != nil {
@@ -158,8 +158,9 @@ func checkSchemaVersion(r *Replica, cmd []byte) error {
 	return nil
 }
 
-// OutboxEnds returns the last position that each other shard has queued for shard id. It returns
-// false if a shard does not respond or does not know that id owns slot.
+// OutboxEnds returns, for each other shard that has queued outbox records for shard id, the
+// sequence number of the last such record. It returns false if a shard does not respond or does not
+// know that shard id owns slot.
 func (t *Transport) OutboxEnds(ctx context.Context, id uint32, slot graph.Slot) (ends []codec.StreamPosition, ok bool) {
 	// The responses must cover all slots. Otherwise a split has created a shard that was not queried.
 	var covered [graph.NumSlots]bool

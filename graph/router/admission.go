@@ -12,8 +12,9 @@ import (
 const (
 	// maxSmallWrite is the most items in a small write. Small writes have their own admission queue.
 	maxSmallWrite = 16
-	// A write is not rejected on arrival while fewer than this many items are queued. A bulk load
-	// with 16 callers and 1,000 edges per call stays below batchWriteBurst.
+	// These are the burst sizes of the two admission queues. A write is not rejected on arrival while
+	// its queue holds fewer items than the burst size. A bulk load with 16 callers and 1,000 edges
+	// per call stays below batchWriteBurst.
 	smallWriteBurst = 1 << 10
 	batchWriteBurst = 16 << 10
 

@@ -45,7 +45,8 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 	for {
 		batches := r.groupByNode(remaining, retries.attempt, kind, shardOf)
 		r.sendAll(ctx, batches, kind, call)
-		// Items that wait for a leader must not use up the capacity of the healthy shards.
+		// Release the admission permit after the first attempt. Otherwise, retries that wait for a
+		// leader would block writes to healthy shards.
 		permit.Release()
 		remaining, err = nil, nil
 		for i := range batches {

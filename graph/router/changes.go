@@ -43,8 +43,10 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 	}
 }
 
-// LastChanges gets the position of each slot's last change from the slot's leader. It calls emit
-// concurrently as responses arrive, so an unavailable shard does not delay the others.
+// LastChanges reads the position (change sequence number) of each slot's last change from the
+// leader of the slot's shard. Positions are comparable only within a timeline, an ID that changes
+// when a backup is restored. LastChanges calls emit concurrently as responses arrive, so an
+// unavailable shard does not delay the others.
 func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64)) error {
 	byShard := map[uint32][]graph.Slot{}
 	for _, s := range slots {

@@ -7,8 +7,8 @@
 // Failed attempts are retried with backoff for up to [Config.Timeout]. A write is retried only if
 // it certainly had no effect, or if a request ID deduplicates it.
 //
-// Every write passes admission control before it is split, and expensive queries take turns. See
-// package admission.
+// Every write passes admission control before it is split, and only a limited number of expensive
+// queries run at the same time. See package admission.
 //
 // To add a read, add it to [Service] and write its Router method. Both are in reads.go.
 package router

@@ -191,7 +191,8 @@ func (r *Router) FindPeers(
 		})
 }
 
-// ReadFills reads cache fills from the shard leaders and stores the result of reqs[i] in fills[i].
+// ReadFills reads the data for cache entries from the shard leaders. It stores the result of
+// reqs[i] in fills[i].
 func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
 	if err := graph.ValidateFills(reqs); err != nil {
 		return err

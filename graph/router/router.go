@@ -179,8 +179,9 @@ func (r *Router) routeOne(ctx context.Context, slot graph.Slot, kind requestKind
 	}
 }
 
-// refreshTimeline fetches the current timeline if err suggests that this node has missed a restore.
-// A gateway has no replica from which it would learn of one.
+// refreshTimeline fetches the current timeline, the ID that changes when a backup is restored, if
+// err suggests that this node has missed a restore. A gateway node has no replicas, so it must
+// learn of a restore from other nodes.
 func (r *Router) refreshTimeline(ctx context.Context, err error) {
 	if errors.Is(err, graph.ErrOldTimeline) || errors.Is(err, graph.ErrNotFresh) {
 		_ = r.LastChanges(ctx, []graph.Slot{0}, func(graph.Slot, uint64, uint64) {}) // If this fails, the next rejected token causes another refresh.

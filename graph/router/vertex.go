@@ -10,7 +10,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob starts to delete, hide or restore a vertex, or only returns its state.
+// VertexJob starts a background job that deletes, hides or unhides a vertex, and returns the
+// vertex's state. If op is graph.VertexGet, it only reads the state.
 func (r *Router) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (job graph.VertexJob, err error) {
 	if err := graph.ValidateVertexOp(r.meta.Schema(), op, v); err != nil {
 		return job, err
@@ -45,9 +46,10 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	return all, nil
 }
 
-// rejectedAdds returns errors, by index, for adds whose destination is hidden or being deleted. The
-// source's shard cannot check that, because it knows only its own vertices. The check is best
-// effort: the destination's shard hides or deletes any edge that gets past it.
+// rejectedAdds returns errors, keyed by index in ms, for mutations that add an edge to a vertex
+// that is hidden or being deleted. The router checks this because the source's shard knows only its
+// own vertices. The check is best effort. If it misses an edge, the destination's shard hides or
+// deletes that edge later.
 func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.Mutation) (map[int]error, error) {
 	local, remote := r.verticesToCheck(s, ms)
 	if len(local)+len(remote) == 0 {

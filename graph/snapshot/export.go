@@ -174,11 +174,11 @@ func (x *exporter) readList(l graph.ListKey, after uint64) error {
 func (x *exporter) readCounters(key []byte) error {
 	value, err := x.rows.Value()
 	if err != nil {
-		return fmt.Errorf("counters %x: %w", key, err)
+		return fmt.Errorf("read the counter row with key %x: %w", key, err)
 	}
 	row, err := counter.ParseRow(value)
 	if err != nil {
-		return fmt.Errorf("counters %x: %w", key, err)
+		return fmt.Errorf("read the counter row with key %x: %w", key, err)
 	}
 	ref := graph.CounterRef{}
 	if kind := binary.BigEndian.Uint16(key[2:]); kind == codec.TypeFreeKey {

@@ -50,8 +50,9 @@ type Info struct {
 	Schema      uint64 // schema version
 	Timeline    uint64
 	Backfilling bool // a derived counter is being backfilled
-	// Queued and Trimmed hold the last queued and the last trimmed position of each outgoing stream.
-	// Received holds the cursor of each incoming stream. The key is the ID of the other shard.
+	// These maps hold sequence numbers of outbox records, keyed by the ID of the other shard. Queued
+	// is the last record queued for that shard, Trimmed is the last one removed from the outbox, and
+	// Received is the last one applied from that shard.
 	Queued, Trimmed, Received map[uint32]uint64
 }
 
@@ -121,7 +122,8 @@ func (m *Manager) releaseExpired(now time.Time) {
 	}
 }
 
-// PauseWrites holds the write barrier for d, at most replica.MaxPause. Zero releases it.
+// PauseWrites pauses writes on this node for d, or for replica.MaxPause if that is shorter. If d is
+// zero, it ends the backup's pause.
 func (m *Manager) PauseWrites(_ context.Context, backupID uint64, d time.Duration) error {
 	m.barrier.Hold(backupID, d)
 	return nil
@@ -275,12 +277,12 @@ func CheckCut(snapshots map[uint32]Info) error {
 				return fmt.Errorf("shards %d and %d disagree about slot ownership", id, desc.Shard)
 			}
 			if other.Schema != info.Schema || other.Timeline != info.Timeline {
-				return fmt.Errorf("shards %d and %d differ in timeline or schema version (%d and %d)",
+				return fmt.Errorf("shards %d and %d disagree about the last restore or the schema (schema versions %d and %d)",
 					id, desc.Shard, info.Schema, other.Schema)
 			}
 			queued, trimmed, received := info.Queued[desc.Shard], info.Trimmed[desc.Shard], other.Received[id]
 			if desc.Shard != id && (received > queued || trimmed > received) {
-				return fmt.Errorf("stream from shard %d to shard %d: received position %d is not between trimmed %d and queued %d",
+				return fmt.Errorf("stream from shard %d to shard %d: last received record %d is not between the sender's last trimmed (%d) and last queued (%d)",
 					id, desc.Shard, received, trimmed, queued)
 			}
 		}

@@ -53,8 +53,9 @@ type jobID struct {
 	job   uint64
 }
 
-// deleteFence holds the positions that incoming outbox streams must reach before a vertex deletion ends.
-// Without it, an edge acknowledged before the deletion started could arrive after the deletion has ended.
+// deleteFence identifies the last outbox record from each other shard that must be applied before a
+// vertex deletion ends. Without the fence, an edge that was acknowledged before the deletion
+// started could arrive after the deletion has ended.
 type deleteFence struct {
 	routes *view.Routes // the shard's routing table when the positions were fetched
 	ends   []codec.StreamPosition
@@ -165,7 +166,8 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 			continue
 		}
 		if len(proposals) == 0 {
-			// Outbox trims show the state machine that other shards have applied the job's requests.
+			// Propose the outbox trims first. The state machine learns from them that other shards have
+			// applied the records that the job sent.
 			for _, trim := range r.Outbox.Trims() {
 				_, _ = r.Propose(trim.Encode())
 			}

@@ -16,7 +16,7 @@ import (
 )
 
 // A Reader serves reads from the local replicas. Methods that take ReadOptions return a consistency
-// token that covers the data they read.
+// token. A later read that presents the token sees data that is at least as recent.
 type Reader struct {
 	meta             *graph.Metadata
 	replicas         *replica.Set
@@ -26,12 +26,14 @@ type Reader struct {
 }
 
 func (r *Reader) errTooStale(id uint32) error {
-	return r.replicas.WithLeaderHint(id, fmt.Errorf("shard %d: the replica is more than %v behind: %w", id, r.maxStaleness, kv.ErrNotLeader))
+	return r.replicas.WithLeaderHint(id,
+		fmt.Errorf("shard %d: the replica may be more than %v behind its leader: %w", id, r.maxStaleness, kv.ErrNotLeader))
 }
 
 // errNotServed returns the error for a slot that a view does not serve. It names the slot's owner.
 func (r *Reader) errNotServed(v *view.View, slot graph.Slot) error {
-	return v.WithOwners(slot, r.replicas.WithLeaderHint(v.Shard, fmt.Errorf("shard %d: slot %d: %w", v.Shard, slot, kv.ErrNotLeader)))
+	return v.WithOwners(slot, r.replicas.WithLeaderHint(v.Shard,
+		fmt.Errorf("shard %d does not currently serve slot %d: %w", v.Shard, slot, kv.ErrNotLeader)))
 }
 
 // checkLevel returns an error if the replica may not serve a read at the given level now. Every read is
@@ -59,7 +61,8 @@ func (r *Reader) outboxEnds(ctx context.Context, id uint32, slot graph.Slot) ([]
 	defer cancel()
 	ends, ok := r.transport.OutboxEnds(ctx, id, slot)
 	if !ok {
-		return nil, fmt.Errorf("shard %d: cannot confirm that the token's inverse edges have arrived: %w", id, graph.ErrNotFresh)
+		return nil, fmt.Errorf("shard %d: cannot confirm that the inverse edges required by the consistency token have arrived: %w",
+			id, graph.ErrNotFresh)
 	}
 	return ends, nil
 }
@@ -70,7 +73,8 @@ type readTxn struct {
 	level  graph.ReadLevel
 	tokens []*graph.Token
 	minPos uint64 // minimum shard position to read at, even if no token requires it
-	// awaitAllInverses is set if a token had no room to list its pending inverse edges.
+	// awaitAllInverses is set if a consistency token had no room to list its undelivered inverse
+	// edges. The read then waits for everything that other shards have queued for the shard.
 	awaitAllInverses bool
 
 	views       []*view.View
@@ -209,7 +213,8 @@ func (tx *readTxn) releaseView(id uint32) {
 	})
 }
 
-// requiredFreshness returns the positions that shard id must reach before a read of slot satisfies tx's tokens.
+// requiredFreshness returns how far shard id must have applied its own changes, and the deliveries
+// from other shards, before a read of slot satisfies the consistency tokens of tx.
 func (tx *readTxn) requiredFreshness(id uint32, slot graph.Slot) view.Freshness {
 	f := view.Freshness{Pos: tx.minPos}
 	for _, t := range tx.tokens {

@@ -7,7 +7,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// ReadFills stores the cache fill for requests[i] in fills[i].
+// ReadFills reads the data that a cache needs to populate its entries. It stores the result of
+// requests[i] in fills[i].
 func (r *Reader) ReadFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
 	if err := graph.ValidateFills(requests); err != nil {
 		return err
@@ -29,12 +30,13 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 			return err
 		}
 	}
-	_, err := tx.finish() // A fill from an invalidated view must not be cached.
+	_, err := tx.finish() // Data read from an invalidated view must not be cached.
 	return err
 }
 
-// LastChanges sets positions[i] to at least the position of the last change to slots[i], in a shard
-// that this node leads. It is linearizable: the positions cover all previously acknowledged writes.
+// LastChanges sets positions[i] to an upper bound on the sequence number of the last change to
+// slots[i]. This node must lead shard id. The read is linearizable, so it reflects all previously
+// acknowledged writes. The returned timeline is an ID that changes when a backup is restored.
 func (r *Reader) LastChanges(ctx context.Context, id uint32, slots []graph.Slot, positions []uint64) (timeline uint64, err error) {
 	rep, err := r.replicas.Lookup(id)
 	if err != nil {

@@ -32,14 +32,15 @@ func (r *Reader) ReadChanges(ctx context.Context, id uint32, after uint64, limit
 	}
 	defer v.Release()
 	if after < v.ChangeFloor {
-		return after, fmt.Errorf("shard %d: read changes after %d: the log starts after %d: %w", id, after, v.ChangeFloor, graph.ErrTrimmed)
+		return after, fmt.Errorf("shard %d: cannot read changes after sequence number %d: the log starts after %d: %w",
+			id, after, v.ChangeFloor, graph.ErrTrimmed)
 	}
 	through, err := v.ReadChanges(ctx, after, limit, emit)
 	if invalid := v.Validate(); invalid != nil { // A snapshot install may have removed rows during the read.
 		return after, invalid
 	}
 	if err != nil {
-		err = fmt.Errorf("shard %d: read changes after %d: %w", id, through, err)
+		err = fmt.Errorf("shard %d: read changes after sequence number %d: %w", id, through, err)
 	}
 	if errors.Is(err, kv.ErrCorruption) {
 		err = v.Publisher().Fail(err)
@@ -78,7 +79,8 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	return out, errors.Join(err, v.Validate())
 }
 
-// waitForChanges waits up to req.Wait for the shard's position to exceed req.After, and returns the latest view.
+// waitForChanges waits up to req.Wait for a change with a sequence number greater than req.After,
+// and returns the latest view of the shard.
 func (r *Reader) waitForChanges(ctx context.Context, rep *replica.Replica, req graph.ChangesRequest) (*view.View, error) {
 	timeout := time.NewTimer(req.Wait)
 	defer timeout.Stop()

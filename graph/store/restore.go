@@ -24,9 +24,10 @@ const (
 
 // A Restorer moves all shards through the phases of a restore. See graph.RestorePhase.
 //
-// A client stages the rows through any node, and commits by closing the first shard, which owns slot
-// 0. The leader of that shard completes the restore in the background. It keeps no state and derives
-// each step from the phases that the shards report, so a new leader can take over at any time.
+// A client first uploads (stages) the backup's rows through any node. It then commits the restore,
+// which closes the first shard, the owner of slot 0, to client requests. The leader of that shard
+// completes the restore in the background. The leader keeps no state and derives each step from the
+// phases that the shards report, so a new leader can take over at any time.
 type Restorer struct {
 	meta         *graph.Metadata
 	replicas     *replica.Set
@@ -35,14 +36,15 @@ type Restorer struct {
 	log          *slog.Logger
 }
 
-// BeginRestore prepares all shards to stage rows, or aborts if one of them cannot. position is the
-// highest position in the backup, and schema is its encoded schema.
+// BeginRestore prepares all shards to receive the rows of a backup. It aborts the restore if any
+// shard fails. position is the highest change sequence number of any shard in the backup, and
+// schema is the backup's encoded schema.
 func (r *Restorer) BeginRestore(ctx context.Context, id, position uint64, schema []byte) ([]graph.RestoreShard, error) {
 	shards, err := r.broadcast(ctx, &codec.RestoreCommand{Op: codec.RestoreOpBegin, ID: id, Position: position, Schema: schema})
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreStepTimeout)
 		defer cancel()
-		_ = r.advance(ctx, id, shards, codec.RestoreOpAbort) // A shard that misses this later treats the restore as abandoned.
+		_ = r.advance(ctx, id, shards, codec.RestoreOpAbort) // A shard that misses the abort later treats the restore as abandoned.
 	}
 	return shards, err
 }
@@ -74,7 +76,7 @@ func (r *Restorer) CommitRestore(ctx context.Context, id uint64) error {
 	}
 	for _, s := range shards {
 		if s.Phase < graph.RestoreStaged {
-			return fmt.Errorf("%w: shard %d does not have all rows (%v)", graph.ErrRestore, s.Shard, s.Phase)
+			return fmt.Errorf("%w: shard %d does not have all rows of the backup (restore phase: %v)", graph.ErrRestore, s.Shard, s.Phase)
 		}
 	}
 	return r.advance(ctx, id, shards[:1], codec.RestoreOpClose)
@@ -126,8 +128,9 @@ func (r *Restorer) complete(ctx context.Context, id uint64) error {
 		}
 		switch earliest {
 		case graph.RestoreNone, graph.RestoreStaging:
-			// A shard has aborted or was created by a later split, so it will never have the rows. The
-			// previous leader may still close a shard that is open now, so each may need reopening.
+			// Roll back, because a shard has aborted or was created by a later split and will never have
+			// the rows. A delayed command from the previous leader may still close a shard that is open
+			// now, so any shard may need to be reopened.
 			return r.finish(ctx, id, shards, codec.RestoreOpAbort, codec.RestoreOpReopen)
 		case graph.RestoreStaged:
 			err = r.advance(ctx, id, shards, codec.RestoreOpClose)

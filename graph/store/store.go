@@ -33,7 +33,8 @@ type Config struct {
 	// Schema is used if no replica has stored a schema. The default is graph.DefaultSchema. Later
 	// versions arrive through Metadata.ObserveSchema.
 	Schema *graph.Schema
-	// Timeline is the random number that the cluster's tokens carry until the first restore.
+	// Timeline is the initial, random ID of the cluster's data history. Restoring a backup changes
+	// the ID. Tokens carry it, so that tokens from before a restore can be rejected.
 	Timeline uint64
 	// PageKey signs page tokens. It must have at least 16 bytes.
 	PageKey []byte
@@ -167,7 +168,7 @@ func (s *Store) start(cfg *Config) error {
 			continue
 		}
 		if v.Timeline != cfg.Timeline && !graph.TimelineAfter(v.Timeline, cfg.Timeline) {
-			return fmt.Errorf("shard %d belongs to another timeline: the data directory mixes files from different clusters", r.ID)
+			return fmt.Errorf("shard %d belongs to another timeline (data history): the data directory mixes files from different clusters", r.ID)
 		}
 		s.meta.ObserveSchema(v.Schema)
 	}

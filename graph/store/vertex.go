@@ -11,9 +11,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob starts a background operation on a vertex and returns the vertex's state. VertexGet only
-// reads the state. The call is idempotent. Hiding or restoring a vertex that is being deleted fails
-// with graph.ErrDeleting.
+// VertexJob starts a background operation on a vertex and returns the vertex's state. If op is
+// graph.VertexGet, it only reads the state. The call is idempotent. Hiding or unhiding a vertex
+// that is being deleted fails with graph.ErrDeleting.
 func (s *Store) VertexJob(ctx context.Context, op graph.VertexOp, vertex graph.Vertex) (graph.VertexJob, error) {
 	if err := graph.ValidateVertexOp(s.meta.Schema(), op, vertex); err != nil {
 		return graph.VertexJob{}, err

@@ -46,7 +46,8 @@ func (w *Writer) execute(ctx context.Context, slot graph.Slot, deleting bool, cm
 // errNotOwned returns the retryable error for a command that a shard rejected because it does not
 // own the slot or has an older schema.
 func (w *Writer) errNotOwned(id uint32, slot graph.Slot) error {
-	rejected := fmt.Errorf("shard %d rejected a command for slot %d: %w", id, slot, kv.ErrNotLeader)
+	rejected := fmt.Errorf("shard %d rejected a command for slot %d because it does not serve the slot or has an older schema: %w",
+		id, slot, kv.ErrNotLeader)
 	if r := w.replicas.Get(id); r != nil {
 		if v, err := r.Views.Acquire(); err == nil {
 			defer v.Release()

@@ -286,8 +286,9 @@ func (p *pendingWrite) reroute(old streamID, pos uint64, next map[streamID]uint6
 	return routes.Version
 }
 
-// token returns a consistency token that covers both directions of each edge. It lists an inverse
-// edge as pending unless this node knows the position at which it was applied.
+// token returns a consistency token that covers both directions of each edge. If this node does not
+// know the sequence number at which the destination's shard applied an inverse edge, the token
+// lists that edge as pending, so that a read waits for its delivery.
 func (p *pendingWrite) token() string {
 	replicas := p.writer.replicas
 	t := graph.Token{Timeline: p.writer.meta.Timeline()}

@@ -27,7 +27,7 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// Timeline is the timeline of a new node.
+// Timeline is the value of store.Config.Timeline, the ID of the data history, for test nodes.
 const Timeline = 77
 
 // Node is a store together with its storage engines and Raft node. It can be closed and reopened.

@@ -4,7 +4,8 @@
 // watch that falls further behind reads the change log directly. Each watch holds at most one
 // unconsumed batch per slot range, so a slow consumer does not affect the others.
 //
-// A resume token holds a position per slot range instead of per shard, so it survives splits. A
-// range whose position precedes a split reads the parent's log up to the split and then the
-// child's.
+// Each shard numbers its changes in order, and that sequence number is called a position. A resume
+// token holds a position per slot range instead of per shard, so it stays valid when shards split.
+// If a range's position precedes a split, the watch reads the parent shard's log up to the split
+// and then continues in the child shard's log.
 package watch

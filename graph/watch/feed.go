@@ -25,7 +25,8 @@ const (
 	changeOverhead = 300
 )
 
-// changeBatch holds a shard's changes at positions (after, through]. Only its converted field is mutable.
+// changeBatch holds the changes of a shard with sequence numbers in (after, through]. Only its
+// converted field is mutable.
 type changeBatch struct {
 	after, through uint64
 	floor          uint64
@@ -122,7 +123,8 @@ func (f *feed) update(b *changeBatch, err error) {
 	f.changed.Notify()
 }
 
-// next waits for and returns the batch that follows a position.
+// next returns the batch that holds the first change with a sequence number greater than after. It
+// blocks until there is such a change.
 func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	for {
 		changed := f.changed.Changed()

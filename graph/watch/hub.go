@@ -86,7 +86,7 @@ func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeB
 	h.meta.ObserveTimeline(rows.Timeline)
 	b := &changeBatch{after: req.After, through: rows.Through, floor: rows.Floor, timeline: rows.Timeline, owners: rows.Owners}
 	if b.changes, err = codec.DecodeChanges(rows.Rows, req.After); err != nil {
-		return nil, fmt.Errorf("shard %d: decoding changes after position %d: %w", req.Shard, req.After, err)
+		return nil, fmt.Errorf("shard %d: decoding changes after sequence number %d: %w", req.Shard, req.After, err)
 	}
 	b.size, b.full = len(b.changes)*changeOverhead+rows.Size(), rows.More()
 	return b, nil
@@ -106,12 +106,13 @@ func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, er
 		// Each range costs a goroutine. A real token has one range per shard, so reject a token
 		// with many more. The margin allows for splits that this node has not seen yet.
 		if limit := 2*len(h.meta.Owners()) + 64; len(t.Ranges) > limit {
-			return nil, graph.Invalidf("resume_token", "an unmodified token from an earlier watch", "too many slot ranges (%d)", len(t.Ranges))
+			return nil, graph.Invalidf("resume_token", "an unmodified token from an earlier watch",
+				"the token has too many slot ranges (%d)", len(t.Ranges))
 		}
 		return t.Ranges, nil
 	}
 	if q.Start > StartOldest {
-		return nil, graph.Invalidf("start", "NOW, OLDEST", "got %d", q.Start)
+		return nil, graph.Invalidf("start", "NOW, OLDEST", "unknown start mode %d", q.Start)
 	}
 	for start := time.Now(); ; {
 		ranges, err := h.logPositions(ctx, q.Start)
@@ -125,7 +126,7 @@ func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, er
 }
 
 // errOwnersMoved means that a shard was split while the start positions were being read.
-var errOwnersMoved = fmt.Errorf("slots are moving: %w", graph.ErrUnreachable)
+var errOwnersMoved = fmt.Errorf("a shard was split while the watch was starting: %w", graph.ErrUnreachable)
 
 // logPositions returns the newest or oldest position of every shard.
 func (h *Hub) logPositions(ctx context.Context, start Start) ([]rangePosition, error) {

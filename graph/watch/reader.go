@@ -80,8 +80,9 @@ func (s *rangeReader) switchFeed(id uint32) {
 	s.feed, s.unsubscribe = s.hub.subscribe(id)
 }
 
-// source returns the shard whose log has the range's next changes, and the last position to read
-// there. That shard is the current owner, or an ancestor if the range is still before a split.
+// source returns the shard whose log has the next changes of the slot range, and the last sequence
+// number to read from that log. The shard is the range's current owner, or an ancestor of the owner
+// if the reader has not yet reached the split that moved the range.
 func (s *rangeReader) source(ctx context.Context) (id uint32, upTo uint64, err error) {
 	for {
 		c := s.hub.meta.Owners().OfSlot(s.at.First)

@@ -54,13 +54,13 @@ func parseResumeToken(text string) (*resumeToken, error) {
 	for len(d.Rest) > 0 && d.Err == nil {
 		n, pos := d.Uvarint(), d.Uvarint()
 		if n == 0 || n > graph.NumSlots-next || pos >= 1<<63 {
-			return nil, invalid("malformed")
+			return nil, invalid("the token's slot ranges are malformed")
 		}
 		t.Ranges = append(t.Ranges, rangePosition{First: graph.Slot(next), Last: graph.Slot(next + n - 1), Pos: pos})
 		next += n
 	}
 	if d.Err != nil || next != graph.NumSlots {
-		return nil, invalid("malformed")
+		return nil, invalid("the token's slot ranges are malformed")
 	}
 	return t, nil
 }

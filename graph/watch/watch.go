@@ -29,7 +29,8 @@ type Query struct {
 	Convert func(*graph.Change) (any, error)
 }
 
-// Timeline returns the timeline of the resume token, or false if the query has no valid token.
+// Timeline returns the timeline in which the resume token was issued, or false if the query has no
+// valid token. A timeline is an ID that changes when a backup is restored.
 func (q *Query) Timeline() (uint64, bool) {
 	t, err := parseResumeToken(q.Token)
 	if err != nil || t == nil {

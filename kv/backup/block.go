@@ -71,7 +71,7 @@ func (c *blockCodec) decode(file []byte) ([]byte, error) {
 	}
 	body, sum := file[:len(file)-crcSize], binary.BigEndian.Uint32(file[len(file)-crcSize:])
 	if crc32.Checksum(body, castagnoli) != sum {
-		return nil, kv.Corruptionf("checksum mismatch")
+		return nil, kv.Corruptionf("block checksum mismatch")
 	}
 	if f := file[len(blockMagic)]; f != blockFormat {
 		return nil, formatError(f, blockFormat)
@@ -85,7 +85,7 @@ func (c *blockCodec) decode(file []byte) ([]byte, error) {
 		return nil, kv.Corruptionf("%w", err)
 	}
 	if len(content) != int(n) {
-		return nil, kv.Corruptionf("size is %d bytes, expected %d", len(content), n)
+		return nil, kv.Corruptionf("decompressed block size is %d bytes, expected %d", len(content), n)
 	}
 	return content, nil
 }

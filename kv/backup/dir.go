@@ -204,7 +204,7 @@ func (d *Dir) Read(b *Block) ([]byte, error) {
 		return nil, fmt.Errorf("backup: %w", err)
 	}
 	if int64(len(file)) != b.StoredBytes {
-		return nil, fmt.Errorf("backup: block %s: %w", path, kv.Corruptionf("size is %d bytes, expected %d", len(file), b.StoredBytes))
+		return nil, fmt.Errorf("backup: block %s: %w", path, kv.Corruptionf("file size is %d bytes, expected %d", len(file), b.StoredBytes))
 	}
 	content, err := d.codec.decode(file)
 	if err == nil && (len(content) != b.Bytes || DigestOf(content) != b.Digest) {

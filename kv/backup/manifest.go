@@ -31,8 +31,8 @@ type Shard struct {
 	ID        uint32 `json:"id"`
 	FirstSlot uint16 `json:"first_slot"`
 	LastSlot  uint16 `json:"last_slot"`
-	// Position is the sequence number of the shard's last change. Time is its log time in
-	// microseconds since the Unix epoch.
+	// Position is the sequence number of the shard's last change. Time is the shard's clock, which the
+	// leader assigns through the Raft log, in microseconds since the Unix epoch.
 	Position uint64  `json:"position"`
 	Time     int64   `json:"time"`
 	Blocks   []Block `json:"blocks"`
@@ -83,7 +83,7 @@ func decodeManifest(file []byte) (*Manifest, error) {
 	}
 	body := file[:len(file)-sha256.Size]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], file[len(body):]) {
-		return nil, kv.Corruptionf("checksum mismatch")
+		return nil, kv.Corruptionf("manifest checksum mismatch")
 	}
 	if f := file[len(manifestMagic)]; f != manifestFormat {
 		return nil, formatError(f, manifestFormat)

@@ -242,7 +242,7 @@ func (d *decoder) replicaID(node string) string {
 		return ""
 	}
 	n := d.uint64()
-	if !d.require(node != "", "replica ID without a node") {
+	if !d.require(node != "", "replica ID is set, but its node ID is empty") {
 		return ""
 	}
 	return ReplicaID(node, n)
@@ -288,14 +288,14 @@ func (d *decoder) shard() Shard {
 		}
 		s.Moving = &v
 	} else {
-		d.require(flags&flagMoveNext == 0, "second move target without a move")
+		d.require(flags&flagMoveNext == 0, "shard has a second move target (Move.Next) but no move in progress")
 	}
 	if flags&flagSplit != 0 {
 		s.Splitting = &Split{At: uint16(d.uvarint(kv.NumSlots - 1)), New: uint32(d.uvarint(kv.NumSlots - 1))}
 	}
 	if flags&flagGen != 0 {
 		s.Gen = uint32(d.uvarint(maxGen))
-		d.require(s.Gen != 0, "generation 0 must be omitted")
+		d.require(s.Gen != 0, "shard has its generation flag set, but the generation is 0")
 	}
 	return s
 }

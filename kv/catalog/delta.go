@@ -10,7 +10,8 @@ import (
 
 // Errors returned by Map.Advance. Test for them with errors.Is.
 var (
-	// ErrWrongCluster means that the delta has a different cluster ID or timeline.
+	// ErrWrongCluster means that the delta has a different cluster ID or data history ID
+	// (Map.Timeline) than the map.
 	ErrWrongCluster = errors.New("the map belongs to another cluster")
 	// ErrGap means that the delta's base is newer than the map. Request a delta from the map's
 	// version.
@@ -89,7 +90,7 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 		next.Shards = mergeShards(m.Shards, d.Part.Shards)
 	}
 	if err := next.Validate(); err != nil {
-		return nil, fmt.Errorf("catalog: delta from %d to %d: %w", d.Base, d.Part.Version, err)
+		return nil, fmt.Errorf("catalog: delta from version %d to %d produces an invalid cluster map: %w", d.Base, d.Part.Version, err)
 	}
 	return &next, nil
 }

@@ -1,11 +1,13 @@
 // Package catalog stores the cluster map and plans the placement of replicas.
 //
-// The catalog is a Raft group without slots. Machine is its state machine, Map is its state, and
-// each Edit is a command. The map records the desired placement. The Raft configuration of each
-// shard determines who actually votes. Every node keeps the latest map in a MapCache and a File.
+// The catalog is a Raft group that stores cluster metadata and owns no hash slots. Machine is its
+// state machine, Map is its state, and each Edit is a command. The map records the desired
+// placement. The Raft configuration of each shard determines who actually votes. Every node keeps
+// the latest map in a MapCache and a File.
 //
 // Each node and shard records the map version that last changed it. An edit therefore conflicts
-// only with changes to its own target, and a Delta is a filter on those versions.
+// only with changes to its own target, and a Delta holds only the nodes and shards that changed
+// after a given version.
 //
 // The planner (MakePlan, StartableSteps, PreferredLeaders) consists of pure functions of a Map and
 // a ClusterStatus. The state machine does not use it, so it can change between releases. It counts

@@ -79,8 +79,9 @@ type Initialize struct {
 	Map *Map
 }
 
-// FastForward replaces the map with a newer version of it. It is for a catalog that lost the end
-// of its log after nodes had seen those versions. A map that is not newer changes nothing.
+// FastForward replaces the map with a newer version of it. It is used if the catalog lost the end
+// of its Raft log, so that other nodes have cached a newer map than the catalog has. A map that is
+// not newer changes nothing.
 type FastForward struct{ Map *Map }
 
 // RegisterNode adds a node or updates its addresses, roles, zone and feature level. It does not

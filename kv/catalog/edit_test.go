@@ -77,10 +77,10 @@ func TestNodesAreRegisteredDrainedAndRemoved(t *testing.T) {
 
 func TestTheLevelFollowsTheLowestAndNeverFalls(t *testing.T) {
 	w := runEdits(t, sample(), []editCase{
-		{edit: RaiseLevel{Level: 3}, want: "a node is at level 2", is: ErrRejected},
+		{edit: RaiseLevel{Level: 3}, want: "a node supports only level 2", is: ErrRejected},
 		{edit: RaiseLevel{Level: 2}, want: "="},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 3}},
-		{edit: RaiseLevel{Level: 3}, want: "a node is at level 2", is: ErrRejected}, // Node c is still at level 2.
+		{edit: RaiseLevel{Level: 3}, want: "a node supports only level 2", is: ErrRejected}, // Node c is still at level 2.
 		{edit: RegisterNode{ID: "c", Storage: true, Level: 5}},
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 2}}, // a downgrade is allowed until the level is raised
 		{edit: RegisterNode{ID: "a", Storage: true, Level: 4}},
@@ -127,19 +127,19 @@ func TestReplicasMoveOneAtATime(t *testing.T) {
 		{edit: StartMove{Shard: 0, From: "c", To: "d"}, want: "finish or cancel", is: ErrRejected},
 		{edit: SetReplicas{Shard: 0, Replicas: []Replica{{Node: "a"}}}, want: "finish or cancel", is: ErrRejected},
 		{edit: FinishSplit{Shard: 0, At: 5, New: 50}, want: "finish or cancel", is: ErrRejected},
-		{edit: FinishMove{Shard: 0}, want: "no id yet", is: ErrRejected},
+		{edit: FinishMove{Shard: 0}, want: "no ID yet", is: ErrRejected},
 		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 77)}},
 		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 77)}, want: "="},
 		{edit: SetReplicaID{Shard: 0, Node: "d", ID: ReplicaID("d", 78)}, want: "already", is: ErrRejected},
 		{edit: SetReplicaID{Shard: 0, Node: "e", ID: ReplicaID("e", 78)}, is: ErrNotFound},
 		{edit: StartMove{Shard: 0, From: "b", To: "d"}, want: "="}, // A recorded replica ID does not make this a new move.
 		{edit: FinishMove{Shard: 0}},
-		{edit: FinishMove{Shard: 0}, want: "is not moving", is: ErrRejected},
+		{edit: FinishMove{Shard: 0}, want: "has no replica move in progress", is: ErrRejected},
 		{edit: CancelMove{Shard: 0}, want: "="},
-		{edit: StartMove{Shard: 0, From: "b", To: "a"}, is: ErrRejected, want: "where it has no replica"},
+		{edit: StartMove{Shard: 0, From: "b", To: "a"}, is: ErrRejected, want: "it has no replica there"},
 		{edit: StartMove{Shard: 0, From: "a", To: "b"}, is: ErrRejected, want: "which is draining"},
 		{edit: StartMove{Shard: 0, From: "a", To: "e"}, is: ErrRejected, want: "which is removed"},
-		{edit: StartMove{Shard: 0, From: "a", To: "c"}, is: ErrRejected, want: "has a replica already"},
+		{edit: StartMove{Shard: 0, From: "a", To: "c"}, is: ErrRejected, want: "already has a replica there"},
 		{edit: StartMove{Shard: 0}, is: ErrRejected, want: "without a source or target"},
 		{edit: StartMove{Shard: 5, From: "a", To: "c"}, is: ErrNotFound},
 		{edit: StartMove{Shard: 0, From: "a"}},
@@ -176,7 +176,7 @@ func TestShardsSplitAndSettingsChange(t *testing.T) {
 		{edit: SetReplication{Replicas: 5}},
 		{edit: SetKeys{Text: []byte("hashes")}},
 		{edit: SetKeys{Text: []byte("hashes")}, want: "="},
-		{edit: SetReplication{}, is: ErrRejected, want: "replication is 0"},
+		{edit: SetReplication{}, is: ErrRejected, want: "replication factor is 0"},
 		{edit: Initialize{Map: initialMapOf(sample())}, want: "="},
 	})
 	child := w.m.ShardOf(1500)

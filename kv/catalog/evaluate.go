@@ -15,7 +15,7 @@ func (c Initialize) targetVersion(*state) uint64 { return 0 }
 func (c Initialize) evaluate(w *state) (change, error) {
 	switch {
 	case w.m.Version == 0 && c.Map.Version != 1:
-		return change{}, fmt.Errorf("%w: the first map has version %d, not 1", ErrRejected, c.Map.Version)
+		return change{}, fmt.Errorf("%w: the initial cluster map has version %d, not 1", ErrRejected, c.Map.Version)
 	case w.m.Version == 0:
 		return change{newMap: c.Map}, nil
 	case c.Map.ClusterID != w.m.ClusterID:
@@ -219,9 +219,9 @@ func (c FinishMove) evaluate(w *state) (change, error) {
 	v := s.Moving
 	switch {
 	case v == nil:
-		return change{}, fmt.Errorf("%w: %s is not moving", ErrRejected, ShardName(c.Shard))
+		return change{}, fmt.Errorf("%w: %s has no replica move in progress", ErrRejected, ShardName(c.Shard))
 	case v.To != "" && v.ID == "":
-		return change{}, fmt.Errorf("%w: the replica of %s on node %s has no id yet", ErrRejected, ShardName(c.Shard), v.To)
+		return change{}, fmt.Errorf("%w: the replica of %s on node %s has no ID yet, so the move cannot finish", ErrRejected, ShardName(c.Shard), v.To)
 	}
 	arrived := Replica{Node: v.To, ID: v.ID}
 	switch i := s.ReplicaIndex(v.From); {
@@ -270,7 +270,7 @@ func (c RaiseLevel) targetVersion(*state) uint64 { return 0 }
 
 func (c RaiseLevel) evaluate(w *state) (change, error) {
 	if lowest := w.m.LowestLevel(); c.Level > lowest {
-		return change{}, fmt.Errorf("%w: cannot raise the feature level to %d: a node is at level %d", ErrRejected, c.Level, lowest)
+		return change{}, fmt.Errorf("%w: cannot raise the feature level to %d: a node supports only level %d", ErrRejected, c.Level, lowest)
 	}
 	return change{level: max(c.Level, w.m.Level)}, nil
 }

@@ -21,8 +21,8 @@ const (
 )
 
 // File stores a node's last known map, so that the node can start while the catalog has no leader.
-// Only its owner can read it, because it contains the page key. A File is not safe for concurrent
-// use.
+// The file has mode 0600, because the map contains the secret key that signs pagination tokens. A
+// File is not safe for concurrent use.
 type File struct {
 	path    string
 	version uint64 // version of the stored map, or 0 if unknown

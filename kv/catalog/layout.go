@@ -5,8 +5,8 @@ import (
 )
 
 // balancePercent is how far a node's replica count may deviate from the mean before replicas are
-// moved. The tolerated range is called the node's band. It always includes the integers next to the
-// mean.
+// moved. The tolerated range is called the node's band. The range always includes the mean rounded
+// down and the mean rounded up.
 const balancePercent = 5
 
 // ClusterStatus is the runtime information that the planner needs in addition to the map.
@@ -319,7 +319,8 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 }
 
 // mix is the SplitMix64 finalizer. It breaks ties differently for each shard, so that a node shares
-// shards with many others and they can all help to replace it.
+// shards with many other nodes. If the node fails, the work of rebuilding its replicas is spread
+// across all of them.
 func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb

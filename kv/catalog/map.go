@@ -43,9 +43,10 @@ type Map struct {
 	Replication     int    // desired replicas per shard, 1 to MaxReplication
 	Schema          []byte // opaque to this package
 
-	// Bootstrapping is set in the first map of a replicated cluster, and is cleared permanently
-	// once every shard and the catalog have Replication replicas. It cannot be derived from the
-	// replica counts, because a recovered cluster has the same counts but must accept writes.
+	// Bootstrapping is set in the first map of a replicated cluster, and is cleared permanently once
+	// every shard and the catalog have Replication replicas. The flag is stored because replica counts
+	// alone cannot distinguish a new cluster from a recovered one, which also has too few replicas but
+	// must accept writes.
 	Bootstrapping bool
 
 	// KeysVersion is the version that last changed Keys, or 0 if they were never set.
@@ -126,8 +127,8 @@ type Shard struct {
 	Moving   *Move
 	// Splitting is the split in progress, if any. The shard keeps all its slots until it finishes.
 	Splitting *Split
-	// Gen counts the splits that produced this slot range. If two descriptors disagree about a
-	// slot's owner, the higher generation wins.
+	// Gen counts the splits that produced this slot range. If two Shard values claim the same slot,
+	// the one with the higher Gen is newer and owns the slot.
 	Gen     uint32
 	Changed uint64 // map version of the last change
 }
@@ -196,7 +197,7 @@ func InitialMap(m Map) (*Map, error) {
 	slices.SortFunc(m.Nodes, func(a, b Node) int { return strings.Compare(a.ID, b.ID) })
 	slices.SortFunc(m.Shards, func(a, b Shard) int { return int(a.First) - int(b.First) })
 	if err := m.Validate(); err != nil {
-		return nil, fmt.Errorf("catalog: first map: %w", err)
+		return nil, fmt.Errorf("catalog: invalid initial cluster map: %w", err)
 	}
 	return &m, nil
 }

@@ -142,7 +142,7 @@ func (l *layout) reportNoTarget(k int) {
 	s := l.shards[k].shard
 	l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: fmt.Sprintf(
 		"%s: no node can take a replica: each of the %d active storage nodes already has one or is unreachable. "+
-			"Add a storage node, or lower the replication", ShardName(s.ID), l.eligibleNodes)})
+			"Add a storage node, or lower the replication factor", ShardName(s.ID), l.eligibleNodes)})
 }
 
 // ShardName returns "shard N" or "the catalog", for use in messages.

@@ -67,7 +67,7 @@ func (w *state) apply(expected uint64, edit Edit) (changed bool, err error) {
 		return false, nil // A retried or duplicate edit is not a conflict.
 	}
 	if seen := edit.targetVersion(w); seen > expected {
-		return false, fmt.Errorf("%w: the target changed in map version %d, but the edit is based on version %d",
+		return false, fmt.Errorf("%w: the edited node, shard or setting changed in map version %d, but the edit is based on version %d",
 			ErrStale, seen, expected)
 	}
 	if err != nil {

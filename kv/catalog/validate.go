@@ -38,7 +38,7 @@ func (m *Map) validateUninitialized() error {
 	if m.ClusterID != "" || m.Timeline != 0 || len(m.PageKey) != 0 || m.Level != 0 || m.SettingsVersion != 0 || m.Replication != 0 || m.Bootstrapping ||
 		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
 		m.Catalog.ID != 0 || m.Catalog.Changed != 0 || m.Catalog.Replicas != nil || m.Catalog.Moving != nil {
-		return errors.New("a map of version 0 has content")
+		return errors.New("cluster map has version 0 (uninitialized) but is not empty")
 	}
 	return nil
 }
@@ -46,17 +46,17 @@ func (m *Map) validateUninitialized() error {
 func (m *Map) validateHeader() error {
 	switch {
 	case m.ClusterID == "" || len(m.ClusterID) > MaxClusterID:
-		return fmt.Errorf("cluster id of %d bytes, must be 1 to %d", len(m.ClusterID), MaxClusterID)
+		return fmt.Errorf("cluster ID has %d bytes, must be 1 to %d", len(m.ClusterID), MaxClusterID)
 	case len(m.PageKey) > MaxPageKey:
-		return fmt.Errorf("page key of %d bytes, must be at most %d", len(m.PageKey), MaxPageKey)
+		return fmt.Errorf("page token signing key has %d bytes, must be at most %d", len(m.PageKey), MaxPageKey)
 	case len(m.Schema) > MaxSchema:
-		return fmt.Errorf("schema of %d bytes, must be at most %d", len(m.Schema), MaxSchema)
+		return fmt.Errorf("schema has %d bytes, must be at most %d", len(m.Schema), MaxSchema)
 	case len(m.Keys) > MaxKeys:
-		return fmt.Errorf("API keys of %d bytes, must be at most %d", len(m.Keys), MaxKeys)
+		return fmt.Errorf("encoded API keys have %d bytes, must be at most %d", len(m.Keys), MaxKeys)
 	case m.KeysVersion > m.Version || m.KeysVersion == 0 && len(m.Keys) > 0:
 		return fmt.Errorf("invalid API keys version %d in map version %d", m.KeysVersion, m.Version)
 	case len(m.Nodes) > MaxNodes:
-		return fmt.Errorf("%d nodes, must be at most %d, removed ones included", len(m.Nodes), MaxNodes)
+		return fmt.Errorf("cluster map has %d nodes, including removed ones; the limit is %d", len(m.Nodes), MaxNodes)
 	case m.Level == 0 || m.Level > m.LowestLevel():
 		return fmt.Errorf("feature level %d must be between 1 and the lowest node level, %d", m.Level, m.LowestLevel())
 	case m.SettingsVersion == 0 || m.SettingsVersion > m.Version:
@@ -67,7 +67,7 @@ func (m *Map) validateHeader() error {
 
 func validateReplication(n int) error {
 	if n < 1 || n > MaxReplication {
-		return fmt.Errorf("replication is %d, must be 1 to %d", n, MaxReplication)
+		return fmt.Errorf("replication factor is %d, must be 1 to %d", n, MaxReplication)
 	}
 	return nil
 }
@@ -77,16 +77,16 @@ func (n *Node) validate(version uint64) error {
 	case !validNodeID(n.ID):
 		return fmt.Errorf("node id %q must consist of 1 to %d letters, digits, '.', '_' and '-'", n.ID, MaxNodeID)
 	case len(n.PeerAddr) > MaxAddress || len(n.GRPCAddr) > MaxAddress:
-		return fmt.Errorf("node %s: address of %d bytes, must be at most %d",
+		return fmt.Errorf("node %s: address has %d bytes, must be at most %d",
 			n.ID, max(len(n.PeerAddr), len(n.GRPCAddr)), MaxAddress)
 	case len(n.Zone) > MaxZone:
-		return fmt.Errorf("node %s: zone of %d bytes, must be at most %d", n.ID, len(n.Zone), MaxZone)
+		return fmt.Errorf("node %s: zone name has %d bytes, must be at most %d", n.ID, len(n.Zone), MaxZone)
 	case !n.Gateway && !n.Storage:
 		return fmt.Errorf("node %s is neither a gateway nor a storage node", n.ID)
 	case n.State < Active || n.State > Leaving:
 		return fmt.Errorf("node %s has invalid %v", n.ID, n.State)
 	case n.Level == 0 || n.Level > MaxLevel:
-		return fmt.Errorf("node %s has invalid level %d", n.ID, n.Level)
+		return fmt.Errorf("node %s has invalid feature level %d", n.ID, n.Level)
 	case n.Changed == 0 || n.Changed > version:
 		return fmt.Errorf("node %s has invalid version %d in a map of version %d", n.ID, n.Changed, version)
 	}
@@ -123,7 +123,7 @@ func (m *Map) validateShards() error {
 		seen[s.ID], next = true, int(s.Last)+1
 	}
 	if next != kv.NumSlots {
-		return fmt.Errorf("slots from %d on have no shard", next)
+		return fmt.Errorf("slots %d and above are not assigned to any shard", next)
 	}
 	return nil
 }
@@ -191,17 +191,17 @@ func (m *Map) validateMove(s *Shard) error {
 	case v.From == "" && v.To == "":
 		return fmt.Errorf("%s has a move without a source or target", ShardName(s.ID))
 	case v.From != "" && s.ReplicaIndex(v.From) < 0:
-		return fmt.Errorf("%s moves from node %q, where it has no replica", ShardName(s.ID), v.From)
+		return fmt.Errorf("%s cannot move from node %q, because it has no replica there", ShardName(s.ID), v.From)
 	case v.From == "" && len(s.Replicas) == MaxReplication:
-		return fmt.Errorf("%s has %d replicas and may not gain one", ShardName(s.ID), MaxReplication)
+		return fmt.Errorf("%s cannot add a replica, because it already has the maximum of %d", ShardName(s.ID), MaxReplication)
 	case v.To == "" && len(s.Replicas) == 1:
-		return fmt.Errorf("%s may not lose its only replica", ShardName(s.ID))
+		return fmt.Errorf("%s: cannot remove its only replica", ShardName(s.ID))
 	case v.To == "" && v.ID != "":
 		return fmt.Errorf("%s has a move without a target but with replica ID %q", ShardName(s.ID), v.ID)
 	case v.To == "":
 		return nil
 	case s.ReplicaIndex(v.To) >= 0:
-		return fmt.Errorf("%s moves to node %s, where it has a replica already", ShardName(s.ID), v.To)
+		return fmt.Errorf("%s cannot move to node %s, because it already has a replica there", ShardName(s.ID), v.To)
 	}
 	return m.validateReplicaNode(s.ID, v.To, v.ID)
 }

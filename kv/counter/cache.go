@@ -38,7 +38,8 @@ type cachedRow struct {
 	overlay     *overlayRow // nil if the row was not published since the last batch
 }
 
-// fieldMarks is a bitmap of the fields that State.GetAndMark has returned in an epoch.
+// fieldMarks records which fields of a row State.GetAndMark has already returned during an epoch,
+// which is a number that the caller changes after each batch.
 type fieldMarks struct{ epoch, fields uint64 }
 
 // mark sets the bit for field and reports whether it was clear. A new epoch clears all bits first.

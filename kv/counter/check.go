@@ -92,7 +92,7 @@ func (c *checker) get(kind byte, suffix []byte) ([]byte, error) {
 func (c *checker) requireRow(kind byte, suffix []byte, format string, args ...any) error {
 	value, err := c.get(kind, suffix)
 	if err == nil && value == nil {
-		c.report(fmt.Errorf("slot %d: %s, but has no matching row of kind %d", c.slot, fmt.Sprintf(format, args...), kind))
+		c.report(fmt.Errorf("slot %d: %s, but has no matching expiry queue entry or dedupe record (row kind %d)", c.slot, fmt.Sprintf(format, args...), kind))
 	}
 	return err
 }
@@ -119,7 +119,7 @@ func (c *checker) checkExpiry(suffix, _ []byte) error {
 		}
 	}
 	if row.expireAt(int(field)) != at {
-		c.report(fmt.Errorf("slot %d: counter row %x field %d expires at %d, but its queue entry has time %d",
+		c.report(fmt.Errorf("slot %d: counter row %x field %d expires at %d, but its expiry queue entry has time %d",
 			c.slot, key, field, row.expireAt(int(field)), at))
 	}
 	return nil

@@ -11,8 +11,8 @@ import (
 const (
 	// MaxFields is the maximum number of counters in a row. It also limits the metrics per vertex type.
 	MaxFields = 64
-	// MaxRowKey is the maximum length of a row key in bytes. It allows for a 512-byte free-form key
-	// plus the caller's encoding.
+	// MaxRowKey is the maximum length of a row key in bytes. It leaves room for a client-chosen
+	// counter name of 512 bytes plus the bytes that the caller's key encoding adds.
 	MaxRowKey = 1024
 	// MaxRequestID is the maximum length of a request ID in bytes.
 	MaxRequestID = 64
@@ -33,7 +33,7 @@ func (r Ref) String() string { return fmt.Sprintf("counter %x field %d", r.Row, 
 // Clock is the time at which a command is applied, in microseconds. Both fields come from the Raft
 // log and never decrease.
 type Clock struct {
-	Now     int64 // log time since the Unix epoch; used for counter expiry
+	Now     int64 // leader-assigned time since the Unix epoch ("log time"); used for counter expiry
 	Elapsed int64 // used for the dedupe window; never advances faster than real time
 }
 

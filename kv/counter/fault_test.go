@@ -116,14 +116,14 @@ func TestCorruptionIsDetected(t *testing.T) {
 		report     string // text that a reported inconsistency must contain
 		stops      bool   // whether later increments return ErrCorruption
 	}{
-		{"expiry row missing", local(kindExpiry, "\x00\x00\x00\x00\x00\x00\x00\x05\x00"+string(ref(1, 0).Row)), nil, "no matching row of kind 1", false},
-		{"counter row missing", ref(1, 0).Row, nil, "expires at 0, but its queue entry has time 5", true},
+		{"expiry row missing", local(kindExpiry, "\x00\x00\x00\x00\x00\x00\x00\x05\x00"+string(ref(1, 0).Row)), nil, "no matching expiry queue entry or dedupe record (row kind 1)", false},
+		{"counter row missing", ref(1, 0).Row, nil, "expires at 0, but its expiry queue entry has time 5", true},
 		{"counter row truncated", ref(1, 0).Row, []byte{1, 2, 3}, "corruption", true},
 		{"expiry row with invalid field", local(kindExpiry, second+"\x40x"), []byte{}, "counter expiry entry 40", true},
 		{"expiry row truncated", local(kindExpiry, "\x00"), []byte{}, "too short", false},
 		{"dedupe record missing", local(kindDedupe, request), nil, "is queued for expiry", false},
 		{"dedupe record truncated", local(kindDedupe, request), []byte{1}, "invalid dedupe record", true},
-		{"dedupe expiry row missing", local(kindDedupeExpiry, second+request), nil, "no matching row of kind 2", false},
+		{"dedupe expiry row missing", local(kindDedupeExpiry, second+request), nil, "no matching expiry queue entry or dedupe record (row kind 2)", false},
 		{"dedupe expiry row truncated", local(kindDedupeExpiry, "\x01"), []byte{}, "too short", true},
 		{"count missing", local(kindDedupeCount, ""), nil, "1 dedupe records, but the stored count", true},
 		{"count wrong", local(kindDedupeCount, ""), []byte{0, 0, 0, 0, 0, 0, 0, 9}, "1 dedupe records, but the stored count", false},

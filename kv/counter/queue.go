@@ -17,8 +17,8 @@ const queueDegree = 32
 
 // queue is a persistent priority queue per slot, ordered by time. Each entry is a key of the form
 // prefix | kind | time | suffix. Only a lower bound on the oldest time of each slot is kept in
-// memory. It makes checking an idle slot cheap, and lets scans skip the tombstones of earlier
-// entries.
+// memory. This bound makes checking an idle slot cheap, and lets scans skip the tombstones of
+// earlier entries.
 type queue struct {
 	keys    keySpace
 	kind    byte
@@ -48,7 +48,7 @@ func openQueue(keys keySpace, kind byte, view kv.Reader) (*queue, error) {
 		bounds:  slices.Repeat([]int64{Never}, keys.slots()),
 	}
 	if err := q.loadBounds(); err != nil {
-		return nil, fmt.Errorf("counter queue %d: %w", kind, err)
+		return nil, fmt.Errorf("load counter expiry queue (row kind %d): %w", kind, err)
 	}
 	return q, nil
 }
@@ -126,8 +126,9 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	return popped, nil
 }
 
-// oldest returns the slot with the oldest entry, if that entry has time <= until. It refreshes
-// stale bounds first, because bounds differ between replicas and must not affect the result.
+// oldest returns the slot with the oldest entry, if that entry has time <= until. It checks the
+// cached times in q.bounds against the actual entries, because the cached times differ between
+// replicas and all replicas must choose the same slot.
 func (q *queue) oldest(until int64) (slot uint16, ok bool, err error) {
 	for {
 		i, low := q.minBound()
@@ -179,7 +180,7 @@ func (q *queue) scan(slot uint16, n int) ([][]byte, error) {
 	})
 	stored, err := q.scanView(n)
 	if err != nil {
-		return nil, fmt.Errorf("counter queue %d of slot %d: %w", q.kind, slot, err)
+		return nil, fmt.Errorf("scan counter expiry queue (row kind %d) of slot %d: %w", q.kind, slot, err)
 	}
 	found = append(found, stored...)
 	slices.SortFunc(found, bytes.Compare)

@@ -116,7 +116,8 @@ func (s *State) Incr(in Increment, clk Clock) (Result, error) {
 	case ok:
 		return Result{Value: prior.value, Outcome: prior.outcome, Repeated: true}, nil
 	}
-	// An ID this old could be a retry whose record has already expired.
+	// Reject a request ID whose timestamp is older than the deduplication window. The request could be
+	// a retry whose dedupe record has expired, and would then be applied twice.
 	if at, ok := uuidV7Time(in.RequestID); ok && at < clk.Now-s.window {
 		return Result{Outcome: IDTooOld}, nil
 	}
@@ -223,7 +224,7 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	c := row.get(ref.Field)
 	sum, outcome := Bounds{}.add(c.Value, delta)
 	if outcome != Applied || c.ExpireAt != 0 {
-		return 0, kv.Corruptionf("derived %v has value %d and expiry %d: cannot add %d", ref, c.Value, c.ExpireAt, delta)
+		return 0, kv.Corruptionf("derived %v has value %d and expiry %d: cannot add %d, because a derived counter must not overflow or have an expiry", ref, c.Value, c.ExpireAt, delta)
 	}
 	if sum == 0 {
 		s.remove(row, ref)
@@ -297,13 +298,13 @@ func (s *State) NextDedupeExpiry() int64 {
 // until it has called BatchCommitted.
 func (s *State) WriteBatch(b kv.Batch) error {
 	if err := s.rows.writeBatch(b); err != nil {
-		return fmt.Errorf("counter rows: %w", err)
+		return fmt.Errorf("write counter rows: %w", err)
 	}
 	if err := s.expiry.writeBatch(b); err != nil {
-		return fmt.Errorf("counter expiry: %w", err)
+		return fmt.Errorf("write counter expiry queue: %w", err)
 	}
 	if err := s.dedupe.writeBatch(b); err != nil {
-		return fmt.Errorf("counter dedupe records: %w", err)
+		return fmt.Errorf("write counter dedupe records: %w", err)
 	}
 	return nil
 }
@@ -354,7 +355,7 @@ func (s *State) expire(slot uint16, now, grace int64, limit int) (int, error) {
 			return 0, err
 		}
 		if row.get(field).ExpireAt != e.time {
-			return 0, kv.Corruptionf("counter row %x field %d expires at %d, but its queue entry has time %d",
+			return 0, kv.Corruptionf("counter row %x field %d expires at %d, but its expiry queue entry has time %d",
 				key, field, row.get(field).ExpireAt, e.time)
 		}
 		row.clear(field)

@@ -77,7 +77,7 @@ func Open(path string, opts Options) (*Dir, error) {
 
 func open(path string, opts Options) (*Dir, error) {
 	if opts.Shards < 0 || opts.Shards > MaxShards {
-		return nil, fmt.Errorf("shards is %d, must be 1 to %d", opts.Shards, MaxShards)
+		return nil, fmt.Errorf("number of shards is %d, must be 1 to %d", opts.Shards, MaxShards)
 	}
 	// Validate before locking, because Acquire creates and writes the lock file.
 	_, err := readIdentity(path, opts.Shards)
@@ -121,7 +121,7 @@ func readIdentity(path string, shards int) (Identity, error) {
 	}
 	id, err := decodeIdentity(b)
 	if err == nil && shards != 0 && shards != id.Shards {
-		return Identity{}, fmt.Errorf("%w: it has %d, but %d were requested", ErrShardCount, id.Shards, shards)
+		return Identity{}, fmt.Errorf("%w: the directory has %d, but %d were requested", ErrShardCount, id.Shards, shards)
 	}
 	return id, err
 }

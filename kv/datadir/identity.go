@@ -112,7 +112,7 @@ func decodeIdentity(b []byte) (Identity, error) {
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&r); err != nil {
-		return Identity{}, kv.Corruptionf("%w", redactJSONError(err))
+		return Identity{}, kv.Corruptionf("identity file: %w", redactJSONError(err))
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return Identity{}, kv.Corruptionf("identity file has trailing data")
@@ -143,17 +143,17 @@ func (r identityJSON) identity() (Identity, error) {
 	timeline, err := strconv.ParseUint(r.Timeline, 16, 64)
 	switch {
 	case !uuidPattern.MatchString(r.ClusterID):
-		return Identity{}, kv.Corruptionf("cluster_id is not a UUID")
+		return Identity{}, kv.Corruptionf("identity file: cluster_id is not a UUID")
 	case !uuidPattern.MatchString(r.NodeID):
-		return Identity{}, kv.Corruptionf("node_id is not a UUID")
+		return Identity{}, kv.Corruptionf("identity file: node_id is not a UUID")
 	case err != nil || len(r.Timeline) != 16:
-		return Identity{}, kv.Corruptionf("timeline is not 16 hexadecimal digits")
+		return Identity{}, kv.Corruptionf("identity file: field timeline is not 16 hexadecimal digits")
 	case len(r.TokenKey) != tokenKeyBytes:
-		return Identity{}, kv.Corruptionf("token_key has %d bytes, expected %d", len(r.TokenKey), tokenKeyBytes)
+		return Identity{}, kv.Corruptionf("identity file: token_key has %d bytes, expected %d", len(r.TokenKey), tokenKeyBytes)
 	case r.Shards < 1 || r.Shards > MaxShards:
-		return Identity{}, kv.Corruptionf("shards is %d, expected 1 to %d", r.Shards, MaxShards)
+		return Identity{}, kv.Corruptionf("identity file: number of shards is %d, expected 1 to %d", r.Shards, MaxShards)
 	case r.Created.IsZero():
-		return Identity{}, kv.Corruptionf("created is missing")
+		return Identity{}, kv.Corruptionf("identity file: field created is missing")
 	}
 	return Identity{
 		ClusterID: r.ClusterID, NodeID: r.NodeID, Timeline: timeline,

@@ -11,7 +11,8 @@ import (
 )
 
 // urlPrefix matches a URL scheme (RFC 3986, section 3.1). One slash is enough, because path
-// cleaning in scripts turns "s3://" into "s3:/". A single letter is a Windows drive.
+// cleaning in scripts turns "s3://" into "s3:/". The scheme must have at least two characters, so
+// that Windows drives such as C:/ do not match.
 var urlPrefix = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):/`)
 
 // scpPrefix matches the user@host: prefix that scp and rsync accept.
@@ -22,7 +23,7 @@ var scpPrefix = regexp.MustCompile(`^[^/@]+@[^/:]+:`)
 // can contain credentials.
 func Check(name, path string) error {
 	if scpPrefix.MatchString(path) {
-		return fmt.Errorf("%s: user@host: paths are not supported: use a path on a local or mounted file system (prefix a local name with ./)", name)
+		return fmt.Errorf("%s: remote user@host: paths are not supported: use a path on a local or mounted file system (prefix a local name with ./)", name)
 	}
 	match := urlPrefix.FindStringSubmatch(path)
 	if match == nil {

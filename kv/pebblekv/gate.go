@@ -10,8 +10,9 @@ import (
 const closedBit = 1 << 62
 
 // gate counts active calls and iterators so that Store.Close can wait for them. Pebble panics if it
-// is used after Close, and its iterators point into memory that Close frees. An RWMutex could
-// deadlock when the holder of an iterator calls Get.
+// is used after Close, and its iterators point into memory that Close frees. An RWMutex would not
+// work: if the holder of an iterator called Get while Close was waiting, the second read lock would
+// deadlock.
 type gate struct {
 	n       atomic.Int64 // active calls and iterators, plus closedBit once closed
 	cause   atomic.Pointer[error]

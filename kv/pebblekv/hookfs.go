@@ -5,9 +5,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// HookedFS wraps the operating system's file system to simulate slow or failing disks in tests. It
-// calls before ahead of every write or sync. If before returns an error, the operation fails with
-// it.
+// HookedFS wraps the operating system's file system to simulate slow or failing disks in tests.
+// Every write or sync first calls the hook function, before, with the file's path. If the hook
+// returns an error, the operation fails with that error.
 func HookedFS(before func(path string) error) FS {
 	return FS{fs: errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() != errorfs.OpIsWrite {

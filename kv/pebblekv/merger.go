@@ -134,7 +134,7 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 	}
 	combined, err := f.Combine(key, operands)
 	if err == nil && !f.IsOperand(combined) {
-		err = kv.Corruptionf("merger %s: Combine of %d operands did not return an operand", f.Name, len(operands))
+		err = kv.Corruptionf("merger %s: Combine merged %d operands, but IsOperand rejects the result", f.Name, len(operands))
 	}
 	return combined, err
 }
@@ -142,7 +142,7 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
 	v, err := f.Fold(key, unescape(base), operands)
 	if err == nil && (f.IsOperand(v) || isChain(v)) {
-		err = kv.Corruptionf("merger %s: Fold of %d operands did not return a value", f.Name, len(operands))
+		err = kv.Corruptionf("merger %s: Fold applied %d merge operands, but its result is encoded as an operand or a list of unmerged entries instead of a final value", f.Name, len(operands))
 	}
 	return v, err
 }
@@ -155,7 +155,7 @@ func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	}
 	v, err := f.fold(key, [][]byte{b}, true)
 	if err != nil {
-		return nil, fmt.Errorf("fold key %x: %w", key, markCorruption(err))
+		return nil, fmt.Errorf("apply merge operands to key %x: %w", key, markCorruption(err))
 	}
 	return unescape(v), nil
 }
@@ -174,7 +174,7 @@ func expand(entries [][]byte) ([][]byte, error) {
 		}
 	}
 	if len(all) == 0 {
-		return nil, kv.Corruptionf("merge chain is empty")
+		return nil, kv.Corruptionf("stored list of unmerged values and operands is empty")
 	}
 	return all, nil
 }
@@ -208,7 +208,8 @@ func (m *valueMerger) MergeOlder(value []byte) error {
 	return m.MergeNewer(value)
 }
 
-// Finish implements pebble.ValueMerger. On a merge error it keeps the entries, so that flushes never fail.
+// Finish implements pebble.ValueMerger. If the merge fails, Finish returns the unmerged entries
+// encoded as one value, because an error would make Pebble retry the flush forever.
 func (m *valueMerger) Finish(includesBase bool) ([]byte, io.Closer, error) {
 	m.entries = m.entries[:0]
 	from := 0

@@ -81,8 +81,9 @@ func (r *replacement) wrapError(err error) error {
 	return nil
 }
 
-// startTable finishes the current table and starts one for span. The table of a local span includes
-// a range deletion for the old content. The data span is excised instead.
+// startTable finishes the current table and starts one for span. A table for one of SpanSet.Local
+// includes a range deletion for the old content. SpanSet.Data needs none, because Commit removes
+// its old content with IngestAndExcise.
 func (r *replacement) startTable(span int) error {
 	if err := r.finishTable(); err != nil {
 		return err

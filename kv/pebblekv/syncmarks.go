@@ -18,8 +18,8 @@ const (
 	// syncMarksFile names the file that records the synced length and checksum of the WAL and the MANIFEST.
 	syncMarksFile    = "SYNCED"
 	syncMarksVersion = 1
-	// syncMarksInterval is how often syncMarksFile is synced, which bounds what a power loss drops
-	// from it.
+	// syncMarksInterval is how often syncMarksFile is synced. A power loss can discard the updates
+	// made to that file during the last interval.
 	syncMarksInterval = time.Second
 )
 
@@ -42,16 +42,17 @@ func parseRecordFile(name string) (kind recordFileKind, number uint64, ok bool) 
 	return kind, number, ok && err == nil
 }
 
-// syncMark states that the first Length bytes of a file were synced and have the given
-// CRC-32C. The zero value states nothing.
+// syncMark states that the first Length bytes of a file were synced and have the given CRC-32C. The
+// zero value means that no bytes are known to be synced.
 type syncMark struct {
 	FileNumber uint64
 	Length     int64
 	CRC        uint32
 }
 
-// syncMarks holds the latest mark of each recordFileKind. The encoding is big-endian and fits
-// in one sector: version [1] | 2 × (file number [8] | length [8] | CRC [4]) | CRC-32C [4].
+// syncMarks holds the latest synced length and checksum of the WAL and of the MANIFEST. The
+// encoding is big-endian and fits in one sector: version [1] | 2 × (file number [8] | length [8] |
+// CRC [4]) | CRC-32C [4].
 type syncMarks [2]syncMark
 
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
@@ -177,7 +178,7 @@ func (fs *markingFS) sync() {
 		err = file.SyncData()
 	}
 	if err != nil {
-		fs.log.Warn("cannot save sync marks; corruption of the latest writes may go undetected", "err", err)
+		fs.log.Warn("cannot record the synced WAL and MANIFEST lengths in the SYNCED file; corruption of the latest writes may go undetected", "err", err)
 	}
 }
 

@@ -53,13 +53,14 @@ func TruncateWAL(e *CorruptWALError) error {
 		return err
 	}
 	dir := filepath.Dir(e.Path)
-	marks, _ := readSyncMarks(vfs.Default, dir) // If the SYNCED file is unreadable, start from empty marks.
+	marks, _ := readSyncMarks(vfs.Default, dir) // If the SYNCED file is unreadable, it is rewritten with no synced lengths.
 	marks[walFile] = syncMark{}
 	return writeSyncMarks(vfs.Default, dir, marks)
 }
 
 // verify checks the two files in which Pebble treats an unreadable record as a torn write: the
-// MANIFEST and the newest WAL. It returns the marks that remain valid once Pebble opens dir.
+// MANIFEST and the newest WAL. It returns the synced lengths and checksums from the SYNCED file,
+// omitting those that become invalid when Pebble opens dir.
 func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, error) {
 	if _, err := fs.Stat(dir); errors.Is(err, os.ErrNotExist) {
 		return syncMarks{}, nil
@@ -100,8 +101,8 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 	return marks, writeSyncMarks(fs, dir, marks)
 }
 
-// verifyNewestWAL checks the newest WAL against mark. Pebble itself detects corruption in older
-// ones.
+// verifyNewestWAL checks the newest WAL against the synced length and checksum in mark. Pebble
+// itself detects corruption in older ones.
 func verifyNewestWAL(fs vfs.FS, dir string, mark syncMark, log *slog.Logger) error {
 	names, err := fs.List(dir)
 	if err != nil {

@@ -131,7 +131,8 @@ type zeroFilledFile struct {
 	zeros  []byte
 }
 
-// fillBytes is the number of zeros written at a time. Each fill makes the next sync slow.
+// fillBytes is the number of zeros written at a time. It is large because the first sync after each
+// extension of the file is slow.
 const fillBytes = 1 << 20
 
 func (f *zeroFilledFile) Write(p []byte) (int, error) {

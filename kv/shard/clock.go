@@ -33,10 +33,10 @@ const (
 	clockJumpSamples = 3
 )
 
-// leaderClock assigns the timestamps of one term. Log time starts at the median wall time of a
-// majority of the voters, advances with the monotonic clock, and is corrected once per minute. If
-// log time is ahead of wall time, it runs at half speed until they meet, so it never stops or runs
-// backward. All times are in µs.
+// leaderClock assigns the timestamps of one term. Log time, the wall time recorded in Raft log
+// entries, starts at the median wall time of a majority of the voters, advances with the monotonic
+// clock, and is corrected once per minute. If log time is ahead of wall time, it runs at half speed
+// until they meet, so it never stops or runs backward. All times are in µs.
 type leaderClock struct {
 	read   Clock // only the monotonic reading is used
 	opened int64 // monotonic reading at the start of the term

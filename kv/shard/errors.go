@@ -38,7 +38,7 @@ var (
 	// node.
 	ErrForeignStore = errors.New("store does not belong to this node")
 	// ErrLogLost means that entries are missing from the log. The replica must not vote again.
-	ErrLogLost = errors.New("the log has lost entries")
+	ErrLogLost = errors.New("the Raft log has lost entries")
 	// ErrStableCorrupt means that the stable store is unreadable. Such errors also match
 	// kv.ErrCorruption.
 	ErrStableCorrupt = stablestore.ErrCorrupt

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// freshness bounds the staleness of a follower. The time of the last heartbeat is no such bound,
-// because heartbeats also reach a follower that is far behind. Heartbeats therefore carry the
-// leader's applied index, and a follower is as fresh as the latest of these indexes that it has
-// reached.
+// freshness bounds the staleness of a follower. The time since the last heartbeat would
+// underestimate the staleness, because heartbeats also reach a follower that is far behind.
+// Heartbeats therefore carry the leader's applied index. Once the follower has applied that index,
+// it has every write that was acknowledged before the leader read the index.
 type freshness struct {
 	since atomic.Pointer[time.Time] // all writes acknowledged before this time are applied
 
@@ -24,7 +24,8 @@ type freshnessMark struct {
 	before  time.Time
 }
 
-// maxFreshnessMarks limits the marks that a lagging replica keeps. Newer marks are dropped.
+// maxFreshnessMarks limits how many of the leader's applied indexes a lagging replica remembers.
+// Further indexes are ignored, which can only overestimate the staleness.
 const maxFreshnessMarks = 64
 
 func (f *freshness) addMark(m freshnessMark) {

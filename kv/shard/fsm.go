@@ -42,7 +42,8 @@ type fsm struct {
 	onInstall func(installedRow) error
 
 	mu sync.Mutex // held during calls to the machine
-	// applied is the position of the in-memory state. Invariant: durable ≤ written ≤ applied.
+	// applied identifies the last Raft entry applied in memory. It is never behind written, the
+	// last entry whose effects were written to the state store.
 	applied   snapshot.Position
 	unwritten int // entries applied since the last write
 	isLeader  bool
@@ -243,13 +244,13 @@ func (s *fsm) writeBatch() error {
 		return fmt.Errorf("shard %v: write state at entry %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
 	if err := b.Set(stateRowKey(stateApplied, s.shard), s.applied.Encode()); err != nil {
-		return fmt.Errorf("shard %v: applied row %d: %w", ids.Shard(s.shard), s.applied.Index, err)
+		return fmt.Errorf("shard %v: record applied index %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
 	if s.installedAt != (installedRow{}) {
 		// The log now continues from the snapshot, so delete the installedRow. Otherwise, a restart
 		// after truncation would conclude that the log conflicts with the snapshot and delete the log.
 		if err := b.Delete(stateRowKey(stateInstalled, s.shard)); err != nil {
-			return fmt.Errorf("shard %v: installed row: %w", ids.Shard(s.shard), err)
+			return fmt.Errorf("shard %v: snapshot installation record: %w", ids.Shard(s.shard), err)
 		}
 	}
 	for _, c := range s.children {

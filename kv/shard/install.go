@@ -118,8 +118,8 @@ func (s *fsm) install(h snapshot.Handle) error {
 	})
 }
 
-// reload resumes from an installed snapshot. Any error fails the replica, because the machine no
-// longer matches the store.
+// reload resumes from an installed snapshot. Any error stops the replica, because the state
+// machine's in-memory state no longer matches the store.
 func (s *fsm) reload(p snapshot.Position) error {
 	s.applied, s.unwritten = p, 0
 	s.installedAt = installedRow{p.Index, p.Term}

@@ -65,8 +65,8 @@ func (s *Shard) Progress(ctx context.Context) []Member {
 }
 
 // AddLearner adds a non-voting replica. It is idempotent. The learner receives a snapshot if the
-// log is long or the shard was split. To find out about a split, the leader first applies its whole
-// log.
+// log is long or the shard was split. The leader first applies its whole log, because an unapplied
+// entry could contain a split.
 func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 	err := s.reconfigure(ctx, "apply the log before adding", replica, s.raft().Barrier)
 	if err != nil {
@@ -93,11 +93,11 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	_, last := s.log.Bounds()
 	switch {
 	case m == nil:
-		return fmt.Errorf("shard %v: promote %s: not a member", ids.Shard(s.id), replica)
+		return fmt.Errorf("shard %v: promote %s: the replica is not a member of the Raft group", ids.Shard(s.id), replica)
 	case m.LastIndex == 0:
-		return fmt.Errorf("shard %v: promote %s: %w: no response", ids.Shard(s.id), replica, ErrLagging)
+		return fmt.Errorf("shard %v: promote %s: %w: no response to a status probe, or its log is empty", ids.Shard(s.id), replica, ErrLagging)
 	case m.LastIndex+maxPromoteLag < last:
-		return fmt.Errorf("shard %v: promote %s: %w: it is at index %d of %d", ids.Shard(s.id), replica, ErrLagging, m.LastIndex, last)
+		return fmt.Errorf("shard %v: promote %s: %w: its log ends at index %d, and the leader's at %d", ids.Shard(s.id), replica, ErrLagging, m.LastIndex, last)
 	}
 	return s.reconfigure(ctx, "promote", replica, func(t time.Duration) raft.Future {
 		return s.raft().Promote(replica, t)
@@ -120,7 +120,8 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 	if reachable <= voters/2 {
 		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded", ids.Shard(s.id), replica, ErrNoQuorum, reachable, voters)
 	}
-	// The barrier commits any earlier promotion whose acknowledgment Raft lost. See override.Raft.Promote.
+	// An earlier promotion may be uncommitted because Raft missed the new voter's acknowledgment.
+	// Appending a barrier entry makes that promotion commit. See override.Raft.Promote.
 	err := s.reconfigure(ctx, "apply the log before removing", replica, s.raft().Barrier)
 	if err != nil {
 		return err
@@ -152,7 +153,7 @@ func (s *Shard) TransferLeadership(ctx context.Context, replica string) error {
 // writes while it waits for the target to catch up.
 func (s *Shard) checkTransferTarget(ctx context.Context, replica string) error {
 	if !s.raft().CanTransferTo(replica) {
-		return fmt.Errorf("%w: an earlier transfer to it failed recently", ErrLagging)
+		return fmt.Errorf("%w: a recent leadership transfer to this replica failed", ErrLagging)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*s.node.cfg.raftTimeout())
 	defer cancel()
@@ -160,13 +161,13 @@ func (s *Shard) checkTransferTarget(ctx context.Context, replica string) error {
 	case resp := <-s.raft().Probe(replica):
 		switch first, last := s.log.Bounds(); {
 		case resp.Err != nil:
-			return fmt.Errorf("%w: no response: %w", ErrLagging, resp.Err)
+			return fmt.Errorf("%w: no response to a status probe: %w", ErrLagging, resp.Err)
 		case resp.LastIndex < first || resp.LastIndex+maxTransferLag < last:
-			return fmt.Errorf("%w: it is at index %d of %d", ErrLagging, resp.LastIndex, last)
+			return fmt.Errorf("%w: its log ends at index %d, and the leader's at %d", ErrLagging, resp.LastIndex, last)
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: no response", ErrLagging)
+		return fmt.Errorf("%w: no response to a status probe", ErrLagging)
 	}
 }
 

@@ -142,9 +142,9 @@ func (n *Node) lookupReplica(shard uint32, replica string) (transport.Replica, e
 	defer n.mu.Unlock()
 	switch s := n.shards[shard]; {
 	case s == nil:
-		return nil, fmt.Errorf("no replica of shard %v is running on this node", ids.Shard(shard))
+		return nil, fmt.Errorf("no replica of shard %v is running on the dialed node", ids.Shard(shard))
 	case s.replica != replica:
-		return nil, errors.New("another replica of the shard is running on this node")
+		return nil, errors.New("the dialed node runs another replica of the shard, not the requested replica ID")
 	case s.fault.get() != nil:
 		return nil, errors.New("the replica has failed")
 	default:

@@ -34,8 +34,8 @@ func (p *pauseDetector) run(stop <-chan struct{}) {
 	}
 }
 
-// lastPause returns the time at which the last pause ended. It detects pauses itself, because a
-// reader may run before the ticker does.
+// lastPause returns the time at which the last pause ended. It also checks for a new pause, because
+// after the process resumes, a read request may call it before the ticker goroutine runs.
 func (p *pauseDetector) lastPause() int64 {
 	if now := p.now(); now-p.lastTick.Load() > int64(p.limit) {
 		p.resumedAt.Store(now)

@@ -188,8 +188,8 @@ func (p *proposer) handleClockSample(sample clockSample) {
 	}
 }
 
-// proposeOpenTerm proposes the entry that opens the term. Until it is applied, the state may lack
-// acknowledged writes from earlier terms.
+// proposeOpenTerm proposes a new leader's first command entry, which is empty. Until that entry is
+// applied, the state may lack acknowledged writes from earlier terms.
 func (p *proposer) proposeOpenTerm(offset int64) {
 	p.termClock = newLeaderClock(p.clock, offset)
 	wall, _ := p.termClock.timestamp()
@@ -348,8 +348,8 @@ func (s *Shard) ProposeAsync(cmd []byte, class Class) (*Proposal, error) {
 	return s.Submit(context.Background(), cmd, class)
 }
 
-// Submit is ProposeAsync on behalf of a request. If ctx ends before the command is put into a log
-// entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
+// Submit is like ProposeAsync, but takes a context. If ctx ends before the command is put into a
+// log entry, the command is dropped and its result is the error of ctx, even if nobody calls Wait.
 func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
 	if len(cmd) == 0 || len(cmd) > MaxCommandBytes {
 		return nil, fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", ids.Shard(s.id), ErrTooLarge, len(cmd), MaxCommandBytes)

@@ -202,7 +202,7 @@ func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 	q.queuedBytes -= len(p.cmd)
 	q.pending--
 	q.pendingBytes -= len(p.cmd)
-	p.complete(nil, fmt.Errorf("shard %v: withdrawn before it was proposed: %w", ids.Shard(q.shard), err))
+	p.complete(nil, fmt.Errorf("shard %v: the queued command was withdrawn before it was proposed to Raft: %w", ids.Shard(q.shard), err))
 	return true
 }
 

@@ -198,8 +198,9 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 	return true, r.log.StoreLogs(logs)
 }
 
-// RecoverLog makes a stopped sole voter usable after the end of its log or its term was lost,
-// and has it apply commands before any new ones. It fails if the shard has other voters.
+// RecoverLog makes a stopped sole voter usable after the end of its log or its term was lost. It
+// appends the given commands to the log, so that they are applied before any new proposal. It fails
+// if the shard has other voters.
 func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 	r, err := n.openOffline(id)
 	if errors.Is(err, ErrLogLost) {
@@ -220,8 +221,9 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 	return r.log.StoreLog(&raft.Log{Index: r.LastIndex + 1, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 }
 
-// adoptStateAsSnapshot treats a state that is ahead of its log like an installed snapshot, so
-// that the log is discarded and starts again after it. It leaves any other log alone.
+// adoptStateAsSnapshot records the stored state as an installed snapshot if the Raft log ends
+// before the applied index, and otherwise does nothing. When the replica is next opened, its log is
+// discarded and resumes after the applied index.
 func (n *Node) adoptStateAsSnapshot(id uint32) error {
 	r, err := readOffline(n.cfg.State, n.committer, id)
 	if err != nil {
@@ -259,8 +261,9 @@ func CountUnapplied(state, log kv.Store) (count int, err error) {
 // VerifyStable checks the stable store at path. It returns ErrStableCorrupt if it is corrupt.
 func VerifyStable(path string) error { return stablestore.Verify(path) }
 
-// ResetStable replaces the stable store at path with one that belongs to state and has no terms
-// or votes. That is safe only for sole voters, and Node.RecoverLog must follow for each.
+// ResetStable replaces the stable store at path with one that belongs to state and has no terms or
+// votes. Forgetting votes is safe only if each replica on the node is the only voter of its shard.
+// The caller must then call Node.RecoverLog for each shard.
 func ResetStable(path string, state kv.Reader) error {
 	encoded, err := state.Get(nil, stateIdentityKey())
 	if err != nil {

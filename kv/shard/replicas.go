@@ -72,14 +72,14 @@ func (n *Node) Replicas() ([]uint32, error) { return listReplicas(n.cfg.State) }
 func listReplicas(state kv.Reader) ([]uint32, error) {
 	it, err := state.NewIter(kv.PrefixSpan([]byte{statePrefix, stateReplica}))
 	if err != nil {
-		return nil, fmt.Errorf("replica rows: %w", err)
+		return nil, fmt.Errorf("list the replicas in the state store: %w", err)
 	}
 	var out []uint32
 	for ok := it.First(); ok; ok = it.Next() {
 		out = append(out, shardOfRow(it.Key()))
 	}
 	if err := errors.Join(it.Error(), it.Close()); err != nil {
-		return nil, fmt.Errorf("replica rows: %w", err)
+		return nil, fmt.Errorf("list the replicas in the state store: %w", err)
 	}
 	return out, nil
 }
@@ -99,8 +99,8 @@ func (n *Node) ReplicaOf(shard uint32) (string, error) {
 // DestroyReplica deletes the state, metadata and log of a stopped replica. parts are the spans of
 // its state. It returns ErrRunning if the replica has not fully stopped.
 //
-// If corrupt is set, the spans are excised, so that not even compactions read them again. That
-// flushes the whole store, so healthy data is deleted normally.
+// If corrupt is set, the spans are excised, so that not even compactions read them again. Excising
+// flushes the whole store, so a healthy replica is deleted with range deletions instead.
 func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) error {
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()

@@ -57,7 +57,7 @@ func readPosition(get func(dst, key []byte) ([]byte, error), shard uint32) (snap
 		return snapshot.Position{}, nil
 	}
 	if err != nil {
-		return snapshot.Position{}, fmt.Errorf("shard %v: applied row: %w", ids.Shard(shard), err)
+		return snapshot.Position{}, fmt.Errorf("shard %v: read the applied index: %w", ids.Shard(shard), err)
 	}
 	p, err := snapshot.DecodePosition(b)
 	if err != nil {
@@ -139,7 +139,7 @@ func readInstalled(store kv.Reader, shard uint32) (installedRow, error) {
 		return installedRow{}, nil
 	}
 	if err != nil {
-		return installedRow{}, fmt.Errorf("shard %v: installed row: %w", ids.Shard(shard), err)
+		return installedRow{}, fmt.Errorf("shard %v: snapshot installation record: %w", ids.Shard(shard), err)
 	}
 	r, err := decodeInstalled(b)
 	if err != nil {
@@ -150,7 +150,7 @@ func readInstalled(store kv.Reader, shard uint32) (installedRow, error) {
 
 func decodeInstalled(b []byte) (installedRow, error) {
 	if len(b) != 17 || b[0] != rowVersion {
-		return installedRow{}, kv.Corruptionf("installed row of %d bytes has an unknown format", len(b))
+		return installedRow{}, kv.Corruptionf("snapshot installation record of %d bytes has an unknown format", len(b))
 	}
 	return installedRow{binary.BigEndian.Uint64(b[1:]), binary.BigEndian.Uint64(b[9:])}, nil
 }

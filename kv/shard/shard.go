@@ -112,8 +112,9 @@ func (s *Shard) open(cfg Config) error {
 		return err
 	}
 	if s.fsm.installedAt != (installedRow{}) {
-		// A split creates a replica in an unsynced batch. Offline recovery does not replay the
-		// parent's log, so that batch must be durable before the replica acknowledges anything.
+		// Rewrite the replica row to force a sync. A split creates a replica in an unsynced batch.
+		// Offline recovery does not replay the parent's log, so that batch must be durable before
+		// the replica acknowledges anything.
 		if err := writeReplica(s.node.cfg.State, s.id, row); err != nil {
 			return err
 		}
@@ -161,7 +162,8 @@ func (s *Shard) onInstall(r installedRow) error {
 // time fail with kv.ErrOutcomeUnknown.
 //
 // An error means that a store call is stuck. The replica cannot be restarted or destroyed until
-// that call returns, because the call could overwrite the data of its successor.
+// that call returns, because the call could overwrite the data of the next replica of the shard on
+// this node.
 func (s *Shard) Close() error {
 	s.closeOnce.Do(func() { close(s.closing) })
 	<-s.done

@@ -80,8 +80,8 @@ func (s *fsm) updateWasSplit() {
 }
 
 // writeChild adds the metadata of a child replica to the batch that contains the split. The child
-// starts at the parent's position, on the same nodes. It has no log yet, so it is marked as if it
-// had installed a snapshot.
+// starts at the parent's applied index and term, and has replicas on the same nodes. It has no log
+// yet, so it is marked as if it had installed a snapshot.
 func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	number, err := ids.Number(s.replica)
 	if err != nil {
@@ -90,7 +90,7 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	row := replicaRow{replicaJoined, childNumber(number, c.child)}.encode()
 	switch have, err := s.store.Get(nil, stateRowKey(stateReplica, c.child)); {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
-		return fmt.Errorf("shard %v: child %d: %w", ids.Shard(s.shard), c.child, err)
+		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
 	case err == nil && !bytes.Equal(have, row):
 		// This node lagged for so long that the child's group removed the replica and created a new
 		// one here. Keep the new one, which will receive a snapshot.
@@ -98,7 +98,7 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	}
 	at := c.at
 	if at.Configuration, err = childConfiguration(at.Configuration, c.child); err != nil {
-		return fmt.Errorf("shard %v: child %d: %w", ids.Shard(s.shard), c.child, err)
+		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
 	}
 	for _, r := range []kv.Row{
 		{Key: stateRowKey(stateReplica, c.child), Value: row},
@@ -106,7 +106,7 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 		{Key: stateRowKey(stateInstalled, c.child), Value: installedRow{at.Index, at.Term}.encode()},
 	} {
 		if err := b.Set(r.Key, r.Value); err != nil {
-			return fmt.Errorf("shard %v: child %d: %w", ids.Shard(s.shard), c.child, err)
+			return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
 		}
 	}
 	return nil
@@ -139,8 +139,8 @@ func childConfiguration(b []byte, child uint32) ([]byte, error) {
 	return raft.EncodeConfiguration(out), nil
 }
 
-// partsToReplace returns the spans that a snapshot of the given data span replaces. The caller must
-// hold s.mu.
+// partsToReplace returns the local key spans to overwrite when installing a snapshot whose data
+// covers the given span. The caller must hold s.mu.
 func (s *fsm) partsToReplace(data kv.Span) (kv.SpanSet, error) {
 	own := s.machine.Parts()
 	sp, ok := s.machine.(statemachine.Splitter)

@@ -5,8 +5,9 @@ import "github.com/lianadb/liana/kv"
 // Machine is the replicated state machine of one shard. The shard never calls its methods
 // concurrently, but it may call them from different goroutines.
 type Machine interface {
-	// Apply applies e in memory. results[i] is the result of e.Commands[i]. An entry without
-	// commands only advances the clocks. Apply must not retain or modify the commands.
+	// Apply applies e in memory. results[i] is the result of e.Commands[i]. An entry without commands
+	// only advances the machine's time to e.Now and e.Elapsed. Apply must not retain or modify the
+	// commands.
 	//
 	// An error means corruption or an unknown command. It stops the replica, and nothing applied
 	// since the last WriteBatch is written.
@@ -21,7 +22,7 @@ type Machine interface {
 	// these rows.
 	Parts() kv.SpanSet
 	// Restore discards the in-memory state and reloads it from the store after a snapshot was
-	// installed. Publish follows.
+	// installed. The shard calls Publish afterward.
 	Restore() error
 	// SetLeader is called with true once this replica is the leader and has applied an entry of its
 	// own term, so that its state includes every acknowledged write. It is called with false when
@@ -78,8 +79,9 @@ type Splitter interface {
 	IsSplitCommand(command []byte) bool
 	// WasSplit reports whether the current state is the result of a split.
 	WasSplit() bool
-	// PartsToReplace returns the local spans that a snapshot with the given parts replaces. It
-	// returns an error if the snapshot cannot be installed now.
+	// PartsToReplace takes the key spans of an incoming Raft snapshot and returns the spans of this
+	// node's store that installing the snapshot overwrites. It returns an error if the snapshot cannot
+	// be installed now.
 	PartsToReplace(in kv.SpanSet) (kv.SpanSet, error)
 }
 

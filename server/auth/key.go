@@ -123,7 +123,7 @@ func (k *Key) validate() error {
 	case len(k.Types) > 0 && k.Role == Admin:
 		return errors.New("a key with the role admin cannot be limited to edge types")
 	case len(k.Hash) != sha256.Size:
-		return fmt.Errorf("hash has %d bytes, want 32", len(k.Hash))
+		return fmt.Errorf("SHA-256 hash of the secret has %d bytes, want 32", len(k.Hash))
 	}
 	for _, t := range k.Types {
 		if t == "" || len(t) > maxTypeLen {

@@ -38,7 +38,8 @@ type certBundle struct {
 const reloadInterval = time.Second
 
 // LoadCertificates reads the files. If name is not empty, the certificates at both ends of every
-// connection must have it as a DNS name. The name then proves cluster membership, not an address.
+// connection must have it as a DNS name. All nodes share that name, so it identifies a member of
+// the cluster and not a particular host.
 func LoadCertificates(files TLSFiles, name string, log *slog.Logger) (*Certificates, error) {
 	c := &Certificates{files: files, name: name, log: log, lastCheck: time.Now()}
 	var err error

@@ -26,8 +26,9 @@ type catalogReplica struct {
 	failure error // why the stored replica cannot run
 }
 
-// start starts the replica. If join is true, it waits to be added to the Raft group. A corrupt
-// existing replica is marked as failed and does not prevent the node from starting.
+// start starts the replica. If join is true, the replica stays idle until the leader adds it to the
+// Raft group. A corrupt existing replica is marked as failed and does not prevent the node from
+// starting.
 func (c *catalogReplica) start(join bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -21,9 +21,10 @@ type Deliverer struct {
 }
 
 // After deliveryTimeout, a delivery tries the shard's other replicas, because a node that appears
-// alive may have a stalled disk and have lost its leadership. If they name no other leader, the
-// same node is tried again with slowDeliveryTimeout, because every further retry would go to the
-// back of that node's queue. Retries are safe because deliveries are idempotent.
+// alive may have a stalled disk and have lost its leadership. If those replicas report no new
+// leader, the first node is probably just busy. It is then tried again with slowDeliveryTimeout,
+// because each short attempt would time out and start over at the back of its queue. Retries are
+// safe because deliveries are idempotent.
 const (
 	deliveryTimeout     = 3 * time.Second
 	slowDeliveryTimeout = time.Minute

@@ -13,10 +13,10 @@
 // # Moving a replica
 //
 // The planner records a move in the map. Twice per second, the reconciler polls all nodes and takes
-// one step per shard: it adds a learner, promotes it after it has caught up, transfers leadership if
-// necessary, and removes the old voter. It then finishes the move in the map and destroys the old
-// replica. A single voter grows to three by promoting two learners back to back, because
-// hashicorp/raft has no joint consensus.
+// one step per shard: it adds a learner, promotes it after it has caught up, transfers leadership
+// if necessary, and removes the old voter. It then finishes the move in the map and destroys the
+// old replica. A group grows from one voter to three by promoting two learners back to back,
+// because hashicorp/raft has no joint consensus.
 //
 // A failed replica is removed from its group before it is destroyed. Its replacement has a new ID, so
 // it cannot vote under an old configuration with an empty log.

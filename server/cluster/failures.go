@@ -34,7 +34,7 @@ func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup
 	m.since = since
 	if nodes+dead > limit && nodes > 0 {
 		warnings = append(warnings, fmt.Sprintf("replicas have failed on %d nodes and %d nodes are dead, which exceeds cluster.max_dead_nodes (%d); "+
-			"automatic rebuilds are suspended: look for a common cause", nodes, dead, limit))
+			"automatic rebuilds are suspended: look for a common cause in the logs of those nodes", nodes, dead, limit))
 		limit = -1
 	}
 	due = map[string]bool{}

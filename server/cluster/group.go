@@ -72,8 +72,8 @@ func nextChange(s raftGroup, want []string, alive func(node string) bool) change
 }
 
 // addMissing returns the next step for a desired node that has no voter, preferring a node that
-// already has a learner. A single voter that grows to three or more waits until two learners have
-// caught up, because two voters tolerate no failure.
+// already has a learner. If a group grows from one voter to three or more, no learner is promoted
+// until two have caught up, because a group of two voters tolerates no failure.
 func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, bool) {
 	missing, waiting := "", false
 	needsPair := s.voters() == 1 && len(want) >= 3

@@ -17,7 +17,7 @@ func keepRegistered(ctx context.Context, client *catalogClient, self catalog.Reg
 			return
 		}
 		if err := client.edit(ctx, catalog.AnyVersion, self); err != nil && ctx.Err() == nil {
-			log.Info("not registered with the catalog yet", "error", err)
+			log.Info("failed to register this node in the cluster map; will retry", "error", err)
 		}
 		sleep(ctx, registerRetryDelay)
 	}
@@ -42,7 +42,8 @@ func watchForExpulsion(ctx context.Context, client *catalogClient, self catalog.
 }
 
 // CheckMembership returns an error if the node was removed from the cluster, or if its feature
-// level is incompatible with the cluster's.
+// level (the version of the protocols and formats that its binary supports) is incompatible with
+// the cluster's.
 func CheckMembership(mp *catalog.Map, node string, level uint32) error {
 	if n := mp.Node(node); n != nil && n.State == catalog.Removed {
 		return fmt.Errorf("%w from cluster %s: node ID %s cannot be reused; start with an empty data directory and --join "+

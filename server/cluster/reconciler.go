@@ -214,8 +214,8 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 	return fmt.Errorf("unexpected change kind %d", c.kind)
 }
 
-// destroyStaleReplicas destroys replicas that are not members of their Raft group and are either
-// unwanted or failed.
+// destroyStaleReplicas destroys replicas that are not members of their Raft group, if they have
+// failed or the cluster map does not place the shard on their node.
 func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup) {
 	for node, rep := range reports {
 		for _, r := range rep.GetReplicas() {
@@ -236,14 +236,15 @@ func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, 
 func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for _, e := range append(correctiveEdits(mp, groups, status), plannedEdits(mp, status)...) {
 		if err := l.catalog.edit(ctx, mp.Version, e); err != nil {
-			l.log.Debug("catalog rejected a planned edit", "edit", catalog.EditName(e), "error", err)
+			l.log.Debug("failed to apply a planned edit to the cluster map", "edit", catalog.EditName(e), "error", err)
 		}
 	}
 }
 
 // balanceLeaders transfers one leadership per round to even out the number of leaders per node. It
-// skips shards that are moving, and targets that have failed or have a slow disk. Transfers from a
-// node that is low on disk space are not limited, because that node rejects writes.
+// skips shards that are moving, and targets that have failed or have a slow disk. The limit of one
+// per round does not apply if the current leader is low on disk space, because that node rejects
+// writes.
 func (l *reconciler) balanceLeaders(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for id, node := range catalog.PreferredLeaders(mp, status) {
 		s, group := mp.Shard(id), groups[id]

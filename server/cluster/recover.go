@@ -25,9 +25,9 @@ type Recovery struct {
 	LostNodes []string
 	Shards    []RecoveredShard
 	Owners    []graph.ShardDescriptor // slot owners according to the newest map
-	// Edits update the map to match the recovered shards. They are appended to the catalog's log if
-	// the catalog is recovered too. Otherwise its leader detects the recovery (see
-	// correctiveEdits).
+	// Edits update the cluster map to match the recovered shards. They are appended to the
+	// catalog's log if the catalog is recovered too. Otherwise the catalog leader detects the
+	// recovered shards and updates the map itself (see correctiveEdits).
 	Edits []catalog.Edit
 }
 
@@ -43,13 +43,14 @@ type RecoveredShard struct {
 
 var (
 	// ErrQuorumIntact means that no shard needs recovery.
-	ErrQuorumIntact = errors.New("every shard has a majority among these nodes: start them, and remove the lost ones with `liana cluster remove-node`")
+	ErrQuorumIntact = errors.New("every shard has a majority among these nodes, so no recovery is needed: start them, and remove the lost nodes with `liana cluster remove-node`")
 	// ErrUnrecoverable means that the survivors are inconsistent or have no replica of some shard.
 	ErrUnrecoverable = errors.New("these nodes cannot be recovered")
 )
 
-// PlanRecovery returns the plan that makes the survivors a working cluster again. It fails if no
-// catalog replica survives, because a saved map may be older than one that other nodes have seen.
+// PlanRecovery returns the plan that makes the survivors a working cluster again. It fails if any
+// shard, including the catalog, has no surviving replica. A node's saved cluster map cannot replace
+// the catalog, because other nodes may have seen a newer map.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	mp, surviving, err := newestMap(survivors)
 	if err != nil {

@@ -107,7 +107,7 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 	case peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER:
 		if req.GetShard() != catalogShard {
 			if err := r.shards.Fault(req.GetShard()); err != nil {
-				return fmt.Errorf("the new replica would receive corrupt data; run liana check --repair first: %w", err)
+				return fmt.Errorf("cannot add a replica because it would receive corrupt data from the leader; run liana check --repair first: %w", err)
 			}
 		}
 		return g.AddLearner(ctx, req.GetReplica())
@@ -118,7 +118,7 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 	case peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP:
 		return g.TransferLeadership(ctx, req.GetReplica())
 	}
-	return fmt.Errorf("this version does not support membership change %v", req.GetChange())
+	return fmt.Errorf("this node's Liana version does not support membership change %v", req.GetChange())
 }
 
 // report returns the status of all local replicas.

@@ -40,7 +40,8 @@ type failure struct {
 
 const (
 	taskTimeout = 30 * time.Second
-	// These bound the backoff from the second retry on. The first retry of a failed task is immediate.
+	// The first retry of a failed task is immediate. The delay before each later retry grows from
+	// minTaskBackoff to maxTaskBackoff.
 	minTaskBackoff, maxTaskBackoff = 500 * time.Millisecond, 30 * time.Second
 	// blockAfterFailures is the number of failures to add a replica after which the planner skips
 	// the shard.
@@ -65,7 +66,7 @@ func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) 
 			err = nil // The node is shutting down.
 		}
 		if err != nil {
-			w.log.Warn("shard change failed; will retry", shardAttr(t.shard), "change", t.description, "error", err)
+			w.log.Warn("replica change or shard split failed; will retry", shardAttr(t.shard), "change", t.description, "error", err)
 		}
 		w.release(t, err, time.Now())
 	})
@@ -86,8 +87,8 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 	defer w.mu.Unlock()
 	delete(w.busy, t.shard)
 	if err == nil {
-		// A success clears the shard's failures, except that failures to add a replica remain until
-		// one is added.
+		// A successful task clears the failures recorded for its shard. Failures to add a replica
+		// are cleared only by a task that adds one.
 		maps.DeleteFunc(w.failed, func(f task, _ failure) bool { return f.shard == t.shard && (t.addsReplica || !f.addsReplica) })
 	} else {
 		f := w.failed[t]

@@ -25,7 +25,8 @@ type Group struct {
 	Available int
 }
 
-// hasQuorum reports whether g has a leader and a live majority. A leader can briefly outlive its majority.
+// hasQuorum reports whether g has a leader and a live majority. Both checks are needed, because a
+// leader that has lost its majority does not step down immediately.
 func (g Group) hasQuorum() bool { return g.HasLeader && 2*g.Available > g.Voters }
 
 // Unavailable reports whether all data shards are known to lack a quorum. c may be nil.

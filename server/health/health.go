@@ -1,12 +1,12 @@
 // Package health decides whether a cluster is healthy and whether a node is ready. The CLI, the
 // readiness probes, the metrics and the console all present its Report. It performs no I/O.
 //
-// Health requires evidence: a voter counts only if it responded, and the state is Unknown without a
-// recent poll. Every node polls the others, because a report computed by a leader would be missing
-// when the quorum is lost. Probes use the last poll and never wait for the network.
+// A Raft voter counts as available only if it responded to a poll. Without a recent poll, the state
+// is at best Unknown. Every node polls the others, because a report computed by a leader would be
+// missing when the quorum is lost. Probes use the last poll and never wait for the network.
 //
-// Readiness is narrower than health. A condition that can affect all nodes while reads still work,
-// such as low disk space, must not remove them all from the load balancer.
+// A node can be ready while the cluster is unhealthy. A condition that can affect all nodes while
+// reads still work, such as low disk space, must not remove them all from the load balancer.
 //
 // A new Condition needs an alert in docs/alerts.yml and a row in docs/troubleshooting.md.
 package health
@@ -133,7 +133,8 @@ func (r Report) ShardState(id uint32) State {
 	return r.worst(func(p Problem) bool { return p.Shard != nil && *p.Shard == id })
 }
 
-// worst returns the worst state among the matching problems and those that affect everything.
+// worst returns the worst state among the matching problems and the cluster-wide problems
+// (Unconfirmed and Bootstrapping).
 func (r Report) worst(matches func(Problem) bool) State {
 	state := Healthy
 	for _, p := range r.Problems {

@@ -60,8 +60,9 @@ func (n Node) Problems() []Problem {
 		}
 		explained = explained || r.NotServing != nil
 		if r.Stuck != nil {
-			// If the destination shard has no leader, the outboxes of all nodes are stuck. The node then
-			// stays ready, because removing all nodes from the load balancer would cause a total outage.
+			// An outbox queues changes for other shards. If a destination shard has no leader, the
+			// outboxes of all nodes are stuck. The node then stays ready, because removing all
+			// nodes from the load balancer would cause a total outage.
 			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
 		}
 		if r.SlowDisk != "" {
@@ -78,7 +79,7 @@ func (n Node) Problems() []Problem {
 		add(DiskSlow, nil, false, slowDisk)
 	}
 	if n.DiskLow {
-		add(DiskLow, nil, false, fmt.Sprintf("%d bytes are free, which is too little for disk.reserve_bytes", n.DiskFree))
+		add(DiskLow, nil, false, fmt.Sprintf("writes are rejected because only %d bytes are free (see disk.reserve_bytes)", n.DiskFree))
 	}
 	for _, s := range n.Sinks {
 		if s.Stalled < sinkStoppedAfter {

@@ -33,8 +33,9 @@ type cacheStack struct {
 	workers sync.WaitGroup
 }
 
-// openCache starts the cache if Redis is configured. Redis does not have to be reachable. There is
-// no in-process cache without Redis, because every cold read would then load a whole cache entry.
+// openCache starts the cache if Redis is configured. Redis does not have to be reachable. Without
+// Redis the in-process cache is disabled too, because every miss would load a whole cache entry
+// from storage instead of only the requested value.
 func (n *Node) openCache() error {
 	if n.cfg.Redis.Addrs == "" {
 		return nil

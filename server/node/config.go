@@ -70,7 +70,8 @@ type ClusterConfig struct {
 	Zone string `yaml:"zone"`
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration `yaml:"dead_after"`
-	// MaxDeadNodes is the dead node count above which replicas are not rebuilt; 0 means a quarter of all nodes.
+	// MaxDeadNodes is the dead node count above which replicas are not rebuilt; 0 means a quarter
+	// of the storage nodes, but at least one.
 	MaxDeadNodes       int `yaml:"max_dead_nodes"`
 	MaxConcurrentMoves int `yaml:"max_concurrent_moves"`
 	// MoveBytesPerSecond limits outgoing snapshots; 0 means 2 MiB/s per core.

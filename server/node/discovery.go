@@ -46,7 +46,8 @@ type discovery struct {
 	overrides map[string]addrOverride // by node ID
 }
 
-// addrOverride holds the actual address of a node. It applies while the cluster map lists the stale address.
+// addrOverride corrects an outdated peer address. As long as the cluster map lists a node at stale,
+// connections go to actual, the address at which a probe found the node.
 type addrOverride struct{ actual, stale string }
 
 func newDiscovery(self catalog.RegisterNode, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
@@ -79,8 +80,8 @@ func (d *discovery) join(ctx context.Context, nodeID string) (datadir.Identity, 
 	return datadir.Identity{ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards)}, nil
 }
 
-// register sends an idempotent join request to each seed in turn until one responds. It marks an
-// error as a rejection only if no attempt can have registered the node.
+// register sends an idempotent join request to each seed in turn until one responds. The error
+// wraps datadir.ErrJoinRejected only if it is certain that no attempt registered the node.
 func (d *discovery) register(ctx context.Context, nodeID string) (*catalog.Map, error) {
 	retryCtx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()

@@ -182,8 +182,8 @@ func (n *Node) closeComponents() error {
 		n.member.Stop()
 	}
 	if n.graph != nil {
-		// Transfer leaderships before the peer port stops. It rejects new requests while it drains,
-		// so the shards that this node still led would be unavailable.
+		// Transfer leaderships before the peer port stops. A stopping peer server rejects new
+		// requests, so any shard that this node still led would be unavailable.
 		n.graph.Replicas.TransferLeaderships()
 	}
 	if n.peerPort != nil {

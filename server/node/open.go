@@ -153,8 +153,8 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	if schema == nil {
 		return nil
 	}
-	// Fail now if the catalog would reject the schema. An older version of the current schema is
-	// harmless: the cluster's schema was extended after the file was written.
+	// Fail at startup if the catalog would reject the configured schema. An outdated schema file is
+	// accepted if the cluster's current schema extends it.
 	current := n.graph.Meta().Schema()
 	if _, err := current.Successor(schema); err != nil && current.Extends(schema) != nil {
 		return err

@@ -34,7 +34,7 @@ func (n *Node) openSink() error {
 	s.writer = sink.New(sink.Config{
 		Source: storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas},
 		Client: s.client, Stream: cfg.Stream, MaxLen: cfg.MaxLen,
-		OnError: warnFunc(n.log, "cannot write changes to Redis streams; they are kept until the change log is trimmed"),
+		OnError: warnFunc(n.log, "cannot write changes to Redis streams; will retry, but changes that are trimmed from the change log first will be missing from the streams"),
 	})
 	s.worker.Go(func() { s.writer.Run(ctx) })
 	n.sink = s

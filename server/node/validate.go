@@ -107,7 +107,7 @@ func (c CacheConfig) validate() error {
 func (c SinkConfig) validate() error {
 	return errors.Join(
 		c.Redis.validate("sink.redis"),
-		errorIf(c.Stream == "" || len(c.Stream) > 512, "sink.stream: %d bytes (allowed: 1 to 512)", len(c.Stream)),
+		errorIf(c.Stream == "" || len(c.Stream) > 512, "sink.stream: the name is %d bytes long (allowed: 1 to 512)", len(c.Stream)),
 		errorIf(c.MaxLen < 0, "sink.max_len: %d (allowed: 0 or more)", c.MaxLen),
 	)
 }
@@ -131,7 +131,7 @@ func (c RedisConfig) validate(key string) error {
 	return errors.Join(append(errs,
 		errorIf(c.SentinelMaster != "" && c.Cluster, "%s.cluster: cannot be combined with sentinel_master", key),
 		errorIf(c.Database < 0 || isCluster && c.Database != 0,
-			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster, which multiple addresses imply)", key, c.Database),
+			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster; listing several addresses selects Redis Cluster)", key, c.Database),
 		errorIf((c.TLS.Cert == "") != (c.TLS.Key == ""), "%s.tls: cert and key must be set together", key),
 		errorIf(!c.TLS.Enabled && c.TLS != (RedisTLSConfig{}), "%s.tls.enabled: must be true when TLS files are set", key),
 	)...)

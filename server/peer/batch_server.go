@@ -15,8 +15,8 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// Batch serves a batch stream. Each request runs in its own goroutine, because a write can wait for a
-// delivery that arrives later on the same stream.
+// Batch serves a batch stream. Each request runs in its own goroutine, because a write can wait for
+// a cross-shard update that arrives later on the same stream.
 func (s *callsServer) Batch(stream peerv1.Calls_BatchServer) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()

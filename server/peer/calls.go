@@ -21,7 +21,7 @@ type Local interface {
 	Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error)
 }
 
-var errUnsupportedRequest = errors.New("this version does not support the request type")
+var errUnsupportedRequest = errors.New("this node's Liana version does not support the request type")
 
 // callsServer implements the Calls service.
 type callsServer struct {
@@ -31,8 +31,9 @@ type callsServer struct {
 	log      *slog.Logger
 	stopping <-chan struct{}
 
-	// maxReads protects the node when many gateways lose their caches at once. Writes are not limited,
-	// because they can wait for deliveries, which must always get through.
+	// maxReads protects the node when many gateways lose their caches at once. Writes are not
+	// limited, because cross-shard updates also arrive as writes. Client writes that wait for such
+	// updates could otherwise use up the limit and block them.
 	maxReads    int64
 	activeReads atomic.Int64
 }

@@ -22,7 +22,8 @@ type Client struct {
 	cluster peerv1.ClusterClient
 	check   peerv1.CheckClient
 	cache   peerv1.CacheClient
-	// Activity reports the node's current load. It returns unconverted gRPC errors.
+	// Activity queries the remote node's current load. Unlike the methods of Client, it returns raw
+	// gRPC status errors.
 	Activity pb.ActivityClient
 	backup   peerv1.BackupClient
 	liveness *liveness

@@ -252,7 +252,8 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 	return out
 }
 
-// fillFromProto decodes and validates the response to the request w.
+// fillFromProto decodes and validates the data that another node returned for the cache entry
+// requested by w.
 func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill, error) {
 	out := graph.Fill{
 		Timeline: e.GetTimeline(), Position: e.GetPosition(), Total: e.GetTotal(), Props: e.GetProperties(), Bits: e.GetBits(),
@@ -266,7 +267,7 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 		}),
 	}
 	if len(e.GetTimes()) != len(e.GetPeers()) || w.Kind == graph.FillPeers && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
-		return out, &remoteError{c.node, fmt.Sprintf("malformed cache fill: %d peers, %d times and %d bitmap bytes",
+		return out, &remoteError{c.node, fmt.Sprintf("malformed cache fill response: unexpected lengths: %d vertex IDs, %d timestamps and %d bitmap bytes",
 			len(e.GetPeers()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost}
 	}
 	prev := int64(0)

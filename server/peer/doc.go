@@ -10,10 +10,10 @@
 //
 // # Errors
 //
-// Errors cross the network as numeric codes, so errors.Is works on the calling node. A request that was
-// never sent fails with graph.ErrUnreachable and is safe to retry. A write that was sent but got no
-// response fails with kv.ErrOutcomeUnknown. gRPC's own retries are disabled. A stopping server finishes
-// the requests in flight and rejects new ones as unsent.
+// Errors cross the network as numeric codes, so errors.Is works on the calling node. A request that
+// was never sent fails with graph.ErrUnreachable and is safe to retry. A write that was sent but
+// got no response fails with kv.ErrOutcomeUnknown. gRPC's own retries are disabled. A stopping
+// server finishes the requests in flight and rejects new ones with graph.ErrUnreachable.
 //
 // Each Client probes its node on a separate connection and fails calls when the node stops responding.
 // A per-call timeout could not distinguish a paused node from a long queue.

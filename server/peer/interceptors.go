@@ -43,7 +43,7 @@ func serverInterceptors(node string, log *slog.Logger) []grpc.ServerOption {
 	check := func(ctx context.Context) error {
 		for _, other := range metadata.ValueFromIncomingContext(ctx, targetNodeKey) {
 			if other != node {
-				return toStatus(fmt.Errorf("%w: its address now belongs to node %s", graph.ErrUnreachable, node))
+				return toStatus(fmt.Errorf("%w: the requested node's address now belongs to node %s", graph.ErrUnreachable, node))
 			}
 		}
 		return nil

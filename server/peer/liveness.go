@@ -24,7 +24,8 @@ const (
 var errUnresponsive = status.Error(codes.Unavailable, "no response to liveness probes")
 
 // liveness detects a node that keeps its connections open but does not respond, because it is
-// paused or partitioned. The keepalive of gRPC cannot: its minimum interval is 10 seconds.
+// paused or partitioned. gRPC keepalive is too slow for this purpose, because its minimum interval
+// is 10 seconds.
 type liveness struct {
 	conn *grpc.ClientConn // only for probes, so that they never queue behind calls
 	// responsive is canceled when the node stops responding, and replaced when it responds again.
@@ -78,8 +79,9 @@ func (l *liveness) run(ctx context.Context) {
 	}
 }
 
-// probe sends a health check and marks the node as unresponsive if the response is late. It uses several
-// short timers instead of one deadline, so that a pause of the local process uses up only one of them.
+// probe sends a health check and marks the node as unresponsive if the response is late. It uses
+// several short timers instead of one deadline, so that a pause of the local process expires only
+// one timer and is not mistaken for a failure of the remote node.
 func (l *liveness) probe(ctx context.Context) error {
 	result := make(chan error, 1)
 	go func() {

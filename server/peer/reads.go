@@ -176,7 +176,8 @@ func (c *Client) FindPeers(ctx context.Context, ro graph.ReadOptions, lists []gr
 	return res.GetToken(), nil
 }
 
-// ReadFills implements router.Service. It is not batched, because its responses can be large.
+// ReadFills implements router.Service. It reads the data for cache entries. It does not use the
+// batch stream, because its responses can be large.
 func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
 	req := &peerv1.ReadFillsRequest{Fills: mapSlice(requests, fillRequestToProto)}
 	res, err := c.callUnbatched(ctx, false, &peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ReadFills{ReadFills: req}})

@@ -58,8 +58,8 @@ type Server struct {
 	done        sync.WaitGroup
 }
 
-// Services holds the handlers of a Server. AcceptRaft takes ownership of each Raft connection,
-// which it receives unread.
+// Services holds the handlers of a Server. AcceptRaft takes ownership of each Raft connection, and
+// can read it from the first byte.
 type Services struct {
 	NodeID string // Calls for other node IDs are rejected.
 	Local  Local

@@ -117,7 +117,8 @@ func (c *Client) DeleteCounter(ctx context.Context, ref graph.CounterRef) (bool,
 	return res.GetExisted(), res.GetToken(), err
 }
 
-// Deliver applies an outbox delivery to a shard that the node leads.
+// Deliver applies an encoded batch of cross-shard updates to a shard that the remote node leads,
+// and returns the encoded acknowledgment.
 func (c *Client) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
 	req := &peerv1.DeliverRequest{To: to, Delivery: delivery}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Deliver{Deliver: req}})

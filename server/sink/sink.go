@@ -103,7 +103,7 @@ type worker struct {
 	shard    uint32
 	key      string
 	cancel   context.CancelFunc
-	furthest uint64 // highest position processed, across retries
+	furthest uint64 // highest change sequence number processed, across retries
 	progress progress
 	streamMetrics
 }
@@ -137,7 +137,8 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// errTimelineMismatch means that the stream's IDs are not comparable with the log's positions.
+// errTimelineMismatch means that the stream comes from a different history of the data (timeline),
+// so its last ID does not show where to resume in this shard's change log.
 var errTimelineMismatch = errors.New("the stream was written before a restore or by another cluster; set sink.stream to a new name")
 
 // write resumes after the stream's last ID and publishes changes until an error occurs.
@@ -157,7 +158,8 @@ func (w *worker) write(ctx context.Context) error {
 			return errTimelineMismatch
 		}
 	}
-	// Reread the last position, because only some of its changes may have been written.
+	// Several changes can share a sequence number, and the stream may have only some of them. Read
+	// the changes with the last sequence number again.
 	after := max(last.pos, 1) - 1
 	for {
 		readAt := time.Now()
@@ -214,8 +216,8 @@ func (w *worker) writeGap(ctx context.Context, last entryID, rows *graph.ChangeR
 	return gap.id, w.send(ctx, last, []entry{gap})
 }
 
-// entryID is a Redis stream ID: a position and a sequence number among the changes at that
-// position.
+// entryID is a Redis stream ID. pos is the shard's change sequence number, and seq numbers the
+// changes that share it, starting at 1.
 type entryID struct{ pos, seq uint64 }
 
 func (i entryID) String() string {
@@ -232,8 +234,8 @@ func parseID(text string) (i entryID, err error) {
 	return i, err
 }
 
-// readTail returns the stream's last generated ID and the timeline of its last entry. The timeline
-// is empty if the stream is missing or consumers have deleted all entries.
+// readTail returns the stream's last generated ID and the timeline (cluster history ID) of its last
+// entry. The timeline is empty if the stream is missing or consumers have deleted all entries.
 func (w *worker) readTail(ctx context.Context) (i entryID, timeline string, err error) {
 	info, err := w.cfg.Client.XInfoStream(ctx, w.key).Result()
 	if redis.HasErrorPrefix(err, "no such key") {
@@ -243,7 +245,7 @@ func (w *worker) readTail(ctx context.Context) (i entryID, timeline string, err 
 		return entryID{}, "", err
 	}
 	if i, err = parseID(info.LastGeneratedID); err != nil {
-		return entryID{}, "", fmt.Errorf("entry %s: %w", info.LastGeneratedID, err)
+		return entryID{}, "", fmt.Errorf("parse the last entry ID %s: %w", info.LastGeneratedID, err)
 	}
 	if info.Length == 0 {
 		return i, "", nil
@@ -293,7 +295,7 @@ func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64
 
 // errConflict means that the stream's last ID is not the expected one. Another leader wrote to the
 // stream, a reply was lost, or Redis lost entries in a failover.
-var errConflict = errors.New("unexpected last stream ID")
+var errConflict = errors.New("the Redis stream does not end at the expected entry ID")
 
 // appendScript atomically appends entries if the stream's last ID is as expected. Redis accepts
 // only increasing IDs, so a skipped entry could never be added later.

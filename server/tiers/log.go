@@ -11,8 +11,9 @@ import (
 )
 
 // Log implements cache.Log for the local store. After a split, reads of the parent shard fail until
-// LeaderShards is called again. Otherwise a feeder would advance the moved slots past changes that
-// are only in the child's log.
+// LeaderShards is called again. Otherwise the feeder, which pushes changes to Redis, would keep
+// reporting the moved slots as up to date, although their new changes are only in the new shard's
+// log.
 type Log struct {
 	graph *store.Store
 

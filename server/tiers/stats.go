@@ -18,7 +18,7 @@ func (admin *Admin) LocalStats() []backend.CacheStat {
 		f.counter("feeder", "pushes_total", "Batches of changes successfully applied to Redis.", &s.Pushes)
 		f.counter("feeder", "slot_inits_total", "Slots initialized because Redis had no metadata for them.", &s.SlotInits)
 		f.counter("feeder", "slot_resets_total", "Times the feeder invalidated all cached entries of a slot.", &s.SlotResets)
-		f.counter("feeder", "errors_total", "Failed Redis calls by the feeder.", &s.Errors)
+		f.counter("feeder", "errors_total", "Redis calls that failed while pushing changes to the cache.", &s.Errors)
 		f.add("feeder", "breakers_open", breakersHelp, float64(admin.Feeder.OpenBreakers()))
 		f.add("feeder", "lag_seconds",
 			"Time since Redis was last known to have all changes of the shards that this node leads.", admin.Feeder.Lag().Seconds())
@@ -74,7 +74,7 @@ func (f *statList) addGatewayStats(admin *Admin) {
 	f.counter("redis", "fills_rejected_total",
 		"Entries not stored in Redis because they may have become stale while being loaded.", &t.FillsRejected)
 	f.counter("redis", "throttled_total",
-		"Lookups and fills skipped because of rate or size limits, a concurrent fill, or a full Redis.", &t.Throttled)
+		"Redis lookups and entry writes skipped because of rate or size limits, a concurrent load of the same entry, or a full Redis.", &t.Throttled)
 	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
 	a := admin.Auditor.Stats()
 	f.counter("audit", "audit_matches_total", "Sampled entries that matched storage.", &a.Matches)

@@ -73,7 +73,8 @@ func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
 	return e
 }
 
-// maxFields limits the size of a row if the schema uses large IDs. Later fields are not cached.
+// maxFields limits the size of a cache.Row, which holds a vertex's metrics and edge counts. Field
+// indexes grow with the IDs in the schema, and fields beyond the limit are not cached.
 const maxFields = 3 * 256
 
 func rowOf(x *graph.Fill) *cache.Row {

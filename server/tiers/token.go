@@ -6,8 +6,9 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// parseTokens parses and merges tokens. It returns false if one is malformed or their timelines
-// differ. The router then reports the error.
+// parseTokens parses and merges consistency tokens. It returns false if one is malformed or they
+// come from different cluster histories (timelines). The caller then passes the request to the
+// router, which reports the error.
 func parseTokens(texts ...string) (merged graph.Token, ok bool) {
 	for _, text := range texts {
 		t, err := graph.ParseToken(text)

@@ -22,7 +22,7 @@ func (a *Admin) Warnings() (out []string) {
 		out = append(out, fmt.Sprintf("node %s: cannot write changes to %s; reads of changed data fall back to storage", a.Self, formatServers(n)))
 	}
 	if lag := a.Feeder.Lag(); lag > lagWarningThreshold {
-		out = append(out, fmt.Sprintf("node %s: Redis is %v behind; reads of changed data fall back to storage", a.Self, lag.Round(time.Second)))
+		out = append(out, fmt.Sprintf("node %s: Redis is %v behind storage; reads of changed data fall back to storage", a.Self, lag.Round(time.Second)))
 	}
 	return out
 }

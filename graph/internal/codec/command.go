@@ -51,7 +51,7 @@ func ErrUnknownCommand(kind byte) error {
 // the log would stop every replica.
 func CheckDelivery(cmd []byte) error {
 	if len(cmd) == 0 {
-		return errors.New("empty")
+		return errors.New("the command is empty")
 	}
 	var err error
 	switch cmd[0] {
@@ -98,7 +98,7 @@ func DecodeInit(b []byte) (timeline uint64, s *graph.Schema, shards int, err err
 	}
 	s, err = graph.DecodeSchema(text)
 	if err != nil {
-		return 0, nil, 0, kv.Corruptionf("init: %w", err)
+		return 0, nil, 0, kv.Corruptionf("decoding the schema in an init command: %w", err)
 	}
 	return binary.BigEndian.Uint64(b), s, shards, nil
 }
@@ -126,7 +126,7 @@ func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
 func DecodeMutation(d *wire.Decoder) graph.Mutation {
 	m := graph.Mutation{Op: graph.Op(d.Byte())}
 	if (m.Op < graph.OpAdd || m.Op > graph.OpUpdate) && d.Err == nil {
-		d.Failf("mutate: unknown operation %d", m.Op)
+		d.Failf("edge mutation has unknown operation %d", m.Op)
 	}
 	m.Type = graph.EdgeType(d.Uint16())
 	m.Src = d.Uvarint()

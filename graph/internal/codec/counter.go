@@ -63,7 +63,7 @@ func DecodeCounterRef(d *wire.Decoder) graph.CounterRef {
 	case counterIsKey:
 		return graph.CounterRef{Key: string(d.Bytes())}
 	default:
-		d.Failf("counter: unknown flags %#x", f)
+		d.Failf("counter reference has unknown flags %#x", f)
 		return graph.CounterRef{}
 	}
 }
@@ -172,7 +172,7 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	e.KeepExpiry = flags&editKeepExpiry != 0
 	e.Value, e.ExpireAt = d.Varint(), d.Varint()
 	if d.Err == nil && (e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 || flags > editKeepExpiry) {
-		d.Failf("edit: unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
+		d.Failf("counter edit has unknown kind %d, condition %#x or flag %#x", e.Kind, byte(e.If), flags)
 	}
 	return e
 }

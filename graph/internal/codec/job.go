@@ -7,8 +7,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Mark is the row of a vertex that is hidden or has a running job. It is stored under the vertex's
-// slot, so it moves with the vertex in a split.
+// Mark holds the state and job progress of a vertex that is hidden, or whose edges are being
+// deleted, hidden or unhidden. Its row is stored under the vertex's slot, so it moves with the
+// vertex in a split.
 //
 //	version [1] | state [1] | scanned [1] | job | start time | total | done | last request
 //	| cursor (edge type | direction | peer)
@@ -35,12 +36,12 @@ func (m *Mark) Encode() []byte {
 
 // DecodeMark decodes a row written by Mark.Encode.
 func DecodeMark(row []byte) (Mark, error) {
-	d := rowDecoder("vertex mark", markVersion, row)
+	d := rowDecoder("vertex state", markVersion, row)
 	m := Mark{State: graph.VertexState(d.Byte()), Scanned: d.Byte() != 0}
 	m.Job, m.StartTime, m.Total, m.Done, m.LastRequest = d.Uvarint(), int64(d.Uvarint()), d.Uvarint(), d.Uvarint(), d.Uvarint()
 	m.Cursor = JobCursor{graph.EdgeType(d.Uint16()), graph.Direction(d.Uint16()), d.Uvarint()}
 	if (m.State == graph.VertexActive || m.State > graph.VertexRestoring || m.Cursor.Dir > graph.HiddenIn) && d.Err == nil {
-		d.Failf("vertex mark has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
+		d.Failf("vertex state row has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
 	}
 	return m, d.Finish()
 }
@@ -50,7 +51,7 @@ func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 	return graph.VertexJob{Vertex: v, State: m.State, StartTime: m.StartTime, Total: m.Total, Done: m.Done}
 }
 
-// Running reports whether the mark belongs to an unfinished job.
+// Running reports whether a job is still deleting, hiding or unhiding the vertex's edges.
 func (m *Mark) Running() bool { return m.State != graph.VertexHidden }
 
 // HasNotReached reports whether the job has yet to process the edge to peer in list l.
@@ -59,7 +60,7 @@ func (m *Mark) HasNotReached(l graph.ListKey, peer uint64) bool {
 	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Peer < peer)
 }
 
-// RunningJob pairs a vertex with the progress of its unfinished delete, hide or restore job.
+// RunningJob pairs a vertex with the progress of its unfinished delete, hide or unhide job.
 type RunningJob struct {
 	Vertex graph.Vertex
 	Mark
@@ -84,7 +85,7 @@ func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
 // first.
 func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
 
-// MarkCommand is the command that starts a job to delete, hide or restore a vertex.
+// MarkCommand is the command that starts a job to delete, hide or unhide a vertex.
 type MarkCommand struct {
 	Op     graph.VertexOp
 	Vertex graph.Vertex
@@ -100,7 +101,7 @@ func DecodeMarkCommand(b []byte) (MarkCommand, error) {
 	d := wire.Decoder{Rest: b}
 	c := MarkCommand{graph.VertexOp(d.Byte()), decodeVertex(&d)}
 	if (c.Op == graph.VertexGet || c.Op > graph.VertexRestore) && d.Err == nil {
-		d.Failf("mark: unknown operation %d", c.Op)
+		d.Failf("command to start a vertex job has unknown operation %d", c.Op)
 	}
 	return c, d.Finish()
 }

@@ -110,7 +110,7 @@ func IsCounterKey(key []byte) bool {
 	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff || len(key) > 4 && key[2] == 0xff && key[3] == 0xff
 }
 
-// MarkKey appends the key of a vertex's Mark.
+// MarkKey appends the key of the row that holds a vertex's state and job progress (see Mark).
 func MarkKey(b []byte, v graph.Vertex) []byte {
 	b = binary.BigEndian.AppendUint16(b, uint16(graph.SlotOf(v)))
 	b = binary.BigEndian.AppendUint16(b, TypeMark)
@@ -118,7 +118,7 @@ func MarkKey(b []byte, v graph.Vertex) []byte {
 	return binary.BigEndian.AppendUint64(b, v.ID)
 }
 
-// ParseMarkKey returns the vertex of a mark's key, or false for any other key.
+// ParseMarkKey returns the vertex in a key built by MarkKey, or false for any other key.
 func ParseMarkKey(k []byte) (graph.Vertex, bool) {
 	if len(k) != 14 || binary.BigEndian.Uint16(k[2:]) != TypeMark {
 		return graph.Vertex{}, false

@@ -21,7 +21,7 @@ func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
 	case errors.Is(err, kv.ErrNotFound):
 		return nil, nil
 	case err == nil && len(row) == 0:
-		return nil, kv.Corruptionf("shard %d: row of family %d is empty", shard, family)
+		return nil, kv.Corruptionf("shard %d: metadata row with key family %d is empty", shard, family)
 	}
 	return row, err
 }

@@ -233,7 +233,7 @@ func (r *RowReader) Next() bool {
 		}
 		rec.Value = in.Varint()
 	default:
-		in.Failf("row: unknown record kind %d", rec.Kind)
+		in.Failf("change log or outbox row has unknown record kind %d", rec.Kind)
 	}
 	r.Rec = rec
 	return in.Err == nil

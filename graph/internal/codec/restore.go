@@ -69,8 +69,8 @@ func DecodeRestoreCommand(b []byte) (c RestoreCommand, err error) {
 	return c, d.Finish()
 }
 
-// ValidateRestoreRows checks that the marks and list heads in rows can be decoded. Otherwise they
-// would stop every replica of the shard when it switches to the restored data.
+// ValidateRestoreRows checks that the vertex state rows and list head pages in rows can be decoded.
+// A malformed row would stop every replica when the shard switches to the restored data.
 func ValidateRestoreRows(rows []byte) error {
 	return backup.EachRow(rows, func(key, value []byte) (err error) {
 		if _, ok := ParseMarkKey(key); ok {

@@ -127,7 +127,7 @@ func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 		r.Marks = append(r.Marks, last)
 	}
 	if len(r.Marks) == 0 {
-		d.Failf("retention row has no marks")
+		d.Failf("change log retention row has no trim points")
 	}
 	return r, d.Err
 }

@@ -38,9 +38,10 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	return o, nil
 }
 
-// Lineage identifies the bootstrap shard, with its slots, from which a shard descends. A split
-// cannot divide Totals without reading every list, so both halves keep the parent's. Base records
-// the amount counted twice, which makes the sum over all descendants of Root exact.
+// Lineage identifies the initial shard (Root) and slot range from which a shard descends through
+// splits. A split cannot divide the edge counts in Totals without reading every list, so both
+// halves keep the parent's counts. Base records the counts that a child inherited. Summing Totals
+// minus Base over Root and its descendants therefore gives the exact counts.
 //
 //	version [1] | root | first slot | last slot | base (a totals row)
 type Lineage struct {

@@ -10,8 +10,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Stream is the state of both directions between a shard and one peer shard. Records are numbered
-// by the sender's positions. All streams of a shard share an epoch, which a restore advances.
+// Stream tracks the delivery of outbox records in both directions between a shard and one peer
+// shard. Each record carries a position, which is a change sequence number of the sending shard.
+// All streams of a shard share an epoch, which restoring a backup increments.
 //
 // Invariant: Trimmed <= the peer's cursor <= Last.
 type Stream struct {
@@ -111,7 +112,7 @@ func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error
 		}
 		err = errors.Join(it.Error(), it.Close())
 		if err != nil {
-			return fmt.Errorf("outbox to %d: %w", id, err)
+			return fmt.Errorf("reading the outbox to shard %d: %w", id, err)
 		}
 	}
 	return nil
@@ -199,9 +200,9 @@ func DecodeStreamEnd(b []byte) (graph.Slot, error) {
 // records that reused those positions.
 const RecoveryGap = 1 << 40
 
-// Skip is the command that moves a recovered shard's cursor past records that it lost and that the
-// sender has trimmed. Without it, the shard would reject the stream forever. A consistency check
-// finds the missing inverse edges.
+// Skip is the command that makes a receiving shard skip records that it lost in a quorum recovery
+// and that the sender has already deleted. The receiver would otherwise reject all later deliveries
+// because of the gap. A consistency check finds the missing inverse edges.
 type Skip struct {
 	From       uint32
 	Epoch      uint64

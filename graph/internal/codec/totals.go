@@ -58,7 +58,7 @@ func DecodeTotals(b []byte) (Totals, error) {
 			x.Edges[i] = d.Uvarint()
 		}
 		if len(ts) > 0 && ts[len(ts)-1].Type >= x.Type {
-			d.Failf("totals row is out of order")
+			d.Failf("edge types in the edge totals row are out of order")
 		}
 		ts = append(ts, x)
 	}

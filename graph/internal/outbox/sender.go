@@ -220,7 +220,7 @@ func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint
 }
 
 // sliceRow returns about maxBytes of a row's records after a position, and the last position
-// included. A row can exceed the maximum command size if one log entry restores many hidden edges
+// included. A row can exceed the maximum command size if one log entry unhides many hidden edges
 // with properties.
 func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64, err error) {
 	var w codec.RowWriter

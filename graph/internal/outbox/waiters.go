@@ -12,7 +12,7 @@ import (
 
 // ErrRerouted means that a shard split may have redirected the records that WaitAcked was waiting
 // for. The caller must look up their destination shard again.
-var ErrRerouted = errors.New("records may have moved to another stream")
+var ErrRerouted = errors.New("a shard split may have redirected the outbox records to another shard")
 
 // WaitAcked waits until the receiver has applied all records up to pos. It returns
 // graph.ErrInversePending if ctx ends, the sender stops or the receiver is unavailable. It returns

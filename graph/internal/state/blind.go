@@ -11,13 +11,14 @@ import (
 
 // blindWrites decides which inverse edges are added without reading their list.
 //
-// Records are delivered exactly once and in order, so an inverse list cannot contain an edge that is
-// being added. A merge operand is therefore enough, on two conditions:
+// Outbox records are delivered exactly once and in order, so an inverse list cannot already contain
+// an edge that is being added. The shard can therefore skip the read and write the edge as a merge
+// operand (a "blind" add), on two conditions:
 //
-//   - The list must be packed, because the head of a tree does not accept operands. The shard keeps a
+//   - The list must be a single page, because a tree's head accepts no operands. The shard keeps a
 //     row for each inverse list that is a tree.
 //   - The list must be read after maxBlindAdds adds, so that it is split when it grows. A restart
-//     resets the counts, which only allows that many operands more.
+//     resets the counts, which delays that read by at most maxBlindAdds more adds.
 //
 // As a result, replicas may store a list in different pages. Its content is the same.
 type blindWrites struct {

@@ -10,8 +10,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// changeLog assigns positions to changes and records them for watchers and caches. The retention
-// limits are replicated state, so replicas trim alike even if their nodes are configured differently.
+// changeLog gives each change a sequence number, called its position, and records the change for
+// watchers and caches. The retention limits are replicated state, so replicas trim identically even
+// if their nodes are configured differently.
 type changeLog struct {
 	rows     shardRows
 	activity *view.Activity
@@ -67,7 +68,7 @@ func (l *changeLog) reserve() uint64 {
 	return l.pos
 }
 
-// next returns a new position for a change of the slot.
+// next allocates the next sequence number and records it as the slot's latest change.
 func (l *changeLog) next(slot graph.Slot) uint64 {
 	l.pos++
 	l.activity.AddWrite(slot)
@@ -132,7 +133,7 @@ func (l *changeLog) applySetRetention(body []byte, now int64) error {
 	return nil
 }
 
-// restartAt moves to the given position and trims the whole log.
+// restartAt discards all logged changes and continues numbering changes after pos.
 func (l *changeLog) restartAt(pos uint64, now int64) {
 	l.pos, l.floor = pos, pos
 	if l.retention.Marks != nil {

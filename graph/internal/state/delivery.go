@@ -39,7 +39,7 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 	res := codec.DeliverResult{Cursor: s.Cursor}
 	switch {
 	case d.Epoch != m.restore.epoch:
-		res.Rejected = "the sender and the receiver are on different sides of a restore"
+		res.Rejected = "only one of the two shards has applied the latest backup restore"
 	case !s.HasCursor && m.streams.get(d.Predecessor.Shard).Cursor < d.Predecessor.Base:
 		res.Rejected = "records from the sender's parent shard have not arrived yet"
 	case d.After > s.Cursor:

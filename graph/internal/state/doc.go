@@ -19,7 +19,7 @@
 //	counterSet       counters
 //	derivedCounters  updates and backfills of derived counters
 //	edgeWriter       rules for forward, inverse and hidden edges
-//	jobRunner        rules for jobs that delete, hide or restore a vertex
+//	jobRunner        rules for jobs that delete, hide or unhide a vertex
 //
 // Splits, restores and recovery change most components at once, so the Machine coordinates them.
 // All components write to the batch that also holds the applied index. A restart therefore resumes

@@ -182,8 +182,8 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 			if err := ew.lists.tolerate(rec.List, err); err != nil {
 				return err
 			}
-			// Log the change although the list is corrupt. Whether corruption is noticed depends on
-			// the cache, so it must not affect positions.
+			// Log the change although the list is corrupt. Whether a replica notices the corruption
+			// depends on its page cache, and all replicas must assign the same sequence numbers.
 			ew.logRecord(rec)
 		}
 	}

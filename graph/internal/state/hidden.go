@@ -11,7 +11,7 @@ import (
 )
 
 // A hidden edge moves to separate lists at both ends, so reads and counts need no filter. The change
-// log reports it as deleted, and as added when it is restored. In the hidden forward list, the first
+// log reports it as deleted, and as added when it is unhidden. In the hidden forward list, the first
 // byte of its properties says which of its two vertices hide it. The hidden inverse edge has no
 // properties.
 //
@@ -57,7 +57,8 @@ func (ew *edgeWriter) deleteHidden(f forwardEdge) (graph.Outcome, error) {
 	return graph.Changed, ew.sendInverse(f, codec.Record{Kind: codec.RecDeleteHidden, Pos: pos, Time: old.Time})
 }
 
-// countHiddenChange assigns a position to a change of a hidden list. The change is not logged.
+// countHiddenChange updates the list version and the edge totals after a hidden list has changed.
+// It returns the change's sequence number but adds no record to the change log.
 func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint64 {
 	pos := ew.log.next(graph.SlotOf(l.key.Vertex))
 	l.w.SetVersion(pos)
@@ -70,8 +71,8 @@ func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint
 func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	switch state := ew.marks.state(f.list().Vertex); {
 	case state == graph.VertexDeleting:
-		// Delete the edge now. The delete job scans hidden lists first and could miss it if it
-		// moved there.
+		// Delete the edge now. The delete job scans hidden lists first, so it could miss an edge
+		// that moves to a hidden list afterward.
 		_, err := ew.delete(f)
 		return err
 	case state.HidesEdges():
@@ -99,7 +100,7 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 		return err
 	}
 	if len(e.Props) == 0 {
-		return hidden.wrap(kv.Corruptionf("the hidden edge to %d has no flags", f.dst))
+		return hidden.wrap(kv.Corruptionf("the hidden edge to %d lacks the flags that record which endpoint hides it", f.dst))
 	}
 	bits := (e.Props[0] | set) &^ unset
 	if bits == e.Props[0] {
@@ -120,7 +121,7 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
 		return nil
 	}
-	// The destination vertex may have been restored since its shard requested to hide the edge.
+	// The destination vertex may have been unhidden since its shard requested to hide the edge.
 	// This record makes that shard recheck the vertex's state and unhide the edge if necessary.
 	return ew.sendInverse(f, codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Pos: pos, Time: e.Time})
 }
@@ -154,7 +155,7 @@ func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind co
 	return pos, nil
 }
 
-// moveInverse hides or restores an inverse edge, or deletes a hidden one.
+// moveInverse hides or unhides an inverse edge, or deletes a hidden one.
 func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 	_, _, isVisible, err := ew.lists.get(rec.List, rec.Peer)
 	if err != nil {
@@ -181,7 +182,7 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 }
 
 // enforceMark is called after an inverse edge changes. If the state of the destination vertex
-// requires it, enforceMark requests that the source's shard delete, hide or restore the edge. This
+// requires it, enforceMark requests that the source's shard delete, hide or unhide the edge. This
 // covers edges that arrive behind a job's cursor, so a job needs to scan each list only once.
 func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
@@ -191,13 +192,15 @@ func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	case state.HidesEdges() && !hiddenByDst:
 		return ew.request(codec.RecRequestHide, rec.List, rec.Peer)
 	case !state.HidesEdges() && (hiddenByDst || rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden):
-		// The vertex may have been restored while its request to hide the edge was in flight.
+		// The destination vertex is visible, but the edge is hidden. The vertex may have been
+		// unhidden after this shard requested to hide the edge, so send a request that undoes the
+		// earlier one.
 		return ew.request(codec.RecRequestShow, rec.List, rec.Peer)
 	}
 	return nil
 }
 
-// request sends the shard of src a request to delete, hide or restore the edge from src to
+// request sends the shard of src a request to delete, hide or unhide the edge from src to
 // l.Vertex. The key l identifies the edge's inverse list.
 func (ew *edgeWriter) request(kind codec.RecordKind, l graph.ListKey, src uint64) error {
 	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
@@ -222,7 +225,7 @@ func (ew *edgeWriter) applyRequest(rec *codec.Record) error {
 	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec.Kind, forwardEdge{def, rec.List.Vertex.ID, rec.Peer})
 }
 
-// changeOnBehalfOf deletes, hides or restores a forward edge. bit identifies the endpoint that
+// changeOnBehalfOf deletes, hides or unhides a forward edge. bit identifies the endpoint that
 // wants the change: HiddenBySource or HiddenByDestination.
 func (ew *edgeWriter) changeOnBehalfOf(bit byte, request codec.RecordKind, f forwardEdge) error {
 	switch request {

@@ -13,12 +13,12 @@ const (
 	maxRunningJobs = 1000 // per shard
 )
 
-// jobRunner applies the commands of the jobs that delete, hide or restore all edges of a vertex.
+// jobRunner applies the commands of the jobs that delete, hide or unhide all edges of a vertex.
 //
-// A mark command starts a job. Step commands then scan each list of the vertex once. A step changes
-// forward edges directly and sends requests for the others. It names the cursor from which it
-// continues, so a duplicate step does nothing. An end command finishes the job once all lists are
-// scanned and all requests are applied.
+// CmdMark starts a job. CmdJobStep commands then scan each list of the vertex once. A step changes
+// forward edges directly. For an inverse edge, it sends a request to the shard of the forward edge.
+// Each step names the cursor from which it continues, so a duplicate step does nothing. CmdJobEnd
+// finishes the job once all lists are scanned and all requests are applied.
 type jobRunner struct {
 	meta     *metadata
 	log      *changeLog
@@ -29,7 +29,7 @@ type jobRunner struct {
 	edges    *edgeWriter
 }
 
-// applyMark starts a job that deletes, hides or restores the edges of a vertex. It does nothing if
+// applyMark starts a job that deletes, hides or unhides the edges of a vertex. It does nothing if
 // the vertex is already in the requested state or a running job leads to it.
 func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
 	cmd, err := codec.DecodeMarkCommand(body)

@@ -156,7 +156,8 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 		return false
 	}
 	if l, ok := ls.opened[rec.List]; ok {
-		// A recovered sender may add an edge twice, but one merge operand cannot hold duplicates.
+		// After a quorum recovery, the sending shard may add the same edge twice. One merge operand
+		// cannot hold duplicates, so the second add must read the list.
 		duplicate := slices.ContainsFunc(l.blindAdds, func(e edgelist.Edge) bool { return e.Peer == rec.Peer })
 		return l.w == nil && !duplicate && ls.blind.allow(&rec.List)
 	}

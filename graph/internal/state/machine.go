@@ -28,7 +28,8 @@ type Config struct {
 	OnOwnersChanged func(graph.Owners)
 	// OnSplit is called when the initial state of a child shard has been written.
 	OnSplit func(child uint32)
-	// OnTimeline is called with the current timeline before a view is published.
+	// OnTimeline is called before a view is published. It receives the cluster history ID, which
+	// changes when a backup is restored.
 	OnTimeline func(timeline uint64)
 	// OnCorrupt is called when the replica finds a fault. It reports whether it stopped the replica.
 	OnCorrupt func(error) (stopped bool)
@@ -65,7 +66,7 @@ type Machine struct {
 	overlayVersion uint64 // number of views that were published without a write
 }
 
-// entryState holds what the commands of one log entry defer to its end.
+// entryState holds work that is deferred until all commands of a Raft log entry have been applied.
 type entryState struct {
 	owners    graph.Owners // newer slot owners, or nil
 	split     *codec.Split
@@ -267,7 +268,7 @@ func (m *Machine) applyInit(body []byte) error {
 	// the start instead could overwrite the data of a child shard on the same node, so reject any overlap.
 	for _, other := range m.otherReplicas() {
 		if other.First <= own.Last && other.Last >= own.First {
-			return fmt.Errorf("the log begins before a split: slots %d to %d belong to shard %d on this node",
+			return fmt.Errorf("cannot replay the Raft log because the log begins before a split: slots %d to %d belong to shard %d on this node",
 				other.First, other.Last, other.Shard)
 		}
 	}

@@ -31,7 +31,7 @@ func (ms *markSet) state(v graph.Vertex) graph.VertexState {
 	return ms.byVertex[v].State
 }
 
-// set sets the mark of a vertex. The zero mark removes it.
+// set records the state and job progress of a vertex. Passing the zero Mark deletes the record.
 func (ms *markSet) set(v graph.Vertex, mark codec.Mark) {
 	delete(ms.running, v)
 	ms.dirty[v] = struct{}{}
@@ -88,7 +88,7 @@ func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
 			}
 			mark, err := codec.DecodeMark(row)
 			if err != nil {
-				return fmt.Errorf("mark of vertex %v: %w", v, err)
+				return fmt.Errorf("decoding the state of vertex %v: %w", v, err)
 			}
 			ms.set(v, mark)
 		}

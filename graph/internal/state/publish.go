@@ -57,7 +57,7 @@ func (m *Machine) Publish(uint64) {
 	}
 	if err != nil {
 		// Readers keep the previous view, and health checks report the fault.
-		_ = m.views.Fail(fmt.Errorf("shard %d: publish: %w", m.cfg.ID, err))
+		_ = m.views.Fail(fmt.Errorf("shard %d: making applied writes visible to readers: %w", m.cfg.ID, err))
 	}
 	m.lists.finishBatch()
 	m.streams.notify(m.outbox, m.views.Routes())

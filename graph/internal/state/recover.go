@@ -41,8 +41,9 @@ func (m *Machine) extendAllStreams() {
 	}
 }
 
-// applySkip moves a cursor over records that the sender no longer has. It ignores an outdated command.
-// A shard that was never recovered has lost nothing, so it ignores every skip.
+// applySkip advances this shard's cursor on an incoming stream past records that the sender has
+// already deleted. It ignores an outdated command. Only a quorum recovery can lose records, so a
+// shard that has never had one ignores every skip command.
 func (m *Machine) applySkip(body []byte) (codec.DeliverResult, error) {
 	skip, err := codec.DecodeSkip(body)
 	if err != nil {

@@ -130,7 +130,7 @@ func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
 		changed = changed || hiddenChanged
 	}
 	if changed {
-		// The record makes caches drop what they read while the list was wrong.
+		// Log the repair, so that caches drop the data that they read while the list was wrong.
 		ew.log.append(graph.SlotOf(rec.List.Vertex), codec.Record{Kind: codec.RecRepaired, List: rec.List, Peer: rec.Peer, Time: rec.Time})
 	}
 	if rec.Bits == codec.SyncAbsent {

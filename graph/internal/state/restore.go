@@ -27,7 +27,8 @@ const maxSwitchBytes = 4 << 20
 // therefore never sees a mix of old and new data. The new data is on a new timeline, which invalidates
 // old tokens and cache entries, and in a new epoch, which invalidates deliveries in flight.
 //
-// The cursor of the result holds the phase in its low byte and the number of staged parts above it.
+// The result reuses the Cursor field for the restore status: the low byte is the phase, and the
+// remaining bits are the number of staged parts.
 func (m *Machine) applyRestore(body []byte) (res codec.DeliverResult, err error) {
 	cmd, err := codec.DecodeRestoreCommand(body)
 	if err != nil {
@@ -103,7 +104,8 @@ func (m *Machine) deleteOldData() {
 	m.streams.discard()
 	m.lists.totals = nil
 	m.derived.setBackfills(nil)
-	// Advance past both the old and the backup's positions, so that none is reused or lies below a list version.
+	// Continue numbering changes above the highest sequence number of both the old data and the
+	// backup. No number is then reused, and the versions of restored lists keep increasing.
 	m.log.restartAt(max(m.log.pos, r.position)+1, m.meta.clock.Now)
 	if l := m.meta.lineage; l != nil {
 		// Clear Lineage.Base, the totals inherited in a split, because the restore recounts all
@@ -141,7 +143,7 @@ func (m *Machine) installRow(key, value []byte) error {
 func (m *Machine) startNewTimeline() error {
 	backupSchema, err := graph.DecodeSchema(m.restore.schema)
 	if err != nil {
-		return kv.Corruptionf("schema of the restore: %w", err)
+		return kv.Corruptionf("decoding the backup's schema: %w", err)
 	}
 	m.derived.startBackfills(backupSchema)
 	m.restore.finishSwitch()
@@ -153,7 +155,8 @@ func (m *Machine) startNewTimeline() error {
 	return nil
 }
 
-// reload loads the restored data. The outbox of the old data is not delivered.
+// reload rebuilds the in-memory state from the restored data. Outbox records that were pending
+// before the restore are not delivered.
 func (m *Machine) reload() error {
 	m.outbox.Stop()
 	if err := m.Restore(); err != nil {

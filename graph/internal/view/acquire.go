@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Freshness is the minimum state that a read needs: a position of the shard itself, and positions
-// of the streams from other shards.
+// Freshness specifies what a replica must have applied before it serves a read: its own shard's
+// changes up to sequence number Pos, and other shards' records up to the numbers in Incoming.
 type Freshness struct {
 	Pos      uint64
 	Incoming []codec.StreamPosition
@@ -51,9 +51,9 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("shard %d: waiting for position %d: %w", p.shard, f.Pos, ctx.Err())
+			return nil, fmt.Errorf("shard %d: waiting for change log position %d: %w", p.shard, f.Pos, ctx.Err())
 		case <-timeout.C:
-			return nil, fmt.Errorf("shard %d: position %d: %w", p.shard, f.Pos, graph.ErrNotFresh)
+			return nil, fmt.Errorf("shard %d: timed out waiting for change log position %d: %w", p.shard, f.Pos, graph.ErrNotFresh)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("shard %d: waiting for its split: %w", p.shard, ctx.Err())
+			return fmt.Errorf("shard %d: waiting for a shard split to finish: %w", p.shard, ctx.Err())
 		}
 	}
 	return nil

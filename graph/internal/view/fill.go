@@ -29,7 +29,7 @@ func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	case graph.FillPeers:
 		err = fillPeers(fill, list, req)
 	default:
-		return graph.Invalidf("wants.kind", "a known fill kind", "%d", req.Kind)
+		return graph.Invalidf("wants.kind", "a known fill kind", "unknown kind of cache entry %d", req.Kind)
 	}
 	return v.ListError(err, req.List)
 }

@@ -82,7 +82,8 @@ func (p *Publisher) LastChange(s graph.Slot) uint64 { return p.last[s].Load() }
 // SetLastChange records the position of a slot's last change. It is called before the change is published.
 func (p *Publisher) SetLastChange(s graph.Slot, pos uint64) { p.last[s].Store(pos) }
 
-// Received returns the position up to which the current view contains the deliveries of a shard.
+// Received returns the sequence number up to which records sent by the given shard are visible in
+// the current view.
 func (p *Publisher) Received(from uint32) uint64 {
 	if from >= graph.MaxShards {
 		return 0
@@ -130,8 +131,8 @@ func (p *Publisher) SetRoutes(o graph.Owners) {
 // Generation returns the number of the last batch that was started.
 func (p *Publisher) Generation() uint64 { return p.generation.Load() }
 
-// BeginWrite starts the next generation. From then on, pages that are read through older views may
-// be out of date, so they do not enter the page cache.
+// BeginWrite increments the batch number (generation) before a batch is written. From then on,
+// pages read through older views may be out of date, so they do not enter the page cache.
 func (p *Publisher) BeginWrite() { p.generation.Add(1) }
 
 // Invalidate starts a new cache epoch because the replica's state is being replaced. The shard's

@@ -153,7 +153,7 @@ func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	}
 	mk, err := codec.DecodeMark(row)
 	if err != nil {
-		err = v.publisher.Fail(fmt.Errorf("shard %d: mark of vertex %v: %w", v.Shard, x, err))
+		err = v.publisher.Fail(fmt.Errorf("shard %d: decoding the state of vertex %v: %w", v.Shard, x, err))
 	}
 	return mk, err
 }

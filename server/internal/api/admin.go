@@ -31,7 +31,7 @@ type adminService struct {
 	node    Node
 	cluster backend.Cluster
 	backup  backend.Backup
-	// scans is a semaphore for checks and exports, each of which reads all data.
+	// scans is a semaphore for consistency checks and exports, each of which reads all data.
 	scans chan struct{}
 }
 

@@ -8,7 +8,8 @@
 // policy option in the .proto file, write the handler, and extend the interface next to it.
 //
 // Every response must fit the 4 MiB default message limit of gRPC clients. Handlers derive their
-// item limits from worst-case sizes, so they never encode a response twice.
+// item limits from worst-case sizes, so they never have to encode a response just to check its
+// size.
 package api
 
 import (

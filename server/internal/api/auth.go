@@ -24,7 +24,7 @@ type authService struct {
 func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (*pb.CreateKeyResponse, error) {
 	role, err := auth.ParseRole(req.GetRole())
 	if err != nil {
-		return nil, graph.Invalidf("role", "read, write or admin", "%.64q", req.GetRole())
+		return nil, graph.Invalidf("role", "read, write or admin", "unknown role %.64q", req.GetRole())
 	}
 	for i, t := range req.GetEdgeTypes() {
 		if _, err := s.schema.codec().decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
@@ -37,10 +37,10 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
 		if !auth.ValidID(key.ID) {
-			return nil, graph.Invalidf("id", "8 lowercase letters or digits", "%.64q", auth.Redact(key.ID))
+			return nil, graph.Invalidf("id", "8 lowercase letters or digits", "%.64q is not a valid key ID", auth.Redact(key.ID))
 		}
 		if len(key.Hash) != sha256.Size {
-			return nil, graph.Invalidf("secret_sha256", "32 bytes", "%d bytes", len(key.Hash))
+			return nil, graph.Invalidf("secret_sha256", "32 bytes", "has %d bytes", len(key.Hash))
 		}
 	}
 	err = s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {

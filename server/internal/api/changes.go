@@ -78,7 +78,7 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
-		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d", ms)
+		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d is out of range", ms)
 	}
 	switch req.GetStart() {
 	case pb.WatchStart_WATCH_START_UNSPECIFIED, pb.WatchStart_NOW:
@@ -127,8 +127,8 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 	return f, nil
 }
 
-// encodedChange is the wire encoding of one element of WatchResponse.changes, including its tag.
-// All watchers share it.
+// encodedChange is the wire encoding of one element of WatchResponse.changes, including its tag. A
+// change is encoded once, and all watchers share the bytes.
 type encodedChange []byte
 
 // changesField is the field number of WatchResponse.changes.

@@ -46,7 +46,7 @@ func (s *clusterService) RemoveNode(ctx context.Context, req *pb.RemoveNodeReque
 
 func (s *clusterService) SplitShard(req *pb.SplitShardRequest, stream grpc.ServerStreamingServer[pb.SplitShardResponse]) error {
 	if at := req.GetAt(); at >= graph.NumSlots {
-		return graph.Invalidf("at", fmt.Sprintf("1 to %d, or 0 to split the data in half", graph.NumSlots-1), "%d", at)
+		return graph.Invalidf("at", fmt.Sprintf("1 to %d, or 0 to split the data in half", graph.NumSlots-1), "slot %d is out of range", at)
 	}
 	return s.cluster.SplitShard(stream.Context(), req.GetShard(), uint16(req.GetAt()), stream.Send)
 }
@@ -58,7 +58,7 @@ func (s *clusterService) Rebalance(req *pb.RebalanceRequest, stream grpc.ServerS
 func (s *clusterService) SetReplication(ctx context.Context, req *pb.SetReplicationRequest) (*pb.SetReplicationResponse, error) {
 	n := req.GetReplicas()
 	if n == 0 || n > 7 || n%2 == 0 {
-		return nil, graph.Invalidf("replicas", "1, 3, 5 or 7", "%d", n)
+		return nil, graph.Invalidf("replicas", "1, 3, 5 or 7", "%d is not a supported number of replicas", n)
 	}
 	return &pb.SetReplicationResponse{}, s.cluster.SetReplication(ctx, int(n))
 }

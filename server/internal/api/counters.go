@@ -180,7 +180,7 @@ func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersR
 		keys += len(ref.GetKey())
 	}
 	if keys > maxKeyBytes {
-		return nil, graph.Invalidf("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "%d bytes of keys", keys)
+		return nil, graph.Invalidf("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "has %d bytes of keys", keys)
 	}
 	values, token, err := s.backend.GetCounters(ctx, opts, refs)
 	if err != nil {

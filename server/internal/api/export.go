@@ -11,8 +11,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// exportMessageRows keeps an export message below 4 MiB even with the longest names and the largest
-// properties.
+// exportMessageRows limits the edges or counters in an export message. The message stays below
+// gRPC's 4 MiB limit even with the longest type names and the largest properties.
 const exportMessageRows = 1000
 
 func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {

@@ -194,7 +194,7 @@ func decodeKinds(
 	}
 	if vertices == 0 || vertices*len(kinds) > graph.MaxBatch {
 		return nil, nil, graph.Invalidf(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
-			"%d vertices x %d lists", vertices, len(kinds))
+			"the batch size of %d vertices x %d lists is out of range", vertices, len(kinds))
 	}
 	defs := make([]*graph.EdgeTypeDef, len(kinds))
 	dirs := make([]graph.Direction, len(kinds))
@@ -281,7 +281,7 @@ func pageSize(requested int32, overhead int) (int, error) {
 		requested = graph.DefaultPageSize
 	}
 	if requested < 0 || requested > graph.MaxPageSize {
-		return 0, graph.Invalidf("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize), "%d", requested)
+		return 0, graph.Invalidf("page_size", fmt.Sprintf("0 to %d", graph.MaxPageSize), "%d is out of range", requested)
 	}
 	return min(int(requested), maxPageOverhead/overhead), nil
 }

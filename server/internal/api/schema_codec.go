@@ -200,7 +200,7 @@ func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", fiel
 // decodeLimit validates a numeric field in which 0 selects the default.
 func decodeLimit(field string, requested uint32, defaultValue, maxValue int) (int, error) {
 	if int64(requested) > int64(maxValue) {
-		return 0, graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", maxValue, defaultValue), "%d", requested)
+		return 0, graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", maxValue, defaultValue), "%d is out of range", requested)
 	}
 	return cmp.Or(int(requested), defaultValue), nil
 }

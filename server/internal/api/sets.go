@@ -141,7 +141,7 @@ func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query
 		return q, "", err
 	}
 	if k := len(req.GetVertices()); k == 0 || k > query.MaxManyLists {
-		return q, "", graph.Invalidf("vertices", "1 to 1000", "%d vertices", k)
+		return q, "", graph.Invalidf("vertices", "1 to 1000", "has %d vertices", k)
 	}
 	q.Lists, err = decodeLists(sc, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
 	return q, memberType, fieldMap{"lists[0].type", "type", "lists[0].direction", "direction"}.rename(err)

@@ -17,7 +17,8 @@ type traverser interface {
 	) (query.TraverseResult, error)
 }
 
-// traverseMessageVertices keeps a TraverseResponse well below 4 MiB even with the longest names.
+// traverseMessageVertices limits the vertices in a TraverseResponse. The message stays well below
+// gRPC's 4 MiB limit even with the longest type names.
 const traverseMessageVertices = 2000
 
 func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStreamingServer[pb.TraverseResponse]) error {
@@ -53,7 +54,7 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 		return q, err
 	}
 	if k := len(req.GetSteps()); k > query.MaxDepth {
-		return q, graph.Invalidf("steps", "1 to 16", "%d steps", k)
+		return q, graph.Invalidf("steps", "1 to 16", "has %d steps", k)
 	}
 	for i, st := range req.GetSteps() {
 		step := query.Step{Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}

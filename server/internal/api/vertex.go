@@ -9,7 +9,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexJobRunner deletes, hides and restores vertices in background jobs.
+// vertexJobRunner deletes, hides and unhides vertices in background jobs.
 type vertexJobRunner interface {
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
 	// Jobs returns the running jobs of each shard.
@@ -45,7 +45,8 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 	return sc.encodeVertexJob(job), nil
 }
 
-// maxListedJobs keeps a ListJobsResponse below 4 MiB even with the longest names.
+// maxListedJobs limits the vertex jobs in a ListJobsResponse. The message stays below gRPC's 4 MiB
+// limit even with the longest type names.
 const maxListedJobs = 10_000
 
 func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb.ListJobsResponse, error) {

@@ -80,8 +80,9 @@ func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest
 	return &pb.DeleteEdgeResponse{Changed: changed, Token: token}, nil
 }
 
-// mutateOne applies a single mutation. If the edge is stored but its inverse edge is still pending,
-// mutateOne returns an error whose metadata carries the fields of the response.
+// mutateOne applies a single mutation. If the edge is stored but its inverse edge (the copy in the
+// destination's list) is not written yet, mutateOne returns an error whose metadata carries the
+// fields of the response.
 func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait pb.Wait, p fieldMap) (bool, string, error) {
 	w, err := decodeWait(wait)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 // correspond to those of liana.v1.Backup.
 type Backup interface {
 	// Export reads edges or counters from a snapshot of all shards taken after the call starts. It
-	// calls visit with each part and the progress from 0 to 1.
+	// calls visit with each page of data and the fraction of the export that is complete, from 0 to
+	// 1.
 	Export(ctx context.Context, q snapshot.ExportQuery, visit func(part snapshot.ExportPage, done float64) error) error
 	BeginBackup(ctx context.Context) (*pb.BeginBackupResponse, error)
 	ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error)

@@ -8,7 +8,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Cache inspects and manages the read caches of all gateways.
+// Cache inspects and manages the read caches of all gateways, which are the nodes that serve
+// clients.
 type Cache interface {
 	// LocalStats returns the cache statistics of this node.
 	LocalStats() []CacheStat

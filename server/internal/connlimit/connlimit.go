@@ -2,12 +2,13 @@
 // neither exhaust memory nor lock out authenticated clients.
 //
 // A full listener evicts an unauthenticated connection instead of rejecting the new one, which has
-// not yet had a chance to authenticate. The address with the most unauthenticated connections loses
-// its oldest, so a flood evicts only its own connections.
+// not yet had a chance to authenticate. The listener finds the address with the most
+// unauthenticated connections and closes the oldest of them. A client that floods the port
+// therefore evicts only its own connections.
 //
-// Unauthenticated connections share one memory budget, and the largest holder is closed first.
-// Reservations are estimates, because gRPC and net/http do not report their memory use.
-// Authenticated connections take no lock to read or write.
+// Unauthenticated connections share one memory budget. If they exceed it, the connection that has
+// reserved the most memory is closed first. Reservations are estimates, because gRPC and net/http
+// do not report their memory use. Authenticated connections take no lock to read or write.
 package connlimit
 
 import (

@@ -135,7 +135,7 @@ func (m *Monitor) Admit(isDelete bool) error {
 }
 
 // BecameLowWithin reports whether the free space fell below the reserve less than d ago and is
-// still above half of it.
+// still above half of the reserve.
 func (m *Monitor) BecameLowWithin(d time.Duration) bool {
 	return Level(m.level.Load()) == Low && time.Since(*m.lowSince.Load()) < d
 }

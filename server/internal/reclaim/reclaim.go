@@ -1,8 +1,8 @@
 // Package reclaim decides when a node returns the space of deleted data to the file system.
 //
-// Pebble does not do this by itself. Deleting an edge usually writes a merge operand, which is
-// compacted only when later writes fill a level, and the snapshot of an idle replica pins data that
-// other replicas delete. A Reclaimer therefore repeats these steps:
+// Pebble does not free that space promptly by itself. Deleting an edge usually writes a merge
+// operand, which is compacted only when later writes fill a level, and the snapshot of an idle
+// replica pins data that other replicas delete. A Reclaimer therefore repeats these steps:
 //
 //   - Renew the snapshots of all replicas.
 //   - If disk space is low, flush the state and shrink the Raft logs and write-ahead logs.
@@ -212,8 +212,8 @@ func (r *Reclaimer) trimChangeLogs(shortfall uint64) {
 	if shortfall == 0 || shortfall > r.changeLog {
 		return // trimming is unnecessary or cannot free enough space
 	}
-	// Trim twice the shortfall because the logs are compressed on disk, and at least half of the
-	// logs to limit the number of attempts.
+	// The logs are compressed on disk, so trimming frees fewer bytes than r.changeLog suggests.
+	// Trim twice the shortfall to compensate, and at least half of the logs to avoid many attempts.
 	fraction := min(max(2*float64(shortfall)/float64(r.changeLog), 0.5), 1)
 	if shards := r.cfg.Replicas.TrimChangeLogs(fraction); shards > 0 {
 		r.cfg.Logger.Warn("disk: deletes did not free enough space, trimming the change logs; consumers that lag will see a gap",

@@ -99,8 +99,8 @@ func (b *batch) isPlainRead(i int) bool {
 }
 
 // execute fills in b.results. Reads before the first write and after the last are ordinary reads,
-// which caches and followers may serve. Reads between writes go through the Raft log with them,
-// which preserves their order without splitting the log entry.
+// which caches and followers may serve. Reads between two writes go through the Raft log together
+// with the writes, which preserves the command order without splitting the log entry.
 func (b *batch) execute(ctx context.Context, backend Backend, s *graph.Session) {
 	n := len(b.edits)
 	if cap(b.results) < n {

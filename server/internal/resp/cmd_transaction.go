@@ -7,8 +7,9 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// transaction holds the commands queued since MULTI. Their keys must hash to one slot, so that one Raft log
-// entry applies them atomically. Sharing a shard is not enough, because a split could separate the keys.
+// transaction holds the commands queued since MULTI. Their keys must hash to one slot, so that one
+// Raft log entry applies them atomically. Sharing a shard is not enough, because a shard split
+// could separate the keys.
 type transaction struct {
 	open    bool
 	aborted bool // a command was rejected, so EXEC fails
@@ -32,7 +33,7 @@ func (p *planner) enqueue(args [][]byte) {
 		size += len(a) + 24
 	}
 	if len(tx.queue) >= maxQueuedCommands || tx.bytes+size > p.conn.server.cfg.MaxCommandBytes {
-		p.fail("ERR the transaction is too large")
+		p.fail("ERR the transaction is too large: it has too many commands or exceeds resp.max_command_bytes")
 		return
 	}
 	copied := make([][]byte, len(args))

@@ -50,7 +50,7 @@ func (c Config) Validate() error {
 	var errs []error
 	checkMin := func(field string, got, want int) {
 		if got < want {
-			errs = append(errs, fmt.Errorf("resp.%s: %d (allowed: %d or more)", field, got, want))
+			errs = append(errs, fmt.Errorf("resp.%s: %d is out of range (allowed: %d or more)", field, got, want))
 		}
 	}
 	checkMin("max_connections", c.MaxConnections, 1)
@@ -65,7 +65,7 @@ func (c Config) Validate() error {
 		{"request_timeout", c.RequestTimeout, 10 * time.Millisecond},
 	} {
 		if d.got < d.min {
-			errs = append(errs, fmt.Errorf("resp.%s: %v (allowed: %v or more)", d.field, d.got, d.min))
+			errs = append(errs, fmt.Errorf("resp.%s: %v is out of range (allowed: %v or more)", d.field, d.got, d.min))
 		}
 	}
 	return errors.Join(errs...)

@@ -123,7 +123,8 @@ func (c *conn) reportFatal(err error) error {
 	return err
 }
 
-// errBuffersFull closes a connection before its current command is executed.
+// errBuffersFull means that Config.MaxBufferBytes is used up. The server closes the connection
+// without executing its current command.
 var errBuffersFull = errors.New("the server's connection buffers are full; no changes were made")
 
 // errIdle closes a connection that does not send a complete command in time.
@@ -230,7 +231,7 @@ func (c *conn) processBatch(args [][]byte) error {
 		return c.flush()
 	}
 	c.batch = c.server.getBatch(backend.Schema())
-	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // a restore invalidates the session
+	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // restoring a backup invalidates the session
 		c.session = graph.NewSession(backend.Timeline())
 	}
 	decodeErr := c.planBatch(args)

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// protocolError closes the connection, because the start of the next command cannot be found.
+// protocolError reports malformed input. The server closes the connection, because it cannot find
+// the start of the next command.
 type protocolError string
 
 func (e protocolError) Error() string { return "ERR Protocol error: " + string(e) }
@@ -15,7 +16,9 @@ func (e protocolError) Error() string { return "ERR Protocol error: " + string(e
 // commands in a request body, so the connection is closed without executing anything more.
 type crossProtocolError struct{ word string }
 
-func (e crossProtocolError) Error() string { return fmt.Sprintf("command starts with %q", e.word) }
+func (e crossProtocolError) Error() string {
+	return fmt.Sprintf("%q is part of an HTTP request", e.word)
+}
 
 // maxLine limits the bytes in an inline command or a length header.
 const maxLine = 64 << 10

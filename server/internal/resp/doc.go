@@ -11,8 +11,9 @@
 //   - The replies are rendered in command order and passed to the outputBuffer.
 //
 // The command, not the key, selects the data type: string commands address a named counter, and
-// hash commands address the metrics of a vertex. If the first write fixed the type, as in Redis,
-// every write would have to consult two shards.
+// hash commands address the metrics of a vertex. In Redis, the first write fixes the type of a key.
+// Enforcing that rule here would make every write consult two shards, because a key's counter and
+// its metrics are stored separately.
 //
 // The redcon library is used only to encode replies. Its server loop executes commands one at a
 // time and does not limit arguments or buffers.

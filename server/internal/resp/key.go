@@ -15,10 +15,10 @@ const (
 	errOverflow  = "ERR increment or decrement would overflow"
 	errWrongType = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	errBounds    = "ERR value would be outside the bounds that the schema sets for the metric"
-	errNoVertex  = "ERR a hash key must be a vertex of a type in the schema, such as note:7"
+	errNoVertex  = "ERR a hash key must be a vertex, written as type:id with a type from the schema, such as note:7"
 )
 
-// errKey rejects empty and very long keys, which Redis allows.
+// errKey is the reply to an empty or overlong key. Unlike Liana, Redis accepts such keys.
 var errKey = fmt.Sprintf("ERR invalid key (allowed: 1 to %d bytes)", graph.MaxCounterKey)
 
 // key is a parsed Redis key. Every key can hold a named counter. A key that names a vertex also

@@ -39,14 +39,16 @@ const directWriteTimeout = 5 * time.Millisecond
 const writeChunkBytes = 64 << 10
 
 // outputBuffer writes replies to a connection. A client may send a whole pipeline before it reads,
-// so a blocking write could deadlock. Unread replies are therefore buffered, up to a limit.
+// so both sides could block in a write and deadlock. Unread replies are therefore buffered, up to a
+// limit.
 type outputBuffer struct {
 	net     net.Conn
 	timeout time.Duration
 	max     int
 	budget  *budget
 	written *atomic.Uint64
-	// isTLS moves all writes to the background, because a TLS connection would not survive directWriteTimeout.
+	// If isTLS is set, the background goroutine performs all writes. A direct write may exceed
+	// directWriteTimeout, and a TLS connection is unusable after a write has timed out.
 	isTLS bool
 
 	mu       sync.Mutex

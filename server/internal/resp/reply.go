@@ -12,8 +12,8 @@ type replyWriter struct {
 	buf        []byte
 	resp3      bool
 	errorCount int
-	// retrySafe allows TRYAGAIN errors. If it is false, they become REFUSED, which clients do not
-	// retry.
+	// retrySafe is true if the client can safely resend its commands. If it is false, the error
+	// prefix TRYAGAIN is replaced with REFUSED, which clients do not retry.
 	retrySafe bool
 }
 

@@ -19,8 +19,9 @@ import (
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
-// UnknownOutcome is the error prefix for a write that may or may not have been applied. Retrying
-// could increment twice, so it must differ from the prefixes that clients retry automatically.
+// UnknownOutcome is the error prefix for a write that may or may not have been applied. A retry
+// could increment a counter twice, so this prefix must differ from the prefixes that clients retry
+// automatically.
 const UnknownOutcome = "UNKNOWNOUTCOME"
 
 // Host holds the dependencies of a Server. All fields except TLS are required.
@@ -162,12 +163,12 @@ func (s *Server) removeConn(c *conn, err error) {
 			"peer", c.net.RemoteAddr(), "error", err)
 	case "", "network":
 	default:
-		s.host.Log.Info("connection closed", "port", "resp", "peer", c.net.RemoteAddr(), "error", err)
+		s.host.Log.Info("connection closed after an error", "port", "resp", "peer", c.net.RemoteAddr(), "error", err)
 	}
 }
 
-// cancelGracePeriod is how long canceled commands have to send their error replies. A client that
-// only sees a disconnect may retry them.
+// cancelGracePeriod is how long canceled commands have to send their error replies. Without a
+// reply, a client sees only a disconnect and may resend commands that were already applied.
 const cancelGracePeriod = 250 * time.Millisecond
 
 // Stop closes the listener and waits for running commands to finish. If ctx ends first, it cancels

@@ -155,7 +155,8 @@ const (
 // maxMessageLen keeps a response with 10,000 error messages below gRPC's default limit of 4 MiB.
 const maxMessageLen = 256
 
-// maxLongMessageLen applies to messages with instructions, which occur only once per response.
+// maxLongMessageLen is the length limit for errors that include instructions for the operator. It
+// can be larger because a response contains at most one such error.
 const maxLongMessageLen = 1024
 
 // Error is the client-facing form of an error: a Code, a stable Reason and a Message.

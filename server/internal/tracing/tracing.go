@@ -43,7 +43,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("tracing.endpoint: %q is not host:port, such as 127.0.0.1:4317", c.Endpoint))
 	}
 	if c.SampleRatio < 0 || c.SampleRatio > 1 {
-		errs = append(errs, fmt.Errorf("tracing.sample_ratio: %g (allowed: 0 to 1)", c.SampleRatio))
+		errs = append(errs, fmt.Errorf("tracing.sample_ratio: %g is out of range (allowed: 0 to 1)", c.SampleRatio))
 	}
 	return errors.Join(errs...)
 }

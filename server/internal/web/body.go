@@ -72,8 +72,8 @@ func (b *meteredBody) Read(p []byte) (int, error) {
 
 func (b *meteredBody) release() { _ = b.reserve(-b.n) } // releasing cannot fail
 
-// checkContentType accepts only uncompressed JSON. Any web page can post a form or plain text to
-// another origin without a CORS preflight request.
+// checkContentType accepts only uncompressed JSON. Other content types are unsafe, because any web
+// page can post a form or plain text to another origin without a CORS preflight request.
 func checkContentType(r *http.Request) error {
 	mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	if err != nil || mediaType != "application/json" || r.Header.Get("Content-Encoding") != "" {

@@ -27,8 +27,9 @@ type Config struct {
 	Authenticate func(*http.Request) error
 	// MaxBodyBytes limits the size of a request body.
 	MaxBodyBytes int
-	// ReserveBytes charges n body bytes to a memory budget; a negative n releases them. A gRPC
-	// status error rejects the request, but the bytes must still be charged.
+	// ReserveBytes charges n body bytes to a memory budget; a negative n releases them. To reject
+	// the request, ReserveBytes returns a gRPC status error. It must charge the bytes even then,
+	// because the gateway always releases them.
 	ReserveBytes func(n int) error
 	// IOTimeout limits the time to read a request body, and the time for each write of a response.
 	IOTimeout time.Duration

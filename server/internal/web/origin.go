@@ -24,8 +24,8 @@ func (g *Gateway) CheckHost(next http.Handler) http.Handler {
 	})
 }
 
-// allowsHost reports whether host may refer to this server. All IP addresses are allowed because
-// they cannot be rebound.
+// allowsHost reports whether host may refer to this server. All IP addresses are allowed because a
+// DNS rebinding attack requires a domain name.
 func (g *Gateway) allowsHost(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" {
 		return true

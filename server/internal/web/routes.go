@@ -122,7 +122,8 @@ func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 	}
 }
 
-// checkBody rejects a body field that conflicts with the URL path, which grpc-gateway would silently prefer.
+// checkBody rejects a body field that conflicts with the URL path. Without this check, grpc-gateway
+// would silently use the value from the path.
 func (rt route) checkBody(r *http.Request, params map[string]string) error {
 	if !rt.hasBody || len(rt.pathFields) == 0 {
 		return nil

@@ -19,8 +19,8 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 	}
 	for _, r := range replicas {
 		if r.Shard != catalog.CatalogShard && !isSoleMember(r) {
-			return fmt.Errorf("shard %d has other replicas: start their nodes, and the cluster will rebuild the corrupt one; "+
-				"if they are permanently lost, run `lianad recover apply` first", r.Shard)
+			return fmt.Errorf("shard %d has other replicas: start their nodes, and the cluster will rebuild the corrupt replica; "+
+				"if those nodes are permanently lost, run `lianad recover apply` first", r.Shard)
 		}
 	}
 	lost, lostInverse, err := check.FindLostLists(ctx, d.stores.State, d.stores.Shards)
@@ -38,7 +38,7 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. Edges between two unreadable lists are lost.\n", lostInverse)
 	}
 	if !apply {
-		fmt.Fprintln(d.out, "Nothing was changed. Pass --yes to rebuild the lists from these edges; any others will be lost.")
+		fmt.Fprintln(d.out, "Nothing was changed. Pass --yes to rebuild the lists from these edges; all other edges in those lists will be lost.")
 		return nil
 	}
 	path, err := d.saveRows(lost)

@@ -22,10 +22,10 @@ func (d *Dir) RecoverLog(apply bool) error {
 		err    error
 		action string
 	}{
-		{pebblekv.Verify(d.dir.LogPath()), "truncate it; acknowledged writes after that offset may be lost"},
-		{pebblekv.Verify(d.dir.StatePath()), "truncate it; the writes after that offset are replayed from the Raft log"},
-		{shard.VerifyStable(d.dir.StablePath()), "rebuild it from the Raft log; it holds no user data"},
-		{storage.CheckRecoveryFinished(d.dir), "finish it"},
+		{pebblekv.Verify(d.dir.LogPath()), "truncate the write-ahead log; acknowledged writes after that offset may be lost"},
+		{pebblekv.Verify(d.dir.StatePath()), "truncate the write-ahead log; the writes after that offset are replayed from the Raft log"},
+		{shard.VerifyStable(d.dir.StablePath()), "rebuild raft.db from the Raft log; raft.db holds no user data"},
+		{storage.CheckRecoveryFinished(d.dir), "finish the interrupted recovery"},
 	} {
 		if check.err == nil {
 			continue
@@ -47,7 +47,7 @@ func (d *Dir) RecoverLog(apply bool) error {
 	if err := d.repairLog(problems); err != nil {
 		return fmt.Errorf("%w; if running this command again does not help, %s", err, storage.RestoreRemedy)
 	}
-	fmt.Fprintln(d.out, "Done. Start the node and run `liana check --repair`. If it uses a Redis cache, empty that too.")
+	fmt.Fprintln(d.out, "Done. Start the node and run `liana check --repair`. If the node uses a Redis cache, also empty the cache.")
 	return nil
 }
 
@@ -85,7 +85,8 @@ func (d *Dir) repairLog(problems []error) error {
 }
 
 // recoverReplicaLogs appends recovery commands to each replica's Raft log. This prevents the reuse
-// of log positions and cluster map versions that clients, caches and other nodes have already seen.
+// of change sequence numbers and cluster map versions that clients, caches and other nodes have
+// already seen.
 func (d *Dir) recoverReplicaLogs() error {
 	stored, err := d.stores.Shards.Replicas()
 	if err != nil {

@@ -167,7 +167,7 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 			fmt.Fprintf(d.out, "%s was already recovered\n", shardName(s.ID))
 		}
 	}
-	fmt.Fprintln(d.out, "Done. Repeat this on every surviving node. Then start them, add new nodes and run `liana check --repair`.")
+	fmt.Fprintln(d.out, "Done. Repeat this command on every surviving node. Then start those nodes, add new nodes and run `liana check --repair`.")
 	if !catalogRecovered {
 		fmt.Fprintln(d.out, "The catalog kept its majority and still lists the lost nodes. Remove them with:")
 		for _, id := range plan.LostNodes {

@@ -98,7 +98,7 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case code == codes.Unavailable && info == nil && strings.Contains(message, "error reading server preface"):
 		return "the server may require TLS (use --ca FILE or --tls), or --addr may not be its gRPC port"
 	case code == codes.Unimplemented && info == nil && strings.HasPrefix(message, "unknown service"):
-		return fmt.Sprintf("%s is a peer port, not a client port, or the server is older than this client", c.Addr)
+		return fmt.Sprintf("the server does not offer this service: either %s is a peer port, not a client port, or the server is older than this client", c.Addr)
 	case code == codes.Unavailable && info == nil:
 		return fmt.Sprintf("cannot reach a server at %s; check --addr, or start one with: lianad start --data-dir DIR", c.Addr)
 	case code == codes.DeadlineExceeded:
@@ -113,7 +113,7 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case info != nil && info.Reason == "OUTCOME_UNKNOWN":
 		return "the write may or may not have been applied; edge writes are safe to retry, and so are increments with the same --request-id"
 	case info != nil && info.Reason == "INVERSE_PENDING":
-		return "the edge is durable and its inverse will be written automatically; nothing needs to be done"
+		return "the edge is durable, and its inverse (the copy stored with the destination vertex) will be written automatically; nothing needs to be done"
 	default:
 		return ""
 	}

@@ -34,7 +34,7 @@ func ParseID(text string) (uint64, error) {
 	case errors.Is(err, strconv.ErrSyntax):
 		return 0, fmt.Errorf("id %q is not an unsigned decimal number", text)
 	case err != nil || id == 0 || id > maxID:
-		return 0, fmt.Errorf("id %s is outside 1 to %d", text, uint64(maxID))
+		return 0, fmt.Errorf("id %s is outside 1 to %d, the range of valid vertex IDs", text, uint64(maxID))
 	}
 	return id, nil
 }

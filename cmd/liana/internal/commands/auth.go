@@ -68,9 +68,9 @@ out. If the command fails after printing, keep the output and follow its instruc
 			return createKey(cmd.Context(), env, req)
 		},
 	}
-	cmd.Flags().StringVar(&req.Role, "role", "read", "read, write (includes read) or admin (includes write)")
+	cmd.Flags().StringVar(&req.Role, "role", "read", "role of the key: read, write (includes read) or admin (includes write)")
 	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "restrict the key to these edge types")
-	cmd.Flags().Uint32Var(&req.Rate, "rate", 0, "maximum requests per second on each node (default: unlimited)")
+	cmd.Flags().Uint32Var(&req.Rate, "rate", 0, "maximum requests per second that each node accepts with this key (default: unlimited)")
 	return cmd
 }
 

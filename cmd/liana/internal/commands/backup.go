@@ -206,7 +206,7 @@ func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *liana
 				return nil, err
 			}
 		} else if !isKnown || string(resp.GetChecksum()) != string(known.Digest[:]) {
-			return nil, errors.New("the server omitted a block that is not in the backup directory")
+			return nil, errors.New("the server omitted a block's content as already backed up, but the backup directory has no matching block")
 		}
 		blocks, after = append(blocks, b), b.LastKey
 		s.updateProgress(sh, int(resp.GetBytes()), after)

@@ -66,7 +66,7 @@ The command verifies every checksum. It then loads the data into a temporary sto
 		},
 	}
 	addScratchFlag(cmd, &scratch)
-	cmd.Flags().BoolVar(&quick, "quick", false, "verify checksums only")
+	cmd.Flags().BoolVar(&quick, "quick", false, "verify only the checksums, not the consistency of edges and counts")
 	return cmd
 }
 
@@ -200,7 +200,7 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > 0 {
 		err = fmt.Errorf("found %d faults; the first is: %s", a.report.Faults, a.report.Findings[0])
 	} else if err == nil && a.report.Skipped > 0 {
-		err = fmt.Errorf("%d items could not be verified", a.report.Skipped)
+		err = fmt.Errorf("%d items could not be verified by the consistency check of the backup's data", a.report.Skipped)
 	}
 	return a, err
 }

@@ -38,7 +38,7 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
 			return env.Out.Message(resp, func(w io.Writer) { printHotKeys(w, resp) })
 		},
 	}
-	cmd.Flags().Uint32Var(&top, "top", 20, "number of entries, up to 4096")
+	cmd.Flags().Uint32Var(&top, "top", 20, "number of most frequently read cache entries to include, up to 4096")
 	return cmd
 }
 
@@ -87,7 +87,7 @@ func newCacheWarmCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().Uint32Var(&top, "top", 1000, "number of entries, up to 4096")
+	cmd.Flags().Uint32Var(&top, "top", 1000, "number of most frequently read cache entries to include, up to 4096")
 	return cmd
 }
 
@@ -142,7 +142,8 @@ func newCacheDropCommand(env *cli.Env) *cobra.Command {
 		Use:   "drop VERTEX",
 		Short: "Invalidate the cached entries of a vertex",
 		Long: `Invalidate the cached entries of a vertex. This is needed only if the entries were modified
-directly in Redis. In Redis, it invalidates the vertex's whole slot (1/4096 of the cache).`,
+directly in Redis. The command also invalidates the Redis entries of all other vertices in the
+same hash slot (1/4096 of the cache).`,
 		Example: "  liana cache drop note:7",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -42,15 +42,18 @@ derived counters are consistent. By default, only the replicas on the node at --
 --cluster checks all nodes. It also compares the replicas of each shard, and edges whose
 vertices are on different nodes.
 
---repair implies --cluster and fixes faults while writes continue. Forward edges take
-precedence over inverse edges, and the majority of replicas over the minority. Derived
+--repair implies --cluster and fixes faults while writes continue. Each edge is stored with
+its source vertex (forward) and with its destination vertex (inverse). If the two copies
+disagree, the forward edge wins. If replicas disagree, the majority wins. Derived
 counters are corrected. The cluster also runs this repair periodically (cluster.scrub_interval).
 
 --data-dir checks the directory of a stopped node without modifying it. The check is
 incomplete if the Raft files are corrupt, if "lianad recover log" was interrupted, or if
-writes are only in the Raft log. The last case is normal after a crash: start the node.
+writes are only in the Raft log. The last case is normal after a crash: start the node to
+apply those writes, then check again.
 
-An outbox that delivers nothing for 10 seconds is a fault. A check is also incomplete if some
+Each shard queues updates for other shards, such as inverse edges, in an outbox. An outbox that
+has pending updates but delivers none for 10 seconds is a fault. A check is also incomplete if some
 items could not be verified, or if it covers only a node that has no replicas.
 
 Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`,
@@ -89,8 +92,8 @@ Exit codes: 0 clean or fully repaired, 1 faults remain, 2 incomplete or failed.`
 		},
 	}
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "check all nodes of the cluster")
-	cmd.Flags().BoolVar(&repair, "repair", false, "repair faults on all nodes")
-	cmd.Flags().StringVar(&dir, "data-dir", "", "check this data directory instead of a server")
+	cmd.Flags().BoolVar(&repair, "repair", false, "repair the inconsistencies that the check finds; implies --cluster")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "check this data directory of a stopped node instead of a running server")
 	return cmd
 }
 

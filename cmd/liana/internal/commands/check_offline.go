@@ -31,7 +31,7 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 		Profile: pebblekv.State, Merger: graph.Merger(), ReadOnly: true,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("state store: %w", err)
+		return nil, fmt.Errorf("reading the state store: %w", err)
 	}
 	defer func() { err = errors.Join(err, state.Close()) }()
 	if err := checkStateNotLost(d, state); err != nil {
@@ -72,7 +72,7 @@ func checkRaftFiles(d *datadir.Dir, state kv.Store) (int, error) {
 	}
 	log, err := pebblekv.Open(d.LogPath(), pebblekv.Options{Profile: pebblekv.Log, ReadOnly: true})
 	if err != nil {
-		return 0, fmt.Errorf("log store: %w", err)
+		return 0, fmt.Errorf("opening the Raft log store: %w", err)
 	}
 	n, err := shard.CountUnapplied(state, log)
 	return n, errors.Join(err, log.Close())
@@ -90,7 +90,7 @@ func checkStateNotLost(d *datadir.Dir, state kv.Store) error {
 	}
 	hasData := it.First()
 	if err := errors.Join(it.Error(), it.Close()); err != nil {
-		return fmt.Errorf("state store: %w", err)
+		return fmt.Errorf("reading the state store: %w", err)
 	}
 	if !hasData {
 		return fmt.Errorf("the state store %s is empty although a node has used this directory; restore it from a backup", d.StatePath())

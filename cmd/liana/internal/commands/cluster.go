@@ -334,7 +334,8 @@ func newClusterSplitCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "split SHARD",
 		Short: "Split a shard in two",
-		Long: `Split a shard in two. Its upper slots become a new shard on the same nodes, so no data is
+		Long: `Split a shard in two. A shard owns a range of the 4096 hash slots that vertices are mapped to.
+The upper part of that range becomes a new shard on the same nodes, so no data is
 copied and requests are still served. The split continues if you interrupt the command; run it
 again to keep waiting.`,
 		Example: `  liana cluster split 2
@@ -343,7 +344,7 @@ again to keep waiting.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 32)
 			if err != nil {
-				return cli.Usagef("SHARD: want a number from liana cluster status, got %q", args[0])
+				return cli.Usagef("SHARD: want a number that liana cluster status lists as a shard ID, got %q", args[0])
 			}
 			stream, err := env.Cluster().SplitShard(cmd.Context(), &lianav1.SplitShardRequest{Shard: uint32(id), At: at})
 			if err != nil {
@@ -356,7 +357,7 @@ again to keep waiting.`,
 			}, func(w io.Writer, resp *lianav1.SplitShardResponse) { fmt.Fprintln(w, resp.GetPhase()) })
 		},
 	}
-	cmd.Flags().Uint32Var(&at, "at", 0, "first slot of the new shard, 1 to 4095 (default: split the data in half)")
+	cmd.Flags().Uint32Var(&at, "at", 0, "first hash slot of the new shard, 1 to 4095 (default: split the data in half)")
 	return cmd
 }
 

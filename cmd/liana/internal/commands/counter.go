@@ -20,7 +20,7 @@ func newCounterCommand(env *cli.Env) *cobra.Command {
 type keyFlag struct{ key string }
 
 func (f *keyFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.key, "key", "", "use the free-form counter with this key instead of VERTEX METRIC")
+	cmd.Flags().StringVar(&f.key, "key", "", "key of a counter that belongs to no vertex; replaces the VERTEX METRIC arguments")
 }
 
 // counter parses the counter from --key or the first two arguments, and returns the other
@@ -52,7 +52,7 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	f.keyFlag.register(cmd)
 	cmd.Flags().Int64Var(&f.min, "min", 0, "skip the increment if the result would be below this value")
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
-	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; applies only if the counter has none")
+	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; ignored if the counter already has an expiration time")
 	cmd.Flags().StringVar(&f.requestID, "request-id", "", "idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
 }
 

@@ -67,7 +67,7 @@ hidden vertices are not exported; only a backup keeps them.
 			})
 		},
 	}
-	cmd.Flags().StringVar(&edgeType, "type", "", "only edges of this type")
+	cmd.Flags().StringVar(&edgeType, "type", "", "export only edges of this type (default: all types)")
 	flags.register(cmd)
 	return cmd
 }
@@ -85,7 +85,8 @@ func newExportCountersCommand(env *cli.Env) *cobra.Command {
   parquet  vertex_type, vertex_id, metric, key, binary_key (for keys that are not UTF-8),
            value, expire_at.
 
-Derived counters are included. They can lag behind their edges by up to a second.
+Derived counters, which Liana computes from edges, are included.
+They can lag behind their edges by up to a second.
 ` + exportHelp,
 		Example: `  liana export counters --output counters.csv
   liana export counters --format parquet --output counters.parquet`,

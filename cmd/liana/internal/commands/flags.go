@@ -37,7 +37,7 @@ func (f *readFlags) consistency() (*lianav1.Consistency, error) {
 type waitFlag struct{ text string }
 
 func (f *waitFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.text, "wait", "both", "what must be durable before a write returns: both (the edge and its inverse) or forward")
+	cmd.Flags().StringVar(&f.text, "wait", "both", "what must be durable before a write returns: both (the edge's copies at its source and destination) or forward (only the source's)")
 }
 
 func (f *waitFlag) wait() (lianav1.Wait, error) {

@@ -13,7 +13,7 @@ import (
 
 func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.PasswordFile, "password-file", "",
-		"file that contains the source's password (default: the password in $"+migrate.PasswordEnv+")")
+		"file that contains the password of the source database (default: the password in $"+migrate.PasswordEnv+")")
 }
 
 func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command) {
@@ -62,17 +62,17 @@ func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.Sets, "set", nil, "sets that hold edges, as PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'")
+	flags.StringArrayVar(&f.Sets, "set", nil, "Redis sets to read as edges, given as PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'")
 	flags.StringArrayVar(&f.SortedSets, "zset", nil, "sorted sets that hold edges, in the format of --set; the score is the time")
-	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil, "bitmaps that hold edges, in the format of --set; each bit offset is a neighbor's ID")
+	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil, "bitmaps that hold edges, in the format of --set; the offset of each 1 bit is the ID of the edge's other vertex")
 	flags.StringArrayVar(&f.Hashes, "hash", nil,
-		"hashes of neighbor ID to time, in the format of --set, or of metrics, such as 'stats:{note}=note:views,shares'")
+		"hashes that map vertex IDs to edge times (in the format of --set), or that hold counters, such as 'stats:{note}=note:views,shares'")
 	flags.StringArrayVar(&f.Counters, "counter", nil,
-		"strings that hold a metric ('views:{note}=note:views') or free-form counters ('quota:*')")
+		"Redis strings to read as counters of a vertex ('views:{note}=note:views') or as counters named by their key ('quota:*')")
 	flags.StringVar(&f.ScoreUnit, "score", "s", "time unit of scores and hash values: s, ms, us, or none if they are not times")
-	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to use for edges that have none")
+	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
 	flags.StringVar(&f.Expiring, "expiring", "keep",
-		"what to do with edges in keys that have a TTL: keep (permanently) or skip; counters keep their TTL")
+		"what to do with edges in keys that have a TTL: keep (the edges never expire) or skip; counters keep their TTL")
 }
 
 func newImportRedisCommand(env *cli.Env) *cobra.Command {
@@ -90,8 +90,8 @@ Every key that exists for the whole import is read, even if cluster slots move. 
 read twice; its edges then count as existing. Keys that expire or are deleted before they are
 read cause a warning, and are listed in the --rejects file.
 
-Counters are updated by adding the difference, so concurrent increments are not lost. It is
-safe to run the import again.
+Each counter is incremented by the difference between its values in Redis and Liana instead of
+being overwritten, so concurrent increments are not lost. It is safe to run the import again.
 
 Provide the password in $` + migrate.PasswordEnv + " or with --password-file.",
 		Example: `  liana import redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
@@ -115,7 +115,7 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	flags.StringVar(&f.Table, "table", "", "table name, such as likes or shop.likes")
 	flags.StringSliceVar(&f.Columns, "columns", nil,
 		"comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
-	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone of columns that have none, such as +05:30 (default: the database server's)")
+	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone to assume for date columns that do not store one, such as +05:30 (default: the database server's)")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", `time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
 }
 

@@ -66,7 +66,7 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 	addScratchFlag(cmd, &scratch)
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the cluster's current data will be replaced")
 	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false,
-		"do not check free disk space; a node that runs out cannot start until its disk is enlarged")
+		"do not check free disk space; a node whose disk fills up cannot start until its disk is enlarged")
 	return cmd
 }
 
@@ -107,9 +107,9 @@ func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.
 		}
 	}
 	if err != nil {
-		// If this call fails, the next restore replaces the staged data.
+		// Discard the partial upload. A failure is harmless, because the next restore replaces the uploaded data.
 		_, _ = client.DropRestore(context.WithoutCancel(ctx), &lianav1.DropRestoreRequest{Restore: id})
-		return fmt.Errorf("nothing was changed: %w", err)
+		return fmt.Errorf("uploading the backup failed, and nothing was changed: %w", err)
 	}
 	if _, err := client.CommitRestore(ctx,
 		&lianav1.CommitRestoreRequest{Restore: id, SlotBytes: sizes}); status.Code(err) == codes.FailedPrecondition {

@@ -30,8 +30,8 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "maximum number of edges to scan, up to 1000000 (default 100000)")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
 	if window {
-		cmd.Flags().StringVar(&f.since, "since", "", "in the second list, only edges at this time or later")
-		cmd.Flags().StringVar(&f.until, "until", "", "in the second list, only edges before this time")
+		cmd.Flags().StringVar(&f.since, "since", "", "from the second list, use only edges at this time or later")
+		cmd.Flags().StringVar(&f.until, "until", "", "from the second list, use only edges before this time")
 	}
 }
 
@@ -72,7 +72,7 @@ vertices for the second list, each of their lists is intersected with the first.
 			})
 		},
 	}
-	flags.register(cmd, "page size, up to 10000 (default 100); with several lists, results per list, up to 1000 (default 3)", true)
+	flags.register(cmd, "page size, up to 10000 (default 100); with more than two lists, results per intersection, up to 1000 (default 3)", true)
 	return cmd
 }
 

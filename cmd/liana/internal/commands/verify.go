@@ -14,15 +14,15 @@ import (
 
 func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVar(&f.Full, "full", false, "compare all data in both directions instead of a sample")
+	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
 	flags.IntVar(&f.Samples, "samples", 1000, "number of edges to sample without --full")
-	flags.DurationVar(&f.Tolerance, "tolerance", time.Second, "maximum allowed difference between edge times")
+	flags.DurationVar(&f.Tolerance, "tolerance", time.Second, "maximum allowed difference between an edge's time in the source and in Liana")
 	flags.StringVar(&f.Duplicates, "duplicates", "first", "which row to compare if the source repeats an edge: first or last")
-	flags.IntVar(&f.MaxListed, "limit", 100, "maximum number of differences to list; all are counted")
+	flags.IntVar(&f.MaxListed, "limit", 100, "maximum number of differences to list; the reported total includes unlisted ones")
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")
 }
 
@@ -44,7 +44,7 @@ Before --repair deletes or overwrites edges, it saves them to a new CSV file in 
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that
-are hidden, or are being hidden, restored or deleted, are neither compared nor repaired.
+are hidden, or are being hidden, unhidden or deleted, are neither compared nor repaired.
 
 Exit codes: 0 no differences, 1 differences found, 2 the comparison failed.`
 

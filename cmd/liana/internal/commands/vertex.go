@@ -15,7 +15,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// vertexCall is an RPC that starts or polls the background job that hides, restores or deletes a vertex.
+// vertexCall is an RPC that starts or polls the background job that hides, unhides or deletes a vertex.
 type vertexCall func(context.Context, lianav1.GraphClient, *lianav1.Vertex) (*lianav1.VertexJob, error)
 
 const jobPollInterval = 200 * time.Millisecond
@@ -43,7 +43,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 	}
 	jobs := &cobra.Command{
 		Use: "jobs", Short: "List running background jobs",
-		Long: "List running background jobs: vertices that are being deleted, hidden or restored, and\n" +
+		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, and\n" +
 			"derived counters that are being backfilled.",
 		Example: "  liana vertex jobs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -54,7 +54,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			return env.Out.Message(resp, func(w io.Writer) { printJobs(w, resp) })
 		},
 	}
-	return newGroup("vertex", "Delete, hide and restore vertices",
+	return newGroup("vertex", "Delete, hide and restore (unhide) vertices",
 		startJob("delete", "Delete all edges and counters of a vertex",
 			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\n"+
 				"New edges to or from the vertex are rejected until the job finishes.",
@@ -63,12 +63,12 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			}),
 		startJob("hide", "Hide a vertex's edges from all lists and counts",
 			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
-				"New edges to or from the vertex are rejected until it is restored.",
+				"New edges to or from the vertex are rejected until you unhide it with \"liana vertex restore\".",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v})
 			}),
-		startJob("restore", "Restore the edges of a hidden vertex",
-			"Start a background job that restores the edges of a hidden vertex.\nEdges to or from other hidden vertices stay hidden.",
+		startJob("restore", "Unhide a vertex, so that its edges are visible again",
+			"Start a background job that makes a hidden vertex's edges visible again.\nEdges to or from other hidden vertices stay hidden.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.RestoreVertex(ctx, &lianav1.RestoreVertexRequest{Vertex: v})
 			}),

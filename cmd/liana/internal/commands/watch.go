@@ -37,15 +37,17 @@ func newWatchCommand(env *cli.Env) *cobra.Command {
 		Long: `Print changes to edges and counters, one per line, until interrupted. The command reconnects
 automatically if the server restarts or the connection is lost.
 
---resume-file saves the position in a file, so that the next run continues from there. Changes
-may be repeated but are never skipped. Use the slot and position to detect duplicates.
+--resume-file saves a resume token in a file, so that the next run continues where this one
+stopped. Changes may be repeated but are never skipped. To detect duplicates, use each change's
+hash slot and position (the change sequence number that its shard assigned).
 
 --snapshot first prints all existing edges as EDGE_ADDED changes without a position, and then
 all changes since it started. Applying the lines in order produces an exact copy.
 
 If a consumer crashes, lines that are still in its pipe are lost. To handle this, use --tokens.
 Each {"resume_token": ...} line covers all lines before it. Store the latest token with your
-data, and restart with --token. If you have no token yet, start again with an empty copy.`,
+data, and restart with --token. If the consumer crashed before it stored a token, discard its
+data and start again.`,
 		Example: `  liana watch
   liana watch --edge-type like --vertex note:7
   liana watch --snapshot --resume-file likes.token --edge-type like -o json > likes.jsonl
@@ -67,7 +69,7 @@ data, and restart with --token. If you have no token yet, start again with an em
 	f.StringVar(&flags.token, "token", "", "resume after this resume_token from an earlier watch")
 	f.StringVar(&flags.resumeFile, "resume-file", "", "save the resume token in this file, and resume from it if it exists")
 	f.BoolVar(&flags.oldest, "oldest", false, "start at the oldest retained change (default: new changes only)")
-	f.BoolVar(&flags.snapshot, "snapshot", false, "print all existing edges first")
+	f.BoolVar(&flags.snapshot, "snapshot", false, "print all existing edges before streaming changes")
 	f.BoolVar(&flags.printTokens, "tokens", false, "with -o json, print a resume token after each group of changes")
 	f.BoolVar(&flags.untilIdle, "until-idle", false, "exit after catching up with the latest change")
 	f.StringSliceVar(&flags.kinds, "kind", nil, "only these kinds of change: added, deleted, updated, counter")

@@ -26,7 +26,8 @@ type Batch struct {
 	LastRow uint64
 	// Warnings maps each warning to the number of rows that it applies to.
 	Warnings map[string]uint64
-	// Position is where to resume after this batch. Fraction is the share of the source that has
+	// Position is the place in the source, such as a file offset, at which to resume reading after
+	// this batch. Fraction is the share of the source that has
 	// been read, or -1 if that is unknown.
 	Position json.RawMessage
 	Fraction float64
@@ -53,7 +54,8 @@ type RejectedRow struct {
 // Result counts the outcomes of a batch.
 type Result struct {
 	Created, Existing uint64
-	// InversePending counts the created edges whose inverse has not been written yet.
+	// InversePending counts the created edges whose inverse, the copy stored with the destination
+	// vertex, has not been written yet.
 	InversePending uint64
 	// Rejected holds the rows that the server rejected, and invalid counters.
 	Rejected []RejectedRow

@@ -28,7 +28,8 @@ type CounterRow struct {
 
 // CounterSync copies counters from a source while the application increments both copies.
 //
-// Setting a value would lose concurrent increments, so CounterSync adds the difference instead. It
+// Overwriting Liana's value would lose concurrent increments, so CounterSync increments it by the
+// difference between the source's value and Liana's. CounterSync
 // reads the source before and after reading Liana, and retries if the source changed.
 type CounterSync struct {
 	Client lianav1.CountersClient
@@ -124,7 +125,7 @@ func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*Coun
 			t.Rejected = append(t.Rejected, RejectedRow{Number: rows[i].Number, Reason: result.GetErrorMessage(), Text: []byte(rows[i].Key)})
 		case !result.GetChanged():
 			t.Rejected = append(t.Rejected,
-				RejectedRow{Number: rows[i].Number, Reason: "the value is outside the metric's min and max", Text: []byte(rows[i].Key)})
+				RejectedRow{Number: rows[i].Number, Reason: "the value is outside the metric's min and max in the schema", Text: []byte(rows[i].Key)})
 		default:
 			t.Created++
 		}

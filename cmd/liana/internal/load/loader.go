@@ -1,6 +1,6 @@
 // Package load writes a sequence of batches to Liana over one StreamMutations call.
 //
-// Batches complete strictly in order, so a single source position describes the progress. Edge
+// Batches complete strictly in order, so one position in the source is enough to resume. Edge
 // writes are idempotent, so unacknowledged batches are resent after a failure. A row that was
 // applied but not acknowledged then counts as existing. If the server rejects a batch, the loader
 // isolates the invalid rows with unary calls and continues on a new stream.
@@ -131,7 +131,7 @@ func (l *loader) runStream(loadCtx context.Context) error {
 		s.send(l.sequence+uint64(i), b, l.opts.Wait)
 	}
 	for {
-		watchdog.Pause() // A slow source is not a server stall.
+		watchdog.Pause() // Time spent reading the source must not count toward the server's timeout.
 		l.fillWindow(loadCtx, s)
 		watchdog.Reset()
 		if len(l.pending) == 0 {

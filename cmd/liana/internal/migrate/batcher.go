@@ -26,7 +26,7 @@ type row struct {
 	text []byte
 	// warning, if not empty, describes an adjustment that was made to the row.
 	warning string
-	// after is the position of the next row. It must be encodable as JSON.
+	// after is the place in the source at which reading resumes after this row. It must be encodable as JSON.
 	after any
 }
 
@@ -113,7 +113,7 @@ func (s *batcher) finish(b *load.Batch) (*load.Batch, error) {
 	b.Fraction = s.rows.fraction()
 	var err error
 	if b.Position, err = json.Marshal(s.pos); err != nil {
-		return nil, fmt.Errorf("encoding the position after %d rows: %w", b.Rows, err)
+		return nil, fmt.Errorf("encoding the source's resume position after a batch of %d rows: %w", b.Rows, err)
 	}
 	return b, nil
 }

@@ -74,7 +74,7 @@ func decodePosition[T any](encoded json.RawMessage) (pos T, err error) {
 		return pos, nil
 	}
 	if err := json.Unmarshal(encoded, &pos); err != nil {
-		return pos, fmt.Errorf("invalid position in the progress file: %w", err)
+		return pos, fmt.Errorf("invalid position in the progress file (use --no-resume to start over): %w", err)
 	}
 	return pos, nil
 }

@@ -8,6 +8,6 @@
 // [Verify] compares either a sample or everything. The source and Liana list edges in different
 // orders, so a full comparison sorts both on local disk and merges them. Both sides may change
 // meanwhile, so each difference is rechecked with point lookups before it is reported or repaired.
-// Repair is needed because an import resurrects an edge that the application deletes between the
-// import's read and its write.
+// Repair is needed because of a race: if the application deletes an edge after the import has read
+// it but before the import has written it, the import recreates the edge in Liana.
 package migrate

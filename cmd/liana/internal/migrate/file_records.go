@@ -143,7 +143,7 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		case len(rest) == 0:
 			return false, nil
 		case !bytes.HasPrefix(rest, r.delimiter):
-			return false, rejectf("field %d: text after the closing quote", len(r.fields))
+			return false, rejectf("field %d: text after the closing quote; want a delimiter or the end of the line", len(r.fields))
 		}
 		text, open = rest[len(r.delimiter):], false
 	}

@@ -219,7 +219,7 @@ func (r *importer) finish(err error) error {
 	r.printWarnings()
 	switch {
 	case !r.counts.Balanced():
-		return fmt.Errorf("internal error: the row counts do not add up: %+v", r.counts)
+		return fmt.Errorf("internal error: the row counts do not add up (read must equal created + existing + rejected): %+v", r.counts)
 	case bad != nil:
 		return fmt.Errorf("stopped at a bad row (all earlier rows were imported): %s %w", r.source.rowNoun, err)
 	case errors.Is(err, context.Canceled):
@@ -252,7 +252,7 @@ func (r *importer) printWarnings() {
 		r.logf("the inverses of %d created edges are pending and will be written automatically", r.inversePending)
 	}
 	if r.earliest != 0 && r.earliest < minPlausibleTime {
-		r.logf("warning: the earliest time is %s; check the time unit (time_s, time_ms or time_us)", cli.FormatTime(r.earliest))
+		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (time_s, time_ms or time_us)", cli.FormatTime(r.earliest))
 	}
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
 		r.logf("warning: %d rows: %s", r.checkpoint.Warnings[text], text)

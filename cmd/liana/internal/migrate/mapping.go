@@ -74,7 +74,7 @@ func (m *Mapping) compile(now time.Time) error {
 		m.columns = append(m.columns, column)
 	}
 	if times > 1 || !slices.Contains(names, "src") || !slices.Contains(names, "dst") {
-		return cli.Usagef("--columns: want src and dst once each, and at most one time; got %q", m.Columns)
+		return cli.Usagef("--columns: want src and dst once each, and at most one time column; got %q", m.Columns)
 	}
 	return nil
 }

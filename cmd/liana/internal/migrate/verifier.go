@@ -224,7 +224,7 @@ func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
 // hidden or otherwise inactive vertices, because one such vertex can have more than MaxSuspects edges.
 func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	all := len(ids)
-	if v.overflow > 0 { // Verification has already failed, so use only cached vertex states.
+	if v.overflow > 0 { // More than MaxSuspects edges differ, so further vertex lookups cannot change the verdict.
 		ids = slices.DeleteFunc(ids, func(id edgeID) bool { return v.inactive.cached(v.endpoints(id)) })
 	} else if ids, err = withoutInactive(ctx, v.inactive, ids, v.endpoints); err != nil {
 		return err
@@ -270,7 +270,7 @@ type mismatch struct {
 func (v *verifier) resolveSuspects(ctx context.Context) error {
 	repair := v.opts.Repair && v.overflow == 0
 	if v.opts.Repair && !repair {
-		v.console.Logf("nothing was repaired because more than %d edges differ; run the import first, or check whether this edge type has other sources", MaxSuspects)
+		v.console.Logf("nothing was repaired because more than %d edges differ; run the import first, or check whether edges of this type also come from other sources", MaxSuspects)
 	}
 	mismatches, resolved, err := v.recheck(ctx)
 	v.report.Resolved += resolved

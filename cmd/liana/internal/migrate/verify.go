@@ -63,7 +63,7 @@ type Report struct {
 	Repaired        uint64       `json:"repaired"`
 	DifferenceCount uint64       `json:"difference_count"`
 	Differences     []Difference `json:"differences"`
-	// Skipped counts the edges not compared because a vertex is hidden, or is being restored or deleted.
+	// Skipped counts the edges not compared because a vertex is hidden, or is being unhidden or deleted.
 	Skipped uint64 `json:"skipped_edges"`
 	// SkippedCounts is the number of edge counts not verified because the list exceeds MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`
@@ -112,7 +112,7 @@ func (v *verifier) addTypes(ctx context.Context, mappings []*Mapping) error {
 		}
 		def, ok := schema.EdgeType(m.Type)
 		if !ok {
-			return fmt.Errorf("edge type %q was added to the schema just now; run the command again", m.Type)
+			return fmt.Errorf("edge type %q was added to the schema while verification was starting; run the command again", m.Type)
 		}
 		if v.typeIndex(m) < 0 {
 			v.types = append(v.types, comparedType{m, def.Symmetric})

@@ -41,7 +41,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	if err := v.resolveSuspects(ctx); err != nil {
 		return err
 	}
-	v.report.Resolved = 0 // A sample that matches is not a resolved difference.
+	v.report.Resolved = 0 // resolveSuspects counted matching samples as resolved, but they were never known to differ.
 	return v.compareCounts(ctx, ids)
 }
 

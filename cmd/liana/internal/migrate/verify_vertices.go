@@ -23,7 +23,7 @@ type vertexID struct {
 	id         uint64
 }
 
-// inactiveVertices finds the vertices that are hidden, or are being hidden, restored or deleted.
+// inactiveVertices finds the vertices that are hidden, or are being hidden, unhidden or deleted.
 // Reads do not return their edges, so these cannot be compared with a source. Only inactive
 // vertices are cached: an active one may be hidden at any moment.
 type inactiveVertices struct {
@@ -36,7 +36,7 @@ func (s *inactiveVertices) cached(vertices []vertexID) bool {
 	return slices.ContainsFunc(vertices, func(v vertexID) bool { return s.known[v] })
 }
 
-// withoutInactive removes, in place, the items with a vertex that is hidden, or is being restored or deleted.
+// withoutInactive removes, in place, the items with a vertex that is hidden, or is being unhidden or deleted.
 func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T, verticesOf func(T) []vertexID) ([]T, error) {
 	if s.known == nil || len(s.known) > maxInactive {
 		s.known = make(map[vertexID]bool)

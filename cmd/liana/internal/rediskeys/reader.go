@@ -85,7 +85,8 @@ func (r *Reader) Next(ctx context.Context) (*Item, error) {
 	return item, nil
 }
 
-// fill emits the next chunk of members, or reads the next page of keys.
+// fill puts the next chunk of a key's members in r.items. If all keys of the current SCAN page
+// have been read, it fetches the next page instead.
 func (r *Reader) fill(ctx context.Context) error {
 	if n := len(r.page); n > 0 {
 		v := r.page[n-1]

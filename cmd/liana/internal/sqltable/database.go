@@ -2,7 +2,7 @@
 //
 // It uses keyset pagination on the primary key or another unique NOT NULL key. Each page is a
 // separate query, so no locks or transactions are held, and a server restart repeats only one page.
-// Rows that are committed before the current position are missed; "liana verify" finds them. The
+// A new row is missed if the scan has already passed its key; "liana verify" finds such rows. The
 // server converts dates to timestamps, because it knows the time zone rules.
 package sqltable
 

@@ -130,7 +130,7 @@ func (t *Table) findKey(ctx context.Context) error {
 		}
 		return nil
 	}
-	return errors.New("a primary key, or a unique key whose columns are all NOT NULL, is required for pagination")
+	return errors.New("a primary key, or a unique key whose columns are all NOT NULL, is required for pagination, but the table has no usable one")
 }
 
 // Page returns up to limit rows after a key, or from the start if after is nil. A short page marks
@@ -170,7 +170,7 @@ func (t *Table) read(ctx context.Context, tail string, args []any) ([]Row, error
 
 func (t *Table) arguments(key Key) ([]any, error) {
 	if len(key) != len(t.key) {
-		return nil, fmt.Errorf("table %s: the saved position has %d values, but the key has %d columns", t.name, len(key), len(t.key))
+		return nil, fmt.Errorf("table %s: the row key saved for resuming has %d values, but the table's unique key has %d columns", t.name, len(key), len(t.key))
 	}
 	out := make([]any, len(key))
 	for i, value := range key {

@@ -121,15 +121,15 @@ func (c *Comparison) result() report.Comparison {
 	return out
 }
 
-// maxPositiveShareGap is the largest difference in the share of positive results that is plausible
-// for systems with the same data.
+// maxPositiveShareGap is the largest plausible difference, between systems with the same data, in
+// the fraction of lookups and writes that found or changed an edge.
 const maxPositiveShareGap = 0.1
 
 // addWarnings notes conditions that make a comparison unreliable.
 func (h *Harness) addWarnings(c *report.Comparison) {
 	for _, cell := range c.Cells {
 		if math.Abs(cell.PositiveShare-c.Cells[0].PositiveShare) > maxPositiveShareGap {
-			h.Notef("%s: %s had %.0f%% positive results but %s had %.0f%%, so they did different work.",
+			h.Notef("%s: %s found or changed an edge in %.0f%% of its lookups and writes, but %s did in %.0f%%, so they did different work.",
 				c.Name, c.Cells[0].Label, 100*c.Cells[0].PositiveShare, cell.Label, 100*cell.PositiveShare)
 		}
 		if cell.Rate.Min == 0 {

@@ -34,18 +34,18 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 		f.StringSliceVar(&c.Targets, "targets", targets,
 			"systems to measure, with ratios relative to the first: liana, liana-stream, redis-fsync, redis, redis-bitmap, postgres")
 	}
-	f.StringVar(&c.IDs, "ids", "scattered", "vertex IDs: scattered (over 62 bits) or dense (1 to n)")
+	f.StringVar(&c.IDs, "ids", "scattered", "distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
 	f.Uint64Var(&c.Seed, "seed", 1, "random seed of the workload")
 	f.StringVar(&c.WorkDir, "work-dir", os.TempDir(), "directory for server data, on the disk that you want to measure")
 	f.StringVarP(&c.Output, "output", "o", "table", "output format: table or json")
 	f.BoolVarP(&c.Quiet, "quiet", "q", false, "do not print progress to standard error")
-	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the server binary")
+	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the lianad binary to start")
 	f.StringVar(&c.Liana.Addr, "liana-addr", "", "measure the running server at this gRPC address instead of starting one")
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default, or 4 in a cluster)")
-	f.IntVar(&c.Liana.Conns, "conns", 4, "gRPC connections, shared by all callers")
+	f.IntVar(&c.Liana.Conns, "conns", 4, "number of gRPC connections to each Liana node, shared by all callers")
 	f.StringVar(&c.Liana.API, "api", target.APIMutate, "RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
 	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false,
-		"wait only for the forward edge of each write, not for the inverse edge")
+		"wait until each like is durable in the user's list, but not in the note's list of likers")
 	f.BoolVar(&c.Liana.Linearizable, "linearizable", false, "use linearizable reads")
 }
 

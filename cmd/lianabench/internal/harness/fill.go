@@ -42,7 +42,7 @@ func (h *Harness) Fill(
 	sendErr := sendBatches(ctx, batches, next)
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
-		return 0, 0, fmt.Errorf("fill %s: %w", s.Name(), err)
+		return 0, 0, fmt.Errorf("load edges into %s: %w", s.Name(), err)
 	}
 	return int(created.Load()), time.Since(start), sendErr
 }
@@ -102,7 +102,7 @@ func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error
 		return err
 	}
 	if n != m.Graph.Edges() {
-		return fmt.Errorf("%s has %d of %d edges after filling", s.Name(), n, m.Graph.Edges())
+		return fmt.Errorf("%s reported %d new edges while loading the initial graph, want %d", s.Name(), n, m.Graph.Edges())
 	}
 	h.Progress.Logf("filled %s with %s likes at %s/s", s.Name(), report.Number(float64(n)),
 		report.Number(float64(n)/elapsed.Seconds()))

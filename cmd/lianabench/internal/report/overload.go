@@ -22,7 +22,8 @@ type OverloadPhase struct {
 // Calls counts calls by result. The latencies are those of successful calls.
 type Calls struct {
 	Succeeded int64 `json:"succeeded"`
-	// Rejected calls ended with RetryInfo. Failed calls timed out or ended with another error.
+	// Rejected counts the calls that the server refused with a retry delay (gRPC RetryInfo).
+	// Failed counts the calls that timed out or returned another error.
 	Rejected   int64   `json:"rejected"`
 	Failed     int64   `json:"failed"`
 	FirstError string  `json:"first_error,omitempty"`

@@ -71,7 +71,7 @@ cache saves in the feed mix. The run takes about three minutes.`,
 	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
 	f.IntVar(&run.users, "users", 2000, "number of users to preload, with 128 likes each")
 	f.IntVar(&run.notes, "notes", 10_000, "number of notes")
-	f.Float64Var(&run.rate, "rate", 500, "calls per second while Redis is suspended")
+	f.Float64Var(&run.rate, "rate", 500, "read calls per second during the simulated Redis outage")
 	return cmd
 }
 
@@ -174,12 +174,12 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 // cacheCallers is the number of concurrent readers.
 const cacheCallers = 16
 
-// positionPollDelay gives a gateway time to fetch change log positions from the shard leaders. The
+// positionPollDelay gives a gateway time to fetch the shards' latest change sequence numbers. The
 // gateway needs them to check that cached entries are fresh, and bypasses the cache until it has them.
 const positionPollDelay = time.Second
 
 // warm fills the caches by reading all data several times. The gateway first fetches each slot's
-// change log position, then fills Redis, and then fills its in-memory cache.
+// latest change sequence number. Later reads populate Redis, and then its in-memory cache.
 func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	for range 4 {
 		if err := errors.Join(r.readAll(ctx, s), sleep(ctx, positionPollDelay)); err != nil {
@@ -420,7 +420,7 @@ func (r *cacheScenario) measureFeed(ctx context.Context) error {
 	loads := delta("redis fills_total") + delta("redis fills_rejected_total")
 	reads := delta("reader hits_total") + delta("reader storage_reads_total")
 	if reads == 0 {
-		return errors.New("the gateway reported no reads")
+		return errors.New("cannot compute the storage reads saved: the gateway's cache statistics show no reads")
 	}
 	r.h.Record("feed: storage reads saved", "%", 100*(1-(delta("reader storage_reads_total")+loads)/reads))
 	r.h.Progress.Logf("feed mix: %s client reads, %s storage reads, %s cache fills", report.Number(reads),

@@ -59,7 +59,7 @@ minutes. Use --only to select steps.`,
 				return err
 			}
 			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: this command kills and drains nodes, so it starts its own; remove the flag")
+				return errors.New("--liana-addr: this command kills and drains nodes, so it cannot use an existing server; remove the flag")
 			}
 			if err := run.validate(); err != nil {
 				return err

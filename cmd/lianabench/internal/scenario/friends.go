@@ -70,7 +70,7 @@ func (*friendsReader) Prepare() {}
 func (a *friendsReader) Run(ctx context.Context) (measure.Outcome, error) {
 	n, err := a.CountFriendsWhoLiked(ctx, a.user, a.note)
 	if err == nil && n != a.want {
-		err = fmt.Errorf("got %d friends, want %d", n, a.want)
+		err = fmt.Errorf("the intersection returned %d followed users who like the note, want %d", n, a.want)
 	}
 	return measure.Outcome{Units: 1}, err
 }

@@ -64,7 +64,7 @@ func (c *listConfig) addListFlags(cmd *cobra.Command, edges []int, side string) 
 	f := cmd.Flags()
 	f.IntSliceVar(&c.edges, "edges", edges, "list lengths to measure, in increasing order")
 	f.StringVar(&c.side, "side", side, "list to grow: out (a user's likes), in (a note's likers) or both")
-	f.IntVar(&c.small, "small", 100, "length of the small reference list")
+	f.IntVar(&c.small, "small", 100, "number of edges in the small list that serves as the latency baseline")
 	f.IntVar(&c.probes, "probes", 2000, "maximum number of times to run each operation on each list (stops after 2s)")
 	f.DurationVar(&c.budget, "budget", defaultListBudget,
 		"time limit for growing a list; the measurement uses the length reached by then")
@@ -153,7 +153,7 @@ func measureList(ctx context.Context, h *harness.Harness, s *harness.System, c *
 			return fmt.Errorf("%s, list of %d edges: %w", s.Name(), large.edges, err)
 		}
 		curve.Points = append(curve.Points, point)
-		h.Progress.Logf("%s · %s · %s edges: worst ratio of p50 %s", side, s.Name(), report.Number(float64(large.edges)),
+		h.Progress.Logf("%s · %s · %s edges: p50 latency is at most %s times that of the small list", side, s.Name(), report.Number(float64(large.edges)),
 			report.Number(point.WorstRatio()))
 		if large.edges < n {
 			h.Notef("%s: the list of %s reached %s of %s edges within %v.", s.Name(), side,

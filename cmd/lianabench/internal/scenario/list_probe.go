@@ -167,7 +167,7 @@ func (p *prober) has(list *probedList, rng *rand.Rand) error {
 		return err
 	}
 	if exists[0] != found {
-		return fmt.Errorf("edge exists = %v, want %v", exists[0], found)
+		return fmt.Errorf("the lookup returned exists = %v, want %v", exists[0], found)
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func (p *prober) count(list *probedList, _ *rand.Rand) error {
 
 func checkCount(got uint64, want int) error {
 	if got != uint64(want) {
-		return fmt.Errorf("count = %d, want %d", got, want)
+		return fmt.Errorf("the server counted %d edges, want %d", got, want)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func (p *prober) pageAt(list *probedList, rank int) error {
 		return err
 	}
 	if len(p.page) != pageSize || p.page[0].Time != list.star.Time(list.edges-1-rank) {
-		return fmt.Errorf("page of %d edges at rank %d does not match the stored list", len(p.page), rank)
+		return fmt.Errorf("the server returned a page of %d edges at offset %d that does not match the edges written", len(p.page), rank)
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func (p *prober) window(list *probedList, _ *rand.Rand) error {
 func (p *prober) add(list *probedList, _ *rand.Rand) error {
 	changed, err := p.session.AddEdge(p.ctx, list.extraEdge(list.added))
 	if err == nil && !changed {
-		return errors.New("the edge to add already exists")
+		return errors.New("the server reported that a new test edge already exists")
 	}
 	return err
 }
@@ -228,7 +228,7 @@ func (p *prober) add(list *probedList, _ *rand.Rand) error {
 func (p *prober) del(list *probedList, _ *rand.Rand) error {
 	changed, err := p.session.DeleteEdge(p.ctx, list.extraEdge(list.added))
 	if err == nil && !changed {
-		return errors.New("the edge to delete does not exist")
+		return errors.New("the server did not find the test edge that was just added")
 	}
 	list.added++
 	return err

@@ -63,9 +63,9 @@ with a deadline of one second. The default run takes about four minutes.`,
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
 	f.IntSliceVar(&plan.writers, "writers", []int{8, 400, 1500},
-		"concurrent writers in each phase; the first number is the baseline")
+		"comma-separated numbers of concurrent writers to test; the first is the baseline")
 	f.StringSliceVar(&plan.retries, "retry", []string{retryBackoff, retryImmediate},
-		"how writers retry: backoff (honor RetryInfo), immediate, or both in turn")
+		"retry policies to test, comma-separated: backoff (wait as long as the server requests), immediate")
 	f.IntVar(&plan.batch, "batch", 500, "likes per call")
 	f.IntVar(&plan.traversers, "traversers", 192, "concurrent traversals in the last phase (0 skips it)")
 	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "deadline of a write")
@@ -81,15 +81,15 @@ func (p *overloadPlan) validate(c *harness.Config) error {
 	case c.Liana.Addr != "":
 		return errors.New("--liana-addr: this command starts its own clusters; remove the flag")
 	case c.Liana.API != target.APIMutate:
-		return errors.New("--api: this command needs a deadline per call (allowed: mutate)")
+		return errors.New("--api: this command needs a deadline per call, which a stream cannot provide (allowed: mutate)")
 	case len(p.writers) == 0 || slices.Min(p.writers) < 1 || slices.Max(p.writers) > maxCallers:
-		return fmt.Errorf("--writers: %v (allowed: 1 to %d each)", p.writers, maxCallers)
+		return fmt.Errorf("--writers: %v is invalid (allowed: 1 to %d each)", p.writers, maxCallers)
 	case len(p.retries) == 0 || slices.ContainsFunc(p.retries, unknownRetry):
-		return fmt.Errorf("--retry: %v (allowed: %s, %s)", p.retries, retryBackoff, retryImmediate)
+		return fmt.Errorf("--retry: %v is invalid (allowed: %s, %s)", p.retries, retryBackoff, retryImmediate)
 	case p.batch < 1 || p.batch > maxBatch:
-		return fmt.Errorf("--batch: %d (allowed: 1 to %d)", p.batch, maxBatch)
+		return fmt.Errorf("--batch: %d is out of range (allowed: 1 to %d)", p.batch, maxBatch)
 	case p.traversers < 0 || p.traversers > maxCallers:
-		return fmt.Errorf("--traversers: %d (allowed: 0 to %d)", p.traversers, maxCallers)
+		return fmt.Errorf("--traversers: %d is out of range (allowed: 0 to %d)", p.traversers, maxCallers)
 	case p.deadline <= 0 || p.duration <= 0 || p.warmup < 0:
 		return errors.New("--deadline and --duration must be positive, and --warmup must not be negative")
 	}

@@ -62,7 +62,7 @@ func (p *overloadPhase) run(ctx context.Context) (err error) {
 		return err
 	}
 	if after, err := p.cluster.Terms(ctx); err != nil || beforeErr != nil {
-		p.h.Notef("%s: leader changes are unknown: %v", p.name, cmp.Or(beforeErr, err))
+		p.h.Notef("%s: could not count the Raft leader changes: %v", p.name, cmp.Or(beforeErr, err))
 	} else {
 		result.LeaderChanges = new(after - before)
 	}

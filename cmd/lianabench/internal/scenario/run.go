@@ -39,8 +39,8 @@ func newRunCommand() *cobra.Command {
 		Long: `Run one workload mix against several systems in alternating rounds.
 
 Mixes:
-  write      adds with uniform users and notes by Zipf 0.99
-  hot        adds to a single note
+  write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
+  hot        adds likes to a single note
   has        100 membership lookups per call; half of the likes exist
   count      like counts of 100 notes per call
   feed       a synthetic feed workload with 97% reads and 3% writes
@@ -73,8 +73,8 @@ from the scheduled time (open loop).`,
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
 	f.DurationVar(&c.warmup, "warmup", 2*time.Second, "unmeasured warm-up before each round")
 	f.Int64Var(&c.count, "count", 0, "maximum number of calls per round (0: unlimited)")
-	f.Float64Var(&c.rate, "rate", 0, "calls per second in an open loop (0: closed loop)")
-	f.StringVar(&c.arrivals, "arrivals", "even", "arrival distribution in an open loop: even or poisson")
+	f.Float64Var(&c.rate, "rate", 0, "fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
+	f.StringVar(&c.arrivals, "arrivals", "even", "with --rate, how calls are spaced in time: even or poisson")
 	return cmd
 }
 

@@ -169,7 +169,7 @@ func measureRestart(ctx context.Context, h *harness.Harness, s *harness.System, 
 			return err
 		}
 		if !found[0] {
-			return errors.New("an acknowledged like was lost")
+			return errors.New("an acknowledged like was lost: it is missing after the crash and restart")
 		}
 		return nil
 	})

@@ -77,7 +77,7 @@ with --quick.`,
 				return err
 			}
 			if c.Liana.Addr != "" {
-				return errors.New("--liana-addr: the suite kills and restarts the server, so it starts its own; remove the flag")
+				return errors.New("--liana-addr: the suite kills and restarts the server, so it cannot use an existing server; remove the flag")
 			}
 			return harness.Run(&c, "Liana benchmark suite", cmd.OutOrStdout(), func(h *harness.Harness) error {
 				s := &suite{h: h, plan: fullPlan(), ids: ids}

@@ -66,7 +66,7 @@ disconnected with a resume token.`,
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
 	f.IntVar(&c.watchers, "watchers", 100, "number of active watchers")
-	f.IntVar(&c.stalled, "stalled", 1, "number of additional watchers that stop reading")
+	f.IntVar(&c.stalled, "stalled", 1, "number of additional watchers that stop reading, to test that the server disconnects them")
 	f.Float64Var(&c.rate, "rate", 5000, "likes per second")
 	f.IntVar(&c.batch, "batch", 20, "likes per call")
 	f.DurationVar(&c.duration, "duration", 20*time.Second, "duration of each round")

@@ -76,7 +76,7 @@ func startLiana(ctx context.Context, name, dir string, o LianaOptions) (Server, 
 
 func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.opts.Addr != "" {
-		return errors.New("cannot restart an external server")
+		return errors.New("cannot restart an external server given by --liana-addr")
 	}
 	args := []string{"start", "--data-dir", s.dataDir()}
 	for _, port := range []string{"grpc", "http", "resp"} {
@@ -165,7 +165,7 @@ func (s *lianaServer) PIDs() []int {
 
 func (s *lianaServer) Crash() error {
 	if s.proc == nil {
-		return errors.New("cannot kill an external server")
+		return errors.New("cannot kill an external server given by --liana-addr")
 	}
 	s.disconnect()
 	s.proc.kill()

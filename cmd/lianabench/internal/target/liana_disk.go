@@ -74,7 +74,7 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 		prefix := append(binary.BigEndian.AppendUint32(local, uint32(shard)), changeLog)
 		n, err := store.EstimateDiskUsage(kv.PrefixSpan(prefix))
 		if err != nil {
-			return nil, fmt.Errorf("change log of shard %d: %w", shard, err)
+			return nil, fmt.Errorf("measure the disk usage of the change log of shard %d: %w", shard, err)
 		}
 		changes += n
 	}

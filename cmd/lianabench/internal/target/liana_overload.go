@@ -60,7 +60,7 @@ func (c *Cluster) Terms(ctx context.Context) (int, error) {
 		}
 	}
 	if len(terms) == 0 {
-		return 0, errors.New("no node reports liana_shard_term")
+		return 0, errors.New("no node exports the Raft term metric liana_shard_term")
 	}
 	sum := 0
 	for _, term := range terms { // any order: a sum

@@ -135,7 +135,7 @@ func (s *lianaSession) sendBatch(ctx context.Context, batch []*lianav1.Mutation)
 // the requested durability.
 func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, want int) (int, error) {
 	if len(outcomes) != want {
-		return 0, fmt.Errorf("liana: %d outcomes for %d mutations", len(outcomes), want)
+		return 0, fmt.Errorf("liana: the server returned %d outcomes for %d mutations", len(outcomes), want)
 	}
 	changed, failed := 0, 0
 	for _, o := range outcomes {

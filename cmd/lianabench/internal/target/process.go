@@ -123,7 +123,7 @@ func unprivilegedAccount(names ...string) (*syscall.Credential, error) {
 		}
 		return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, nil
 	}
-	return nil, fmt.Errorf("none of the accounts %v exists", names)
+	return nil, fmt.Errorf("the server cannot run as root, and none of the unprivileged accounts %v exists", names)
 }
 
 // dirBytes returns the disk space allocated to the files under dir.
@@ -142,7 +142,7 @@ func dirBytes(dir string) (uint64, error) {
 		return nil
 	})
 	if err != nil {
-		return 0, fmt.Errorf("size of %s: %w", dir, err)
+		return 0, fmt.Errorf("measure the disk usage of %s: %w", dir, err)
 	}
 	return total, nil
 }

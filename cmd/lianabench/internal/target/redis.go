@@ -105,7 +105,7 @@ func (r *redisServer) loadScripts(ctx context.Context) error {
 	add, del, update := r.mode.scripts()
 	for text, sha := range map[string]*string{add: &r.script.add, del: &r.script.del, update: &r.script.update} {
 		if *sha, err = c.call(ctx, "SCRIPT", "LOAD", text); err != nil {
-			return fmt.Errorf("load a script: %w", err)
+			return fmt.Errorf("load a Lua script into Redis: %w", err)
 		}
 	}
 	return nil

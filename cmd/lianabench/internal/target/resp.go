@@ -83,7 +83,7 @@ func (c *respConn) readLine() (byte, []byte, error) {
 		return 0, nil, err
 	}
 	if len(l) < 3 {
-		return 0, nil, errors.New("redis: short reply")
+		return 0, nil, errors.New("redis: reply line is too short to be valid RESP")
 	}
 	kind, rest := l[0], l[1:len(l)-2]
 	if kind == '-' {

@@ -2,7 +2,8 @@ package workload
 
 import "fmt"
 
-// IDs selects a one-to-one mapping from ranks to vertex IDs. Dense IDs are a permutation of 1 to n,
+// IDs selects a one-to-one mapping from ranks to vertex IDs. A rank is the zero-based index of a
+// vertex; in skewed workloads, rank 0 is the most popular. Dense IDs are a permutation of 1 to n,
 // so popular vertices are not adjacent. Scattered IDs span 62 bits, like Snowflake or random IDs.
 type IDs struct {
 	scattered bool
@@ -16,7 +17,7 @@ func ParseIDs(s string) (IDs, error) {
 	case "scattered":
 		return IDs{scattered: true}, nil
 	}
-	return IDs{}, fmt.Errorf("unknown kind of IDs %q (allowed: dense, scattered)", s)
+	return IDs{}, fmt.Errorf("unknown vertex ID distribution %q (allowed: dense, scattered)", s)
 }
 
 // Scattered reports whether IDs span 62 bits.

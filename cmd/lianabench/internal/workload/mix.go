@@ -45,7 +45,7 @@ const (
 
 // NewMix returns the named mix and generates its initial graph, if it needs one.
 //
-//	write      adds with uniform users and notes by Zipf 0.99
+//	write      adds likes from uniformly chosen users to Zipf(0.99)-distributed notes
 //	hot        adds to one note, each from a new user
 //	has        100 lookups for a user with 128 likes; half of the edges exist
 //	count      like counts of 100 notes, chosen by Zipf 0.99

@@ -47,8 +47,9 @@ func New(timeout time.Duration) *Monitor { return &Monitor{timeout: timeout, sta
 // CheckInterval returns how often the caller must call Check.
 func (m *Monitor) CheckInterval() time.Duration { return m.timeout / 10 }
 
-// Now returns a positive time in nanoseconds that excludes process pauses, so that a suspended
-// machine does not wake up with failed shards. A long gap between calls counts as a pause.
+// Now returns a positive time in nanoseconds that excludes process pauses, so that suspending the
+// host does not make store calls time out and stop their replicas. A long gap between calls counts
+// as a pause.
 func (m *Monitor) Now() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -34,8 +34,9 @@ type guard struct {
 // call. As they exit, their deferred cleanup completes the pending Raft futures.
 func (r *Raft) ReleaseFailedCalls() { r.guard.release() }
 
-// Retire prevents this instance from changing the log again. The caller must close it and start a
-// new one. This is needed after a snapshot has replaced a divergent log that extended past it.
+// Retire prevents this instance from changing the log again. The caller must close the instance and
+// start a new one. The restart is needed after a snapshot has replaced a conflicting log that
+// reached the snapshot's index.
 //
 // Liveness: the library caches the end of its log and does not reset it after a snapshot, so it
 // would reject every further append.
@@ -100,9 +101,8 @@ func (l guardedLog) GetLog(index uint64, entry *raft.Log) error {
 	if err := l.Log.GetLog(index, entry); err != nil {
 		return l.guard.filter(err)
 	}
-	// Skip guard.filter, which would end the goroutine if the replica has failed.
-	// A replication goroutine that exited here would leak
-	// the goroutine that reads its responses.
+	// Skip guard.filter, which would end the goroutine if the replica has failed. A replication
+	// goroutine that exited here would leak the goroutine that reads the follower's responses.
 	return nil
 }
 

@@ -60,13 +60,14 @@ func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 	}
 }
 
-// admitCandidate returns the ID of a known voter if the candidate is not one but has a newer log
-// than this replica. Otherwise it returns nil.
+// admitCandidate decides whether a candidate that is not a voter in the local configuration may
+// request a vote anyway. If its log is newer than this replica's, admitCandidate returns the ID of
+// a known voter, which passes the library's membership check. In all other cases it returns nil.
 //
 // Liveness: the candidate may have been promoted by an entry that this replica missed. The library
 // denies the vote, which can leave a live majority without a leader. Section 4.1 of Ongaro's
-// dissertation allows such votes. A removed replica gains nothing, because its log is not newer
-// than the logs that record its removal.
+// dissertation allows such votes. A removed replica cannot win an election this way, because its
+// log is not newer than the logs that record its removal.
 func (t *raftTransport) admitCandidate(candidate []byte, index, term uint64) (voter []byte) {
 	known := voters(t.raft.Load())
 	if len(candidate) == 0 || len(known) == 0 || slices.Contains(known, string(candidate)) {

@@ -42,16 +42,17 @@ func (r *Raft) CheckLeadership(term uint64) error {
 // Promote makes a learner a voter and appends a barrier after the change.
 //
 // Liveness: the library replicates the change before it starts to count the new voter. An
-// acknowledgment that arrives in between is lost. If the quorum needs it, the change commits only
-// when another entry follows.
+// acknowledgment that arrives in between is lost. If the quorum needs that acknowledgment, the
+// change commits only when another entry follows. The barrier is that entry.
 func (r *Raft) Promote(replica string, timeout time.Duration) raft.Future {
 	future := r.AddVoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, timeout)
 	r.Barrier(timeout)
 	return future
 }
 
-// transferDrainSends is the number of sends after which a replication goroutine has almost certainly
-// consumed the request left by a failed leadership transfer. Its select picks a ready channel at random.
+// transferDrainSends is the number of sends after which a replication goroutine has almost
+// certainly consumed the request left by a failed leadership transfer. One send is not enough,
+// because the goroutine's select statement picks a ready channel at random.
 const transferDrainSends = 16
 
 // CanTransferTo returns false after a failed TransferTo until replication to the replica has resumed.
@@ -63,7 +64,8 @@ func (r *Raft) CanTransferTo(replica string) bool {
 	return r.transport.follower(raft.ServerAddress(replica)).canTransfer()
 }
 
-// TransferTo starts a leadership transfer. If the future reports an error, CanTransferTo is false for a while.
+// TransferTo starts a leadership transfer. If the future reports an error, CanTransferTo returns
+// false for the next transferDrainSends sends to the replica.
 func (r *Raft) TransferTo(replica string) raft.Future {
 	target := raft.ServerAddress(replica)
 	return transferFuture{r.LeadershipTransferToServer(raft.ServerID(replica), target), r.transport.follower(target)}

@@ -43,8 +43,9 @@ func (t *raftTransport) follower(target raft.ServerAddress) *follower {
 	return t.followers[target]
 }
 
-// AppendEntries implements raft.Transport. It retries a failed send for as long as the library
-// would. The library still learns of the outage from failed heartbeats.
+// AppendEntries implements raft.Transport. It retries a failed send with a short backoff while this
+// replica is the leader of the request's term and the target is a member. The library still learns
+// of the outage from failed heartbeats.
 //
 // Failover: the library backs off for up to 10 s and does not notice that a follower is back. If
 // another voter failed during that time, writes would stop.

@@ -14,8 +14,9 @@ var errFenced = errors.New("the shard may have been split, so a new replica must
 
 // splitFence ensures that a replica added after a split starts from a snapshot taken after it.
 //
-// Safety: the library sends a new replica the log from entry 1 if it has that entry. Replaying it
-// would overwrite rows that now belong to the child, and create a child replica that is not a member.
+// Safety: the library sends a new replica the log from entry 1 if it has that entry. Replaying the
+// log would overwrite rows that now belong to the child shard. It would also create a replica of
+// the child that is not a member of the child's Raft group.
 type splitFence struct {
 	state    State
 	log      *raftlog.Log
@@ -26,8 +27,9 @@ type splitFence struct {
 func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.WasSplit() }
 
 // allowsReplay reports whether the leader of term may send the log from entry 1. Until a leader has
-// applied an entry of its own term, its log may hold an unapplied split. It cannot simply wait,
-// because committing that entry may require this follower.
+// applied an entry of its own term, its log may hold an unapplied split. The leader scans its log
+// for a split instead of waiting for that entry, because the entry may need this follower's
+// acknowledgment to commit.
 func (f splitFence) allowsReplay(term uint64) bool {
 	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.WasSplit()
 }
@@ -40,9 +42,10 @@ func (f splitFence) allowsSnapshot(r *raft.Raft) bool {
 // RaiseTerm ensures that the stored term of a stopped replica is at least term. It writes a key
 // that is private to the library.
 //
-// Safety: a child shard starts with its parent's position but no stored term, and the library would
-// count from 0. New entries would then look older than the initial state, so a replica that lacks
-// committed entries could win an election.
+// Safety: a shard created by a split inherits the index and term of its parent's last applied
+// entry, but has no current term in the stable store, so the library would start at term 0. New
+// entries would then look older than the initial state, so a replica that lacks committed entries
+// could win an election.
 func RaiseTerm(store raft.StableStore, replica string, term uint64) error {
 	key := stablestore.ReplicaKey(replica, []byte("CurrentTerm"))
 	stored, err := store.GetUint64(key)

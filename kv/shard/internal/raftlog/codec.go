@@ -30,7 +30,7 @@ func appendEntry(b []byte, log *raft.Log) []byte {
 // configurations, on which Raft would panic.
 func decodeEntry(b []byte, index uint64, log *raft.Log) error {
 	if len(b) < 2 || b[0] != rowVersion {
-		return kv.Corruptionf("value of %d bytes has an unknown version", len(b))
+		return kv.Corruptionf("stored entry of %d bytes has an unknown version", len(b))
 	}
 	d := wire.Decoder{Rest: b[2:]}
 	*log = raft.Log{Index: index, Type: raft.LogType(b[1]), Term: d.Uvarint()}
@@ -40,7 +40,7 @@ func decodeEntry(b []byte, index uint64, log *raft.Log) error {
 	log.Data = d.Rest
 	switch {
 	case d.Err != nil || log.Term == 0:
-		return kv.Corruptionf("value of %d bytes has an invalid header", len(b))
+		return kv.Corruptionf("stored entry of %d bytes has an invalid header", len(b))
 	case log.Type == raft.LogConfiguration:
 		_, err := DecodeConfiguration(log.Data)
 		return err
@@ -58,7 +58,7 @@ func DecodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			err = kv.Corruptionf("invalid configuration of %d bytes: %v", len(b), p)
+			err = kv.Corruptionf("invalid Raft membership configuration of %d bytes: %v", len(b), p)
 		}
 	}()
 	return raft.DecodeConfiguration(b), nil

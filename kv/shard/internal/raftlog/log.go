@@ -120,7 +120,7 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 		if first, last := l.Bounds(); index < first || index > last || last == 0 {
 			return raft.ErrLogNotFound
 		}
-		err = kv.Corruptionf("entry missing")
+		err = kv.Corruptionf("entry missing although its index is between the log's first and last index")
 	}
 	if err == nil {
 		err = decodeEntry(b, index, log)

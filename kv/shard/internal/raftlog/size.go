@@ -43,8 +43,9 @@ func (s *sizeEstimate) dropTo(index uint64) int64 {
 	return before - s.start
 }
 
-// dropMarks removes the marks after index. The bytes stay counted until the next truncation, which
-// is acceptable because a replaced suffix is small.
+// dropMarks forgets the byte offsets recorded for the entries after index. The bytes of those
+// entries stay counted until the next truncation, which is acceptable because a replaced suffix is
+// small.
 func (s *sizeEstimate) dropMarks(index uint64) {
 	for n := len(s.marks); n > 0 && s.marks[n-1].index > index; n-- {
 		s.marks = s.marks[:n-1]

@@ -38,9 +38,9 @@ const (
 
 var (
 	// ErrReplaced means that the sender installed a snapshot itself during the transfer.
-	ErrReplaced = errors.New("the sender's state was replaced during the transfer")
+	ErrReplaced = errors.New("the sending replica installed another snapshot during the transfer, which invalidated this one")
 	// ErrNotReceived means that no received snapshot matches a handle.
-	ErrNotReceived = errors.New("no matching snapshot has been received")
+	ErrNotReceived = errors.New("the snapshot to install does not match any snapshot that this replica has received")
 	// ErrUnknownRow means that Target.ValidateKey rejected a row.
 	ErrUnknownRow = errors.New("the snapshot has rows from a newer version that this binary cannot read")
 	// ErrRejected means that the receiver rejected the snapshot.

@@ -8,8 +8,9 @@ import (
 // pinTimeout is how long log entries are retained for a snapshot recipient that makes no progress.
 const pinTimeout = 60 * time.Second
 
-// Pins prevents log truncation from passing a snapshot until its recipient has caught up.
-// Otherwise, each slow transfer would make another one necessary. The zero value is ready to use.
+// Pins protects the log entries that follow a snapshot from truncation until the snapshot's
+// recipient has caught up. If those entries were truncated during a slow transfer, the recipient
+// would need another snapshot. The zero value is ready to use.
 type Pins struct {
 	mu  sync.Mutex
 	set map[*Pin]struct{}
@@ -80,8 +81,8 @@ func (p *Pins) Recipients() []string {
 	return out
 }
 
-// Advance moves the pin of replica to last, the replica's last index. It removes the pin if
-// last+kept reaches end, the leader's last index.
+// Advance moves the pin of replica to last, the replica's last index. It removes the pin once the
+// replica is within kept entries of end, the leader's last index.
 func (p *Pins) Advance(replica string, last, end, kept uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

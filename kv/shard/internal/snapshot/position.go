@@ -10,8 +10,8 @@ import (
 
 const positionVersion = 1
 
-// Position identifies the last entry applied to a state, and holds what Raft and the log clocks
-// need to continue from there. The zero value precedes the first entry.
+// Position identifies the last entry applied to a state, and holds the Raft configuration and the
+// timestamps as of that entry. The zero value precedes the first entry.
 type Position struct {
 	Index, Term uint64
 	Now         int64 // log time, µs
@@ -38,14 +38,14 @@ func (p Position) Encode() []byte {
 // DecodePosition decodes a position. The result aliases b.
 func DecodePosition(b []byte) (Position, error) {
 	if len(b) == 0 || b[0] != positionVersion {
-		return Position{}, kv.Corruptionf("applied row of %d bytes has an unknown version", len(b))
+		return Position{}, kv.Corruptionf("applied index record of %d bytes has an unknown version", len(b))
 	}
 	d := wire.Decoder{Rest: b[1:]}
 	p := Position{Index: d.Fixed64(), Term: d.Fixed64()}
 	p.Now, p.Elapsed, p.TermBase = int64(d.Fixed64()), int64(d.Fixed64()), int64(d.Fixed64())
 	p.ConfigurationIndex = d.Fixed64()
 	if d.Err != nil || min(p.Now, p.Elapsed, p.TermBase) < 0 {
-		return Position{}, kv.Corruptionf("applied row of %d bytes is truncated or has a negative time", len(b))
+		return Position{}, kv.Corruptionf("applied index record of %d bytes is truncated or has a negative timestamp", len(b))
 	}
 	p.Configuration = d.Rest
 	_, err := raftlog.DecodeConfiguration(p.Configuration)

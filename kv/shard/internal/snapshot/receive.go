@@ -32,8 +32,9 @@ type Incoming struct {
 	ready, taken bool
 }
 
-// Receiver receives the snapshots for one replica. It keeps only the latest attempt of the latest
-// leader. The zero value is ready to use.
+// Receiver receives the snapshots for one replica. It holds one snapshot at a time: a new transfer
+// aborts the current one, unless the current one is from a later term. The zero value is ready to
+// use.
 type Receiver struct {
 	mu     sync.Mutex
 	newest *Incoming

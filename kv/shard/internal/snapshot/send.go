@@ -16,7 +16,7 @@ type Outgoing struct {
 	Position Position
 	Pin      *Pin
 	// Replaced reports whether the sender has started to install a snapshot since View was opened.
-	// That removes rows from View.
+	// An installation removes rows from View, so the rows that were sent may be incomplete.
 	Replaced func() bool
 }
 

@@ -56,7 +56,7 @@ func readBolt(path string) (record []byte, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if recover() != nil {
-			err = kv.Corruptionf("%w: invalid page", ErrCorrupt)
+			err = kv.Corruptionf("%w: bbolt panicked while reading an invalid page", ErrCorrupt)
 		}
 	}()
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second, ReadOnly: true}})

@@ -83,12 +83,12 @@ func decodeRecord(b []byte, into map[string]string) error {
 	}
 	rest, ok := bytes.CutPrefix(b[:end], []byte(recordHeader))
 	if !ok {
-		return errors.New("unknown format; start the version that wrote this data directory")
+		return errors.New("the file has an unknown format; run the Liana version that wrote this data directory")
 	}
 	for d := (wire.Decoder{Rest: rest}); len(d.Rest) > 0; {
 		key, value := d.Bytes(), d.Bytes()
 		if d.Err != nil {
-			return kv.Corruptionf("%w: invalid length", ErrCorrupt)
+			return kv.Corruptionf("%w: a stored key or value has an invalid length", ErrCorrupt)
 		}
 		into[string(key)] = string(value)
 	}
@@ -136,7 +136,7 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(b) != 8 {
-		return 0, kv.Corruptionf("%w: number of %d bytes", ErrCorrupt, len(b))
+		return 0, kv.Corruptionf("%w: a stored uint64 has %d bytes instead of 8", ErrCorrupt, len(b))
 	}
 	return binary.BigEndian.Uint64(b), nil
 }

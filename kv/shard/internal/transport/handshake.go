@@ -50,7 +50,7 @@ func readHandshake(r io.Reader) (h handshake, err error) {
 		return h, err
 	}
 	if !bytes.HasPrefix(head, []byte(Magic)) || head[len(Magic)] != handshakeVersion {
-		return h, fmt.Errorf("expected a handshake of version %d", handshakeVersion)
+		return h, fmt.Errorf("the connection did not start with a Raft transport handshake of version %d", handshakeVersion)
 	}
 	h.purpose = Purpose(head[len(Magic)+1])
 	if h.cluster, err = wire.ReadShortString(r); err != nil {

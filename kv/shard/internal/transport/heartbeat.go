@@ -218,7 +218,7 @@ func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []He
 		select {
 		case results[i] = <-result:
 		case <-ctx.Done():
-			if results[i].Err = errors.New("the replica is busy"); len(result) > 0 {
+			if results[i].Err = errors.New("the replica is busy and did not process the heartbeat in time"); len(result) > 0 {
 				results[i] = <-result
 			}
 		}

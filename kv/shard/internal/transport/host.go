@@ -27,7 +27,7 @@ const (
 
 var (
 	errStandalone   = errors.New("this node is not part of a cluster")
-	errTooManyConns = errors.New("too many connections")
+	errTooManyConns = errors.New("too many connections from peer nodes")
 )
 
 // Replica is the local target of incoming connections and heartbeats.
@@ -117,15 +117,15 @@ func (h *Host) accept(conn net.Conn) error {
 	case err != nil:
 		return err
 	case req.cluster != h.cfg.ClusterID:
-		return rejectHandshake(conn, errors.New("this node belongs to another cluster"))
+		return rejectHandshake(conn, errors.New("the dialed node belongs to another cluster"))
 	case h.cfg.Dial == nil:
 		return rejectHandshake(conn, errStandalone)
 	case req.purpose < ForRaft || req.purpose > forHeartbeats:
-		return rejectHandshake(conn, fmt.Errorf("this version does not support connection type %d", req.purpose))
+		return rejectHandshake(conn, fmt.Errorf("the dialed node's software version does not support connection type %d", req.purpose))
 	case req.purpose != forHeartbeats:
 		return h.acceptForReplica(conn, req)
 	case req.target != h.cfg.NodeID:
-		return rejectHandshake(conn, errors.New("another node has this address"))
+		return rejectHandshake(conn, errors.New("the node listening at the dialed address does not have the requested node ID"))
 	}
 	if err := acceptHandshake(conn); err != nil {
 		return err

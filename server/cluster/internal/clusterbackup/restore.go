@@ -61,8 +61,8 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	}
 }
 
-// Shards apply a new schema shortly after the catalog does, so BeginRestore retries if they reject
-// it.
+// Shards apply a new schema shortly after the catalog does, so they may reject a restore at first.
+// BeginRestore retries with these settings.
 const (
 	restoreRetryTimeout = 5 * time.Second
 	restoreRetryDelay   = 200 * time.Millisecond

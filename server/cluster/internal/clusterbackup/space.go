@@ -36,7 +36,7 @@ func (c *Coordinator) checkRestoreSpace(ctx context.Context, slotBytes []uint64,
 		return nil
 	}
 	if len(slotBytes) != graph.NumSlots || slices.Max(slotBytes) > maxSlotBytes {
-		return fmt.Errorf("%w: slot_bytes must have %d values of at most %d", graph.ErrRestore, graph.NumSlots, uint64(maxSlotBytes))
+		return fmt.Errorf("%w: slot_bytes must have %d values of at most %d bytes (one value per slot)", graph.ErrRestore, graph.NumSlots, uint64(maxSlotBytes))
 	}
 	mp := c.cluster.Map()
 	reports := map[string]*peerv1.GetReplicasResponse{}
@@ -63,7 +63,7 @@ func restoreSpaceProblems(mp *catalog.Map, reports map[string]*peerv1.GetReplica
 		case !affected, report == nil && node.State == catalog.Leaving:
 		case report == nil:
 			problems = append(problems, fmt.Sprintf("node %s does not respond, so its free disk space is unknown: "+
-				"start it, remove it or use --skip-space-check", node.ID))
+				"start the node, remove it from the cluster, or use --skip-space-check", node.ID))
 		default:
 			need := copies*(rows+min(rows, copyOverhead)) + max(report.GetDiskReserveBytes(), minRestoreReserve)
 			if free := report.GetDiskFreeBytes(); free < need {

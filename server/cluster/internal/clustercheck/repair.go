@@ -36,8 +36,8 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	if c.topology(ctx).OutboxStuck {
 		return false, nil // Repairs are sent through shard outboxes, and one of them is stuck.
 	}
-	// An unreadable list is cleared and refilled only if its shard has a single replica. Otherwise
-	// the list is restored by rebuilding the replica.
+	// An unreadable edge list is cleared and rebuilt in place only if its shard has a single
+	// replica. Otherwise the whole corrupt replica is replaced with a healthy copy.
 	c.report.Repairs.Lists = slices.DeleteFunc(c.report.Repairs.Lists, func(l graph.ListKey) bool {
 		return len(c.nodes[c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID]) != 1
 	})
