@@ -56,7 +56,7 @@ func (c *Change) Slot() Slot {
 	return SlotOf(c.List.Vertex)
 }
 
-// ChangeBounds is the range of positions (Floor, Last] that a shard's change log retains.
+// ChangeBounds is the range of sequence numbers (Floor, Last] that a shard's change log retains.
 type ChangeBounds struct {
 	Timeline    uint64
 	Descriptor  *ShardDescriptor // the slots that the shard currently owns, or nil
@@ -104,8 +104,8 @@ type ChangesRequest struct {
 	Wait  time.Duration // how long to wait if there is no change yet
 }
 
-// ChangesNow, as ChangesRequest.After, requests a linearizable read of the log's bounds without
-// rows.
+// ChangesNow is a special value of ChangesRequest.After. It requests a linearizable read of the
+// range of sequence numbers in the change log, and returns no rows.
 const ChangesNow = math.MaxUint64
 
 // MaxChangeBytes limits the size of ChangeRows. The last row may exceed the limit.
@@ -116,10 +116,10 @@ type ChangeRows struct {
 	Timeline uint64
 	Owners   []ShardDescriptor // the owners of all slots, as known to the shard
 	Origin   *SplitOrigin      // nil unless a split created the shard
-	// Floor is the position up to which the log is trimmed. Rows is empty if the request starts
+	// Floor is the sequence number up to which the log is trimmed. Rows is empty if the request starts
 	// before it.
 	Floor uint64
-	// Through is the position up to which Rows is complete.
+	// Through is the sequence number up to which Rows is complete.
 	Through uint64
 	Rows    [][]byte // the first row may include changes before the requested position
 }

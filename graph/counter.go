@@ -58,7 +58,8 @@ type CounterEdit struct {
 // edit took effect.
 type EditResult struct {
 	counter.EditResult
-	// Pos is a position in the shard's change log at which the edit is visible, or 0 if it is unknown.
+	// Pos is a sequence number in the shard's change log at which the edit is visible, or 0 if it is
+	// unknown.
 	Pos uint64
 	// Timeline identifies the cluster history that Pos belongs to, or is 0 if unknown. A restore changes it.
 	Timeline uint64

@@ -10,8 +10,9 @@ import (
 
 // Sentinel errors. They are usually wrapped, so test for them with errors.Is.
 var (
-	// ErrInversePending means that a WaitBoth write stopped waiting for the destination shard. The
-	// write does not need to be retried.
+	// ErrInversePending means that an edge is durable on its source vertex's shard, but the write
+	// stopped waiting for the destination's shard to store the inverse edge. Delivery continues in the
+	// background, so the write does not need to be retried.
 	ErrInversePending = errors.New("the edge is durable, but its inverse is still pending")
 	// ErrBacklogged means that too many inverse edges are waiting for delivery to the destination
 	// shard.

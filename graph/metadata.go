@@ -52,8 +52,9 @@ func (md *Metadata) ObserveTimeline(timeline uint64) {
 	}
 }
 
-// CheckTimeline returns nil if t is the current timeline, the retryable ErrNotFresh if t is a later
-// one, and ErrOldTimeline otherwise.
+// CheckTimeline compares t with the node's cluster history ID (see Timeline). It returns nil if
+// they match, the retryable ErrNotFresh if t comes from a restore that this node has not learned of
+// yet, and ErrOldTimeline otherwise.
 func (md *Metadata) CheckTimeline(t uint64) error {
 	switch current := md.Timeline(); {
 	case t == current:

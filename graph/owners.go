@@ -112,8 +112,9 @@ func validateDescriptors(descriptors []ShardDescriptor) error {
 	return nil
 }
 
-// SplitOrigin identifies the split that created a shard. Base is the parent's position at the
-// split. Changes to the shard's slots up to that position are in the parent's change log.
+// SplitOrigin identifies the split that created a shard. Base is the parent's sequence number at
+// the split. Changes to the shard's slots up to that sequence number are in the parent's change
+// log.
 type SplitOrigin struct {
 	Parent uint32
 	Base   uint64

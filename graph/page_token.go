@@ -68,15 +68,15 @@ func InvalidPageToken(reason string) error {
 // is at least headerSize bytes long.
 func VerifyPageToken(key []byte, text string, version byte, headerSize int) ([]byte, error) {
 	if len(text) > 2*maxTokenTextBytes {
-		return nil, InvalidPageToken("too long")
+		return nil, InvalidPageToken("the page token is too long to have been issued by this cluster")
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) < headerSize+macSize || b[0] != version {
-		return nil, InvalidPageToken("malformed or truncated")
+		return nil, InvalidPageToken("the page token is malformed or truncated")
 	}
 	body, mac := b[:len(b)-macSize], b[len(b)-macSize:]
 	if !hmac.Equal(mac, pageTokenMAC(key, body)) {
-		return nil, InvalidPageToken("modified, truncated or issued by another cluster")
+		return nil, InvalidPageToken("the page token was modified, truncated or issued by another cluster")
 	}
 	return body, nil
 }
@@ -91,7 +91,7 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
-		return nil, InvalidPageToken("issued for a different vertex, edge type, direction, order or window")
+		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, direction, order or window")
 	}
 	return &PageCursor{
 		Time:  int64(binary.BigEndian.Uint64(body[9:])),

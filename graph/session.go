@@ -17,13 +17,15 @@ func NewSession(timeline uint64) *Session {
 	return &Session{timeline: timeline, sparse: map[Slot]uint64{}}
 }
 
-// ValidFor reports whether the session belongs to the given timeline or to a later one.
+// ValidFor reports whether the session's cluster history ID equals timeline or results from a later
+// backup restore.
 func (s *Session) ValidFor(timeline uint64) bool {
 	return s.timeline == timeline || TimelineAfter(s.timeline, timeline)
 }
 
-// advance resets the session if timeline is later than its own, and reports whether the two are
-// then equal. A session on a gateway can learn of a restore before the gateway does.
+// advance resets the session if the given cluster history ID is newer than the session's. It
+// reports whether the IDs are then equal. The session's ID can be the newer one, because a session
+// on a gateway can learn of a backup restore before the gateway does.
 func (s *Session) advance(timeline uint64) bool {
 	if timeline != 0 && timeline != s.timeline && TimelineAfter(timeline, s.timeline) {
 		*s = *NewSession(timeline)
@@ -71,8 +73,8 @@ func (s *Session) position(slot Slot) uint64 {
 	return s.sparse[slot]
 }
 
-// ObserveRead records the positions in the token of a read. It ignores the overflow flag, because a
-// session guarantees only that the client sees its own writes.
+// ObserveRead records the sequence numbers in the token of a read. It ignores the overflow flag,
+// because a session guarantees only that the client sees its own writes.
 func (s *Session) ObserveRead(text string) {
 	t, err := ParseToken(text)
 	if err != nil || t == nil || !s.advance(t.Timeline) {

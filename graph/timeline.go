@@ -5,11 +5,11 @@ package graph
 // hashing repeatedly.
 func NextTimeline(t uint64) uint64 { return max(Mix64(t+0x9E3779B97F4A7C15), 1) }
 
-// maxRestores limits how far TimelineAfter follows the chain.
+// maxRestores is the maximum number of times that TimelineAfter applies NextTimeline.
 const maxRestores = 1 << 16
 
-// TimelineAfter reports whether the cluster history ID t results from applying NextTimeline to
-// earlier one or more times.
+// TimelineAfter reports whether the first cluster history ID descends from the second through one
+// or more backup restores (see NextTimeline).
 func TimelineAfter(t, earlier uint64) bool {
 	for range maxRestores {
 		if earlier = NextTimeline(earlier); earlier == t {

@@ -38,9 +38,10 @@ type SlotPosition struct {
 	Pos  uint64
 }
 
-// PendingInverse is an undelivered inverse edge. Reads of slot Dst must wait until deliveries from shard Src
-// are applied up to position Pos. The source is a shard because a split leaves undelivered records with the
-// parent. The destination is a slot because a child shard inherits its parent's delivery cursors.
+// PendingInverse is an undelivered inverse edge. Reads of slot Dst must wait until the slot's owner
+// has applied the updates from shard Src up to Src's sequence number Pos. Both fields stay valid
+// after a split: undelivered updates remain with shard Src, and a new owner of Dst inherits the
+// record of which updates were received.
 type PendingInverse struct {
 	Src uint32
 	Pos uint64
@@ -103,8 +104,9 @@ func (t *Token) IsEmpty() bool {
 	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending) == 0
 }
 
-// MergeTokens returns a token that covers all the given tokens. It uses timeline if they are all
-// empty, and returns ErrOldTimeline if they belong to different timelines.
+// MergeTokens returns a token that combines the requirements of all the given tokens. If they are
+// all empty, the result has timeline as its cluster history ID. MergeTokens returns ErrOldTimeline
+// if the tokens have different history IDs.
 func MergeTokens(timeline uint64, texts []string) (string, error) {
 	if len(texts) == 1 {
 		return texts[0], nil
@@ -171,15 +173,15 @@ func EncodeTokenText(b []byte) string {
 // and the leading version byte, and returns the rest of the body.
 func DecodeTokenText(text string, version byte, maxLen int) ([]byte, error) {
 	if len(text) > maxLen {
-		return nil, errors.New("too long")
+		return nil, fmt.Errorf("the token is too long: %d bytes, limit is %d", len(text), maxLen)
 	}
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) <= crc32.Size {
-		return nil, errors.New("malformed or truncated")
+		return nil, errors.New("the token is malformed or truncated")
 	}
 	body := b[:len(b)-crc32.Size]
 	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(b[len(body):]) {
-		return nil, errors.New("modified or truncated")
+		return nil, errors.New("checksum mismatch: the token was modified or truncated")
 	}
 	if body[0] != version {
 		return nil, errors.New("wrong kind or version of token")
@@ -209,7 +211,7 @@ func ParseToken(text string) (*Token, error) {
 		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), DecodeSlot(&d)})
 	}
 	if d.Finish() != nil || len(t.Seen) > MaxTokenSlots || len(t.Pending) > MaxTokenSlots {
-		return nil, invalid("malformed")
+		return nil, invalid("the token's contents are malformed")
 	}
 	return t, nil
 }

@@ -184,7 +184,8 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err erro
 			return false, ValidateCounter(s, fmt.Sprintf("edits[%d].counter", i), &e.Counter, e.Kind != counter.Read)
 		}
 		if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
-			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "a known kind and condition", "unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
+			return false, Invalidf(fmt.Sprintf("edits[%d].kind", i), "the edit kinds and condition flags defined in package kv/counter",
+				"unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
 		}
 		if e.ExpireAt < 0 {
 			return false, Invalidf(fmt.Sprintf("edits[%d].expire_at", i), "microseconds since 1970, or 0 for never", "got %d", e.ExpireAt)

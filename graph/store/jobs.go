@@ -190,9 +190,9 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 
 // canEnd reports whether a job has received everything that other shards have queued for its vertex.
 //
-// A shard that has not heard of another shard's split may consider a request applied while it is still
-// in flight to the child. The fence is therefore taken after the job's requests are acknowledged,
-// and again whenever the shard learns of a split.
+// The fence (see deleteFence) is recorded only after other shards have acknowledged the job's
+// requests, and again whenever this shard learns of a split. Until it learns of the split, this
+// shard may consider a request applied although the new child shard has yet to receive it.
 func (w *jobWorker) canEnd(ctx context.Context, r *replica.Replica, job *codec.RunningJob) bool {
 	if job.State != graph.VertexDeleting {
 		return true // Only deletions must wait. A late edge to a hidden vertex is hidden on arrival.

@@ -178,7 +178,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 			}
 		}
 	}
-	// A view that was acquired for another slot may predate the deliveries that this slot needs.
+	// A view acquired for another slot may lack updates from other shards that this read must see.
 	if v == nil || v.Position < required.Pos || len(required.Incoming) > 0 {
 		tx.releaseView(id)
 		timeout := r.tokenWaitTimeout

@@ -22,9 +22,10 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	return graph.ChangeBounds{Timeline: v.Timeline, Descriptor: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position}, nil
 }
 
-// ReadChanges calls emit, in order, for the changes of a shard that follow position after. emit must
-// not retain its argument. ReadChanges stops at the end of the log entry in which it reaches limit,
-// and returns the position from which to resume. It fails with graph.ErrTrimmed if after is too old.
+// ReadChanges calls emit, in order, for each change of a shard whose sequence number exceeds the
+// after parameter. emit must not retain its argument. Once the limit is reached, ReadChanges
+// finishes the current log entry and returns the sequence number from which to resume. It fails
+// with graph.ErrTrimmed if the log no longer holds the first requested change.
 func (r *Reader) ReadChanges(ctx context.Context, id uint32, after uint64, limit int, emit func(*graph.Change)) (uint64, error) {
 	v, err := r.replicas.View(id)
 	if err != nil {

@@ -31,8 +31,9 @@ func (r *Reader) GetCounters(ctx context.Context, opts graph.ReadOptions, refs [
 	return out, token, err
 }
 
-// readCounter reads one counter. If the counter has expired by the local clock only, readCounter first advances
-// the time in the Raft log. Otherwise the expired counter could reappear under a leader with a slower clock.
+// readCounter reads one counter. If the counter has expired by this node's clock but not by the
+// shard's replicated clock, readCounter first advances the replicated clock through Raft. Otherwise
+// the expired counter could reappear under a leader with a slower clock.
 func (tx *readTxn) readCounter(ctx context.Context, ref graph.CounterRef) (graph.CounterValue, error) {
 	for attempt := 0; ; attempt++ {
 		v, err := tx.slotView(ctx, ref.Slot())

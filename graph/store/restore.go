@@ -55,7 +55,7 @@ func (r *Restorer) StageRestore(ctx context.Context, id uint64, shard uint32, pa
 		return graph.Invalidf("shard", "a shard of the cluster", "unknown shard %d", shard)
 	}
 	if err := codec.ValidateRestoreRows(rows); err != nil {
-		// The cause is not wrapped, because it must not count as local corruption.
+		// Use %v so that callers do not mistake a corrupt backup for corruption of this node's data.
 		return fmt.Errorf("shard %d: %w: %v", shard, graph.ErrRestore, err)
 	}
 	s := &graph.RestoreShard{ShardDescriptor: graph.ShardDescriptor{Shard: shard}}
@@ -149,8 +149,8 @@ func (r *Restorer) complete(ctx context.Context, id uint64) error {
 	}
 }
 
-// finish applies the final operations. The first shard goes last, because its leader resumes an
-// interrupted restore only while that shard is closed.
+// finish sends the last operations of a restore to all shards. The owner of slot 0 goes last,
+// because its leader resumes an interrupted restore only while that shard is closed to clients.
 func (r *Restorer) finish(ctx context.Context, id uint64, shards []graph.RestoreShard, ops ...codec.RestoreOp) error {
 	if err := r.advance(ctx, id, shards[1:], ops...); err != nil {
 		return err

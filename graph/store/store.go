@@ -45,9 +45,11 @@ type Config struct {
 	// Retention limits the change log of each shard that this node leads. The default is 1,048,576
 	// changes and 256 MiB.
 	Retention graph.Retention
-	// MaxBacklogBytes and MaxBacklogAge limit the backlog of an outbox stream. Above them, writes to
-	// the stream fail with graph.ErrBacklogged. The age limit applies only to WaitBoth. The defaults
-	// are 64 MiB and 5 s, because a healthy node can fall a second behind during a bulk load.
+	// MaxBacklogBytes and MaxBacklogAge limit the updates that one shard has queued for another. A
+	// write that would add to a queue over its limit fails with graph.ErrBacklogged. The size limit
+	// defaults to 64 MiB. The age limit applies only to writes that wait for the other shard to store
+	// the inverse edge (graph.WaitBoth). It defaults to 5 s, which leaves room for a healthy node to
+	// fall a second behind during a bulk load.
 	MaxBacklogBytes int
 	MaxBacklogAge   time.Duration
 	// TokenWaitTimeout is how long a read waits for a replica to catch up to the read's token. The default is 2 s.

@@ -30,7 +30,8 @@ func (w *Writer) admit(ctx context.Context, deleting bool) error {
 	return w.checkDisk(deleting)
 }
 
-// execute admits and applies one command. It returns the shard that owns slot and the result.
+// execute checks that writes are allowed (see admit) and applies one command. It returns the shard
+// that owns slot and the command's result.
 func (w *Writer) execute(ctx context.Context, slot graph.Slot, deleting bool, cmd []byte) (id uint32, res any, err error) {
 	if err := w.admit(ctx, deleting); err != nil {
 		return 0, nil, err

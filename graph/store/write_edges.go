@@ -30,8 +30,9 @@ const (
 // the same source vertex apply in order, but the call is not atomic. An error means that nothing
 // was changed, because the request was rejected or a mutation was invalid (*graph.InvalidError).
 //
-// With WaitBoth, Mutate also waits until the inverse edges are durable. With WaitForward, a read that
-// presents the token waits for them instead.
+// If the wait mode is graph.WaitBoth, Mutate also waits until each inverse edge (the copy stored
+// with the destination vertex) is durable. With graph.WaitForward, Mutate returns sooner, and a
+// read that presents the token waits for the inverse edges instead.
 func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	schema := w.meta.Schema()
 	if err := w.meta.NormalizeMutations(schema, mutations); err != nil {
@@ -102,7 +103,8 @@ func (w *Writer) sender(stream streamID) *outbox.Sender {
 	return nil
 }
 
-// checkBacklogs returns graph.ErrBacklogged if one of the streams is too far behind.
+// checkBacklogs returns graph.ErrBacklogged if any of the outbox streams exceeds
+// Config.MaxBacklogBytes or, for a write that waits for its inverse edges, Config.MaxBacklogAge.
 func (w *Writer) checkBacklogs(streams []streamID, wait graph.Wait) error {
 	checked := map[streamID]bool{}
 	for _, stream := range streams {
@@ -264,8 +266,8 @@ func (p *pendingWrite) markInversesPending(stream streamID, err error) {
 	}
 }
 
-// reroute finds the streams that replace the stream old after a split, and adds them to the map
-// next. It returns the version of the routing table that it used.
+// reroute finds the outbox streams that replace the given stream after its destination shard has
+// split, and adds them to next. It returns the version of the routing table that it used.
 func (p *pendingWrite) reroute(old streamID, pos uint64, next map[streamID]uint64) uint64 {
 	r := p.writer.replicas.Get(old.from)
 	if r == nil {

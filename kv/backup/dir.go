@@ -284,9 +284,9 @@ type PruneResult struct {
 	Bytes   int64    `json:"bytes"`
 }
 
-// Prune keeps the newest keep backups, and at least one. It removes the others and all unreferenced
-// blocks. It fails without removing anything if there are no backups or if a retained manifest is
-// unreadable.
+// Prune removes old backups and the blocks that no remaining backup uses. The keep parameter is the
+// number of most recent backups to retain; a value below 1 is treated as 1. Prune fails without
+// removing anything if there are no backups or if a retained manifest is unreadable.
 func (d *Dir) Prune(keep int) (p PruneResult, err error) {
 	names, err := d.Names()
 	if err != nil {

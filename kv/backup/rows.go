@@ -25,8 +25,9 @@ type Builder struct {
 	LastKey []byte
 }
 
-// EndsBefore reports whether the key next should start a new block. Within the size limits the
-// result depends only on the key, so successive backups choose the same boundaries.
+// EndsBefore reports whether the block should end before the row with the given key. Within the
+// size limits, the result depends only on that key, so successive backups choose the same
+// boundaries.
 func (b *Builder) EndsBefore(next []byte) bool {
 	switch n := len(b.Content); {
 	case n < minBlockBytes:

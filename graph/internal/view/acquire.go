@@ -58,8 +58,9 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 	}
 }
 
-// acquireIfFresh returns the current view if it satisfies f, and nil otherwise. It must check the
-// delivery cursors first, because they are updated after the view is published.
+// acquireIfFresh returns the current view if that view satisfies f, and nil otherwise. It must
+// check f.Incoming before acquiring the view. In the opposite order, the check could count updates
+// from other shards that are only in a newer view.
 func (p *Publisher) acquireIfFresh(f Freshness) (*View, error) {
 	if !p.HasReceived(f.Incoming) {
 		return nil, nil

@@ -6,8 +6,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// NextBackfill plans the next backfill step, or returns false if there is none. The step covers at
-// most maxScanned vertices, of which at most maxSums contribute to the counter.
+// NextBackfill plans the next step of computing a new derived counter from existing edges, or
+// returns false if there is none. The step covers at most maxScanned vertices, of which at most
+// maxSums contribute to the counter.
 func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok bool, err error) {
 	if len(v.Backfills) == 0 || v.Descriptor == nil {
 		return s, false, nil

@@ -57,7 +57,8 @@ func (p *Publisher) ClearListFault(l graph.ListKey) {
 	}
 }
 
-// listError adds the list to a read error and records corruption as a fault.
+// listError annotates a read error with the list's key. If the error indicates corruption,
+// listError also reports it to Fail.
 func (p *Publisher) listError(err error, l graph.ListKey) error {
 	if err == nil {
 		return nil
@@ -72,7 +73,7 @@ func (p *Publisher) listError(err error, l graph.ListKey) error {
 	return err
 }
 
-// counterError records a counter row that cannot be decoded as a fault.
+// counterError annotates an error from decoding a counter row and reports the error to Fail.
 func (p *Publisher) counterError(err error, c *graph.CounterRef) error {
 	if err == nil {
 		return nil

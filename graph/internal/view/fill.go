@@ -10,7 +10,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Fill reads the data that a cache requested into *fill. It zeroes *fill if a bitmap would have too few peers.
+// Fill reads the data for one cache entry into *fill. If req asks for a membership bitmap and the
+// list has fewer than req.MinPeers IDs in the requested range, Fill sets *fill to the zero value.
 func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	*fill = graph.Fill{Timeline: v.Timeline, Position: v.Position}
 	if req.Kind == graph.FillCounts {
@@ -29,7 +30,8 @@ func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 	case graph.FillPeers:
 		err = fillPeers(fill, list, req)
 	default:
-		return graph.Invalidf("wants.kind", "a known fill kind", "unknown kind of cache entry %d", req.Kind)
+		return graph.Invalidf("wants.kind", "1 for counts, 2 for newest edges or 3 for a membership bitmap",
+			"unknown kind of cache entry %d", req.Kind)
 	}
 	return v.ListError(err, req.List)
 }

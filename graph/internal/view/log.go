@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// scanRows calls fn with each row in [lower, upper) and the position of the row's last record. It
-// stops if fn returns false or an error, and reports whether it scanned the whole range.
+// scanRows calls fn with each row in [lower, upper) and the sequence number of the row's last
+// record. It stops if fn returns false or an error, and reports whether it scanned the whole range.
 func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (bool, error)) (bool, error) {
 	it, err := v.Snapshot.NewIter(kv.Span{Lower: lower, Upper: upper})
 	if err != nil {
@@ -32,7 +32,8 @@ func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (b
 	return it.Error() == nil, it.Error()
 }
 
-// scanChanges calls fn with the change log rows after a position and returns the position reached.
+// scanChanges calls fn with the change log rows that follow the given sequence number. It returns
+// the sequence number up to which it has read.
 func (v *View) scanChanges(ctx context.Context, after uint64, fn func(row []byte) (more bool, err error)) (uint64, error) {
 	lower, upper := codec.ChangeKey(nil, v.Shard, after+1), codec.ChangeKey(nil, v.Shard, v.Position+1)
 	complete, err := v.scanRows(lower, upper, func(row []byte, last uint64) (bool, error) {
@@ -51,8 +52,8 @@ func (v *View) scanChanges(ctx context.Context, after uint64, fn func(row []byte
 	return after, err
 }
 
-// ChangeRows returns up to about graph.MaxChangeBytes of change log rows, which cover the positions
-// in (after, through].
+// ChangeRows returns up to about graph.MaxChangeBytes of change log rows, which cover the sequence
+// numbers in (after, through].
 func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
 	size := 0
 	through, err = v.scanChanges(ctx, after, func(row []byte) (bool, error) {
@@ -62,8 +63,8 @@ func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, thr
 	return rows, through, err
 }
 
-// ReadChanges calls fn for each change in (after, through]. Once it has read limit changes, it
-// finishes the current row and stops.
+// ReadChanges calls fn for each change with a sequence number in (after, through]. Once the number
+// of changes reaches the limit, it finishes the current change log row and stops.
 func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func(*graph.Change)) (through uint64, err error) {
 	if after >= v.Position {
 		return after, nil
@@ -75,8 +76,9 @@ func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func
 	})
 }
 
-// OutboxRows returns the outbox rows in (after, upTo] for the given shard, and the position of the
-// last row returned. Their total size is at most maxBytes, unless the first row alone is larger.
+// OutboxRows returns the outbox rows in (after, upTo] for the given shard, and the sequence number
+// of the last row returned. Their total size is at most maxBytes, unless the first row alone is
+// larger.
 func (v *View) OutboxRows(to uint32, after, upTo uint64, maxBytes int) (rows [][]byte, last uint64, err error) {
 	lower, upper := codec.OutboxKey(nil, v.Shard, to, after+1), codec.OutboxKey(nil, v.Shard, to, upTo+1)
 	size := 0

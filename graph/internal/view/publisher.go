@@ -17,7 +17,8 @@ import (
 type Publisher struct {
 	// Reads counts the reads that the replica has served.
 	Reads paddedCounter
-	// Mismatches counts delivered records that did not match the inverse list that they were for.
+	// Mismatches counts edge updates from other shards that were inconsistent with the local inverse
+	// edge list.
 	Mismatches atomic.Uint64
 	// Checkpoint holds the view that a checksum command has pinned.
 	Checkpoint Checkpoint
@@ -76,10 +77,12 @@ func (p *Publisher) IsLeader() bool { return p.isLeader.Load() }
 // SetLeader records whether the replica is the leader and has applied every acknowledged write.
 func (p *Publisher) SetLeader(leader bool) { p.isLeader.Store(leader) }
 
-// LastChange returns the position of the last change of a slot. It may be ahead of the current view.
+// LastChange returns the sequence number of the last change to a slot. That change may not be
+// visible in the current view yet.
 func (p *Publisher) LastChange(s graph.Slot) uint64 { return p.last[s].Load() }
 
-// SetLastChange records the position of a slot's last change. It is called before the change is published.
+// SetLastChange records the sequence number of a slot's last change. The state machine calls it
+// before publishing the change.
 func (p *Publisher) SetLastChange(s graph.Slot, pos uint64) { p.last[s].Store(pos) }
 
 // Received returns the sequence number up to which records sent by the given shard are visible in
@@ -91,14 +94,17 @@ func (p *Publisher) Received(from uint32) uint64 {
 	return p.received[from].Load()
 }
 
-// SetReceived records how far a shard's deliveries have been applied. It is called after they are published.
+// SetReceived records the sequence number up to which this replica has applied the records sent by
+// the given shard. The state machine calls it after publishing a view that includes them.
 func (p *Publisher) SetReceived(from uint32, cursor uint64) {
 	if from < graph.MaxShards {
 		p.received[from].Store(cursor)
 	}
 }
 
-// HasReceived reports whether every listed stream has been applied up to its position.
+// HasReceived reports whether this replica has applied the required updates from other shards. Each
+// element of want names a sending shard and the sequence number, assigned by that sender, up to
+// which its updates must be visible here.
 func (p *Publisher) HasReceived(want []codec.StreamPosition) bool {
 	for _, w := range want {
 		if p.Received(w.Shard) < w.Pos {
@@ -108,15 +114,14 @@ func (p *Publisher) HasReceived(want []codec.StreamPosition) bool {
 	return true
 }
 
-// Routes holds the slot owners by which a shard addresses its outbox records. Version increases
-// with every change.
+// Routes is the slot-to-shard table that a shard uses to choose the destination of each update that
+// it sends. Version increases whenever the table changes.
 type Routes struct {
 	graph.Owners
 	Version uint64
 }
 
-// Routes returns the slot owners by which the shard addresses its outbox records, or nil before
-// the shard is initialized.
+// Routes returns the shard's current routing table, or nil before the shard is initialized.
 func (p *Publisher) Routes() *Routes { return p.routes.Load() }
 
 // SetRoutes publishes new slot owners under the next version number.
@@ -128,7 +133,7 @@ func (p *Publisher) SetRoutes(o graph.Owners) {
 	p.routes.Store(next)
 }
 
-// Generation returns the number of the last batch that was started.
+// Generation returns the number of the last storage write batch that the state machine started.
 func (p *Publisher) Generation() uint64 { return p.generation.Load() }
 
 // BeginWrite increments the batch number (generation) before a batch is written. From then on,

@@ -24,7 +24,7 @@ type View struct {
 	OverlayVersion uint64
 	generation     uint64
 	Position       uint64 // position of the shard's last change
-	// ChangeFloor is the position up to which the change log is trimmed.
+	// ChangeFloor is the sequence number up to which the change log is trimmed.
 	ChangeFloor uint64
 	Retention   codec.LogRetention
 	Totals      codec.Totals
@@ -74,9 +74,9 @@ func (v *View) WithOwners(s graph.Slot, err error) error {
 	return fmt.Errorf("%w: %w", &graph.MovedError{Shard: v.Shard, Owners: v.Owners}, err)
 }
 
-// Validate returns graph.ErrReplicaBehind if the replica was closed or its state was replaced. That
-// can remove rows even from open snapshots, so a reader must call Validate before it uses its
-// results.
+// Validate returns graph.ErrReplicaBehind if the replica was closed or its state was replaced.
+// Either event can remove rows even from open snapshots, so a reader must call Validate before
+// using the data that it read from the view.
 func (v *View) Validate() error {
 	if v.publisher.closed.Load() || !pagecache.SameEpoch(v.generation, v.publisher.Generation()) {
 		return fmt.Errorf("shard %d: the replica was replaced or closed during the read: %w", v.Shard, graph.ErrReplicaBehind)

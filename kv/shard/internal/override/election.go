@@ -22,8 +22,8 @@ const (
 // Campaign starts an election as soon as a pre-vote shows that this replica can win. It returns
 // when the election starts, a leader is known, the term changes or ctx ends.
 //
-// Failover: the library campaigns only after one to three heartbeat timeouts, even if the leader's
-// process has exited or the group has never had a leader.
+// Failover: hashicorp/raft campaigns only after one to three heartbeat timeouts, even if the
+// leader's process has exited or the group has never had a leader.
 func (r *Raft) Campaign(ctx context.Context) {
 	others, need := r.OtherVoters()
 	r.campaign(ctx, others, need, 0)

@@ -16,13 +16,14 @@ import (
 )
 
 // guard hides storage errors from hashicorp/raft. A storage call that fails or times out stops the
-// replica and never returns. Its goroutine blocks until shutdown and then exits through runtime.Goexit,
-// which runs the library's deferred cleanup. During startup, errors are returned normally.
+// replica and never returns. Its goroutine blocks until shutdown and then exits through
+// runtime.Goexit, which runs hashicorp/raft's deferred cleanup. During startup, errors are returned
+// normally.
 //
-// Safety: after a failed append, the library continues with a last index that is not in its log.
+// Safety: after a failed append, hashicorp/raft continues with a last index that is not in its log.
 //
-// Liveness: the library panics if it cannot read an entry or save its term, which would stop every
-// shard in the process.
+// Liveness: hashicorp/raft panics if it cannot read an entry or save its term, which would stop
+// every shard in the process.
 type guard struct {
 	state            State
 	started, retired atomic.Bool
@@ -38,7 +39,7 @@ func (r *Raft) ReleaseFailedCalls() { r.guard.release() }
 // start a new one. The restart is needed after a snapshot has replaced a conflicting log that
 // reached the snapshot's index.
 //
-// Liveness: the library caches the end of its log and does not reset it after a snapshot, so it
+// Liveness: hashicorp/raft caches the end of its log and does not reset it after a snapshot, so it
 // would reject every further append.
 func (r *Raft) Retire() {
 	r.guard.retired.Store(true)

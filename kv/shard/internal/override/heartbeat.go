@@ -16,7 +16,8 @@ func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 
 // sendHeartbeat sends a heartbeat in the node's next coalesced message and rebuilds the response.
 //
-// Idle cost: the library sends each follower of each group 5 to 10 messages per heartbeat timeout.
+// Idle cost: hashicorp/raft sends each follower of each group 5 to 10 messages per heartbeat
+// timeout.
 func (t *raftTransport) sendHeartbeat(
 	target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -53,10 +54,10 @@ func (t *raftTransport) leaderProgress(term uint64) (p transport.LeaderProgress)
 // SetHeartbeatHandler implements raft.Transport.
 func (t *raftTransport) SetHeartbeatHandler(handler func(raft.RPC)) { t.heartbeatHandler = handler }
 
-// HandleHeartbeat implements transport.Replica. A heartbeat bypasses the library's main goroutine
-// only if it changes neither the term nor the role.
+// HandleHeartbeat implements transport.Replica. A heartbeat bypasses hashicorp/raft's main
+// goroutine only if it changes neither the term nor the role.
 //
-// Safety: the library handles every heartbeat concurrently with its main goroutine. A heartbeat
+// Safety: hashicorp/raft handles every heartbeat concurrently with its main goroutine. A heartbeat
 // that waits for the disk can then overwrite a later term in which the replica has already voted.
 func (r *Raft) HandleHeartbeat(hb transport.Heartbeat, since time.Time, results chan<- transport.HeartbeatResult) {
 	if hb.Term <= r.CurrentTerm() && r.State() == raft.Follower {

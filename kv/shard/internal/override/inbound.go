@@ -36,9 +36,9 @@ func (t *raftTransport) deliver(rpc raft.RPC) {
 // capCommitIndex limits the commit index to the request's last entry, as Figure 2 of the Raft
 // paper requires.
 //
-// Safety: the library limits it to the follower's last entry instead, which may be an uncommitted
-// entry from a deposed leader. Such requests occur because the leader chooses the entries to send
-// before it reads its commit index.
+// Safety: hashicorp/raft limits the commit index to the follower's last entry instead, which may be
+// an uncommitted entry from a deposed leader. A request's commit index can exceed its last entry
+// because the leader chooses the entries to send before reading the commit index.
 func capCommitIndex(req *raft.AppendEntriesRequest) {
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
 }
@@ -47,8 +47,8 @@ func capCommitIndex(req *raft.AppendEntriesRequest) {
 // previous entry if that precedes the log too. All such entries were applied here, so they are
 // committed and match the leader's.
 //
-// Liveness: the library looks for the previous entry only in the log. If the first append after a
-// snapshot is resent, the follower rejects it and the leader falls back to another snapshot.
+// Liveness: hashicorp/raft looks for the previous entry only in the log. If the first append after
+// a snapshot is resent, the follower rejects it and the leader falls back to another snapshot.
 func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 	first, _ := t.cfg.Log.Bounds()
 	if first == 0 {
@@ -62,12 +62,12 @@ func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 
 // admitCandidate decides whether a candidate that is not a voter in the local configuration may
 // request a vote anyway. If its log is newer than this replica's, admitCandidate returns the ID of
-// a known voter, which passes the library's membership check. In all other cases it returns nil.
+// a known voter, which passes hashicorp/raft's membership check. In all other cases it returns nil.
 //
-// Liveness: the candidate may have been promoted by an entry that this replica missed. The library
-// denies the vote, which can leave a live majority without a leader. Section 4.1 of Ongaro's
-// dissertation allows such votes. A removed replica cannot win an election this way, because its
-// log is not newer than the logs that record its removal.
+// Liveness: the candidate may have been promoted by an entry that this replica missed.
+// hashicorp/raft denies the vote, which can leave a live majority without a leader. Section 4.1 of
+// Ongaro's dissertation allows such votes. A removed replica cannot win an election this way,
+// because its log is not newer than the logs that record its removal.
 func (t *raftTransport) admitCandidate(candidate []byte, index, term uint64) (voter []byte) {
 	known := voters(t.raft.Load())
 	if len(candidate) == 0 || len(known) == 0 || slices.Contains(known, string(candidate)) {
@@ -81,7 +81,7 @@ func (t *raftTransport) admitCandidate(candidate []byte, index, term uint64) (vo
 
 // stallReader calls onStall if a read of an InstallSnapshot body blocks for too long.
 //
-// Liveness: the library reads the body on its main goroutine with no deadline, so a sender that
+// Liveness: hashicorp/raft reads the body on its main goroutine with no deadline, so a sender that
 // vanishes would block the replica forever.
 type stallReader struct {
 	io.Reader

@@ -14,8 +14,8 @@ import (
 // moved past term. No later leader can then have been elected before the call. This is the quorum
 // check of ReadIndex (Ongaro's dissertation, section 6.4). Any error matches kv.ErrNotLeader.
 //
-// Safety: the library's VerifyLeader counts learners, and counts responses to heartbeats that were
-// sent before the call. Either lets a deposed leader serve a stale read.
+// Safety: hashicorp/raft's VerifyLeader counts learners, and counts responses to heartbeats that
+// were sent before the call. Either lets a deposed leader serve a stale read.
 func (r *Raft) CheckLeadership(term uint64) error {
 	others, need := r.OtherVoters()
 	responses := r.Probe(others...)
@@ -41,7 +41,7 @@ func (r *Raft) CheckLeadership(term uint64) error {
 
 // Promote makes a learner a voter and appends a barrier after the change.
 //
-// Liveness: the library replicates the change before it starts to count the new voter. An
+// Liveness: hashicorp/raft replicates the change before it starts to count the new voter. An
 // acknowledgment that arrives in between is lost. If the quorum needs that acknowledgment, the
 // change commits only when another entry follows. The barrier is that entry.
 func (r *Raft) Promote(replica string, timeout time.Duration) raft.Future {
@@ -58,8 +58,8 @@ const transferDrainSends = 16
 // CanTransferTo returns false after a failed TransferTo until replication to the replica has resumed.
 //
 // Liveness: a failed transfer can leave a request queued for the replication goroutine. While that
-// goroutine is stuck, the next transfer blocks behind the request without a timeout, and the
-// library rejects all writes, even in later terms.
+// goroutine is stuck, the next transfer blocks behind the request without a timeout, and
+// hashicorp/raft rejects all writes, even in later terms.
 func (r *Raft) CanTransferTo(replica string) bool {
 	return r.transport.follower(raft.ServerAddress(replica)).canTransfer()
 }
@@ -85,7 +85,7 @@ func (f transferFuture) Error() error {
 }
 
 // TransferBeforeClose transfers leadership and reports whether this replica stepped down. It polls,
-// because the future never completes if the library is stuck in a store call and then shut down.
+// because the future never completes if hashicorp/raft is stuck in a store call and then shut down.
 func (r *Raft) TransferBeforeClose(replica string) bool {
 	failures, deadline := r.transport.failedTimeoutNows.Load(), time.Now().Add(2*r.cfg.Timeout)
 	for r.TransferTo(replica); r.State() == raft.Leader; time.Sleep(time.Millisecond) {
@@ -98,8 +98,8 @@ func (r *Raft) TransferBeforeClose(replica string) bool {
 
 // TimeoutNow implements raft.Transport. It gives up after one heartbeat timeout.
 //
-// Failover: the library rejects writes until this call returns, even after the transfer has timed
-// out. An unreachable target would block writes for the whole network timeout.
+// Failover: hashicorp/raft rejects writes until this call returns, even after the transfer has
+// timed out. An unreachable target would block writes for the whole network timeout.
 func (t *raftTransport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
 ) (err error) {

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// newLogger returns a logger for the library that writes to l. Once stopped returns true, failures
-// are expected and everything is logged at debug level.
+// newLogger returns a logger for hashicorp/raft that writes to l. Once stopped returns true,
+// failures are expected and everything is logged at debug level.
 func newLogger(l *slog.Logger, stopped func() bool) hclog.Logger {
 	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Off, Output: io.Discard})
 	logger.RegisterSink(&slogSink{l, stopped})
@@ -43,7 +43,7 @@ func (s *slogSink) Accept(_ string, libraryLevel hclog.Level, msg string, args .
 	}
 }
 
-// errorLevel returns the level for a message that the library logs as an error.
+// errorLevel returns the level for a message that hashicorp/raft logs as an error.
 func errorLevel(msg string) slog.Level {
 	switch msg {
 	case "failed to heartbeat to", "failed to appendEntries to", "failed to pipeline appendEntries",

@@ -33,7 +33,7 @@ type State interface {
 	// ObserveLeader records that the leader's applied index covers all writes that were
 	// acknowledged before the given time.
 	ObserveLeader(applied uint64, before time.Time)
-	// Fail stops the replica. Fault returns the first error that did so, or nil.
+	// Fail stops the replica with an error. Fault returns the first such error, or nil.
 	Fail(error)
 	Fault() error
 }
@@ -144,7 +144,8 @@ func (r *Raft) Close() {
 // otherwise prevent an election.
 func (r *Raft) Disconnect() { _ = r.transport.conns.Close() }
 
-// CloseUnusedConns closes the connections to former members, which the library would pool forever.
+// CloseUnusedConns closes the connections to former members, which hashicorp/raft would pool
+// forever.
 func (r *Raft) CloseUnusedConns() {
 	removed := func(replica string) bool { return !isMember(r.Raft, raft.ServerID(replica)) }
 	r.prober.Disconnect(removed)

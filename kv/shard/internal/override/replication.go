@@ -20,7 +20,7 @@ const (
 	maxQuiesce = 2 * time.Second
 	// pipelineTimeout closes a pipeline on which a send blocks for longer than any response takes.
 	//
-	// Liveness: the library stops reading responses after a rejection but may keep sending. It then
+	// Liveness: hashicorp/raft stops reading responses after a rejection but may keep sending. It then
 	// blocks forever behind the unread responses.
 	pipelineTimeout = transport.Timeout + time.Second
 )
@@ -44,10 +44,10 @@ func (t *raftTransport) follower(target raft.ServerAddress) *follower {
 }
 
 // AppendEntries implements raft.Transport. It retries a failed send with a short backoff while this
-// replica is the leader of the request's term and the target is a member. The library still learns
-// of the outage from failed heartbeats.
+// replica is the leader of the request's term and the target is a member. hashicorp/raft still
+// learns of the outage from failed heartbeats.
 //
-// Failover: the library backs off for up to 10 s and does not notice that a follower is back. If
+// Failover: hashicorp/raft backs off for up to 10 s and does not notice that a follower is back. If
 // another voter failed during that time, writes would stop.
 func (t *raftTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
@@ -75,11 +75,11 @@ func (t *raftTransport) replicatesTo(id raft.ServerID, term uint64) bool {
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && isMember(r, id)
 }
 
-// limitAppendSize shortens a request to maxAppendBytes, but keeps at least one entry. The library
-// reads the request afterward to see what was sent.
+// limitAppendSize shortens a request to maxAppendBytes, but keeps at least one entry.
+// hashicorp/raft reads the request afterward to see what was sent.
 //
-// Liveness: the library sends up to 64 entries of any size under a fixed timeout. On a slow link,
-// the same oversized request would time out forever.
+// Liveness: hashicorp/raft sends up to 64 entries of any size under a fixed timeout. On a slow
+// link, the same oversized request would time out forever.
 func limitAppendSize(req *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range req.Entries {
@@ -103,7 +103,7 @@ func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 // and blocks the sending goroutine. This is safe because a pipeline closes on its first failure, so
 // the follower of an open one receives everything sent on it.
 //
-// Idle cost: the library resends the commit index to each follower 20 to 40 times per second.
+// Idle cost: hashicorp/raft resends the commit index to each follower 20 to 40 times per second.
 type pipeline struct {
 	raft.AppendPipeline
 	follower   *follower
@@ -111,7 +111,7 @@ type pipeline struct {
 	sentCommit uint64 // commit index that the follower has been sent
 }
 
-// AppendEntries returns a nil future for a dropped request. The library ignores the future.
+// AppendEntries returns a nil future for a dropped request. hashicorp/raft ignores the future.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	limitAppendSize(req)
 	p.follower.sends.Add(1)
@@ -130,7 +130,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
-// mustSend reports whether even a redundant append is needed. The library ignores the term in a
+// mustSend reports whether even a redundant append is needed. hashicorp/raft ignores the term in a
 // heartbeat response, so a deposed leader steps down only after an append.
 func (p *pipeline) mustSend(term uint64) bool {
 	return p.quiescer.peerTerm.Load() > term || p.follower.needsAppend.Load() || !p.follower.canTransfer()

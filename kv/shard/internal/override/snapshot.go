@@ -28,10 +28,10 @@ const (
 )
 
 // InstallSnapshot implements raft.Transport. It streams the rows on a separate connection and then
-// sends the library's request with a handle in place of the data.
+// sends hashicorp/raft's request with a handle in place of the data.
 //
-// Liveness: the library receives the data on its main goroutine, so the replica could not vote for
-// the whole transfer. It also needs the size in advance, which would require a temporary copy.
+// Liveness: hashicorp/raft receives the data on its main goroutine, so the replica could not vote
+// for the whole transfer. It also needs the size in advance, which would require a temporary copy.
 func (t *raftTransport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
@@ -76,7 +76,7 @@ func (r *Raft) ReceiveSnapshot(conn net.Conn) {
 
 var errNotReadable = errors.New("the Raft library must pass the snapshot to the transport unchanged")
 
-// outgoingReader carries a snapshot through the library from Open to InstallSnapshot.
+// outgoingReader carries a snapshot through hashicorp/raft from Open to InstallSnapshot.
 type outgoingReader struct{ *snapshot.Outgoing }
 
 func (outgoingReader) Read([]byte) (int, error) { return 0, errNotReadable }

@@ -12,18 +12,19 @@ import (
 
 var errFenced = errors.New("the shard may have been split, so a new replica must wait for a current snapshot")
 
-// splitFence ensures that a replica added after a split starts from a snapshot taken after it.
+// splitFence ensures that a replica that joins a previously split shard starts from a post-split
+// snapshot instead of replaying the Raft log.
 //
-// Safety: the library sends a new replica the log from entry 1 if it has that entry. Replaying the
-// log would overwrite rows that now belong to the child shard. It would also create a replica of
-// the child that is not a member of the child's Raft group.
+// Safety: if the leader still has log entry 1, hashicorp/raft sends a new replica the whole log.
+// Replaying the log would overwrite rows that now belong to the child shard. Replaying the split
+// would also create a replica of the child that is not a member of the child's Raft group.
 type splitFence struct {
 	state    State
 	log      *raftlog.Log
 	openTerm func() uint64
 }
 
-// hides reports whether an entry must appear truncated, which makes the library send a snapshot.
+// hides reports whether an entry must appear truncated, which makes hashicorp/raft send a snapshot.
 func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.WasSplit() }
 
 // allowsReplay reports whether the leader of term may send the log from entry 1. Until a leader has
@@ -40,10 +41,10 @@ func (f splitFence) allowsSnapshot(r *raft.Raft) bool {
 }
 
 // RaiseTerm ensures that the stored term of a stopped replica is at least term. It writes a key
-// that is private to the library.
+// that is private to hashicorp/raft.
 //
 // Safety: a shard created by a split inherits the index and term of its parent's last applied
-// entry, but has no current term in the stable store, so the library would start at term 0. New
+// entry, but has no current term in the stable store, so hashicorp/raft would start at term 0. New
 // entries would then look older than the initial state, so a replica that lacks committed entries
 // could win an election.
 func RaiseTerm(store raft.StableStore, replica string, term uint64) error {

@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/transport"
 )
 
-// raftTransport wraps the library's network transport to intercept messages in both directions.
+// raftTransport wraps hashicorp/raft's network transport to intercept messages in both directions.
 type raftTransport struct {
 	*raft.NetworkTransport
 	cfg      *Config
