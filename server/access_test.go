@@ -105,8 +105,8 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 func TestGRPCEnforcesRoles(t *testing.T) {
 	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
-	edge := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: 1}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: 2}}
-	follow := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: 1}, Type: "follow", Dst: &pb.Vertex{Type: "user", Id: 2}}
+	edge := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: "1"}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: "2"}}
+	follow := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: "1"}, Type: "follow", Dst: &pb.Vertex{Type: "user", Id: "2"}}
 	add := func(e *pb.Edge) func(context.Context) error {
 		return func(ctx context.Context) error {
 			_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})
@@ -201,7 +201,7 @@ func TestRevokingKeyEndsItsStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	send := func(sequence uint64) error {
-		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: 1, DstId: sequence}
+		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: pb.FormatID(sequence)}
 		if err := stream.Send(&pb.StreamMutationsRequest{Sequence: sequence, Mutations: []*pb.Mutation{m}}); err != nil && err != io.EOF {
 			return err
 		}

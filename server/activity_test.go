@@ -90,7 +90,7 @@ func TestActivityMergesAllNodes(t *testing.T) {
 		t.Errorf("ListLongest = %v, %v; want one incoming list", longest, err)
 	}
 	for id, want := range map[uint64]uint64{7: 1234, 8: 55} { // Only the peer has the second list.
-		shape, err := c.GetListShape(testCtx(t), &pb.GetListShapeRequest{Vertex: &pb.Vertex{Type: "note", Id: id}, Type: "like", Direction: pb.Direction_IN})
+		shape, err := c.GetListShape(testCtx(t), &pb.GetListShapeRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(id)}, Type: "like", Direction: pb.Direction_IN})
 		if err != nil || shape.GetCount() != want {
 			t.Errorf("note %d: %v, %v", id, shape, err)
 		}

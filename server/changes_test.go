@@ -24,7 +24,7 @@ func addLargeLikes(t *testing.T, r *testEnv, src uint64, n int) {
 	for from := 0; from < n; from += 3000 {
 		req := new(pb.MutateEdgesRequest)
 		for i := from; i < min(n, from+3000); i++ {
-			req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: src, DstId: uint64(i + 1), Time: int64(i + 1), Properties: props})
+			req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(uint64(i + 1)), Time: int64(i + 1), Properties: props})
 		}
 		if _, err := r.graph.MutateEdges(testCtx(t), req); err != nil {
 			t.Fatal(err)
@@ -80,7 +80,7 @@ func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
 		got = append(got, m.Changes...)
 	}
 	for i, x := range got {
-		if x.Edge.Src.Id != 8 || x.Kind != pb.ChangeKind_EDGE_ADDED || len(x.Edge.Properties["p"]) != 1000 || i > 0 && x.Position <= got[i-1].Position {
+		if x.Edge.Src.Id != "8" || x.Kind != pb.ChangeKind_EDGE_ADDED || len(x.Edge.Properties["p"]) != 1000 || i > 0 && x.Position <= got[i-1].Position {
 			t.Errorf("unexpected change %d after resuming: %v", i, x)
 		}
 	}
@@ -218,7 +218,7 @@ func TestWatchEndsAtUnknownEdgeType(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(m.Changes) > 0 {
-			if e := m.Changes[0].Edge; e.Type != "like" || e.Dst.GetId() != 2 {
+			if e := m.Changes[0].Edge; e.Type != "like" || e.Dst.GetId() != "2" {
 				t.Errorf("unexpected response: %v", m)
 			}
 			return
@@ -236,7 +236,7 @@ func TestInvalidWatchReportsField(t *testing.T) {
 		"edge_types[0]":   {EdgeTypes: []string{"x"}},
 		"vertex_types[0]": {VertexTypes: []string{"x"}},
 		"vertex.id":       {Vertex: user(0)},
-		"vertex.type":     {Vertex: &pb.Vertex{Type: "x", Id: 1}},
+		"vertex.type":     {Vertex: &pb.Vertex{Type: "x", Id: "1"}},
 	} {
 		s, err := c.Watch(ctx, req)
 		if err == nil {

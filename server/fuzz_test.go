@@ -59,7 +59,7 @@ func wantClientErrorOrOK(t *testing.T, method string, err error) {
 func FuzzRequests(f *testing.F) {
 	for i, m := range []proto.Message{
 		&pb.AddEdgeRequest{Edge: like(1, 2), Wait: 1},
-		&pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: 1, Type: "like", SrcId: 1, DstId: 2, Properties: map[string]string{"k": "v"}}}},
+		&pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: 1, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"}}}},
 		&pb.ListEdgesRequest{Vertex: user(1), Type: "like", PageSize: 3, PageToken: "x", Window: &pb.Window{}},
 		&pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{user(1)}, Lists: []*pb.ListKind{{Type: "like"}}},
 		&pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1, Max: new(int64)}},

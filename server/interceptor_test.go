@@ -210,7 +210,7 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	if info.Metadata["changed"] != "true" || info.Metadata["token"] != "token-hook" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
-	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: 1, DstId: 2}}})
+	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}}})
 	if err != nil || resp.Outcomes[0] != pb.Outcome_INVERSE_PENDING || resp.Errors[0].Reason != "INVERSE_PENDING" {
 		t.Errorf("batch: %v, %v", resp, err)
 	}
@@ -291,7 +291,7 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes = minMessageBytes }), testCtx(t)
 	ms := make([]*pb.Mutation, 5000)
 	for i := range ms {
-		ms[i] = &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: 1, DstId: uint64(i + 1)}
+		ms[i] = &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: pb.FormatID(uint64(i + 1))}
 	}
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms})
 	if status.Code(err) != codes.ResourceExhausted {

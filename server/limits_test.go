@@ -19,7 +19,7 @@ func bigBatch(src uint64) []*pb.Mutation {
 	ms := make([]*pb.Mutation, 50)
 	for i := range ms {
 		ms[i] = &pb.Mutation{
-			Op: pb.MutationOp_ADD, Type: "like", SrcId: src, DstId: uint64(i + 1),
+			Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(uint64(i + 1)),
 			Properties: map[string]string{"k": strings.Repeat("v", 750)},
 		}
 	}

@@ -35,7 +35,7 @@ func TestPreAuthByteLimit(t *testing.T) {
 		t.Errorf("health watch: %v", err)
 	}
 	// An open health watch must not prevent the response to a later call.
-	batch := &pb.HasEdgesRequest{Type: "like", SrcIds: []uint64{1}, DstIds: make([]uint64, 300_000)}
+	batch := &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"1"}, DstIds: pb.FormatIDs(make([]uint64, 300_000))}
 	_, err = pb.NewGraphClient(conn).HasEdges(ctx, batch)
 	wantError(t, err, codes.Unauthenticated, "API_KEY_MISSING", "")
 

@@ -39,7 +39,7 @@ func edgeList(v *pb.Vertex, kind string, d pb.Direction) *pb.EdgeList {
 
 func memberIDs(ms []*pb.SetMember) (out []uint64) {
 	for _, m := range ms {
-		out = append(out, m.Id)
+		out = append(out, pb.IntID(m.Id))
 	}
 	return out
 }
@@ -113,7 +113,7 @@ func TestTraverse(t *testing.T) {
 	if len(end.Truncations) != 1 || end.Truncations[0].Limit != pb.TraverseTruncation_STEP_LIMIT || end.Truncations[0].Depth != 1 || fmt.Sprint(end.StepLimits) != "[4 1000]" || end.Limit != 10_000 || end.MaxEdges != 1_000_000 {
 		t.Errorf("end: %v", end)
 	}
-	if x := got[0]; x.Depth != 1 || x.Vertex.Id != 9 || x.From.Id != 1 || x.Vertex.Type != "user" {
+	if x := got[0]; x.Depth != 1 || x.Vertex.Id != "9" || x.From.Id != "1" || x.Vertex.Type != "user" {
 		t.Errorf("first: %v", x)
 	}
 	got, _, err = walk(&pb.TraverseRequest{Start: note(5), Steps: []*pb.Step{{Type: "like", Direction: pb.Direction_IN}, {Type: "follow"}}})
@@ -122,7 +122,7 @@ func TestTraverse(t *testing.T) {
 	}
 	for field, req := range map[string]*pb.TraverseRequest{
 		"steps":              {Start: user(1)},
-		"start.type":         {Start: &pb.Vertex{Type: "x", Id: 1}, Steps: []*pb.Step{{Type: "follow"}}},
+		"start.type":         {Start: &pb.Vertex{Type: "x", Id: "1"}, Steps: []*pb.Step{{Type: "follow"}}},
 		"start.id":           {Start: user(0), Steps: []*pb.Step{{Type: "follow"}}},
 		"steps[1].type":      {Start: user(1), Steps: []*pb.Step{{Type: "like"}, {Type: "follow"}}},
 		"steps[0].order":     {Start: user(1), Steps: []*pb.Step{{Type: "like", Order: 77}}},

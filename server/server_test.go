@@ -140,8 +140,8 @@ func testCtx(t *testing.T) context.Context {
 	return ctx
 }
 
-func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: id} }
-func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: id} }
+func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: pb.FormatID(id)} }
+func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: pb.FormatID(id)} }
 
 func like(src, dst uint64) *pb.Edge {
 	return &pb.Edge{Src: user(src), Type: "like", Dst: note(dst), Time: 1000}
@@ -194,7 +194,7 @@ func TestEdgesRoundTrip(t *testing.T) {
 		t.Fatalf("HasEdge = %v, %v; want true", has, err)
 	}
 	got, err := r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(2)})
-	if err != nil || got.Edge.Time != 2000 || got.Edge.Properties["client"] != "web" || got.Edge.Dst.Id != 2 {
+	if err != nil || got.Edge.Time != 2000 || got.Edge.Properties["client"] != "web" || got.Edge.Dst.Id != "2" {
 		t.Fatalf("GetEdge = %v, %v; want the updated edge", got, err)
 	}
 	_, err = r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(9)})
@@ -215,11 +215,11 @@ func TestReadsSeeBothDirections(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	many, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []uint64{1}, DstIds: []uint64{11, 12, 10}})
+	many, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"1"}, DstIds: []string{"11", "12", "10"}})
 	if err != nil || len(many.Exists) != 3 || !many.Exists[0] || many.Exists[1] || !many.Exists[2] {
 		t.Fatalf("HasEdges with one source = %v, %v; want [true false true]", many, err)
 	}
-	many, err = r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []uint64{2, 2}, DstIds: []uint64{11, 10}})
+	many, err = r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"2", "2"}, DstIds: []string{"11", "10"}})
 	if err != nil || many.Exists[0] || !many.Exists[1] {
 		t.Fatalf("HasEdges with pairs = %v, %v; want [false true]", many, err)
 	}
@@ -234,7 +234,7 @@ func TestReadsSeeBothDirections(t *testing.T) {
 		t.Fatalf("CountEdgesBatch = %v, %v; want [2 0 1 0]", counts, err)
 	}
 	same, err := r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{
-		VertexType: "user", VertexIds: []uint64{1, 2}, Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
+		VertexType: "user", VertexIds: []string{"1", "2"}, Lists: []*pb.ListKind{{Type: "like"}, {Type: "favorite"}},
 	})
 	if err != nil || !slices.Equal(same.Counts, counts.Counts) {
 		t.Fatalf("counts by type and ids: %v, %v", same, err)
@@ -243,7 +243,7 @@ func TestReadsSeeBothDirections(t *testing.T) {
 	if err != nil || len(page.Edges) != 1 || page.NextPageToken == "" {
 		t.Fatalf("ListEdges = %v, %v; want one edge and a page token", page, err)
 	}
-	if e := page.Edges[0]; e.Src.Type != "user" || e.Src.Id != 1 || e.Dst.Type != "note" || e.Dst.Id != 10 || e.Type != "like" {
+	if e := page.Edges[0]; e.Src.Type != "user" || e.Src.Id != "1" || e.Dst.Type != "note" || e.Dst.Id != "10" || e.Type != "like" {
 		t.Fatalf("edge of an IN list: %v", e)
 	}
 	until := int64(1000)
@@ -284,7 +284,7 @@ func TestCountersRoundTrip(t *testing.T) {
 	if err != nil || len(get.Counters) != 2 || get.Counters[1].Counter.Metric != "shares" {
 		t.Fatalf("metric and metrics: %v, %v", get, err)
 	}
-	if get, err = r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: &pb.Vertex{Type: "comment", Id: 1}}}); err != nil || len(get.Counters) != 0 {
+	if get, err = r.counters.Get(ctx, &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: &pb.Vertex{Type: "comment", Id: "1"}}}); err != nil || len(get.Counters) != 0 {
 		t.Fatalf("a type without metrics: %v, %v", get, err)
 	}
 	bg, err := r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{{Key: "k"}, views, {Key: "absent"}}})

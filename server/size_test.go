@@ -59,7 +59,7 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 				r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: graph.MaxID, Dst: graph.MaxID - i, Time: 1 << 62, Props: encoded})
 			}
 			req := &pb.ListEdgesRequest{
-				Vertex: &pb.Vertex{Type: strings.Repeat("u", 63), Id: graph.MaxID}, Type: strings.Repeat("l", 63), PageSize: graph.MaxPageSize,
+				Vertex: &pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)}, Type: strings.Repeat("l", 63), PageSize: graph.MaxPageSize,
 			}
 			seen, largest := map[uint64]bool{}, 0
 			for {
@@ -69,7 +69,7 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 				}
 				largest = max(largest, proto.Size(page))
 				for _, e := range page.Edges {
-					seen[e.Dst.Id] = true
+					seen[pb.IntID(e.Dst.Id)] = true
 				}
 				if page.NextPageToken == "" {
 					break
@@ -121,8 +121,8 @@ func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
 	ms := make([]*pb.Mutation, 0, 2*query.MaxManyMembers)
 	for i := range uint64(query.MaxManyMembers) {
 		at := int64(1<<50 + i) // has the encoded length of a real timestamp
-		ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "follow", SrcId: 1, DstId: graph.MaxID - i, Time: at},
-			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: graph.MaxID - i, DstId: 7, Time: at})
+		ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "follow", SrcId: "1", DstId: pb.FormatID(graph.MaxID - i), Time: at},
+			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(graph.MaxID - i), DstId: "7", Time: at})
 	}
 	if resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: ms}); err != nil || len(resp.Errors) > 0 {
 		t.Fatal(err, resp.GetErrors())

@@ -41,9 +41,9 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		_, err := r.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: ref, Delta: 1}})
 		return err
 	}
-	good := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: 1, DstId: 2}
+	good := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}
 	has := func(srcs, dsts []uint64) error {
-		_, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: srcs, DstIds: dsts})
+		_, err := r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts)})
 		return err
 	}
 	counts := func(vs []*pb.Vertex, ls ...*pb.ListKind) error {
@@ -80,8 +80,8 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"src of the wrong type", edge(func(e *pb.Edge) { e.Src = note(1) }), "edge.src.type"},
 		{"unknown dst type", edge(func(e *pb.Edge) { e.Dst.Type = "nope" }), "edge.dst.type"},
 		{"no dst", edge(func(e *pb.Edge) { e.Dst = nil }), "edge.dst.type"},
-		{"id 0", edge(func(e *pb.Edge) { e.Src.Id = 0 }), "edge.src.id"},
-		{"id 2^64-1", edge(func(e *pb.Edge) { e.Dst.Id = math.MaxUint64 }), "edge.dst.id"},
+		{"id 0", edge(func(e *pb.Edge) { e.Src.Id = "0" }), "edge.src.id"},
+		{"id 2^64-1", edge(func(e *pb.Edge) { e.Dst.Id = pb.FormatID(math.MaxUint64) }), "edge.dst.id"},
 		{"time before 1970", edge(func(e *pb.Edge) { e.Time = -1 }), "edge.time"},
 		{"properties", edge(func(e *pb.Edge) { e.Properties = map[string]string{"k": strings.Repeat("v", 1024)} }), "edge.properties"},
 		{"wait", badWait, "wait"},
@@ -92,12 +92,12 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"bad token", token, "consistency.token"},
 		{"empty batch", batch(), "mutations"},
 		{"large batch", batch(make([]*pb.Mutation, graph.MaxBatch+1)...), "mutations"},
-		{"batch, no op", batch(good, &pb.Mutation{Type: "like", SrcId: 1, DstId: 2}), "mutations[1].op"},
+		{"batch, no op", batch(good, &pb.Mutation{Type: "like", SrcId: "1", DstId: "2"}), "mutations[1].op"},
 		{"batch, unknown type", batch(good, good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "x"}), "mutations[2].type"},
-		{"batch, id 0", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: 2}), "mutations[1].src_id"},
+		{"batch, id 0", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: "2"}), "mutations[1].src_id"},
 		{"batch, properties", batch(&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", Properties: map[string]string{"": "x"}}), "mutations[0].properties"},
-		{"delete with a time", batch(good, &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: 1, DstId: 2, Time: 5}), "mutations[1].time"},
-		{"delete with properties", batch(&pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: 1, DstId: 2, Properties: map[string]string{"k": "v"}}), "mutations[0].properties"},
+		{"delete with a time", batch(good, &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Time: 5}), "mutations[1].time"},
+		{"delete with properties", batch(&pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"}}), "mutations[0].properties"},
 		{"no dst_ids", has([]uint64{1}, nil), "dst_ids"},
 		{"no src_ids", has(nil, []uint64{1}), "src_ids"},
 		{"mismatched src_ids", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},
@@ -116,17 +116,17 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"too many counts", counts(make([]*pb.Vertex, 5001), &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices"},
 		{"unknown list", counts([]*pb.Vertex{user(1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "x"}), "lists[1].type"},
 		{"vertex of another type", counts([]*pb.Vertex{user(1), note(1)}, &pb.ListKind{Type: "like"}), "vertices[1].type"},
-		{"both vertices and vertex_ids", countsOf(&pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{user(1)}, VertexType: "user", VertexIds: []uint64{1}}), "vertices"},
-		{"ids without a type", countsOf(&pb.CountEdgesBatchRequest{VertexIds: []uint64{1}}), "vertex_type"},
+		{"both vertices and vertex_ids", countsOf(&pb.CountEdgesBatchRequest{Vertices: []*pb.Vertex{user(1)}, VertexType: "user", VertexIds: []string{"1"}}), "vertices"},
+		{"ids without a type", countsOf(&pb.CountEdgesBatchRequest{VertexIds: []string{"1"}}), "vertex_type"},
 		{"a type without ids", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user"}), "vertex_ids"},
-		{"ids of another type", countsOf(&pb.CountEdgesBatchRequest{VertexType: "note", VertexIds: []uint64{1}}), "vertex_type"},
-		{"an id of 0", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user", VertexIds: []uint64{1, 0}}), "vertex_ids[1]"},
+		{"ids of another type", countsOf(&pb.CountEdgesBatchRequest{VertexType: "note", VertexIds: []string{"1"}}), "vertex_type"},
+		{"an id of 0", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user", VertexIds: []string{"1", "0"}}), "vertex_ids[1]"},
 		{"vertex with id 0", counts([]*pb.Vertex{user(1), user(0)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices[1].id"},
 		{"no counter", incr(nil), "increment.counter"},
 		{"key and vertex", incr(&pb.CounterRef{Key: "k", Vertex: note(1), Metric: "views"}), "increment.counter"},
 		{"unknown metric", incr(&pb.CounterRef{Vertex: note(1), Metric: "x"}), "increment.counter.metric"},
 		{"no metric", incr(&pb.CounterRef{Vertex: note(1)}), "increment.counter.metric"},
-		{"unknown vertex type", incr(&pb.CounterRef{Vertex: &pb.Vertex{Type: "x", Id: 1}, Metric: "views"}), "increment.counter.vertex.type"},
+		{"unknown vertex type", incr(&pb.CounterRef{Vertex: &pb.Vertex{Type: "x", Id: "1"}, Metric: "views"}), "increment.counter.vertex.type"},
 		{"long key", longKey, "counter.key"},
 		{"unknown metric of a get", getMetric, "metrics[1]"},
 		{"metrics of a key", keyMetrics, "metrics"},

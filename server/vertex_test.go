@@ -35,7 +35,7 @@ func TestVertexJobs(t *testing.T) {
 			t.Errorf("%v likes, %v, want %d", c, err, want)
 		}
 	}
-	if j, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: note(5)}); err != nil || j.State != pb.VertexState_VERTEX_HIDING || j.Total != 4 || j.Vertex.GetId() != 5 {
+	if j, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: note(5)}); err != nil || j.State != pb.VertexState_VERTEX_HIDING || j.Total != 4 || j.Vertex.GetId() != "5" {
 		t.Fatalf("HideVertex = %v, %v; want a running job with 4 edges", j, err)
 	}
 	waitForState(note(5), pb.VertexState_VERTEX_HIDDEN)
@@ -53,7 +53,7 @@ func TestVertexJobs(t *testing.T) {
 	if all, err := r.graph.ListJobs(ctx, &pb.ListJobsRequest{}); err != nil || len(all.Vertices)+len(all.Backfills) > 0 {
 		t.Errorf("ListJobs = %v, %v; want no jobs", all, err)
 	}
-	for _, v := range []*pb.Vertex{nil, {Type: "nobody", Id: 1}, {Type: "user"}} {
+	for _, v := range []*pb.Vertex{nil, {Type: "nobody", Id: "1"}, {Type: "user"}} {
 		if _, err := r.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v}); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("DeleteVertex(%v) = %v, want InvalidArgument", v, err)
 		}

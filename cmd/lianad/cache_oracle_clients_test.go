@@ -220,7 +220,7 @@ func (rd *subgraphReader) hasEdges(q *checkedRead) {
 		notes = append(notes, rd.p.note(rd.r))
 	}
 	q.send = func(d *daemon, c *pb.Consistency) (string, error) {
-		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{SrcIds: []uint64{s.id}, Type: s.name, DstIds: notes, Consistency: c})
+		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{SrcIds: pb.FormatIDs([]uint64{s.id}), Type: s.name, DstIds: pb.FormatIDs(notes), Consistency: c})
 		for i := 0; err == nil && i < len(notes); i++ {
 			is := resp.GetExists()[i]
 			err = q.check(s, func(st *objectState) bool { return st.has(notes[i]) == is }, fmt.Sprint(notes[i], " ", is))
@@ -297,7 +297,7 @@ func (rd *subgraphReader) pages(q *checkedRead) {
 				if s.dir == pb.Direction_IN {
 					peer = e.GetSrc().GetId()
 				}
-				got = append(got, cache.Edge{Time: e.GetTime(), Peer: peer})
+				got = append(got, cache.Edge{Time: e.GetTime(), Peer: pb.IntID(peer)})
 			}
 			req.PageToken, token = resp.GetNextPageToken(), resp.GetToken()
 			matches := func(st *objectState) bool {

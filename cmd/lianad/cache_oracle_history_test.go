@@ -21,7 +21,9 @@ type objectKey struct {
 	dir        pb.Direction // unspecified for a counter
 }
 
-func (s objectKey) vertexRef() *pb.Vertex { return &pb.Vertex{Type: s.vertexType, Id: s.id} }
+func (s objectKey) vertexRef() *pb.Vertex {
+	return &pb.Vertex{Type: s.vertexType, Id: pb.FormatID(s.id)}
+}
 
 // objectState is one version of an edge list or a counter.
 type objectState struct {

@@ -60,7 +60,7 @@ func (p *subgraph) fill(users, notes uint64) {
 	written, req := map[objectKey]objectState{}, &pb.MutateEdgesRequest{}
 	for i := range users * notes {
 		user, note, at := p.base+1+i/notes, p.base+1+i%notes, int64(i+1)
-		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: user, DstId: note, Time: at})
+		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(user), DstId: pb.FormatID(note), Time: at})
 		written[likesOf(user)] = written[likesOf(user)].withEdge(note, at)
 		written[likersOf(note)] = written[likersOf(note)].withEdge(user, at)
 	}

@@ -94,7 +94,7 @@ func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objec
 		if s.dir == pb.Direction_IN {
 			peer = e.GetSrc().GetId()
 		}
-		st.edges = append(st.edges, cache.Edge{Time: e.GetTime(), Peer: peer})
+		st.edges = append(st.edges, cache.Edge{Time: e.GetTime(), Peer: pb.IntID(peer)})
 	}
 	return st
 }
@@ -132,7 +132,7 @@ func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 			r[i] = f
 		}
 	}
-	vertex := &pb.Vertex{Type: o.schema.VertexTypeName(v.Type), Id: v.ID}
+	vertex := &pb.Vertex{Type: o.schema.VertexTypeName(v.Type), Id: pb.FormatID(v.ID)}
 	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
 	for _, m := range o.schema.Metrics(v.Type) {
 		resp, err := o.gateways[0].counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex}, Metrics: []string{m.Name}, Consistency: linearizable})

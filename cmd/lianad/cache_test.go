@@ -100,7 +100,7 @@ func (s *clientSession) randomQuery(r *rand.Rand) readQuery {
 			dsts = append(dsts, s.randomNote(r))
 		}
 		return func(d *daemon, c *pb.Consistency) (string, error) {
-			resp, err := d.graph.HasEdges(testCtx(t), &pb.HasEdgesRequest{SrcIds: []uint64{u}, Type: "like", DstIds: dsts, Consistency: c})
+			resp, err := d.graph.HasEdges(testCtx(t), &pb.HasEdgesRequest{SrcIds: pb.FormatIDs([]uint64{u}), Type: "like", DstIds: pb.FormatIDs(dsts), Consistency: c})
 			return format(resp, err, func() { resp.Token = "" })
 		}
 	case 1:
@@ -148,7 +148,7 @@ func (d *daemon) formatPages(u uint64, order pb.Order, size int32, skip uint64, 
 			return "", err
 		}
 		for _, e := range resp.GetEdges() {
-			fmt.Fprintf(&out, "%d@%d%v ", e.GetDst().GetId(), e.GetTime(), e.GetProperties())
+			fmt.Fprintf(&out, "%s@%d%v ", e.GetDst().GetId(), e.GetTime(), e.GetProperties())
 		}
 		fmt.Fprint(&out, "| ")
 		if req.PageToken = resp.GetNextPageToken(); req.PageToken == "" {

@@ -210,7 +210,7 @@ func TestScrubRepairsCorruption(t *testing.T) {
 	tc.nodes[0].overwriteList(graph.Vertex{Type: 2, ID: 2}, graph.In, []byte("not a list")) // There is no other replica.
 	tc.restart(0)
 	count := func(note uint64) string {
-		r, err := tc.node(0).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: note}, Type: "like", Direction: pb.Direction_IN})
+		r, err := tc.node(0).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: "like", Direction: pb.Direction_IN})
 		return fmt.Sprint(r.GetCount(), err)
 	}
 	for deadline := time.Now().Add(2 * time.Minute); count(2)+count(3) != "10 <nil>10 <nil>"; time.Sleep(100 * time.Millisecond) {

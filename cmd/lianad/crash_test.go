@@ -69,7 +69,7 @@ func (j *crashModel) verify(d *daemon) {
 	}
 	for len(srcs) > 0 {
 		n := min(len(srcs), 5_000)
-		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{Type: "like", SrcIds: srcs[:n], DstIds: dsts[:n]})
+		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs[:n]), DstIds: pb.FormatIDs(dsts[:n])})
 		if err != nil {
 			d.t.Fatal(err)
 		}

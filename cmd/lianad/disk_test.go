@@ -79,7 +79,7 @@ func (d *daemon) mutateBulky(op pb.MutationOp, batch uint64) bool {
 	req := &pb.MutateEdgesRequest{}
 	users, notes := idsInShard("user", 0, bulkyBatchEdges), idsInShard("note", 0, bulkyBatchEdges)
 	for i := range uint64(bulkyBatchEdges) {
-		m := &pb.Mutation{Op: op, Type: "like", SrcId: users[i], DstId: notes[(i+batch)%bulkyBatchEdges]}
+		m := &pb.Mutation{Op: op, Type: "like", SrcId: pb.FormatID(users[i]), DstId: pb.FormatID(notes[(i+batch)%bulkyBatchEdges])}
 		if op == pb.MutationOp_ADD {
 			noise := make([]byte, bulkyPropBytes*3/4)
 			rand.Read(noise)

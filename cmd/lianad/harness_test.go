@@ -248,7 +248,7 @@ func testCtx(t *testing.T) context.Context {
 }
 
 func like(src, dst uint64) *pb.Edge {
-	return &pb.Edge{Src: &pb.Vertex{Type: "user", Id: src}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: dst}}
+	return &pb.Edge{Src: &pb.Vertex{Type: "user", Id: pb.FormatID(src)}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: pb.FormatID(dst)}}
 }
 
 func (d *daemon) addLike(src, dst uint64) {
@@ -279,7 +279,7 @@ func (d *daemon) retryWrite(call func(context.Context) error) {
 func (d *daemon) countLikes(id uint64) uint64 {
 	d.t.Helper()
 	resp, err := d.graph.CountEdges(testCtx(d.t), &pb.CountEdgesRequest{
-		Vertex: &pb.Vertex{Type: "note", Id: id}, Type: "like", Direction: pb.Direction_IN,
+		Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(id)}, Type: "like", Direction: pb.Direction_IN,
 		Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 	})
 	if err != nil {
@@ -298,9 +298,9 @@ func pidText(p *process) string { return fmt.Sprint(p.cmd.Process.Pid) }
 
 func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
 
-func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: id} }
+func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: pb.FormatID(id)} }
 
-func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: id} }
+func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: pb.FormatID(id)} }
 
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()

@@ -70,7 +70,7 @@ func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
 	tc.partition(1, 2)
 	req := &pb.MutateEdgesRequest{Wait: pb.Wait_FORWARD}
 	for i := range uint64(200) {
-		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: i + 1, DstId: i + 1000})
+		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(i + 1), DstId: pb.FormatID(i + 1000)})
 	}
 	if _, err := d.graph.MutateEdges(testCtx(t), req); err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 	if err != nil || incr.Value != 3 {
 		t.Fatalf("incr: %v, %v", incr, err)
 	}
-	page, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, PageSize: 15})
+	page, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, PageSize: 15})
 	if err != nil || len(page.Edges) != 15 {
 		t.Fatalf("page: %v, %v", page, err)
 	}
@@ -53,7 +53,7 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 	}
 	// Consistency tokens and page tokens stay valid after a restart.
 	rest, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{
-		Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, PageSize: 15,
+		Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, PageSize: 15,
 		PageToken: page.NextPageToken, Consistency: &pb.Consistency{Token: incr.Token},
 	})
 	if err != nil || len(rest.Edges) != 5 || rest.NextPageToken != "" {
@@ -189,7 +189,7 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := idle.Send(&pb.StreamMutationsRequest{Sequence: 1, Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: 1, DstId: 1}}}); err != nil {
+	if err := idle.Send(&pb.StreamMutationsRequest{Sequence: 1, Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "1"}}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := idle.Recv(); err != nil {

@@ -256,12 +256,12 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 		var srcs, dsts []uint64
 		for n := range l.done.Load() {
 			e := l.edge(n + 1)
-			srcs, dsts = append(srcs, e.Src.Id), append(dsts, e.Dst.Id)
+			srcs, dsts = append(srcs, pb.IntID(e.Src.Id)), append(dsts, pb.IntID(e.Dst.Id))
 		}
 		if len(srcs) == 0 {
 			continue
 		}
-		has, err := d.graph.HasEdges(testCtx(tc.t), &pb.HasEdgesRequest{Type: "like", SrcIds: srcs, DstIds: dsts, Consistency: linearizable})
+		has, err := d.graph.HasEdges(testCtx(tc.t), &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts), Consistency: linearizable})
 		if err != nil {
 			tc.t.Fatal(err)
 		}

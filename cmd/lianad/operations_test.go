@@ -230,7 +230,7 @@ func (l *writeLoad) stopAndVerify() {
 		n := got.GetCounters()[0].GetValue()
 		total += n
 		resp, err := l.cluster.node(1).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{
-			Vertex: &pb.Vertex{Type: "user", Id: 9000 + c}, Type: "like", Direction: pb.Direction_OUT,
+			Vertex: &pb.Vertex{Type: "user", Id: pb.FormatID(9000 + c)}, Type: "like", Direction: pb.Direction_OUT,
 			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		})
 		if err != nil || resp.GetCount() != uint64(n) {

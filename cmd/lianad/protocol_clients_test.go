@@ -61,7 +61,7 @@ type vertexName struct {
 
 func (v vertexName) String() string { return fmt.Sprintf("%s:%d", v.kind, v.id) }
 
-func (v vertexName) ref() *pb.Vertex { return &pb.Vertex{Type: v.kind, Id: v.id} }
+func (v vertexName) ref() *pb.Vertex { return &pb.Vertex{Type: v.kind, Id: pb.FormatID(v.id)} }
 
 func (v vertexName) path() string { return fmt.Sprintf("/v1/vertices/%s/%d", v.kind, v.id) }
 
@@ -143,12 +143,12 @@ func (g grpcAPI) hasEdge(e *pb.Edge, token string) (bool, error) {
 
 func (g grpcAPI) count(edge string, note uint64, token string) (uint64, error) {
 	resp, err := g.d.graph.CountEdges(testCtx(g.t), &pb.CountEdgesRequest{
-		Vertex: &pb.Vertex{Type: "note", Id: note}, Type: edge, Direction: pb.Direction_IN, Consistency: consistencyFor(token)})
+		Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: edge, Direction: pb.Direction_IN, Consistency: consistencyFor(token)})
 	return resp.GetCount(), err
 }
 
 func (g grpcAPI) list(edge string, note uint64, token string) ([]*pb.Edge, error) {
-	req := &pb.ListEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: note}, Type: edge, Direction: pb.Direction_IN,
+	req := &pb.ListEdgesRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}, Type: edge, Direction: pb.Direction_IN,
 		Order: pb.Order_ID_ASCENDING, PageSize: 3, Consistency: consistencyFor(token)}
 	return readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
@@ -262,7 +262,7 @@ func (j jsonAPI) remove(ref counterName) (bool, string, error) {
 }
 
 func edgePath(e *pb.Edge) string {
-	return fmt.Sprintf("/v1/vertices/user/%d/edges/%s/note/%d", e.Src.Id, e.Type, e.Dst.Id)
+	return fmt.Sprintf("/v1/vertices/user/%s/edges/%s/note/%s", e.Src.Id, e.Type, e.Dst.Id)
 }
 
 func (j jsonAPI) addEdge(e *pb.Edge) (bool, string, error) {

@@ -260,7 +260,7 @@ func (v *protocolClient) verifyLikesReceived(user uint64, want int64) error {
 func timesOf(edges []*pb.Edge) map[edgeName]int64 {
 	times := map[edgeName]int64{}
 	for _, e := range edges {
-		times[edgeName{e.GetType(), e.GetSrc().GetId(), e.GetDst().GetId()}] = e.GetTime()
+		times[edgeName{e.GetType(), pb.IntID(e.GetSrc().GetId()), pb.IntID(e.GetDst().GetId())}] = e.GetTime()
 	}
 	return times
 }
@@ -268,13 +268,13 @@ func timesOf(edges []*pb.Edge) map[edgeName]int64 {
 // apply applies changes from a watch. A duplicate edge change is an error.
 func (k graphState) apply(m *pb.WatchResponse) error {
 	for _, c := range m.GetChanges() {
-		e := edgeName{c.GetEdge().GetType(), c.GetEdge().GetSrc().GetId(), c.GetEdge().GetDst().GetId()}
+		e := edgeName{c.GetEdge().GetType(), pb.IntID(c.GetEdge().GetSrc().GetId()), pb.IntID(c.GetEdge().GetDst().GetId())}
 		_, present := k.edges[e]
 		switch kind := c.GetKind(); {
 		case kind == pb.ChangeKind_COUNTER_CHANGED:
 			ref := counterName{key: c.Counter.Key, metric: c.Counter.Metric}
 			if x := c.Counter.Vertex; x != nil {
-				ref.vertex = vertexName{x.Type, x.Id}
+				ref.vertex = vertexName{x.Type, pb.IntID(x.Id)}
 			}
 			if k.counters[ref] = c.Value; c.Deleted {
 				delete(k.counters, ref)

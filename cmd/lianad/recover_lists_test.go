@@ -64,7 +64,7 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 		t.Fatalf("%d likes, want %d: %v", len(r.GetEdges()), likes+1, err)
 	}
 	for _, e := range r.GetEdges() {
-		if note := e.GetDst().GetId(); note <= likes && e.GetProperties()["text"] != incompressibleText(user) {
+		if note := pb.IntID(e.GetDst().GetId()); note <= likes && e.GetProperties()["text"] != incompressibleText(user) {
 			t.Errorf("the like of note %d lost its properties", note)
 		}
 	}

@@ -158,7 +158,7 @@ func (s *systemRun) importEdges(rng *rand.Rand) error {
 	var rows []byte
 	for i, m := range c.encodeMutations(ms) {
 		ms[i].value.tag = ""
-		rows = fmt.Appendf(rows, "%d,%d,%d\n", m.SrcId, m.DstId, m.Time)
+		rows = fmt.Appendf(rows, "%s,%s,%d\n", m.SrcId, m.DstId, m.Time)
 	}
 	if err := os.WriteFile(filepath.Join(s.dir, "edges.csv"), rows, 0o600); err != nil || len(ms) == 0 {
 		return err

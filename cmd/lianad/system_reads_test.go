@@ -61,14 +61,14 @@ func (c *systemClient) hasEdge() error {
 
 func (c *systemClient) hasEdges() error {
 	e, oneSource := c.drawRecentEdge(), c.rng.Intn(2) == 0
-	req := &pb.HasEdgesRequest{Type: e.kind.name, DstIds: shuffledCopy(c.rng, c.model.ids[e.kind.to])}
+	req := &pb.HasEdgesRequest{Type: e.kind.name, DstIds: pb.FormatIDs(shuffledCopy(c.rng, c.model.ids[e.kind.to]))}
 	var edges []modelEdge
 	for _, dst := range req.DstIds {
 		src := e.src
-		if !oneSource && dst != e.dst {
+		if !oneSource && dst != pb.FormatID(e.dst) {
 			src = c.drawID(e.kind.from)
 		}
-		req.SrcIds, edges = append(req.SrcIds, src), append(edges, e.kind.edge(src, dst))
+		req.SrcIds, edges = append(req.SrcIds, pb.FormatID(src)), append(edges, e.kind.edge(src, pb.IntID(dst)))
 	}
 	if oneSource {
 		req.SrcIds = req.SrcIds[:1]
@@ -103,7 +103,7 @@ func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList
 		if lists[0].id%2 == 0 { // Exercise both ways of naming vertices in the request.
 			req.Vertices = append(req.Vertices, l.vertex().ref())
 		} else {
-			req.VertexType, req.VertexIds = l.vertex().kind, append(req.VertexIds, l.id)
+			req.VertexType, req.VertexIds = l.vertex().kind, append(req.VertexIds, pb.FormatID(l.id))
 		}
 	}
 	resp, err := d.graph.CountEdgesBatch(ctx, req)
@@ -149,12 +149,12 @@ func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *p
 		case pb.Order_OLDEST_FIRST:
 			key = e.GetTime()
 		case pb.Order_ID_ASCENDING:
-			key = int64(peer)
+			key = int64(pb.IntID(peer))
 		case pb.Order_ID_DESCENDING:
-			key = -int64(peer)
+			key = -int64(pb.IntID(peer))
 		}
-		peers, sortKeys = append(peers, peer), append(sortKeys, key)
-		err = errors.Join(err, checkOneOf(l.edge(peer), edgeValueOf(e), v.edgeValues(l, peer, req.Window)...))
+		peers, sortKeys = append(peers, pb.IntID(peer)), append(sortKeys, key)
+		err = errors.Join(err, checkOneOf(l.edge(pb.IntID(peer)), edgeValueOf(e), v.edgeValues(l, pb.IntID(peer), req.Window)...))
 	}
 	if !slices.IsSorted(sortKeys) {
 		return fmt.Errorf("%v is not in order %v: %v", l, req.Order, edges)
@@ -177,7 +177,7 @@ func (l modelList) operand(w *pb.Window) *pb.EdgeList {
 
 func setMemberIDs(members []*pb.SetMember) (ids []uint64) {
 	for _, m := range members {
-		ids = append(ids, m.GetId())
+		ids = append(ids, pb.IntID(m.GetId()))
 	}
 	return ids
 }
@@ -254,7 +254,7 @@ func (c *systemClient) traverse() error {
 		byDepth := map[int][]uint64{0: {start.id}}
 		for _, m := range messages {
 			for _, r := range m.GetVertices() {
-				byDepth[int(r.GetDepth())] = append(byDepth[int(r.GetDepth())], r.GetVertex().GetId())
+				byDepth[int(r.GetDepth())] = append(byDepth[int(r.GetDepth())], pb.IntID(r.GetVertex().GetId()))
 			}
 		}
 		visited := map[string][]uint64{start.kind: {start.id}}

@@ -148,11 +148,11 @@ func (v modelView) checkAllCounters(ctx context.Context, d *daemon) error {
 type dataCopy map[string]any
 
 func copiedEdgeName(e *pb.Edge) string {
-	return modelEdge{modelEdgeType{name: e.GetType()}, e.GetSrc().GetId(), e.GetDst().GetId()}.String()
+	return modelEdge{modelEdgeType{name: e.GetType()}, pb.IntID(e.GetSrc().GetId()), pb.IntID(e.GetDst().GetId())}.String()
 }
 
 func copiedCounterName(key string, v *pb.Vertex, metric string) string {
-	return counterName{key, vertexName{v.GetType(), v.GetId()}, metric}.String()
+	return counterName{key, vertexName{v.GetType(), pb.IntID(v.GetId())}, metric}.String()
 }
 
 // expectedData returns the data of all clients, without derived counters.

@@ -26,7 +26,7 @@ func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 			first = 1
 		}
 		for id := first; id <= notes; id++ {
-			write.Mutations = append(write.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: uint64(round + 1), DstId: id})
+			write.Mutations = append(write.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(round + 1)), DstId: pb.FormatID(id)})
 		}
 		waitFor(t, "an acknowledged write", func() bool {
 			resp, err := tc.node(round%3).graph.MutateEdges(testCtx(t), write)

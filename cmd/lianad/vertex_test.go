@@ -16,7 +16,7 @@ func (d *daemon) addLikers(n int, note uint64) {
 		var ms []*pb.Mutation
 		for u := from; u < min(from+2500, n+1); u++ {
 			for _, dst := range []uint64{note, note + 1} {
-				ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: uint64(u), DstId: dst})
+				ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(u)), DstId: pb.FormatID(dst)})
 			}
 		}
 		resp, err := d.graph.MutateEdges(testCtx(d.t), &pb.MutateEdgesRequest{Mutations: ms})
@@ -30,7 +30,7 @@ func (d *daemon) addLikers(n int, note uint64) {
 func (d *daemon) job(note uint64) *pb.VertexJob {
 	d.t.Helper()
 	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		j, err := d.graph.GetVertexJob(testCtx(d.t), &pb.GetVertexJobRequest{Vertex: &pb.Vertex{Type: "note", Id: note}})
+		j, err := d.graph.GetVertexJob(testCtx(d.t), &pb.GetVertexJobRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
 		if err == nil {
 			return j
 		}
@@ -49,7 +49,7 @@ func (d *daemon) wantOneLikeEach(n int) {
 			Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 		}
 		for u := from; u < min(from+5000, n+1); u++ {
-			req.Vertices = append(req.Vertices, &pb.Vertex{Type: "user", Id: uint64(u)})
+			req.Vertices = append(req.Vertices, &pb.Vertex{Type: "user", Id: pb.FormatID(uint64(u))})
 		}
 		resp, err := d.graph.CountEdgesBatch(testCtx(d.t), req)
 		if err != nil {
@@ -74,7 +74,7 @@ func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startDaemon(t, dir)
 	d.addLikers(likers, note)
-	start, err := d.graph.DeleteVertex(testCtx(t), &pb.DeleteVertexRequest{Vertex: &pb.Vertex{Type: "note", Id: note}})
+	start, err := d.graph.DeleteVertex(testCtx(t), &pb.DeleteVertexRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
 	if err != nil || start.State != pb.VertexState_VERTEX_DELETING || start.Total != uint64(likers) {
 		t.Fatal(start, err)
 	}
@@ -124,11 +124,11 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	tc.waitForStable()
 	d := tc.node(0)
 	d.addLikers(likers, note)
-	author := &pb.Vertex{Type: "user", Id: 99_999}
-	if _, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: &pb.Edge{Src: author, Type: "published", Dst: &pb.Vertex{Type: "note", Id: note}}}); err != nil {
+	author := &pb.Vertex{Type: "user", Id: pb.FormatID(99_999)}
+	if _, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: &pb.Edge{Src: author, Type: "published", Dst: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}}}); err != nil {
 		t.Fatal(err)
 	}
-	v := &pb.Vertex{Type: "note", Id: note}
+	v := &pb.Vertex{Type: "note", Id: pb.FormatID(note)}
 	if _, err := d.graph.HideVertex(testCtx(t), &pb.HideVertexRequest{Vertex: v}); err != nil {
 		t.Fatal(err)
 	}

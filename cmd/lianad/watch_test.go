@@ -86,7 +86,7 @@ func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) er
 			return nil
 		}
 		for _, x := range m.Changes {
-			if err := c.put(x.Kind.String(), edgeText(x.Edge.Src.Id, x.Edge.Dst.Id), x.Edge.Time); err != nil {
+			if err := c.put(x.Kind.String(), edgeText(pb.IntID(x.Edge.Src.Id), pb.IntID(x.Edge.Dst.Id)), x.Edge.Time); err != nil {
 				return err
 			}
 		}
@@ -147,7 +147,7 @@ func (l *likeWriter) run(tc *testCluster, rng *rand.Rand, stop <-chan struct{}) 
 		default:
 		}
 		src, dst := l.base+uint64(rng.Intn(50)), uint64(1+rng.Intn(20))
-		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: src, DstId: dst, Time: int64(1 + rng.Intn(1000))}
+		m := &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(src), DstId: pb.FormatID(dst), Time: int64(1 + rng.Intn(1000))}
 		if _, present := l.want[edgeText(src, dst)]; present {
 			m.Op, m.Time = pb.MutationOp_DELETE, 0
 			delete(l.want, edgeText(src, dst))
@@ -256,7 +256,7 @@ func (tc *testCluster) fillLogs(t *testing.T, rng *rand.Rand) {
 	for from := uint64(1); from < 12_000; from += 1000 {
 		var ms []*pb.Mutation
 		for i := range uint64(1000) {
-			ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "favorite", SrcId: from + i, DstId: 1 + i, Time: 1, Properties: props})
+			ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "favorite", SrcId: pb.FormatID(from + i), DstId: pb.FormatID(1 + i), Time: 1, Properties: props})
 		}
 		if !tc.mutate(rng, ms...) {
 			t.Fatal("no node accepted the write")

@@ -127,7 +127,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
 	s := a.Graph.Meta().Schema()
 	for _, h := range top {
-		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: h.Key.Vertex.ID}, Reads: h.Count}
+		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: pb.FormatID(h.Key.Vertex.ID)}, Reads: h.Count}
 		if h.Key.Kind == cache.KindRow {
 			k.Kind = "row"
 		} else {

@@ -20,7 +20,7 @@ type index struct {
 // apply updates the index. It must be idempotent, because a change can be delivered twice.
 func (idx *index) apply(resp *lianav1.WatchResponse) {
 	for _, c := range resp.GetChanges() {
-		like := fmt.Sprintf("user %d, note %d", c.GetEdge().GetSrc().GetId(), c.GetEdge().GetDst().GetId())
+		like := fmt.Sprintf("user %s, note %s", c.GetEdge().GetSrc().GetId(), c.GetEdge().GetDst().GetId())
 		if c.GetKind() == lianav1.ChangeKind_EDGE_DELETED {
 			delete(idx.likes, like)
 		} else {

@@ -52,8 +52,8 @@ func run(ctx context.Context, addr string) error {
 	return nil
 }
 
-func user(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: "user", Id: id} }
-func note(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: "note", Id: id} }
+func user(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(id)} }
+func note(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: "note", Id: lianav1.FormatID(id)} }
 
 // addAndReadLikes adds five likes to a note and reads them back.
 func addAndReadLikes(ctx context.Context, g lianav1.GraphClient) error {
@@ -74,7 +74,7 @@ func addAndReadLikes(ctx context.Context, g lianav1.GraphClient) error {
 	consistency := &lianav1.Consistency{Token: token}
 
 	has, err := g.HasEdges(ctx, &lianav1.HasEdgesRequest{
-		Type: "like", SrcIds: []uint64{105}, DstIds: []uint64{9, 10}, Consistency: consistency,
+		Type: "like", SrcIds: []string{"105"}, DstIds: []string{"9", "10"}, Consistency: consistency,
 	})
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func listLikes(ctx context.Context, g lianav1.GraphClient, consistency *lianav1.
 		}
 		var ids []uint64
 		for _, e := range page.GetEdges() {
-			ids = append(ids, e.GetSrc().GetId())
+			ids = append(ids, lianav1.IntID(e.GetSrc().GetId()))
 		}
 		fmt.Println("page of users:", ids)
 		if page.GetNextPageToken() == "" {

@@ -1015,7 +1015,8 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"GetHeatMap\x12\x1b.liana.v1.GetHeatMapRequest\x1a\x1c.liana.v1.GetHeatMapResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/heat\x12p\n" +
 	"\vListLongest\x12\x1c.liana.v1.ListLongestRequest\x1a\x1d.liana.v1.ListLongestResponse\"$\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\x98\x01\n" +
-	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shapeB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shapeB^\n" +
+	"\x1aio.github.lianadb.liana.v1B\rActivityProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_activity_proto_rawDescOnce sync.Once

@@ -1043,7 +1043,9 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
 	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12`\n" +
 	"\tGetStatus\x12\x1a.liana.v1.GetStatusRequest\x1a\x1b.liana.v1.GetStatusResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/statusB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"/v1/statusB[\n" +
+	"\x1aio.github.lianadb.liana.v1B\n" +
+	"AdminProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_admin_proto_rawDescOnce sync.Once

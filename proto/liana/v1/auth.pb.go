@@ -450,7 +450,8 @@ const file_liana_v1_auth_proto_rawDesc = "" +
 	"\x04Auth\x12N\n" +
 	"\tCreateKey\x12\x1a.liana.v1.CreateKeyRequest\x1a\x1b.liana.v1.CreateKeyResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12K\n" +
 	"\bListKeys\x12\x19.liana.v1.ListKeysRequest\x1a\x1a.liana.v1.ListKeysResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12N\n" +
-	"\tRevokeKey\x12\x1a.liana.v1.RevokeKeyRequest\x1a\x1b.liana.v1.RevokeKeyResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\tRevokeKey\x12\x1a.liana.v1.RevokeKeyRequest\x1a\x1b.liana.v1.RevokeKeyResponse\"\b\u0083\x1c\x04\b\x03\x10\x05BZ\n" +
+	"\x1aio.github.lianadb.liana.v1B\tAuthProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_auth_proto_rawDescOnce sync.Once

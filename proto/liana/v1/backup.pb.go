@@ -1131,7 +1131,8 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\rCommitRestore\x12\x1e.liana.v1.CommitRestoreRequest\x1a\x1f.liana.v1.CommitRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
 	"GetRestore\x12\x1b.liana.v1.GetRestoreRequest\x1a\x1c.liana.v1.GetRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12T\n" +
-	"\vDropRestore\x12\x1c.liana.v1.DropRestoreRequest\x1a\x1d.liana.v1.DropRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\vDropRestore\x12\x1c.liana.v1.DropRestoreRequest\x1a\x1d.liana.v1.DropRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B\\\n" +
+	"\x1aio.github.lianadb.liana.v1B\vBackupProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_backup_proto_rawDescOnce sync.Once

@@ -662,7 +662,9 @@ const file_liana_v1_cache_proto_rawDesc = "" +
 	"\tWarmCache\x12\x1a.liana.v1.WarmCacheRequest\x1a\x1b.liana.v1.WarmCacheResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12q\n" +
 	"\rGetCacheStats\x12\x1e.liana.v1.GetCacheStatsRequest\x1a\x1f.liana.v1.GetCacheStatsResponse\"\x1f\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/cache/stats\x12Q\n" +
 	"\n" +
-	"DropCached\x12\x1b.liana.v1.DropCachedRequest\x1a\x1c.liana.v1.DropCachedResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"DropCached\x12\x1b.liana.v1.DropCachedRequest\x1a\x1c.liana.v1.DropCachedResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B[\n" +
+	"\x1aio.github.lianadb.liana.v1B\n" +
+	"CacheProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_cache_proto_rawDescOnce sync.Once

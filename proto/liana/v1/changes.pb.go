@@ -444,7 +444,8 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\n" +
 	"\x06OLDEST\x10\x022h\n" +
 	"\aChanges\x12]\n" +
-	"\x05Watch\x12\x16.liana.v1.WatchRequest\x1a\x17.liana.v1.WatchResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/changes:watch0\x01B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x05Watch\x12\x16.liana.v1.WatchRequest\x1a\x17.liana.v1.WatchResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/changes:watch0\x01B]\n" +
+	"\x1aio.github.lianadb.liana.v1B\fChangesProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_changes_proto_rawDescOnce sync.Once

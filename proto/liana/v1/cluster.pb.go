@@ -1141,7 +1141,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\tRebalance\x12\x1a.liana.v1.RebalanceRequest\x1a\x1b.liana.v1.RebalanceResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12S\n" +
 	"\n" +
 	"SplitShard\x12\x1b.liana.v1.SplitShardRequest\x1a\x1c.liana.v1.SplitShardResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12]\n" +
-	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B]\n" +
+	"\x1aio.github.lianadb.liana.v1B\fClusterProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_cluster_proto_rawDescOnce sync.Once

@@ -94,7 +94,9 @@ type Increment struct {
 	Max *int64 `protobuf:"varint,4,opt,name=max,proto3,oneof" json:"max,omitempty"`
 	// The expiration time in microseconds since the Unix epoch. It is applied only if it is not 0 and
 	// the counter has no expiration time yet.
-	ExpireAt      int64 `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	ExpireAt int64 `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// An optional quota of the counter. It requires a positive delta.
+	Quota         *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,13 +166,22 @@ func (x *Increment) GetExpireAt() int64 {
 	return 0
 }
 
+func (x *Increment) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
 type IncrByRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Increment *Increment             `protobuf:"bytes,1,opt,name=increment,proto3" json:"increment,omitempty"`
 	// An optional idempotency key of up to 64 bytes. A retry with the same ID within 10 minutes
 	// returns the original result and is not applied again. Reusing an ID with other arguments fails
 	// with REQUEST_ID_REUSED.
-	RequestId     string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -215,6 +226,13 @@ func (x *IncrByRequest) GetIncrement() *Increment {
 func (x *IncrByRequest) GetRequestId() string {
 	if x != nil {
 		return x.RequestId
+	}
+	return ""
+}
+
+func (x *IncrByRequest) GetToken() string {
+	if x != nil {
+		return x.Token
 	}
 	return ""
 }
@@ -287,7 +305,9 @@ type IncrByBatchRequest struct {
 	// 1 to 10,000 increments.
 	Increments []*Increment `protobuf:"bytes,1,rep,name=increments,proto3" json:"increments,omitempty"`
 	// See IncrByRequest.request_id. A retry must repeat the whole batch in the same order.
-	RequestId     string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -332,6 +352,13 @@ func (x *IncrByBatchRequest) GetIncrements() []*Increment {
 func (x *IncrByBatchRequest) GetRequestId() string {
 	if x != nil {
 		return x.RequestId
+	}
+	return ""
+}
+
+func (x *IncrByBatchRequest) GetToken() string {
+	if x != nil {
+		return x.Token
 	}
 	return ""
 }
@@ -756,7 +783,9 @@ type SetCounterRequest struct {
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	Value   int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
 	// The expiration time in microseconds since the Unix epoch, or 0 for none.
-	ExpireAt      int64 `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	ExpireAt int64 `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -812,6 +841,13 @@ func (x *SetCounterRequest) GetExpireAt() int64 {
 	return 0
 }
 
+func (x *SetCounterRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
 type SetCounterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A consistency token. A read that passes it sees at least the state of this response.
@@ -858,8 +894,10 @@ func (x *SetCounterResponse) GetToken() string {
 }
 
 type DeleteCounterRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counter       *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -899,6 +937,13 @@ func (x *DeleteCounterRequest) GetCounter() *CounterRef {
 		return x.Counter
 	}
 	return nil
+}
+
+func (x *DeleteCounterRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
 }
 
 type DeleteCounterResponse struct {
@@ -964,29 +1009,32 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"CounterRef\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xac\x01\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xd3\x01\n" +
 	"\tIncrement\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
 	"\x03min\x18\x03 \x01(\x03H\x00R\x03min\x88\x01\x01\x12\x15\n" +
 	"\x03max\x18\x04 \x01(\x03H\x01R\x03max\x88\x01\x01\x12\x1b\n" +
-	"\texpire_at\x18\x05 \x01(\x03R\bexpireAtB\x06\n" +
+	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12%\n" +
+	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quotaB\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"a\n" +
+	"\x04_max\"w\n" +
 	"\rIncrByRequest\x121\n" +
 	"\tincrement\x18\x01 \x01(\v2\x13.liana.v1.IncrementR\tincrement\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"V\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"V\n" +
 	"\x0eIncrByResponse\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"h\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"~\n" +
 	"\x12IncrByBatchRequest\x123\n" +
 	"\n" +
 	"increments\x18\x01 \x03(\v2\x13.liana.v1.IncrementR\n" +
 	"increments\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"`\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"`\n" +
 	"\x13IncrByBatchResponse\x123\n" +
 	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\x89\x01\n" +
@@ -1012,15 +1060,17 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"_\n" +
 	"\x18BatchGetCountersResponse\x12-\n" +
 	"\bcounters\x18\x01 \x03(\v2\x11.liana.v1.CounterR\bcounters\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"v\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x8c\x01\n" +
 	"\x11SetCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x1b\n" +
-	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"*\n" +
+	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\x12\x14\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\"*\n" +
 	"\x12SetCounterResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"F\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"\\\n" +
 	"\x14DeleteCounterRequest\x12.\n" +
-	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\"G\n" +
+	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"G\n" +
 	"\x15DeleteCounterResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token2\xb3\a\n" +
@@ -1030,7 +1080,8 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x03Get\x12\x1b.liana.v1.GetCounterRequest\x1a\x1c.liana.v1.GetCounterResponse\"p\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02bZ\x1f\x12\x1d/v1/counters/{counter.key=**}\x12?/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters\x12{\n" +
 	"\bBatchGet\x12!.liana.v1.BatchGetCountersRequest\x1a\".liana.v1.BatchGetCountersResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/counters:batchGet\x12\xca\x01\n" +
 	"\x03Set\x12\x1b.liana.v1.SetCounterRequest\x1a\x1c.liana.v1.SetCounterResponse\"\x87\x01\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02y:\x01*Z\":\x01*\x1a\x1d/v1/counters/{counter.key=**}\x1aP/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}\x12\xcd\x01\n" +
-	"\x06Delete\x12\x1e.liana.v1.DeleteCounterRequest\x1a\x1f.liana.v1.DeleteCounterResponse\"\x81\x01\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02sZ\x1f*\x1d/v1/counters/{counter.key=**}*P/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x06Delete\x12\x1e.liana.v1.DeleteCounterRequest\x1a\x1f.liana.v1.DeleteCounterResponse\"\x81\x01\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02sZ\x1f*\x1d/v1/counters/{counter.key=**}*P/v1/vertices/{counter.vertex.type}/{counter.vertex.id}/counters/{counter.metric}B^\n" +
+	"\x1aio.github.lianadb.liana.v1B\rCountersProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_counters_proto_rawDescOnce sync.Once
@@ -1063,40 +1114,42 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*DeleteCounterRequest)(nil),     // 14: liana.v1.DeleteCounterRequest
 	(*DeleteCounterResponse)(nil),    // 15: liana.v1.DeleteCounterResponse
 	(*Vertex)(nil),                   // 16: liana.v1.Vertex
-	(*Consistency)(nil),              // 17: liana.v1.Consistency
+	(*Quota)(nil),                    // 17: liana.v1.Quota
+	(*Consistency)(nil),              // 18: liana.v1.Consistency
 }
 var file_liana_v1_counters_proto_depIdxs = []int32{
 	16, // 0: liana.v1.CounterRef.vertex:type_name -> liana.v1.Vertex
 	0,  // 1: liana.v1.Increment.counter:type_name -> liana.v1.CounterRef
-	1,  // 2: liana.v1.IncrByRequest.increment:type_name -> liana.v1.Increment
-	1,  // 3: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
-	6,  // 4: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
-	0,  // 5: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
-	0,  // 6: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	17, // 7: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 8: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
-	0,  // 9: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
-	17, // 10: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 11: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
-	0,  // 12: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	0,  // 13: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
-	2,  // 14: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
-	4,  // 15: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
-	8,  // 16: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
-	10, // 17: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
-	12, // 18: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
-	14, // 19: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
-	3,  // 20: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
-	5,  // 21: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
-	9,  // 22: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
-	11, // 23: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
-	13, // 24: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
-	15, // 25: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
-	20, // [20:26] is the sub-list for method output_type
-	14, // [14:20] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	17, // 2: liana.v1.Increment.quota:type_name -> liana.v1.Quota
+	1,  // 3: liana.v1.IncrByRequest.increment:type_name -> liana.v1.Increment
+	1,  // 4: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
+	6,  // 5: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
+	0,  // 6: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
+	0,  // 7: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 8: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 9: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
+	0,  // 10: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
+	18, // 11: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 12: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
+	0,  // 13: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	0,  // 14: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
+	2,  // 15: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
+	4,  // 16: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
+	8,  // 17: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
+	10, // 18: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
+	12, // 19: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
+	14, // 20: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
+	3,  // 21: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
+	5,  // 22: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
+	9,  // 23: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
+	11, // 24: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
+	13, // 25: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
+	15, // 26: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
+	21, // [21:27] is the sub-list for method output_type
+	15, // [15:21] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_counters_proto_init() }

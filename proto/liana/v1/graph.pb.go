@@ -83,6 +83,8 @@ const (
 	MutationOp_ADD                     MutationOp = 1
 	MutationOp_DELETE                  MutationOp = 2
 	MutationOp_UPDATE                  MutationOp = 3
+	// Adds the edge, or replaces its time and properties if it exists.
+	MutationOp_UPSERT MutationOp = 4
 )
 
 // Enum value maps for MutationOp.
@@ -92,12 +94,14 @@ var (
 		1: "ADD",
 		2: "DELETE",
 		3: "UPDATE",
+		4: "UPSERT",
 	}
 	MutationOp_value = map[string]int32{
 		"MUTATION_OP_UNSPECIFIED": 0,
 		"ADD":                     1,
 		"DELETE":                  2,
 		"UPDATE":                  3,
+		"UPSERT":                  4,
 	}
 )
 
@@ -193,9 +197,20 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 }
 
 type AddEdgeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Edge          *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
-	Wait          Wait                   `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Edge  *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
+	Wait  Wait                   `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// An optional idempotency key of up to 64 bytes. A retry with the same ID within 10 minutes
+	// returns the original result and is not applied again.
+	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
+	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	// An optional quota of the source vertex. It is consumed only if the edge is new.
+	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	// If the edge exists, replace its time and properties.
+	Upsert        bool `protobuf:"varint,7,opt,name=upsert,proto3" json:"upsert,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,12 +259,51 @@ func (x *AddEdgeRequest) GetWait() Wait {
 	return Wait_WAIT_UNSPECIFIED
 }
 
+func (x *AddEdgeRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *AddEdgeRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *AddEdgeRequest) GetReturnCount() bool {
+	if x != nil {
+		return x.ReturnCount
+	}
+	return false
+}
+
+func (x *AddEdgeRequest) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *AddEdgeRequest) GetUpsert() bool {
+	if x != nil {
+		return x.Upsert
+	}
+	return false
+}
+
 type AddEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False if the edge already existed.
+	// False if the edge already existed and was not modified.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// If return_count was set, the number of edges of this type that point to the destination.
+	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	// True if the edge is new. It differs from changed only if an upsert updated an existing edge.
+	Created       bool `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -298,13 +352,34 @@ func (x *AddEdgeResponse) GetToken() string {
 	return ""
 }
 
+func (x *AddEdgeResponse) GetCount() uint64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
+}
+
+func (x *AddEdgeResponse) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
 type DeleteEdgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Src   *Vertex                `protobuf:"bytes,1,opt,name=src,proto3" json:"src,omitempty"`
 	// The name of an edge type in the schema.
-	Type          string  `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Dst           *Vertex `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
-	Wait          Wait    `protobuf:"varint,4,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	Type string  `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Dst  *Vertex `protobuf:"bytes,3,opt,name=dst,proto3" json:"dst,omitempty"`
+	Wait Wait    `protobuf:"varint,4,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token string `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
+	// An optional idempotency key of up to 64 bytes. A retry with the same ID within 10 minutes
+	// returns the original result and is not applied again.
+	RequestId string `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
+	ReturnCount   bool `protobuf:"varint,7,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -367,12 +442,35 @@ func (x *DeleteEdgeRequest) GetWait() Wait {
 	return Wait_WAIT_UNSPECIFIED
 }
 
+func (x *DeleteEdgeRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *DeleteEdgeRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *DeleteEdgeRequest) GetReturnCount() bool {
+	if x != nil {
+		return x.ReturnCount
+	}
+	return false
+}
+
 type DeleteEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge did not exist.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// If return_count was set, the number of edges of this type that point to the destination.
+	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,10 +519,24 @@ func (x *DeleteEdgeResponse) GetToken() string {
 	return ""
 }
 
+func (x *DeleteEdgeResponse) GetCount() uint64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
+}
+
 type UpdateEdgeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Edge          *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
-	Wait          Wait                   `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Edge  *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
+	Wait  Wait                   `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// An optional idempotency key of up to 64 bytes. A retry with the same ID within 10 minutes
+	// returns the original result and is not applied again.
+	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
+	ReturnCount   bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -473,12 +585,35 @@ func (x *UpdateEdgeRequest) GetWait() Wait {
 	return Wait_WAIT_UNSPECIFIED
 }
 
+func (x *UpdateEdgeRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *UpdateEdgeRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *UpdateEdgeRequest) GetReturnCount() bool {
+	if x != nil {
+		return x.ReturnCount
+	}
+	return false
+}
+
 type UpdateEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge already had this time and these properties.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// If return_count was set, the number of edges of this type that point to the destination.
+	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -527,25 +662,191 @@ func (x *UpdateEdgeResponse) GetToken() string {
 	return ""
 }
 
-// One write in a batch. The schema determines the vertex types from the edge type.
+func (x *UpdateEdgeResponse) GetCount() uint64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
+}
+
+type ToggleEdgeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time and properties are used only if the edge is added.
+	Edge *Edge `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
+	Wait Wait  `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// An optional idempotency key of up to 64 bytes. A retry with the same ID within 10 minutes
+	// returns the original result and is not applied again.
+	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Return the new count of the destination. It cannot be combined with `wait: FORWARD`.
+	ReturnCount bool `protobuf:"varint,5,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
+	// An optional quota of the source vertex. It is consumed only if the edge is new.
+	Quota         *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ToggleEdgeRequest) Reset() {
+	*x = ToggleEdgeRequest{}
+	mi := &file_liana_v1_graph_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ToggleEdgeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ToggleEdgeRequest) ProtoMessage() {}
+
+func (x *ToggleEdgeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ToggleEdgeRequest.ProtoReflect.Descriptor instead.
+func (*ToggleEdgeRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ToggleEdgeRequest) GetEdge() *Edge {
+	if x != nil {
+		return x.Edge
+	}
+	return nil
+}
+
+func (x *ToggleEdgeRequest) GetWait() Wait {
+	if x != nil {
+		return x.Wait
+	}
+	return Wait_WAIT_UNSPECIFIED
+}
+
+func (x *ToggleEdgeRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *ToggleEdgeRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *ToggleEdgeRequest) GetReturnCount() bool {
+	if x != nil {
+		return x.ReturnCount
+	}
+	return false
+}
+
+func (x *ToggleEdgeRequest) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+type ToggleEdgeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// True if the call added the edge, and false if it deleted the edge.
+	Exists bool `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// If return_count was set, the number of edges of this type that point to the destination.
+	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ToggleEdgeResponse) Reset() {
+	*x = ToggleEdgeResponse{}
+	mi := &file_liana_v1_graph_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ToggleEdgeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ToggleEdgeResponse) ProtoMessage() {}
+
+func (x *ToggleEdgeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ToggleEdgeResponse.ProtoReflect.Descriptor instead.
+func (*ToggleEdgeResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ToggleEdgeResponse) GetExists() bool {
+	if x != nil {
+		return x.Exists
+	}
+	return false
+}
+
+func (x *ToggleEdgeResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *ToggleEdgeResponse) GetCount() uint64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
+}
+
+// One write in a batch.
 type Mutation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Op    MutationOp             `protobuf:"varint,1,opt,name=op,proto3,enum=liana.v1.MutationOp" json:"op,omitempty"`
 	// The name of an edge type in the schema.
-	Type  string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	SrcId uint64 `protobuf:"fixed64,3,opt,name=src_id,json=srcId,proto3" json:"src_id,omitempty"`
-	DstId uint64 `protobuf:"fixed64,4,opt,name=dst_id,json=dstId,proto3" json:"dst_id,omitempty"`
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// See Vertex.id.
+	SrcId string `protobuf:"bytes,3,opt,name=src_id,json=srcId,proto3" json:"src_id,omitempty"`
+	DstId string `protobuf:"bytes,4,opt,name=dst_id,json=dstId,proto3" json:"dst_id,omitempty"`
 	// See Edge.time. Must be 0 for DELETE.
 	Time int64 `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
 	// See Edge.properties. Must be empty for DELETE.
-	Properties    map[string]string `protobuf:"bytes,6,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Properties map[string]string `protobuf:"bytes,6,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The vertex type of the destination. The default is the first type in the `to` list of the edge
+	// type.
+	DstType string `protobuf:"bytes,7,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
+	// An optional quota of the source vertex. It is consumed only if the edge is new.
+	Quota         *Quota `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_liana_v1_graph_proto_msgTypes[6]
+	mi := &file_liana_v1_graph_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -557,7 +858,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[6]
+	mi := &file_liana_v1_graph_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -570,7 +871,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Mutation) GetOp() MutationOp {
@@ -587,18 +888,18 @@ func (x *Mutation) GetType() string {
 	return ""
 }
 
-func (x *Mutation) GetSrcId() uint64 {
+func (x *Mutation) GetSrcId() string {
 	if x != nil {
 		return x.SrcId
 	}
-	return 0
+	return ""
 }
 
-func (x *Mutation) GetDstId() uint64 {
+func (x *Mutation) GetDstId() string {
 	if x != nil {
 		return x.DstId
 	}
-	return 0
+	return ""
 }
 
 func (x *Mutation) GetTime() int64 {
@@ -611,6 +912,20 @@ func (x *Mutation) GetTime() int64 {
 func (x *Mutation) GetProperties() map[string]string {
 	if x != nil {
 		return x.Properties
+	}
+	return nil
+}
+
+func (x *Mutation) GetDstType() string {
+	if x != nil {
+		return x.DstType
+	}
+	return ""
+}
+
+func (x *Mutation) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
 	}
 	return nil
 }
@@ -631,7 +946,7 @@ type MutationError struct {
 
 func (x *MutationError) Reset() {
 	*x = MutationError{}
-	mi := &file_liana_v1_graph_proto_msgTypes[7]
+	mi := &file_liana_v1_graph_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +958,7 @@ func (x *MutationError) String() string {
 func (*MutationError) ProtoMessage() {}
 
 func (x *MutationError) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[7]
+	mi := &file_liana_v1_graph_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +971,7 @@ func (x *MutationError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationError.ProtoReflect.Descriptor instead.
 func (*MutationError) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MutationError) GetIndex() uint32 {
@@ -690,15 +1005,19 @@ func (x *MutationError) GetRetryable() bool {
 type MutateEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 10,000 mutations.
-	Mutations     []*Mutation `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
-	Wait          Wait        `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	Mutations []*Mutation `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
+	Wait      Wait        `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// See AddEdgeRequest.request_id. A retry must repeat the whole batch in the same order.
+	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutateEdgesRequest) Reset() {
 	*x = MutateEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[8]
+	mi := &file_liana_v1_graph_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -710,7 +1029,7 @@ func (x *MutateEdgesRequest) String() string {
 func (*MutateEdgesRequest) ProtoMessage() {}
 
 func (x *MutateEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[8]
+	mi := &file_liana_v1_graph_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -723,7 +1042,7 @@ func (x *MutateEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateEdgesRequest.ProtoReflect.Descriptor instead.
 func (*MutateEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MutateEdgesRequest) GetMutations() []*Mutation {
@@ -740,6 +1059,20 @@ func (x *MutateEdgesRequest) GetWait() Wait {
 	return Wait_WAIT_UNSPECIFIED
 }
 
+func (x *MutateEdgesRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *MutateEdgesRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type MutateEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One outcome per mutation, in request order.
@@ -754,7 +1087,7 @@ type MutateEdgesResponse struct {
 
 func (x *MutateEdgesResponse) Reset() {
 	*x = MutateEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[9]
+	mi := &file_liana_v1_graph_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +1099,7 @@ func (x *MutateEdgesResponse) String() string {
 func (*MutateEdgesResponse) ProtoMessage() {}
 
 func (x *MutateEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[9]
+	mi := &file_liana_v1_graph_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +1112,7 @@ func (x *MutateEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateEdgesResponse.ProtoReflect.Descriptor instead.
 func (*MutateEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MutateEdgesResponse) GetOutcomes() []Outcome {
@@ -808,15 +1141,17 @@ type StreamMutationsRequest struct {
 	// A number that the client chooses to identify the batch. The response repeats it.
 	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// 1 to 10,000 mutations.
-	Mutations     []*Mutation `protobuf:"bytes,2,rep,name=mutations,proto3" json:"mutations,omitempty"`
-	Wait          Wait        `protobuf:"varint,3,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	Mutations []*Mutation `protobuf:"bytes,2,rep,name=mutations,proto3" json:"mutations,omitempty"`
+	Wait      Wait        `protobuf:"varint,3,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
+	// The caller's previous consistency token. The token in the response covers it and this write.
+	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StreamMutationsRequest) Reset() {
 	*x = StreamMutationsRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[10]
+	mi := &file_liana_v1_graph_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -828,7 +1163,7 @@ func (x *StreamMutationsRequest) String() string {
 func (*StreamMutationsRequest) ProtoMessage() {}
 
 func (x *StreamMutationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[10]
+	mi := &file_liana_v1_graph_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -841,7 +1176,7 @@ func (x *StreamMutationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamMutationsRequest.ProtoReflect.Descriptor instead.
 func (*StreamMutationsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StreamMutationsRequest) GetSequence() uint64 {
@@ -865,6 +1200,13 @@ func (x *StreamMutationsRequest) GetWait() Wait {
 	return Wait_WAIT_UNSPECIFIED
 }
 
+func (x *StreamMutationsRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
 type StreamMutationsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -880,7 +1222,7 @@ type StreamMutationsResponse struct {
 
 func (x *StreamMutationsResponse) Reset() {
 	*x = StreamMutationsResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[11]
+	mi := &file_liana_v1_graph_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1234,7 @@ func (x *StreamMutationsResponse) String() string {
 func (*StreamMutationsResponse) ProtoMessage() {}
 
 func (x *StreamMutationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[11]
+	mi := &file_liana_v1_graph_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1247,7 @@ func (x *StreamMutationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamMutationsResponse.ProtoReflect.Descriptor instead.
 func (*StreamMutationsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StreamMutationsResponse) GetSequence() uint64 {
@@ -949,7 +1291,7 @@ type HasEdgeRequest struct {
 
 func (x *HasEdgeRequest) Reset() {
 	*x = HasEdgeRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[12]
+	mi := &file_liana_v1_graph_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -961,7 +1303,7 @@ func (x *HasEdgeRequest) String() string {
 func (*HasEdgeRequest) ProtoMessage() {}
 
 func (x *HasEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[12]
+	mi := &file_liana_v1_graph_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -974,7 +1316,7 @@ func (x *HasEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgeRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HasEdgeRequest) GetSrc() *Vertex {
@@ -1016,7 +1358,7 @@ type HasEdgeResponse struct {
 
 func (x *HasEdgeResponse) Reset() {
 	*x = HasEdgeResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[13]
+	mi := &file_liana_v1_graph_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1370,7 @@ func (x *HasEdgeResponse) String() string {
 func (*HasEdgeResponse) ProtoMessage() {}
 
 func (x *HasEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[13]
+	mi := &file_liana_v1_graph_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1383,7 @@ func (x *HasEdgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgeResponse.ProtoReflect.Descriptor instead.
 func (*HasEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HasEdgeResponse) GetExists() bool {
@@ -1063,17 +1405,24 @@ type HasEdgesRequest struct {
 	// The name of an edge type in the schema.
 	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	// Either one source for all destinations, or one source per destination.
-	SrcIds []uint64 `protobuf:"fixed64,2,rep,packed,name=src_ids,json=srcIds,proto3" json:"src_ids,omitempty"`
+	SrcIds []string `protobuf:"bytes,2,rep,name=src_ids,json=srcIds,proto3" json:"src_ids,omitempty"`
 	// 1 to 10,000 destinations.
-	DstIds        []uint64     `protobuf:"fixed64,3,rep,packed,name=dst_ids,json=dstIds,proto3" json:"dst_ids,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	DstIds      []string     `protobuf:"bytes,3,rep,name=dst_ids,json=dstIds,proto3" json:"dst_ids,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// The vertex type of the destination. The default is the first type in the `to` list of the edge
+	// type.
+	DstType string `protobuf:"bytes,5,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
+	// A more efficient alternative to src_ids for integer IDs. Do not set both.
+	PackedSrcIds []uint64 `protobuf:"fixed64,6,rep,packed,name=packed_src_ids,json=packedSrcIds,proto3" json:"packed_src_ids,omitempty"`
+	// A more efficient alternative to dst_ids for integer IDs. Do not set both.
+	PackedDstIds  []uint64 `protobuf:"fixed64,7,rep,packed,name=packed_dst_ids,json=packedDstIds,proto3" json:"packed_dst_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HasEdgesRequest) Reset() {
 	*x = HasEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[14]
+	mi := &file_liana_v1_graph_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1434,7 @@ func (x *HasEdgesRequest) String() string {
 func (*HasEdgesRequest) ProtoMessage() {}
 
 func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[14]
+	mi := &file_liana_v1_graph_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1447,7 @@ func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HasEdgesRequest) GetType() string {
@@ -1108,14 +1457,14 @@ func (x *HasEdgesRequest) GetType() string {
 	return ""
 }
 
-func (x *HasEdgesRequest) GetSrcIds() []uint64 {
+func (x *HasEdgesRequest) GetSrcIds() []string {
 	if x != nil {
 		return x.SrcIds
 	}
 	return nil
 }
 
-func (x *HasEdgesRequest) GetDstIds() []uint64 {
+func (x *HasEdgesRequest) GetDstIds() []string {
 	if x != nil {
 		return x.DstIds
 	}
@@ -1125,6 +1474,27 @@ func (x *HasEdgesRequest) GetDstIds() []uint64 {
 func (x *HasEdgesRequest) GetConsistency() *Consistency {
 	if x != nil {
 		return x.Consistency
+	}
+	return nil
+}
+
+func (x *HasEdgesRequest) GetDstType() string {
+	if x != nil {
+		return x.DstType
+	}
+	return ""
+}
+
+func (x *HasEdgesRequest) GetPackedSrcIds() []uint64 {
+	if x != nil {
+		return x.PackedSrcIds
+	}
+	return nil
+}
+
+func (x *HasEdgesRequest) GetPackedDstIds() []uint64 {
+	if x != nil {
+		return x.PackedDstIds
 	}
 	return nil
 }
@@ -1141,7 +1511,7 @@ type HasEdgesResponse struct {
 
 func (x *HasEdgesResponse) Reset() {
 	*x = HasEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[15]
+	mi := &file_liana_v1_graph_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1523,7 @@ func (x *HasEdgesResponse) String() string {
 func (*HasEdgesResponse) ProtoMessage() {}
 
 func (x *HasEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[15]
+	mi := &file_liana_v1_graph_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1536,7 @@ func (x *HasEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesResponse.ProtoReflect.Descriptor instead.
 func (*HasEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HasEdgesResponse) GetExists() []bool {
@@ -1196,7 +1566,7 @@ type GetEdgeRequest struct {
 
 func (x *GetEdgeRequest) Reset() {
 	*x = GetEdgeRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[16]
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1578,7 @@ func (x *GetEdgeRequest) String() string {
 func (*GetEdgeRequest) ProtoMessage() {}
 
 func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[16]
+	mi := &file_liana_v1_graph_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1591,7 @@ func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEdgeRequest.ProtoReflect.Descriptor instead.
 func (*GetEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetEdgeRequest) GetSrc() *Vertex {
@@ -1263,7 +1633,7 @@ type GetEdgeResponse struct {
 
 func (x *GetEdgeResponse) Reset() {
 	*x = GetEdgeResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[17]
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1275,7 +1645,7 @@ func (x *GetEdgeResponse) String() string {
 func (*GetEdgeResponse) ProtoMessage() {}
 
 func (x *GetEdgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[17]
+	mi := &file_liana_v1_graph_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1288,7 +1658,7 @@ func (x *GetEdgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEdgeResponse.ProtoReflect.Descriptor instead.
 func (*GetEdgeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetEdgeResponse) GetEdge() *Edge {
@@ -1309,17 +1679,19 @@ type CountEdgesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The name of an edge type in the schema.
-	Type          string       `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction    `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	Window        *Window      `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Type        string       `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction   Direction    `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Window      *Window      `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
+	PeerType      string `protobuf:"bytes,6,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CountEdgesRequest) Reset() {
 	*x = CountEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1331,7 +1703,7 @@ func (x *CountEdgesRequest) String() string {
 func (*CountEdgesRequest) ProtoMessage() {}
 
 func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[18]
+	mi := &file_liana_v1_graph_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1344,7 +1716,7 @@ func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesRequest.ProtoReflect.Descriptor instead.
 func (*CountEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CountEdgesRequest) GetVertex() *Vertex {
@@ -1382,6 +1754,13 @@ func (x *CountEdgesRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *CountEdgesRequest) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
+}
+
 type CountEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
@@ -1393,7 +1772,7 @@ type CountEdgesResponse struct {
 
 func (x *CountEdgesResponse) Reset() {
 	*x = CountEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1784,7 @@ func (x *CountEdgesResponse) String() string {
 func (*CountEdgesResponse) ProtoMessage() {}
 
 func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[19]
+	mi := &file_liana_v1_graph_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1797,7 @@ func (x *CountEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesResponse.ProtoReflect.Descriptor instead.
 func (*CountEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CountEdgesResponse) GetCount() uint64 {
@@ -1439,15 +1818,17 @@ func (x *CountEdgesResponse) GetToken() string {
 type ListKind struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of an edge type in the schema.
-	Type          string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Type      string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
+	PeerType      string `protobuf:"bytes,3,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListKind) Reset() {
 	*x = ListKind{}
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1840,7 @@ func (x *ListKind) String() string {
 func (*ListKind) ProtoMessage() {}
 
 func (x *ListKind) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[20]
+	mi := &file_liana_v1_graph_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1853,7 @@ func (x *ListKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKind.ProtoReflect.Descriptor instead.
 func (*ListKind) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListKind) GetType() string {
@@ -1489,6 +1870,13 @@ func (x *ListKind) GetDirection() Direction {
 	return Direction_DIRECTION_UNSPECIFIED
 }
 
+func (x *ListKind) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
+}
+
 type CountEdgesBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of vertices times the number of lists must be 1 to 10,000.
@@ -1498,15 +1886,17 @@ type CountEdgesBatchRequest struct {
 	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Together with vertex_ids, a more efficient alternative to `vertices` if all vertices have the
 	// same type. Do not combine the two forms.
-	VertexType    string   `protobuf:"bytes,5,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
-	VertexIds     []uint64 `protobuf:"fixed64,6,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	VertexType string   `protobuf:"bytes,5,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	VertexIds  []string `protobuf:"bytes,6,rep,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
+	// A more efficient alternative to vertex_ids for integer IDs. Do not set both.
+	PackedVertexIds []uint64 `protobuf:"fixed64,7,rep,packed,name=packed_vertex_ids,json=packedVertexIds,proto3" json:"packed_vertex_ids,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CountEdgesBatchRequest) Reset() {
 	*x = CountEdgesBatchRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1908,7 @@ func (x *CountEdgesBatchRequest) String() string {
 func (*CountEdgesBatchRequest) ProtoMessage() {}
 
 func (x *CountEdgesBatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[21]
+	mi := &file_liana_v1_graph_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1921,7 @@ func (x *CountEdgesBatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesBatchRequest.ProtoReflect.Descriptor instead.
 func (*CountEdgesBatchRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CountEdgesBatchRequest) GetVertices() []*Vertex {
@@ -1569,9 +1959,16 @@ func (x *CountEdgesBatchRequest) GetVertexType() string {
 	return ""
 }
 
-func (x *CountEdgesBatchRequest) GetVertexIds() []uint64 {
+func (x *CountEdgesBatchRequest) GetVertexIds() []string {
 	if x != nil {
 		return x.VertexIds
+	}
+	return nil
+}
+
+func (x *CountEdgesBatchRequest) GetPackedVertexIds() []uint64 {
+	if x != nil {
+		return x.PackedVertexIds
 	}
 	return nil
 }
@@ -1588,7 +1985,7 @@ type CountEdgesBatchResponse struct {
 
 func (x *CountEdgesBatchResponse) Reset() {
 	*x = CountEdgesBatchResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +1997,7 @@ func (x *CountEdgesBatchResponse) String() string {
 func (*CountEdgesBatchResponse) ProtoMessage() {}
 
 func (x *CountEdgesBatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[22]
+	mi := &file_liana_v1_graph_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +2010,7 @@ func (x *CountEdgesBatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEdgesBatchResponse.ProtoReflect.Descriptor instead.
 func (*CountEdgesBatchResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CountEdgesBatchResponse) GetCounts() []uint64 {
@@ -1644,15 +2041,17 @@ type ListEdgesRequest struct {
 	// The number of edges to skip before the first page. It cannot be combined with page_token.
 	Skip uint64 `protobuf:"varint,7,opt,name=skip,proto3" json:"skip,omitempty"`
 	// Restricts the edges to a time range. It requires NEWEST_FIRST or OLDEST_FIRST.
-	Window        *Window      `protobuf:"bytes,8,opt,name=window,proto3" json:"window,omitempty"`
-	Consistency   *Consistency `protobuf:"bytes,9,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Window      *Window      `protobuf:"bytes,8,opt,name=window,proto3" json:"window,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,9,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
+	PeerType      string `protobuf:"bytes,10,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1664,7 +2063,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[23]
+	mi := &file_liana_v1_graph_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1677,7 +2076,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListEdgesRequest) GetVertex() *Vertex {
@@ -1743,6 +2142,13 @@ func (x *ListEdgesRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *ListEdgesRequest) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
+}
+
 type ListEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Edges []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
@@ -1756,7 +2162,7 @@ type ListEdgesResponse struct {
 
 func (x *ListEdgesResponse) Reset() {
 	*x = ListEdgesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +2174,7 @@ func (x *ListEdgesResponse) String() string {
 func (*ListEdgesResponse) ProtoMessage() {}
 
 func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[24]
+	mi := &file_liana_v1_graph_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +2187,7 @@ func (x *ListEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ListEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListEdgesResponse) GetEdges() []*Edge {
@@ -1805,40 +2211,354 @@ func (x *ListEdgesResponse) GetToken() string {
 	return ""
 }
 
+// The vertices may have different types. A count, metric or viewer edge that does not apply to the
+// type of a vertex is zero for that vertex. It is an error if it applies to none of the vertices.
+type GetVerticesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 to 1,000 vertices.
+	Vertices []*Vertex `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	// The edge lists to count for each vertex.
+	Counts []*ListKind `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty"`
+	// The names of the metrics to return for each vertex.
+	Metrics []string `protobuf:"bytes,3,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	// The vertex that views the page, usually a user. It is required if viewer_edges is not empty.
+	Viewer *Vertex `protobuf:"bytes,4,opt,name=viewer,proto3" json:"viewer,omitempty"`
+	// The edge types to look up from the viewer to each vertex.
+	ViewerEdges []string `protobuf:"bytes,5,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
+	// Also return the time and properties of the viewer's edges.
+	EdgeDetails   bool         `protobuf:"varint,6,opt,name=edge_details,json=edgeDetails,proto3" json:"edge_details,omitempty"`
+	Consistency   *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetVerticesRequest) Reset() {
+	*x = GetVerticesRequest{}
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetVerticesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetVerticesRequest) ProtoMessage() {}
+
+func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetVerticesRequest.ProtoReflect.Descriptor instead.
+func (*GetVerticesRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *GetVerticesRequest) GetVertices() []*Vertex {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
+func (x *GetVerticesRequest) GetCounts() []*ListKind {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *GetVerticesRequest) GetMetrics() []string {
+	if x != nil {
+		return x.Metrics
+	}
+	return nil
+}
+
+func (x *GetVerticesRequest) GetViewer() *Vertex {
+	if x != nil {
+		return x.Viewer
+	}
+	return nil
+}
+
+func (x *GetVerticesRequest) GetViewerEdges() []string {
+	if x != nil {
+		return x.ViewerEdges
+	}
+	return nil
+}
+
+func (x *GetVerticesRequest) GetEdgeDetails() bool {
+	if x != nil {
+		return x.EdgeDetails
+	}
+	return false
+}
+
+func (x *GetVerticesRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+type GetVerticesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One result per vertex, in request order.
+	Results []*VertexResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// A consistency token. A read that passes it sees at least the state of this response.
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetVerticesResponse) Reset() {
+	*x = GetVerticesResponse{}
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetVerticesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetVerticesResponse) ProtoMessage() {}
+
+func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
+func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *GetVerticesResponse) GetResults() []*VertexResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *GetVerticesResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+// The data of one vertex. Each field has one element per element of the request field of the same
+// name, in the same order.
+type VertexResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Counts        []uint64               `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"`
+	Metrics       []int64                `protobuf:"varint,2,rep,packed,name=metrics,proto3" json:"metrics,omitempty"`
+	ViewerEdges   []*ViewerEdge          `protobuf:"bytes,3,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VertexResult) Reset() {
+	*x = VertexResult{}
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VertexResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VertexResult) ProtoMessage() {}
+
+func (x *VertexResult) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VertexResult.ProtoReflect.Descriptor instead.
+func (*VertexResult) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *VertexResult) GetCounts() []uint64 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *VertexResult) GetMetrics() []int64 {
+	if x != nil {
+		return x.Metrics
+	}
+	return nil
+}
+
+func (x *VertexResult) GetViewerEdges() []*ViewerEdge {
+	if x != nil {
+		return x.ViewerEdges
+	}
+	return nil
+}
+
+// An edge from the viewer to a vertex.
+type ViewerEdge struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Exists bool                   `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
+	// The time and properties are set only if the request sets edge_details.
+	Time          int64             `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
+	Properties    map[string]string `protobuf:"bytes,3,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ViewerEdge) Reset() {
+	*x = ViewerEdge{}
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ViewerEdge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ViewerEdge) ProtoMessage() {}
+
+func (x *ViewerEdge) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ViewerEdge.ProtoReflect.Descriptor instead.
+func (*ViewerEdge) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ViewerEdge) GetExists() bool {
+	if x != nil {
+		return x.Exists
+	}
+	return false
+}
+
+func (x *ViewerEdge) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *ViewerEdge) GetProperties() map[string]string {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
 var File_liana_v1_graph_proto protoreflect.FileDescriptor
 
 const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
-	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"X\n" +
+	"\x14liana/v1/graph.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x13liana/v1/sets.proto\x1a\x17liana/v1/traverse.proto\x1a\x14liana/v1/types.proto\x1a\x15liana/v1/vertex.proto\"\xef\x01\n" +
 	"\x0eAddEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
-	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\"A\n" +
+	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
+	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
+	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x16\n" +
+	"\x06upsert\x18\a \x01(\bR\x06upsert\"\x80\x01\n" +
 	"\x0fAddEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x93\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
+	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12\x18\n" +
+	"\acreated\x18\x04 \x01(\bR\acreatedB\b\n" +
+	"\x06_count\"\xeb\x01\n" +
 	"\x11DeleteEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
 	"\x03dst\x18\x03 \x01(\v2\x10.liana.v1.VertexR\x03dst\x12\"\n" +
-	"\x04wait\x18\x04 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\"D\n" +
+	"\x04wait\x18\x04 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
+	"\x05token\x18\x05 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x06 \x01(\tR\trequestId\x12!\n" +
+	"\freturn_count\x18\a \x01(\bR\vreturnCount\"i\n" +
 	"\x12DeleteEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"[\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
+	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x06_count\"\xb3\x01\n" +
 	"\x11UpdateEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
-	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\"D\n" +
+	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
+	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\"i\n" +
 	"\x12UpdateEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x89\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
+	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x06_count\"\xda\x01\n" +
+	"\x11ToggleEdgeRequest\x12\"\n" +
+	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
+	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12!\n" +
+	"\freturn_count\x18\x05 \x01(\bR\vreturnCount\x12%\n" +
+	"\x05quota\x18\x06 \x01(\v2\x0f.liana.v1.QuotaR\x05quota\"g\n" +
+	"\x12ToggleEdgeResponse\x12\x16\n" +
+	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
+	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x06_count\"\xcb\x02\n" +
 	"\bMutation\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.liana.v1.MutationOpR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x15\n" +
-	"\x06src_id\x18\x03 \x01(\x06R\x05srcId\x12\x15\n" +
-	"\x06dst_id\x18\x04 \x01(\x06R\x05dstId\x12\x12\n" +
+	"\x06src_id\x18\x03 \x01(\tR\x05srcId\x12\x15\n" +
+	"\x06dst_id\x18\x04 \x01(\tR\x05dstId\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12B\n" +
 	"\n" +
 	"properties\x18\x06 \x03(\v2\".liana.v1.Mutation.PropertiesEntryR\n" +
-	"properties\x1a=\n" +
+	"properties\x12\x19\n" +
+	"\bdst_type\x18\a \x01(\tR\adstType\x12%\n" +
+	"\x05quota\x18\b \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"u\n" +
@@ -1846,18 +2566,22 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
-	"\tretryable\x18\x04 \x01(\bR\tretryable\"j\n" +
+	"\tretryable\x18\x04 \x01(\bR\tretryable\"\x9f\x01\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
-	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\"\x8b\x01\n" +
+	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"\x8b\x01\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\x8a\x01\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xa0\x01\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
-	"\x04wait\x18\x03 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\"\xab\x01\n" +
+	"\x04wait\x18\x03 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\"\xab\x01\n" +
 	"\x17StreamMutationsResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12-\n" +
 	"\boutcomes\x18\x02 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
@@ -1870,12 +2594,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"?\n" +
 	"\x0fHasEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x90\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xf7\x01\n" +
 	"\x0fHasEdgesRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x17\n" +
-	"\asrc_ids\x18\x02 \x03(\x06R\x06srcIds\x12\x17\n" +
-	"\adst_ids\x18\x03 \x03(\x06R\x06dstIds\x127\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"@\n" +
+	"\asrc_ids\x18\x02 \x03(\tR\x06srcIds\x12\x17\n" +
+	"\adst_ids\x18\x03 \x03(\tR\x06dstIds\x127\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x19\n" +
+	"\bdst_type\x18\x05 \x01(\tR\adstType\x12$\n" +
+	"\x0epacked_src_ids\x18\x06 \x03(\x06R\fpackedSrcIds\x12$\n" +
+	"\x0epacked_dst_ids\x18\a \x03(\x06R\fpackedDstIds\"@\n" +
 	"\x10HasEdgesResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x03(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\xa5\x01\n" +
@@ -1886,19 +2613,21 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"K\n" +
 	"\x0fGetEdgeResponse\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xe7\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x84\x02\n" +
 	"\x11CountEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12(\n" +
 	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
-	"\vconsistency\x18\x05 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"@\n" +
+	"\vconsistency\x18\x05 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1b\n" +
+	"\tpeer_type\x18\x06 \x01(\tR\bpeerType\"@\n" +
 	"\x12CountEdgesResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"Q\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"n\n" +
 	"\bListKind\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
-	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\"\x93\x02\n" +
+	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x1b\n" +
+	"\tpeer_type\x18\x03 \x01(\tR\bpeerType\"\xbf\x02\n" +
 	"\x16CountEdgesBatchRequest\x12,\n" +
 	"\bvertices\x18\x01 \x03(\v2\x10.liana.v1.VertexR\bvertices\x12(\n" +
 	"\x05lists\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x05lists\x12(\n" +
@@ -1907,10 +2636,11 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vvertex_type\x18\x05 \x01(\tR\n" +
 	"vertexType\x12\x1d\n" +
 	"\n" +
-	"vertex_ids\x18\x06 \x03(\x06R\tvertexIds\"G\n" +
+	"vertex_ids\x18\x06 \x03(\tR\tvertexIds\x12*\n" +
+	"\x11packed_vertex_ids\x18\a \x03(\x06R\x0fpackedVertexIds\"G\n" +
 	"\x17CountEdgesBatchResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xdd\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xfa\x02\n" +
 	"\x10ListEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -1921,15 +2651,42 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\x12\x12\n" +
 	"\x04skip\x18\a \x01(\x04R\x04skip\x12(\n" +
 	"\x06window\x18\b \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
-	"\vconsistency\x18\t \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"w\n" +
+	"\vconsistency\x18\t \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1b\n" +
+	"\tpeer_type\x18\n" +
+	" \x01(\tR\bpeerType\"w\n" +
 	"\x11ListEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token*3\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xb1\x02\n" +
+	"\x12GetVerticesRequest\x12,\n" +
+	"\bvertices\x18\x01 \x03(\v2\x10.liana.v1.VertexR\bvertices\x12*\n" +
+	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +
+	"\ametrics\x18\x03 \x03(\tR\ametrics\x12(\n" +
+	"\x06viewer\x18\x04 \x01(\v2\x10.liana.v1.VertexR\x06viewer\x12!\n" +
+	"\fviewer_edges\x18\x05 \x03(\tR\vviewerEdges\x12!\n" +
+	"\fedge_details\x18\x06 \x01(\bR\vedgeDetails\x127\n" +
+	"\vconsistency\x18\a \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"]\n" +
+	"\x13GetVerticesResponse\x120\n" +
+	"\aresults\x18\x01 \x03(\v2\x16.liana.v1.VertexResultR\aresults\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"y\n" +
+	"\fVertexResult\x12\x16\n" +
+	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x18\n" +
+	"\ametrics\x18\x02 \x03(\x03R\ametrics\x127\n" +
+	"\fviewer_edges\x18\x03 \x03(\v2\x14.liana.v1.ViewerEdgeR\vviewerEdges\"\xbd\x01\n" +
+	"\n" +
+	"ViewerEdge\x12\x16\n" +
+	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\x12D\n" +
+	"\n" +
+	"properties\x18\x03 \x03(\v2$.liana.v1.ViewerEdge.PropertiesEntryR\n" +
+	"properties\x1a=\n" +
+	"\x0fPropertiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*3\n" +
 	"\x04Wait\x12\x14\n" +
 	"\x10WAIT_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04BOTH\x10\x01\x12\v\n" +
-	"\aFORWARD\x10\x02*J\n" +
+	"\aFORWARD\x10\x02*V\n" +
 	"\n" +
 	"MutationOp\x12\x1b\n" +
 	"\x17MUTATION_OP_UNSPECIFIED\x10\x00\x12\a\n" +
@@ -1937,7 +2694,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"\x06DELETE\x10\x02\x12\n" +
 	"\n" +
-	"\x06UPDATE\x10\x03*t\n" +
+	"\x06UPDATE\x10\x03\x12\n" +
+	"\n" +
+	"\x06UPSERT\x10\x04*t\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aCHANGED\x10\x01\x12\r\n" +
@@ -1945,13 +2704,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\xfc\x13\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\xe0\x15\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\x9a\x01\n" +
 	"\n" +
 	"DeleteEdge\x12\x1b.liana.v1.DeleteEdgeRequest\x1a\x1c.liana.v1.DeleteEdgeResponse\"Q\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02C*A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12e\n" +
 	"\n" +
-	"UpdateEdge\x12\x1b.liana.v1.UpdateEdgeRequest\x1a\x1c.liana.v1.UpdateEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*2\t/v1/edges\x12o\n" +
+	"UpdateEdge\x12\x1b.liana.v1.UpdateEdgeRequest\x1a\x1c.liana.v1.UpdateEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*2\t/v1/edges\x12l\n" +
+	"\n" +
+	"ToggleEdge\x12\x1b.liana.v1.ToggleEdgeRequest\x1a\x1c.liana.v1.ToggleEdgeResponse\"#\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:toggle\x12o\n" +
 	"\vMutateEdges\x12\x1c.liana.v1.MutateEdgesRequest\x1a\x1d.liana.v1.MutateEdgesResponse\"#\u0083\x1c\x04\b\x02\x10\x03\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/edges:mutate\x12d\n" +
 	"\x0fStreamMutations\x12 .liana.v1.StreamMutationsRequest\x1a!.liana.v1.StreamMutationsResponse\"\b\u0083\x1c\x04\b\x02\x10\x04(\x010\x01\x12\x91\x01\n" +
 	"\aGetEdge\x12\x18.liana.v1.GetEdgeRequest\x1a\x19.liana.v1.GetEdgeResponse\"Q\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02C\x12A/v1/vertices/{src.type}/{src.id}/edges/{type}/{dst.type}/{dst.id}\x12\x98\x01\n" +
@@ -1960,7 +2721,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\tListEdges\x12\x1a.liana.v1.ListEdgesRequest\x1a\x1b.liana.v1.ListEdgesResponse\"C\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x025\x123/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}\x12\x92\x01\n" +
 	"\n" +
 	"CountEdges\x12\x1b.liana.v1.CountEdgesRequest\x1a\x1c.liana.v1.CountEdgesResponse\"I\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:count\x12z\n" +
-	"\x0fCountEdgesBatch\x12 .liana.v1.CountEdgesBatchRequest\x1a!.liana.v1.CountEdgesBatchResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:count\x12z\n" +
+	"\x0fCountEdgesBatch\x12 .liana.v1.CountEdgesBatchRequest\x1a!.liana.v1.CountEdgesBatchResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:count\x12t\n" +
+	"\vGetVertices\x12\x1c.liana.v1.GetVerticesRequest\x1a\x1d.liana.v1.GetVerticesResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/vertices:batchGet\x12z\n" +
 	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\"6\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x02(*&/v1/vertices/{vertex.type}/{vertex.id}\x12~\n" +
 	"\n" +
 	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\">\u0083\x1c\x04\b\x02\x10\x05\x82\xd3\xe4\x93\x020:\x01*\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\x87\x01\n" +
@@ -1973,7 +2735,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"Difference\x12\x1b.liana.v1.DifferenceRequest\x1a\x1c.liana.v1.DifferenceResponse\"'\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/edges:difference\x12\\\n" +
 	"\x05Union\x12\x16.liana.v1.UnionRequest\x1a\x17.liana.v1.UnionResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:union\x12|\n" +
-	"\rIntersectMany\x12\x1e.liana.v1.IntersectManyRequest\x1a\x1f.liana.v1.IntersectManyResponse\"*\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/edges:intersectManyB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\rIntersectMany\x12\x1e.liana.v1.IntersectManyRequest\x1a\x1f.liana.v1.IntersectManyResponse\"*\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/edges:intersectManyB[\n" +
+	"\x1aio.github.lianadb.liana.v1B\n" +
+	"GraphProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_graph_proto_rawDescOnce sync.Once
@@ -1988,7 +2752,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(MutationOp)(0),                 // 1: liana.v1.MutationOp
@@ -1999,138 +2763,162 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*DeleteEdgeResponse)(nil),      // 6: liana.v1.DeleteEdgeResponse
 	(*UpdateEdgeRequest)(nil),       // 7: liana.v1.UpdateEdgeRequest
 	(*UpdateEdgeResponse)(nil),      // 8: liana.v1.UpdateEdgeResponse
-	(*Mutation)(nil),                // 9: liana.v1.Mutation
-	(*MutationError)(nil),           // 10: liana.v1.MutationError
-	(*MutateEdgesRequest)(nil),      // 11: liana.v1.MutateEdgesRequest
-	(*MutateEdgesResponse)(nil),     // 12: liana.v1.MutateEdgesResponse
-	(*StreamMutationsRequest)(nil),  // 13: liana.v1.StreamMutationsRequest
-	(*StreamMutationsResponse)(nil), // 14: liana.v1.StreamMutationsResponse
-	(*HasEdgeRequest)(nil),          // 15: liana.v1.HasEdgeRequest
-	(*HasEdgeResponse)(nil),         // 16: liana.v1.HasEdgeResponse
-	(*HasEdgesRequest)(nil),         // 17: liana.v1.HasEdgesRequest
-	(*HasEdgesResponse)(nil),        // 18: liana.v1.HasEdgesResponse
-	(*GetEdgeRequest)(nil),          // 19: liana.v1.GetEdgeRequest
-	(*GetEdgeResponse)(nil),         // 20: liana.v1.GetEdgeResponse
-	(*CountEdgesRequest)(nil),       // 21: liana.v1.CountEdgesRequest
-	(*CountEdgesResponse)(nil),      // 22: liana.v1.CountEdgesResponse
-	(*ListKind)(nil),                // 23: liana.v1.ListKind
-	(*CountEdgesBatchRequest)(nil),  // 24: liana.v1.CountEdgesBatchRequest
-	(*CountEdgesBatchResponse)(nil), // 25: liana.v1.CountEdgesBatchResponse
-	(*ListEdgesRequest)(nil),        // 26: liana.v1.ListEdgesRequest
-	(*ListEdgesResponse)(nil),       // 27: liana.v1.ListEdgesResponse
-	nil,                             // 28: liana.v1.Mutation.PropertiesEntry
-	(*Edge)(nil),                    // 29: liana.v1.Edge
-	(*Vertex)(nil),                  // 30: liana.v1.Vertex
-	(*Consistency)(nil),             // 31: liana.v1.Consistency
-	(Direction)(0),                  // 32: liana.v1.Direction
-	(*Window)(nil),                  // 33: liana.v1.Window
-	(Order)(0),                      // 34: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 35: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 36: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 37: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),     // 38: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 39: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 40: liana.v1.TraverseRequest
-	(*IntersectRequest)(nil),        // 41: liana.v1.IntersectRequest
-	(*DifferenceRequest)(nil),       // 42: liana.v1.DifferenceRequest
-	(*UnionRequest)(nil),            // 43: liana.v1.UnionRequest
-	(*IntersectManyRequest)(nil),    // 44: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 45: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 46: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 47: liana.v1.TraverseResponse
-	(*IntersectResponse)(nil),       // 48: liana.v1.IntersectResponse
-	(*DifferenceResponse)(nil),      // 49: liana.v1.DifferenceResponse
-	(*UnionResponse)(nil),           // 50: liana.v1.UnionResponse
-	(*IntersectManyResponse)(nil),   // 51: liana.v1.IntersectManyResponse
+	(*ToggleEdgeRequest)(nil),       // 9: liana.v1.ToggleEdgeRequest
+	(*ToggleEdgeResponse)(nil),      // 10: liana.v1.ToggleEdgeResponse
+	(*Mutation)(nil),                // 11: liana.v1.Mutation
+	(*MutationError)(nil),           // 12: liana.v1.MutationError
+	(*MutateEdgesRequest)(nil),      // 13: liana.v1.MutateEdgesRequest
+	(*MutateEdgesResponse)(nil),     // 14: liana.v1.MutateEdgesResponse
+	(*StreamMutationsRequest)(nil),  // 15: liana.v1.StreamMutationsRequest
+	(*StreamMutationsResponse)(nil), // 16: liana.v1.StreamMutationsResponse
+	(*HasEdgeRequest)(nil),          // 17: liana.v1.HasEdgeRequest
+	(*HasEdgeResponse)(nil),         // 18: liana.v1.HasEdgeResponse
+	(*HasEdgesRequest)(nil),         // 19: liana.v1.HasEdgesRequest
+	(*HasEdgesResponse)(nil),        // 20: liana.v1.HasEdgesResponse
+	(*GetEdgeRequest)(nil),          // 21: liana.v1.GetEdgeRequest
+	(*GetEdgeResponse)(nil),         // 22: liana.v1.GetEdgeResponse
+	(*CountEdgesRequest)(nil),       // 23: liana.v1.CountEdgesRequest
+	(*CountEdgesResponse)(nil),      // 24: liana.v1.CountEdgesResponse
+	(*ListKind)(nil),                // 25: liana.v1.ListKind
+	(*CountEdgesBatchRequest)(nil),  // 26: liana.v1.CountEdgesBatchRequest
+	(*CountEdgesBatchResponse)(nil), // 27: liana.v1.CountEdgesBatchResponse
+	(*ListEdgesRequest)(nil),        // 28: liana.v1.ListEdgesRequest
+	(*ListEdgesResponse)(nil),       // 29: liana.v1.ListEdgesResponse
+	(*GetVerticesRequest)(nil),      // 30: liana.v1.GetVerticesRequest
+	(*GetVerticesResponse)(nil),     // 31: liana.v1.GetVerticesResponse
+	(*VertexResult)(nil),            // 32: liana.v1.VertexResult
+	(*ViewerEdge)(nil),              // 33: liana.v1.ViewerEdge
+	nil,                             // 34: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 35: liana.v1.ViewerEdge.PropertiesEntry
+	(*Edge)(nil),                    // 36: liana.v1.Edge
+	(*Quota)(nil),                   // 37: liana.v1.Quota
+	(*Vertex)(nil),                  // 38: liana.v1.Vertex
+	(*Consistency)(nil),             // 39: liana.v1.Consistency
+	(Direction)(0),                  // 40: liana.v1.Direction
+	(*Window)(nil),                  // 41: liana.v1.Window
+	(Order)(0),                      // 42: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 43: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 44: liana.v1.HideVertexRequest
+	(*RestoreVertexRequest)(nil),    // 45: liana.v1.RestoreVertexRequest
+	(*GetVertexJobRequest)(nil),     // 46: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 47: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 48: liana.v1.TraverseRequest
+	(*IntersectRequest)(nil),        // 49: liana.v1.IntersectRequest
+	(*DifferenceRequest)(nil),       // 50: liana.v1.DifferenceRequest
+	(*UnionRequest)(nil),            // 51: liana.v1.UnionRequest
+	(*IntersectManyRequest)(nil),    // 52: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 53: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 54: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 55: liana.v1.TraverseResponse
+	(*IntersectResponse)(nil),       // 56: liana.v1.IntersectResponse
+	(*DifferenceResponse)(nil),      // 57: liana.v1.DifferenceResponse
+	(*UnionResponse)(nil),           // 58: liana.v1.UnionResponse
+	(*IntersectManyResponse)(nil),   // 59: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	29, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	36, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	30, // 2: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	30, // 3: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
-	0,  // 4: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	29, // 5: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,  // 6: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	1,  // 7: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	28, // 8: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	9,  // 9: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 10: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	2,  // 11: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	10, // 12: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	9,  // 13: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
-	0,  // 14: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
-	2,  // 15: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
-	10, // 16: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	30, // 17: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	30, // 18: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	31, // 19: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	31, // 20: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	30, // 21: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	30, // 22: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	31, // 23: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	29, // 24: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	30, // 25: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	32, // 26: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	33, // 27: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	31, // 28: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	32, // 29: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	30, // 30: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.Vertex
-	23, // 31: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	33, // 32: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	31, // 33: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	30, // 34: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	32, // 35: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	34, // 36: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	33, // 37: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	31, // 38: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	29, // 39: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	3,  // 40: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,  // 41: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,  // 42: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	11, // 43: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	13, // 44: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	19, // 45: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	15, // 46: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	17, // 47: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	26, // 48: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	21, // 49: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	24, // 50: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	35, // 51: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	36, // 52: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	37, // 53: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	38, // 54: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	39, // 55: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	40, // 56: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	41, // 57: liana.v1.Graph.Intersect:input_type -> liana.v1.IntersectRequest
-	42, // 58: liana.v1.Graph.Difference:input_type -> liana.v1.DifferenceRequest
-	43, // 59: liana.v1.Graph.Union:input_type -> liana.v1.UnionRequest
-	44, // 60: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,  // 61: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,  // 62: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,  // 63: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	12, // 64: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	14, // 65: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	20, // 66: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	16, // 67: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	18, // 68: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	27, // 69: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	22, // 70: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	25, // 71: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	45, // 72: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	45, // 73: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	45, // 74: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	45, // 75: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	46, // 76: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	47, // 77: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	48, // 78: liana.v1.Graph.Intersect:output_type -> liana.v1.IntersectResponse
-	49, // 79: liana.v1.Graph.Difference:output_type -> liana.v1.DifferenceResponse
-	50, // 80: liana.v1.Graph.Union:output_type -> liana.v1.UnionResponse
-	51, // 81: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	61, // [61:82] is the sub-list for method output_type
-	40, // [40:61] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	37, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	38, // 3: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	38, // 4: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	0,  // 5: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
+	36, // 6: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,  // 7: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
+	36, // 8: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,  // 9: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
+	37, // 10: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	1,  // 11: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
+	34, // 12: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	37, // 13: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	11, // 14: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
+	0,  // 15: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
+	2,  // 16: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
+	12, // 17: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
+	11, // 18: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
+	0,  // 19: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
+	2,  // 20: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
+	12, // 21: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
+	38, // 22: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	38, // 23: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	39, // 24: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	39, // 25: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 26: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	38, // 27: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	39, // 28: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	36, // 29: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	38, // 30: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	40, // 31: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	41, // 32: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	39, // 33: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	40, // 34: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	38, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.Vertex
+	25, // 36: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	41, // 37: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	39, // 38: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	38, // 39: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	40, // 40: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	42, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	41, // 42: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	39, // 43: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	36, // 44: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	38, // 45: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.Vertex
+	25, // 46: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	38, // 47: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	39, // 48: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	32, // 49: liana.v1.GetVerticesResponse.results:type_name -> liana.v1.VertexResult
+	33, // 50: liana.v1.VertexResult.viewer_edges:type_name -> liana.v1.ViewerEdge
+	35, // 51: liana.v1.ViewerEdge.properties:type_name -> liana.v1.ViewerEdge.PropertiesEntry
+	3,  // 52: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,  // 53: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,  // 54: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,  // 55: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13, // 56: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15, // 57: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21, // 58: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17, // 59: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19, // 60: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28, // 61: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23, // 62: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26, // 63: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	30, // 64: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	43, // 65: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	44, // 66: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	45, // 67: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	46, // 68: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	47, // 69: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	48, // 70: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	49, // 71: liana.v1.Graph.Intersect:input_type -> liana.v1.IntersectRequest
+	50, // 72: liana.v1.Graph.Difference:input_type -> liana.v1.DifferenceRequest
+	51, // 73: liana.v1.Graph.Union:input_type -> liana.v1.UnionRequest
+	52, // 74: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,  // 75: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,  // 76: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,  // 77: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10, // 78: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14, // 79: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16, // 80: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22, // 81: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18, // 82: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20, // 83: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29, // 84: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24, // 85: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27, // 86: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	31, // 87: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	53, // 88: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	53, // 89: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	53, // 90: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	53, // 91: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	54, // 92: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	55, // 93: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	56, // 94: liana.v1.Graph.Intersect:output_type -> liana.v1.IntersectResponse
+	57, // 95: liana.v1.Graph.Difference:output_type -> liana.v1.DifferenceResponse
+	58, // 96: liana.v1.Graph.Union:output_type -> liana.v1.UnionResponse
+	59, // 97: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	75, // [75:98] is the sub-list for method output_type
+	52, // [52:75] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -2143,13 +2931,17 @@ func file_liana_v1_graph_proto_init() {
 	file_liana_v1_traverse_proto_init()
 	file_liana_v1_types_proto_init()
 	file_liana_v1_vertex_proto_init()
+	file_liana_v1_graph_proto_msgTypes[1].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[3].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[5].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   26,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const (
 	Graph_AddEdge_FullMethodName         = "/liana.v1.Graph/AddEdge"
 	Graph_DeleteEdge_FullMethodName      = "/liana.v1.Graph/DeleteEdge"
 	Graph_UpdateEdge_FullMethodName      = "/liana.v1.Graph/UpdateEdge"
+	Graph_ToggleEdge_FullMethodName      = "/liana.v1.Graph/ToggleEdge"
 	Graph_MutateEdges_FullMethodName     = "/liana.v1.Graph/MutateEdges"
 	Graph_StreamMutations_FullMethodName = "/liana.v1.Graph/StreamMutations"
 	Graph_GetEdge_FullMethodName         = "/liana.v1.Graph/GetEdge"
@@ -30,6 +31,7 @@ const (
 	Graph_ListEdges_FullMethodName       = "/liana.v1.Graph/ListEdges"
 	Graph_CountEdges_FullMethodName      = "/liana.v1.Graph/CountEdges"
 	Graph_CountEdgesBatch_FullMethodName = "/liana.v1.Graph/CountEdgesBatch"
+	Graph_GetVertices_FullMethodName     = "/liana.v1.Graph/GetVertices"
 	Graph_DeleteVertex_FullMethodName    = "/liana.v1.Graph/DeleteVertex"
 	Graph_HideVertex_FullMethodName      = "/liana.v1.Graph/HideVertex"
 	Graph_RestoreVertex_FullMethodName   = "/liana.v1.Graph/RestoreVertex"
@@ -53,12 +55,15 @@ const (
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.
 type GraphClient interface {
-	// Adds an edge. An existing edge keeps its time and properties.
+	// Adds an edge. An existing edge keeps its time and properties, unless upsert is set.
 	AddEdge(ctx context.Context, in *AddEdgeRequest, opts ...grpc.CallOption) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(ctx context.Context, in *DeleteEdgeRequest, opts ...grpc.CallOption) (*DeleteEdgeResponse, error)
 	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opts ...grpc.CallOption) (*UpdateEdgeResponse, error)
+	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
+	// if it has a request_id.
+	ToggleEdge(ctx context.Context, in *ToggleEdgeRequest, opts ...grpc.CallOption) (*ToggleEdgeResponse, error)
 	// Applies a batch of mutations.
 	//
 	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
@@ -81,6 +86,9 @@ type GraphClient interface {
 	CountEdges(ctx context.Context, in *CountEdgesRequest, opts ...grpc.CallOption) (*CountEdgesResponse, error)
 	// Counts the edges of many vertices, for one or more edge types and directions.
 	CountEdgesBatch(ctx context.Context, in *CountEdgesBatchRequest, opts ...grpc.CallOption) (*CountEdgesBatchResponse, error)
+	// Returns the data for a feed page: the edge counts and metrics of each vertex, and the viewer's
+	// own edges to it.
+	GetVertices(ctx context.Context, in *GetVerticesRequest, opts ...grpc.CallOption) (*GetVerticesResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
 	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
@@ -144,6 +152,16 @@ func (c *graphClient) UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opt
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UpdateEdgeResponse)
 	err := c.cc.Invoke(ctx, Graph_UpdateEdge_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *graphClient) ToggleEdge(ctx context.Context, in *ToggleEdgeRequest, opts ...grpc.CallOption) (*ToggleEdgeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ToggleEdgeResponse)
+	err := c.cc.Invoke(ctx, Graph_ToggleEdge_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -227,6 +245,16 @@ func (c *graphClient) CountEdgesBatch(ctx context.Context, in *CountEdgesBatchRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CountEdgesBatchResponse)
 	err := c.cc.Invoke(ctx, Graph_CountEdgesBatch_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *graphClient) GetVertices(ctx context.Context, in *GetVerticesRequest, opts ...grpc.CallOption) (*GetVerticesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetVerticesResponse)
+	err := c.cc.Invoke(ctx, Graph_GetVertices_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -353,12 +381,15 @@ func (c *graphClient) IntersectMany(ctx context.Context, in *IntersectManyReques
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.
 type GraphServer interface {
-	// Adds an edge. An existing edge keeps its time and properties.
+	// Adds an edge. An existing edge keeps its time and properties, unless upsert is set.
 	AddEdge(context.Context, *AddEdgeRequest) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(context.Context, *DeleteEdgeRequest) (*DeleteEdgeResponse, error)
 	// Replaces the time and properties of an edge. Fails with EDGE_NOT_FOUND if it does not exist.
 	UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error)
+	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
+	// if it has a request_id.
+	ToggleEdge(context.Context, *ToggleEdgeRequest) (*ToggleEdgeResponse, error)
 	// Applies a batch of mutations.
 	//
 	// Mutations with the same source vertex are applied in order. If any mutation is invalid, the
@@ -381,6 +412,9 @@ type GraphServer interface {
 	CountEdges(context.Context, *CountEdgesRequest) (*CountEdgesResponse, error)
 	// Counts the edges of many vertices, for one or more edge types and directions.
 	CountEdgesBatch(context.Context, *CountEdgesBatchRequest) (*CountEdgesBatchResponse, error)
+	// Returns the data for a feed page: the edge counts and metrics of each vertex, and the viewer's
+	// own edges to it.
+	GetVertices(context.Context, *GetVerticesRequest) (*GetVerticesResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
 	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
@@ -429,6 +463,9 @@ func (UnimplementedGraphServer) DeleteEdge(context.Context, *DeleteEdgeRequest) 
 func (UnimplementedGraphServer) UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateEdge not implemented")
 }
+func (UnimplementedGraphServer) ToggleEdge(context.Context, *ToggleEdgeRequest) (*ToggleEdgeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ToggleEdge not implemented")
+}
 func (UnimplementedGraphServer) MutateEdges(context.Context, *MutateEdgesRequest) (*MutateEdgesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MutateEdges not implemented")
 }
@@ -452,6 +489,9 @@ func (UnimplementedGraphServer) CountEdges(context.Context, *CountEdgesRequest) 
 }
 func (UnimplementedGraphServer) CountEdgesBatch(context.Context, *CountEdgesBatchRequest) (*CountEdgesBatchResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CountEdgesBatch not implemented")
+}
+func (UnimplementedGraphServer) GetVertices(context.Context, *GetVerticesRequest) (*GetVerticesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetVertices not implemented")
 }
 func (UnimplementedGraphServer) DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteVertex not implemented")
@@ -554,6 +594,24 @@ func _Graph_UpdateEdge_Handler(srv interface{}, ctx context.Context, dec func(in
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(GraphServer).UpdateEdge(ctx, req.(*UpdateEdgeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Graph_ToggleEdge_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ToggleEdgeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GraphServer).ToggleEdge(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Graph_ToggleEdge_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GraphServer).ToggleEdge(ctx, req.(*ToggleEdgeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -687,6 +745,24 @@ func _Graph_CountEdgesBatch_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(GraphServer).CountEdgesBatch(ctx, req.(*CountEdgesBatchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Graph_GetVertices_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetVerticesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GraphServer).GetVertices(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Graph_GetVertices_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GraphServer).GetVertices(ctx, req.(*GetVerticesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -884,6 +960,10 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Graph_UpdateEdge_Handler,
 		},
 		{
+			MethodName: "ToggleEdge",
+			Handler:    _Graph_ToggleEdge_Handler,
+		},
+		{
 			MethodName: "MutateEdges",
 			Handler:    _Graph_MutateEdges_Handler,
 		},
@@ -910,6 +990,10 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CountEdgesBatch",
 			Handler:    _Graph_CountEdgesBatch_Handler,
+		},
+		{
+			MethodName: "GetVertices",
+			Handler:    _Graph_GetVertices_Handler,
 		},
 		{
 			MethodName: "DeleteVertex",

@@ -162,7 +162,8 @@ const file_liana_v1_health_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
 	"\x05shard\x18\x03 \x01(\rH\x00R\x05shard\x88\x01\x01\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessageB\b\n" +
-	"\x06_shardB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x06_shardB\\\n" +
+	"\x1aio.github.lianadb.liana.v1B\vHealthProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_health_proto_rawDescOnce sync.Once

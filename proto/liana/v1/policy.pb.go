@@ -234,7 +234,8 @@ const file_liana_v1_policy_proto_rawDesc = "" +
 	"\x0eBATCH_MUTATION\x10\x03\x12\x13\n" +
 	"\x0fSTREAM_MUTATION\x10\x04\x12\t\n" +
 	"\x05OTHER\x10\x05:P\n" +
-	"\x06policy\x12\x1e.google.protobuf.MethodOptions\x18\xb8\xc0\x03 \x01(\v2\x16.liana.v1.MethodPolicyR\x06policyB1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x06policy\x12\x1e.google.protobuf.MethodOptions\x18\xb8\xc0\x03 \x01(\v2\x16.liana.v1.MethodPolicyR\x06policyB\\\n" +
+	"\x1aio.github.lianadb.liana.v1B\vPolicyProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_policy_proto_rawDescOnce sync.Once

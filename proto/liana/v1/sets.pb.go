@@ -78,7 +78,9 @@ type EdgeList struct {
 	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	// Restricts the edges to a time range. Union does not support it.
-	Window        *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	Window *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
+	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
+	PeerType      string `protobuf:"bytes,5,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -141,10 +143,18 @@ func (x *EdgeList) GetWindow() *Window {
 	return nil
 }
 
+func (x *EdgeList) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
+}
+
 // A vertex in the result of a set operation.
 type SetMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// See Vertex.id.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The time of its edge in list A, in microseconds since the Unix epoch. Unset if it is not in A.
 	ATime *int64 `protobuf:"varint,2,opt,name=a_time,json=aTime,proto3,oneof" json:"a_time,omitempty"`
 	// The time of its edge in list B. Unset if it is not in B.
@@ -183,11 +193,11 @@ func (*SetMember) Descriptor() ([]byte, []int) {
 	return file_liana_v1_sets_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *SetMember) GetId() uint64 {
+func (x *SetMember) GetId() string {
 	if x != nil {
 		return x.Id
 	}
-	return 0
+	return ""
 }
 
 func (x *SetMember) GetATime() int64 {
@@ -925,14 +935,15 @@ var File_liana_v1_sets_proto protoreflect.FileDescriptor
 
 const file_liana_v1_sets_proto_rawDesc = "" +
 	"\n" +
-	"\x13liana/v1/sets.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xa5\x01\n" +
+	"\x13liana/v1/sets.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xc2\x01\n" +
 	"\bEdgeList\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12(\n" +
-	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\"i\n" +
+	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x1b\n" +
+	"\tpeer_type\x18\x05 \x01(\tR\bpeerType\"i\n" +
 	"\tSetMember\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\x06a_time\x18\x02 \x01(\x03H\x00R\x05aTime\x88\x01\x01\x12\x1a\n" +
 	"\x06b_time\x18\x03 \x01(\x03H\x01R\x05bTime\x88\x01\x01B\t\n" +
 	"\a_a_timeB\t\n" +
@@ -997,7 +1008,8 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\aSetSide\x12\x18\n" +
 	"\x14SET_SIDE_UNSPECIFIED\x10\x00\x12\x05\n" +
 	"\x01A\x10\x01\x12\x05\n" +
-	"\x01B\x10\x02B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x01B\x10\x02BZ\n" +
+	"\x1aio.github.lianadb.liana.v1B\tSetsProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_sets_proto_rawDescOnce sync.Once

@@ -86,7 +86,9 @@ type Step struct {
 	// Restricts the edges to a time range. It requires NEWEST_FIRST or OLDEST_FIRST.
 	Window *Window `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	// The maximum number of edges to follow from each vertex, 1 to 100,000 (default 1,000).
-	Limit         int32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit int32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
+	PeerType      string `protobuf:"bytes,6,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -154,6 +156,13 @@ func (x *Step) GetLimit() int32 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *Step) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
 }
 
 type TraverseRequest struct {
@@ -515,13 +524,14 @@ var File_liana_v1_traverse_proto protoreflect.FileDescriptor
 
 const file_liana_v1_traverse_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/traverse.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xb4\x01\n" +
+	"\x17liana/v1/traverse.proto\x12\bliana.v1\x1a\x14liana/v1/types.proto\"\xd1\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12%\n" +
 	"\x05order\x18\x03 \x01(\x0e2\x0f.liana.v1.OrderR\x05order\x12(\n" +
 	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\x05R\x05limit\"\xe1\x01\n" +
+	"\x05limit\x18\x05 \x01(\x05R\x05limit\x12\x1b\n" +
+	"\tpeer_type\x18\x06 \x01(\tR\bpeerType\"\xe1\x01\n" +
 	"\x0fTraverseRequest\x12&\n" +
 	"\x05start\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x05start\x12$\n" +
 	"\x05steps\x18\x02 \x03(\v2\x0e.liana.v1.StepR\x05steps\x12\x14\n" +
@@ -554,7 +564,8 @@ const file_liana_v1_traverse_proto_rawDesc = "" +
 	"\n" +
 	"STEP_LIMIT\x10\x01\x12\f\n" +
 	"\bVERTICES\x10\x02\x12\r\n" +
-	"\tMAX_EDGES\x10\x03B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\tMAX_EDGES\x10\x03B^\n" +
+	"\x1aio.github.lianadb.liana.v1B\rTraverseProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_traverse_proto_rawDescOnce sync.Once

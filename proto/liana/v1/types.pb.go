@@ -194,8 +194,9 @@ type Vertex struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of a vertex type in the schema.
 	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	// An ID from 1 to 2^64-2.
-	Id            uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	// By default, a decimal integer from 0 to 2^64-2. If the schema declares the type with
+	// `ids: string`, any 1 to 256 bytes of UTF-8. JSON requests may pass an integer ID as a number.
+	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -237,11 +238,11 @@ func (x *Vertex) GetType() string {
 	return ""
 }
 
-func (x *Vertex) GetId() uint64 {
+func (x *Vertex) GetId() string {
 	if x != nil {
 		return x.Id
 	}
-	return 0
+	return ""
 }
 
 // A directed edge from src to dst. Its type and its two vertices identify it.
@@ -435,6 +436,86 @@ func (x *Window) GetUntil() int64 {
 	return 0
 }
 
+// Limits how often a write may take effect, for example 100 new likes per day. The server checks
+// and consumes the quota atomically with the write. If the quota is used up, the write fails with
+// QUOTA_EXCEEDED and changes nothing.
+//
+// A quota of an edge write belongs to the source vertex, and each new edge costs 1. A quota of an
+// increment belongs to the counter, and the increment costs its delta.
+type Quota struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Distinguishes the quotas of one source vertex or counter, in 1 to 320 bytes. To limit the claps
+	// of each user for a note, increment the note's counter with a quota named after the user.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The maximum total cost per period. It must be at least 1.
+	Limit int64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The length of a period, from 1 second to 366 days. Periods are aligned to the Unix epoch, so
+	// 86400 resets the quota at midnight UTC.
+	PeriodSeconds int64 `protobuf:"varint,3,opt,name=period_seconds,json=periodSeconds,proto3" json:"period_seconds,omitempty"`
+	// Aligns the periods to a time zone that is this many seconds east of UTC.
+	UtcOffsetSeconds int32 `protobuf:"varint,4,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *Quota) Reset() {
+	*x = Quota{}
+	mi := &file_liana_v1_types_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quota) ProtoMessage() {}
+
+func (x *Quota) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quota.ProtoReflect.Descriptor instead.
+func (*Quota) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Quota) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Quota) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Quota) GetPeriodSeconds() int64 {
+	if x != nil {
+		return x.PeriodSeconds
+	}
+	return 0
+}
+
+func (x *Quota) GetUtcOffsetSeconds() int32 {
+	if x != nil {
+		return x.UtcOffsetSeconds
+	}
+	return 0
+}
+
 var File_liana_v1_types_proto protoreflect.FileDescriptor
 
 const file_liana_v1_types_proto_rawDesc = "" +
@@ -442,7 +523,7 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x14liana/v1/types.proto\x12\bliana.v1\",\n" +
 	"\x06Vertex\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x04R\x02id\"\xf5\x01\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xf5\x01\n" +
 	"\x04Edge\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -461,7 +542,12 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x05since\x18\x01 \x01(\x03H\x00R\x05since\x88\x01\x01\x12\x19\n" +
 	"\x05until\x18\x02 \x01(\x03H\x01R\x05until\x88\x01\x01B\b\n" +
 	"\x06_sinceB\b\n" +
-	"\x06_until*7\n" +
+	"\x06_until\"\x86\x01\n" +
+	"\x05Quota\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
+	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds*7\n" +
 	"\tDirection\x12\x19\n" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03OUT\x10\x01\x12\x06\n" +
@@ -476,7 +562,9 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\fNEWEST_FIRST\x10\x01\x12\x10\n" +
 	"\fOLDEST_FIRST\x10\x02\x12\x10\n" +
 	"\fID_ASCENDING\x10\x03\x12\x11\n" +
-	"\rID_DESCENDING\x10\x04B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\rID_DESCENDING\x10\x04B[\n" +
+	"\x1aio.github.lianadb.liana.v1B\n" +
+	"TypesProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_types_proto_rawDescOnce sync.Once
@@ -491,7 +579,7 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(ReadLevel)(0),      // 1: liana.v1.ReadLevel
@@ -500,12 +588,13 @@ var file_liana_v1_types_proto_goTypes = []any{
 	(*Edge)(nil),        // 4: liana.v1.Edge
 	(*Consistency)(nil), // 5: liana.v1.Consistency
 	(*Window)(nil),      // 6: liana.v1.Window
-	nil,                 // 7: liana.v1.Edge.PropertiesEntry
+	(*Quota)(nil),       // 7: liana.v1.Quota
+	nil,                 // 8: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
 	3, // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
 	3, // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	7, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	8, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
 	1, // 3: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
 	4, // [4:4] is the sub-list for method output_type
 	4, // [4:4] is the sub-list for method input_type
@@ -526,7 +615,7 @@ func file_liana_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

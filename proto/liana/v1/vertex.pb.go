@@ -457,7 +457,8 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x0fVERTEX_DELETING\x10\x02\x12\x11\n" +
 	"\rVERTEX_HIDING\x10\x03\x12\x11\n" +
 	"\rVERTEX_HIDDEN\x10\x04\x12\x14\n" +
-	"\x10VERTEX_RESTORING\x10\x05B1Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
+	"\x10VERTEX_RESTORING\x10\x05B\\\n" +
+	"\x1aio.github.lianadb.liana.v1B\vVertexProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
 	file_liana_v1_vertex_proto_rawDescOnce sync.Once

@@ -91,7 +91,7 @@ func (s *localActivity) ListLongest(_ context.Context, req *pb.ListLongestReques
 			continue // This node has not received the new schema yet.
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
-			Vertex: &pb.Vertex{Type: schema.VertexTypeName(l.List.Vertex.Type), Id: l.List.Vertex.ID},
+			Vertex: &pb.Vertex{Type: schema.VertexTypeName(l.List.Vertex.Type), Id: pb.FormatID(l.List.Vertex.ID)},
 			Type:   def.Name, Direction: encodeDirection(l.List.Dir), Count: l.Count,
 		})
 	}

@@ -189,8 +189,8 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	out.OldTime = c.OldTime
 	out.Edge = &pb.Edge{
 		Type: def.Name, Time: c.Edge.Time, Properties: props,
-		Src: &pb.Vertex{Type: sc.VertexTypeName(c.List.Vertex.Type), Id: c.List.Vertex.ID},
-		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: c.Edge.Peer},
+		Src: &pb.Vertex{Type: sc.VertexTypeName(c.List.Vertex.Type), Id: pb.FormatID(c.List.Vertex.ID)},
+		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: pb.FormatID(c.Edge.Peer)},
 	}
 	return out, nil
 }
@@ -201,7 +201,7 @@ func (sc schemaCodec) encodeCounter(c graph.CounterRef) *pb.CounterRef {
 		// string, which would fail every watch that reaches the change.
 		return &pb.CounterRef{Key: strings.ToValidUTF8(c.Key, "\uFFFD")}
 	}
-	out := &pb.CounterRef{Vertex: &pb.Vertex{Type: sc.VertexTypeName(c.Vertex.Type), Id: c.Vertex.ID}}
+	out := &pb.CounterRef{Vertex: &pb.Vertex{Type: sc.VertexTypeName(c.Vertex.Type), Id: pb.FormatID(c.Vertex.ID)}}
 	if def, ok := sc.MetricByID(c.Vertex.Type, c.Metric); ok {
 		out.Metric = def.Name
 	}

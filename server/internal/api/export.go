@@ -85,8 +85,8 @@ func (sc schemaCodec) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, err
 		return nil, err
 	}
 	return &pb.Edge{
-		Src: &pb.Vertex{Type: sc.VertexTypeName(def.From), Id: e.Src}, Type: def.Name,
-		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: e.Dst}, Time: e.Time, Properties: props,
+		Src: &pb.Vertex{Type: sc.VertexTypeName(def.From), Id: pb.FormatID(e.Src)}, Type: def.Name,
+		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: pb.FormatID(e.Dst)}, Time: e.Time, Properties: props,
 	}, nil
 }
 

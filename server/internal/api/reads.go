@@ -59,7 +59,7 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 		return nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "has %d IDs", len(srcs))
 	}
 	exists := make([]bool, len(dsts))
-	token, err := s.backend.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
+	token, err := s.backend.HasEdges(ctx, opts, def.ID, pb.IntIDs(srcs), pb.IntIDs(dsts), exists)
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
@@ -143,7 +143,7 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 		err = graph.Invalidf("vertices", "vertices, or vertex_type and vertex_ids",
 			"cannot be combined with vertex_type or vertex_ids")
 	case byID:
-		lists, err = decodeListsByID(s.schema.codec(), req.GetVertexType(), req.GetVertexIds(), req.GetLists())
+		lists, err = decodeListsByID(s.schema.codec(), req.GetVertexType(), pb.IntIDs(req.GetVertexIds()), req.GetLists())
 	default:
 		lists, err = decodeLists(s.schema.codec(), req.GetVertices(), req.GetLists())
 	}
@@ -310,7 +310,7 @@ func (sc schemaCodec) encodePage(
 		if err != nil {
 			return nil, err
 		}
-		peers[i].Type, peers[i].Id = peerType, e.Peer
+		peers[i].Type, peers[i].Id = peerType, pb.FormatID(e.Peer)
 		m := &messages[i]
 		m.Src, m.Dst = owner, &peers[i]
 		if dir == graph.In {

@@ -37,7 +37,7 @@ func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, er
 func (sc schemaCodec) decodeVertex(field string, v *pb.Vertex) (graph.Vertex, error) {
 	t, ok := sc.VertexType(v.GetType())
 	if ok {
-		return graph.Vertex{Type: t, ID: v.GetId()}, nil
+		return graph.Vertex{Type: t, ID: pb.IntID(v.GetId())}, nil
 	}
 	var known []string
 	for _, d := range sc.VertexTypes() {
@@ -51,7 +51,7 @@ func (sc schemaCodec) decodeEndpoint(
 	field, side string, v *pb.Vertex, def *graph.EdgeTypeDef, want graph.VertexType,
 ) (uint64, error) {
 	if t, ok := sc.VertexType(v.GetType()); ok && t == want {
-		return v.GetId(), nil
+		return pb.IntID(v.GetId()), nil
 	}
 	allowed := sc.VertexTypeName(want)
 	if v.GetType() == "" {

@@ -66,7 +66,7 @@ func encodeMembers(ms []query.SetMember) []*pb.SetMember {
 	messages, times := make([]pb.SetMember, len(ms)), make([]int64, 0, 2*len(ms))
 	for i, x := range ms {
 		m := &messages[i]
-		m.Id = x.ID
+		m.Id = pb.FormatID(x.ID)
 		if x.InA {
 			times = append(times, x.TimeA)
 			m.ATime = &times[len(times)-1]

@@ -79,8 +79,8 @@ func (sc schemaCodec) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 	messages, ends := make([]pb.ReachedVertex, len(rs)), make([]pb.Vertex, 2*len(rs))
 	for i, r := range rs {
 		x, from := &ends[2*i], &ends[2*i+1]
-		x.Type, x.Id = sc.VertexTypeName(r.Vertex.Type), r.Vertex.ID
-		from.Type, from.Id = sc.VertexTypeName(r.From.Type), r.From.ID
+		x.Type, x.Id = sc.VertexTypeName(r.Vertex.Type), pb.FormatID(r.Vertex.ID)
+		from.Type, from.Id = sc.VertexTypeName(r.From.Type), pb.FormatID(r.From.ID)
 		m := &messages[i]
 		m.Vertex, m.Depth, m.From = x, uint32(r.Depth), from
 		out[i] = m

@@ -77,7 +77,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 
 func (sc schemaCodec) encodeVertexJob(j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
-		Vertex: &pb.Vertex{Type: sc.VertexTypeName(j.Vertex.Type), Id: j.Vertex.ID},
+		Vertex: &pb.Vertex{Type: sc.VertexTypeName(j.Vertex.Type), Id: pb.FormatID(j.Vertex.ID)},
 		State:  encodeVertexState(j.State), StartTime: j.StartTime, Total: j.Total, Done: j.Done,
 	}
 }

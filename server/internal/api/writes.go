@@ -175,7 +175,7 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, er
 		if err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
-		ms[i] = graph.Mutation{Op: op, Type: def.ID, Src: m.GetSrcId(), Dst: m.GetDstId(), Time: m.GetTime(), Props: props}
+		ms[i] = graph.Mutation{Op: op, Type: def.ID, Src: pb.IntID(m.GetSrcId()), Dst: pb.IntID(m.GetDstId()), Time: m.GetTime(), Props: props}
 	}
 	return ms, nil
 }

@@ -119,7 +119,7 @@ func parseVertex(text string) (*pb.Vertex, error) {
 	if kind == "" || err != nil {
 		return nil, status.Error(codes.InvalidArgument, "invalid vertex: use the form type:id, such as note:7")
 	}
-	return &pb.Vertex{Type: kind, Id: id}, nil
+	return &pb.Vertex{Type: kind, Id: pb.FormatID(id)}, nil
 }
 
 // addLists adds the lists that a vertex of this type can have.

@@ -45,7 +45,7 @@ func newFakeConn() *fakeConn {
 		pb.Cluster_GetCluster_FullMethodName:   fakeCluster(),
 		pb.Activity_GetActivity_FullMethodName: fakeActivity(),
 		pb.Graph_ListJobs_FullMethodName: &pb.ListJobsResponse{
-			Vertices:  []*pb.VertexJob{{Vertex: &pb.Vertex{Type: "user", Id: 42}, State: pb.VertexState_VERTEX_HIDING, StartTime: time.Now().UnixMicro(), Total: 120_000, Done: 45_000}},
+			Vertices:  []*pb.VertexJob{{Vertex: &pb.Vertex{Type: "user", Id: "42"}, State: pb.VertexState_VERTEX_HIDING, StartTime: time.Now().UnixMicro(), Total: 120_000, Done: 45_000}},
 			Backfills: []*pb.Backfill{{VertexType: "user", Metric: "likes_received", Done: 0.37}},
 		},
 		pb.Graph_GetVertexJob_FullMethodName: &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
@@ -54,12 +54,12 @@ func newFakeConn() *fakeConn {
 		}},
 		pb.Cache_GetCacheStats_FullMethodName: fakeCaches(),
 		pb.Cache_ListHotKeys_FullMethodName: &pb.ListHotKeysResponse{Keys: []*pb.HotKey{
-			{Kind: "row", Vertex: &pb.Vertex{Type: "note", Id: 7}, Reads: 5120},
-			{Kind: "window", Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, Reads: 890},
+			{Kind: "row", Vertex: &pb.Vertex{Type: "note", Id: "7"}, Reads: 5120},
+			{Kind: "window", Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, Reads: 890},
 		}},
 		pb.Activity_ListLongest_FullMethodName: &pb.ListLongestResponse{Lists: []*pb.LongList{
-			{Vertex: &pb.Vertex{Type: "note", Id: 7}, Type: "like", Direction: pb.Direction_IN, Count: 104_857_600},
-			{Vertex: &pb.Vertex{Type: "user", Id: 3}, Type: "follow", Direction: pb.Direction_IN, Count: 2_345_678},
+			{Vertex: &pb.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: pb.Direction_IN, Count: 104_857_600},
+			{Vertex: &pb.Vertex{Type: "user", Id: "3"}, Type: "follow", Direction: pb.Direction_IN, Count: 2_345_678},
 		}},
 		pb.Activity_GetListShape_FullMethodName: &pb.GetListShapeResponse{Count: 1234, Pages: 12, PropertyBytes: 4096, Trees: []*pb.TreeShape{
 			{Order: "id", Height: 1, Leaves: 5, Branches: 1}, {Order: "time", Height: 1, Leaves: 4, Branches: 1},
@@ -85,7 +85,7 @@ func fakePage(req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
 	}
 	out := &pb.ListEdgesResponse{NextPageToken: "second"}
 	for i := range uint64(edgesPerPage) {
-		e := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: 1000 + i}, Type: req.GetType(), Dst: req.GetVertex(), Time: time.Now().Add(-time.Duration(i) * time.Hour).UnixMicro()}
+		e := &pb.Edge{Src: &pb.Vertex{Type: "user", Id: pb.FormatID(1000 + i)}, Type: req.GetType(), Dst: req.GetVertex(), Time: time.Now().Add(-time.Duration(i) * time.Hour).UnixMicro()}
 		if i%7 == 0 {
 			e.Properties = map[string]string{"device": "phone", "note": xssPayload}
 		}

@@ -90,7 +90,7 @@ func formatPercent(part, whole float64) string {
 	return strconv.FormatFloat(100*part/whole, 'f', 1, 64) + "%"
 }
 
-func formatVertex(v *pb.Vertex) string { return v.GetType() + ":" + strconv.FormatUint(v.GetId(), 10) }
+func formatVertex(v *pb.Vertex) string { return v.GetType() + ":" + v.GetId() }
 
 func formatDirection(d pb.Direction) string {
 	if d == pb.Direction_IN {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"strconv"
 	"text/tabwriter"
 	"time"
 
@@ -72,7 +71,7 @@ func MarshalJSON(m proto.Message) ([]byte, error) {
 
 // FormatVertex formats v as type:id, such as "user:42".
 func FormatVertex(v *lianav1.Vertex) string {
-	return v.GetType() + ":" + strconv.FormatUint(v.GetId(), 10)
+	return v.GetType() + ":" + v.GetId()
 }
 
 // FormatTime formats microseconds since 1970 as RFC 3339 in UTC.

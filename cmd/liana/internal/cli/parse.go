@@ -24,7 +24,7 @@ func ParseVertex(name, text string) (*lianav1.Vertex, error) {
 	if err != nil {
 		return nil, Usagef("%s: want type:id, such as user:42, got %q: %v", name, text, err)
 	}
-	return &lianav1.Vertex{Type: vertexType, Id: id}, nil
+	return &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)}, nil
 }
 
 // ParseID parses a decimal vertex ID. Leading zeros are allowed.

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"testing"
 	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func TestParseVertex(t *testing.T) {
@@ -11,7 +13,7 @@ func TestParseVertex(t *testing.T) {
 		"user:1": 1, "user:0042": 42, "user:18446744073709551614": maxID,
 	} {
 		v, err := ParseVertex("SRC", text)
-		if err != nil || v.Type != "user" || v.Id != want {
+		if err != nil || v.Type != "user" || v.Id != pb.FormatID(want) {
 			t.Errorf("%s: got %v, %v", text, v, err)
 		}
 	}

@@ -61,11 +61,11 @@ func TestCheckExitCodes(t *testing.T) {
 }
 
 func (f *fakeServer) ListHotKeys(_ context.Context, req *lianav1.ListHotKeysRequest) (*lianav1.ListHotKeysResponse, error) {
-	note := &lianav1.Vertex{Type: "note", Id: 7}
+	note := &lianav1.Vertex{Type: "note", Id: "7"}
 	keys := []*lianav1.HotKey{
 		{Kind: "row", Vertex: note, Reads: 90},
 		{Kind: "window", Vertex: note, Type: "like", Direction: lianav1.Direction_IN, Reads: 8},
-		{Kind: "chunk", Vertex: &lianav1.Vertex{Type: "user", Id: 1}, Type: "like", Direction: lianav1.Direction_OUT, FirstId: 4096, Reads: 2},
+		{Kind: "chunk", Vertex: &lianav1.Vertex{Type: "user", Id: "1"}, Type: "like", Direction: lianav1.Direction_OUT, FirstId: 4096, Reads: 2},
 	}
 	return &lianav1.ListHotKeysResponse{Keys: keys[:min(len(keys), int(req.GetLimit()))], UnreachableNodes: []string{"n9"}}, nil
 }
@@ -82,7 +82,7 @@ func (f *fakeServer) GetCacheStats(context.Context, *lianav1.GetCacheStatsReques
 }
 
 func (f *fakeServer) DropCached(_ context.Context, req *lianav1.DropCachedRequest) (*lianav1.DropCachedResponse, error) {
-	if v := req.GetVertex(); v.GetType() != "note" || v.GetId() != 7 {
+	if v := req.GetVertex(); v.GetType() != "note" || v.GetId() != "7" {
 		return nil, status.Errorf(codes.InvalidArgument, "%v", v)
 	}
 	return &lianav1.DropCachedResponse{}, nil

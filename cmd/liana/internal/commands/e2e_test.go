@@ -215,7 +215,7 @@ func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
 func srcIDs(edges []*lianav1.Edge) string {
 	var ids []string
 	for _, e := range edges {
-		ids = append(ids, strconv.FormatUint(e.Src.Id, 10))
+		ids = append(ids, strconv.FormatUint(lianav1.IntID(e.Src.Id), 10))
 	}
 	return strings.Join(ids, " ")
 }

@@ -72,7 +72,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	if len(m.dsts) == 1 {
 		return env.Out.Message(one, func(w io.Writer) { fmt.Fprintln(w, yesNo(one.GetExists())) })
 	}
-	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcIds: []uint64{m.src.Id}, Consistency: m.consistency}
+	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcIds: []string{m.src.Id}, Consistency: m.consistency}
 	for _, dst := range m.dsts {
 		request.DstIds = append(request.DstIds, dst.Id)
 	}

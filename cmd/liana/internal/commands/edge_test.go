@@ -56,7 +56,7 @@ func TestEdgeCommands(t *testing.T) {
 		t.Errorf("has many: %v", many)
 	}
 	got := runJSON(t, new(lianav1.GetEdgeResponse), do("edge get user:42 like note:7")...)
-	if got.Edge.Time != 1365029107e6 || got.Edge.Properties["device"] != "phone" || got.Edge.Src.Id != 42 {
+	if got.Edge.Time != 1365029107e6 || got.Edge.Properties["device"] != "phone" || got.Edge.Src.Id != "42" {
 		t.Errorf("get: %v", got)
 	}
 	if c := runJSON(t, new(lianav1.CountEdgesResponse), do("edge count note:7 like --in")...); c.Count != 1 {
@@ -111,7 +111,7 @@ func addLikes(f *fakeServer, n int) {
 func dstIDs(edges []*lianav1.Edge) string {
 	var ids []string
 	for _, e := range edges {
-		ids = append(ids, strconv.FormatUint(e.Dst.Id, 10))
+		ids = append(ids, strconv.FormatUint(lianav1.IntID(e.Dst.Id), 10))
 	}
 	return strings.Join(ids, " ")
 }

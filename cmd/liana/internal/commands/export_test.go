@@ -79,7 +79,7 @@ func TestExport(t *testing.T) {
 		t.Errorf("not compact: %q", out) // protojson inserts random spaces.
 	}
 	e := new(lianav1.Edge)
-	if err := protojson.Unmarshal([]byte(out), e); err != nil || e.Dst.Id != 2 || strings.Count(out, "\n") != 1 {
+	if err := protojson.Unmarshal([]byte(out), e); err != nil || e.Dst.Id != "2" || strings.Count(out, "\n") != 1 {
 		t.Errorf("got %v, %v from %q", e, err, out)
 	}
 }

@@ -158,8 +158,8 @@ func (f *fakeServer) put(kind string, src, dst uint64, at int64, properties map[
 		at = time.Now().UnixMicro()
 	}
 	ends := fakeEdgeTypes[kind]
-	f.edges[key] = &lianav1.Edge{Src: &lianav1.Vertex{Type: ends[0], Id: src}, Type: kind,
-		Dst: &lianav1.Vertex{Type: ends[1], Id: dst}, Time: at, Properties: properties}
+	f.edges[key] = &lianav1.Edge{Src: &lianav1.Vertex{Type: ends[0], Id: lianav1.FormatID(src)}, Type: kind,
+		Dst: &lianav1.Vertex{Type: ends[1], Id: lianav1.FormatID(dst)}, Time: at, Properties: properties}
 	return true
 }
 
@@ -174,7 +174,7 @@ func (f *fakeServer) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lia
 	if e.Time > time.Now().Add(5*time.Minute).UnixMicro() {
 		return nil, invalidArgument("TIME_IN_FUTURE", "edge.time", "5m", "the time is more than 5 minutes ahead")
 	}
-	changed := f.put(e.Type, e.Src.Id, e.Dst.Id, e.Time, e.Properties)
+	changed := f.put(e.Type, lianav1.IntID(e.Src.Id), lianav1.IntID(e.Dst.Id), e.Time, e.Properties)
 	return &lianav1.AddEdgeResponse{Changed: changed, Token: f.token()}, nil
 }
 
@@ -182,7 +182,7 @@ func (f *fakeServer) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	e := r.GetEdge()
-	old := f.edges[edgeKey{e.GetType(), e.GetSrc().GetId(), e.GetDst().GetId()}]
+	old := f.edges[edgeKey{e.GetType(), lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId())}]
 	if old == nil {
 		return nil, status.Error(codes.NotFound, "no such edge")
 	}
@@ -195,7 +195,7 @@ func (f *fakeServer) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.last["delete"] = r
-	key := edgeKey{r.GetType(), r.GetSrc().GetId(), r.GetDst().GetId()}
+	key := edgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}
 	_, exists := f.edges[key]
 	delete(f.edges, key)
 	f.writes++
@@ -205,7 +205,7 @@ func (f *fakeServer) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest)
 func (f *fakeServer) GetEdge(_ context.Context, r *lianav1.GetEdgeRequest) (*lianav1.GetEdgeResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	e := f.edges[edgeKey{r.GetType(), r.GetSrc().GetId(), r.GetDst().GetId()}]
+	e := f.edges[edgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}]
 	if e == nil {
 		return nil, status.Error(codes.NotFound, "no such edge")
 	}
@@ -219,7 +219,7 @@ func (f *fakeServer) HasEdge(_ context.Context, r *lianav1.HasEdgeRequest) (*lia
 	if err := checkEdgeType(r.GetSrc(), r.GetType(), r.GetDst()); err != nil {
 		return nil, err
 	}
-	e := f.edges[edgeKey{r.GetType(), r.GetSrc().GetId(), r.GetDst().GetId()}]
+	e := f.edges[edgeKey{r.GetType(), lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId())}]
 	return &lianav1.HasEdgeResponse{Exists: e != nil, Token: f.token()}, nil
 }
 
@@ -229,7 +229,7 @@ func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*l
 	resp := &lianav1.HasEdgesResponse{Token: f.token()}
 	for i, dst := range r.GetDstIds() {
 		src := r.GetSrcIds()[i%len(r.GetSrcIds())]
-		resp.Exists = append(resp.Exists, f.edges[edgeKey{r.GetType(), src, dst}] != nil)
+		resp.Exists = append(resp.Exists, f.edges[edgeKey{r.GetType(), lianav1.IntID(src), lianav1.IntID(dst)}] != nil)
 	}
 	return resp, nil
 }
@@ -252,7 +252,7 @@ func (f *fakeServer) list(v *lianav1.Vertex, kind string, d lianav1.Direction, w
 		if a.Time != b.Time {
 			return int(a.Time - b.Time)
 		}
-		return int(a.Src.Id+a.Dst.Id) - int(b.Src.Id+b.Dst.Id)
+		return int(lianav1.IntID(a.Src.Id)+lianav1.IntID(a.Dst.Id)) - int(lianav1.IntID(b.Src.Id)+lianav1.IntID(b.Dst.Id))
 	})
 	return out
 }
@@ -274,7 +274,9 @@ func (f *fakeServer) ListEdges(_ context.Context, r *lianav1.ListEdgesRequest) (
 	}
 	all := f.list(r.GetVertex(), r.GetType(), r.GetDirection(), r.GetWindow())
 	if r.GetOrder() == lianav1.Order_ID_ASCENDING || r.GetOrder() == lianav1.Order_ID_DESCENDING {
-		slices.SortFunc(all, func(a, b *lianav1.Edge) int { return int(a.Src.Id+a.Dst.Id) - int(b.Src.Id+b.Dst.Id) })
+		slices.SortFunc(all, func(a, b *lianav1.Edge) int {
+			return int(lianav1.IntID(a.Src.Id)+lianav1.IntID(a.Dst.Id)) - int(lianav1.IntID(b.Src.Id)+lianav1.IntID(b.Dst.Id))
+		})
 	}
 	if r.GetOrder() == lianav1.Order_NEWEST_FIRST || r.GetOrder() == lianav1.Order_ID_DESCENDING {
 		slices.Reverse(all)
@@ -326,7 +328,7 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 			continue
 		}
 		outcomes[i] = lianav1.Outcome_UNCHANGED
-		key := edgeKey{m.Type, m.SrcId, m.DstId}
+		key := edgeKey{m.Type, lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId)}
 		if m.Op == lianav1.MutationOp_DELETE {
 			if f.edges[key] != nil {
 				outcomes[i] = lianav1.Outcome_CHANGED
@@ -337,7 +339,7 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 		if m.Op == lianav1.MutationOp_UPDATE && f.edges[key] != nil {
 			delete(f.edges, key) // The edge is added again below.
 		}
-		if f.put(m.Type, m.SrcId, m.DstId, m.Time, m.Properties) {
+		if f.put(m.Type, lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId), m.Time, m.Properties) {
 			outcomes[i] = lianav1.Outcome_CHANGED
 		}
 	}

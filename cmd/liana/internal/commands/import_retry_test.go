@@ -108,15 +108,15 @@ func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 	f, addr := startFake(t)
 	seen := map[uint64]int{}
 	f.onMutation = func(m *lianav1.Mutation) (lianav1.Outcome, *lianav1.MutationError) {
-		seen[m.SrcId]++
+		seen[lianav1.IntID(m.SrcId)]++
 		switch {
-		case m.SrcId%50 == 0 && seen[m.SrcId] == 1:
+		case lianav1.IntID(m.SrcId)%50 == 0 && seen[lianav1.IntID(m.SrcId)] == 1:
 			return lianav1.Outcome_FAILED, &lianav1.MutationError{Reason: "BUSY", Message: "busy", Retryable: true}
-		case m.SrcId%50 == 1 && seen[m.SrcId] <= 2:
+		case lianav1.IntID(m.SrcId)%50 == 1 && seen[lianav1.IntID(m.SrcId)] <= 2:
 			return lianav1.Outcome_OUTCOME_UNKNOWN, &lianav1.MutationError{Reason: "OUTCOME_UNKNOWN"}
-		case m.SrcId == 99:
+		case m.SrcId == "99":
 			return lianav1.Outcome_FAILED, &lianav1.MutationError{Reason: "NO", Message: "never"}
-		case m.SrcId == 98:
+		case m.SrcId == "98":
 			return lianav1.Outcome_INVERSE_PENDING, nil
 		}
 		return 0, nil

@@ -118,7 +118,7 @@ func startDualWriter(t *testing.T, addr string, source func(add bool, user, note
 				t.Error(err)
 				return
 			}
-			src, dst := &lianav1.Vertex{Type: "user", Id: uint64(user)}, &lianav1.Vertex{Type: "note", Id: uint64(note)}
+			src, dst := &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(uint64(user))}, &lianav1.Vertex{Type: "note", Id: lianav1.FormatID(uint64(note))}
 			if add {
 				_, err = g.AddEdge(context.Background(), &lianav1.AddEdgeRequest{Edge: &lianav1.Edge{Src: src, Type: "like", Dst: dst}})
 			} else {

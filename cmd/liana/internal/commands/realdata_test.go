@@ -142,7 +142,7 @@ func compareLists(t *testing.T, g lianav1.GraphClient, vertexType string, d lian
 		workers.Go(func() error { return compareCounts(ctx, g, vertexType, d, part, want, middle) })
 		workers.Go(func() error {
 			for _, id := range part {
-				if err := compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: id}, d, want[id]); err != nil {
+				if err := compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)}, d, want[id]); err != nil {
 					return err
 				}
 			}
@@ -161,7 +161,7 @@ func compareCounts(ctx context.Context, g lianav1.GraphClient, vertexType string
 		req.Window = &lianav1.Window{Until: &until}
 	}
 	for _, id := range ids {
-		req.Vertices = append(req.Vertices, &lianav1.Vertex{Type: vertexType, Id: id})
+		req.Vertices = append(req.Vertices, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)})
 	}
 	resp, err := g.CountEdgesBatch(ctx, req)
 	if err != nil {
@@ -195,8 +195,8 @@ func compareList(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, 
 			if d == lianav1.Direction_IN {
 				peer = e.Src
 			}
-			if at >= len(want) || peer.Id != want[at].peer || e.Time != want[at].time {
-				return fmt.Errorf("%v: entry %d has ID %d and time %d, which does not match the file", v, at, peer.Id, e.Time)
+			if at >= len(want) || peer.Id != lianav1.FormatID(want[at].peer) || e.Time != want[at].time {
+				return fmt.Errorf("%v: entry %d has ID %d and time %d, which does not match the file", v, at, lianav1.IntID(peer.Id), e.Time)
 			}
 			at++
 		}

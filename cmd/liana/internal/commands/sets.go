@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
@@ -177,7 +176,7 @@ func formatMemberRow(typeName string, m *lianav1.SetMember) string {
 		}
 		return cli.FormatTime(*micros)
 	}
-	return typeName + ":" + strconv.FormatUint(m.GetId(), 10) + "\t" + at(m.ATime) + "\t" + at(m.BTime)
+	return typeName + ":" + m.GetId() + "\t" + at(m.ATime) + "\t" + at(m.BTime)
 }
 
 func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []string) error {

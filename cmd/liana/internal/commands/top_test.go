@@ -22,7 +22,7 @@ func (f *fakeServer) GetActivity(context.Context, *lianav1.GetActivityRequest) (
 
 func (f *fakeServer) ListLongest(context.Context, *lianav1.ListLongestRequest) (*lianav1.ListLongestResponse, error) {
 	return &lianav1.ListLongestResponse{Lists: []*lianav1.LongList{
-		{Vertex: &lianav1.Vertex{Type: "note", Id: 7}, Type: "like", Direction: lianav1.Direction_IN, Count: 98765},
+		{Vertex: &lianav1.Vertex{Type: "note", Id: "7"}, Type: "like", Direction: lianav1.Direction_IN, Count: 98765},
 	}}, nil
 }
 

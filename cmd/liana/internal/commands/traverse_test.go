@@ -16,7 +16,7 @@ import (
 
 func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStreamingServer[lianav1.TraverseResponse]) error {
 	f.record("traverse", r)
-	reached := &lianav1.ReachedVertex{Vertex: &lianav1.Vertex{Type: "user", Id: 8}, Depth: 1, From: r.Start}
+	reached := &lianav1.ReachedVertex{Vertex: &lianav1.Vertex{Type: "user", Id: "8"}, Depth: 1, From: r.Start}
 	if err := stream.Send(&lianav1.TraverseResponse{Vertices: []*lianav1.ReachedVertex{reached}}); err != nil {
 		return err
 	}
@@ -28,12 +28,12 @@ func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStre
 
 func (f *fakeServer) Intersect(_ context.Context, r *lianav1.IntersectRequest) (*lianav1.IntersectResponse, error) {
 	f.record("intersect", r)
-	return &lianav1.IntersectResponse{Members: []*lianav1.SetMember{{Id: 8, ATime: proto.Int64(1e6)}}, Type: "user", NextPageToken: "n", Token: "t"}, nil
+	return &lianav1.IntersectResponse{Members: []*lianav1.SetMember{{Id: "8", ATime: proto.Int64(1e6)}}, Type: "user", NextPageToken: "n", Token: "t"}, nil
 }
 
 func (f *fakeServer) IntersectMany(_ context.Context, r *lianav1.IntersectManyRequest) (*lianav1.IntersectManyResponse, error) {
 	f.record("intersect", r)
-	return &lianav1.IntersectManyResponse{Type: "user", Results: []*lianav1.IntersectManyResult{{}, {Members: []*lianav1.SetMember{{Id: 8}}, More: true}}}, nil
+	return &lianav1.IntersectManyResponse{Type: "user", Results: []*lianav1.IntersectManyResult{{}, {Members: []*lianav1.SetMember{{Id: "8"}}, More: true}}}, nil
 }
 
 func (f *fakeServer) Difference(_ context.Context, r *lianav1.DifferenceRequest) (*lianav1.DifferenceResponse, error) {

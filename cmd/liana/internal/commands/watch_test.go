@@ -37,7 +37,7 @@ func (f *fakeChangesServer) Watch(r *lianav1.WatchRequest, s grpc.ServerStreamin
 		return err
 	}
 	for at = max(at, 1); at < 4; at++ {
-		e := &lianav1.Edge{Src: &lianav1.Vertex{Type: "user", Id: uint64(at)}, Type: "like", Dst: &lianav1.Vertex{Type: "note", Id: 7}, Time: 5}
+		e := &lianav1.Edge{Src: &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(uint64(at))}, Type: "like", Dst: &lianav1.Vertex{Type: "note", Id: "7"}, Time: 5}
 		c := &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e, Position: uint64(at)}
 		if err := s.Send(&lianav1.WatchResponse{Changes: []*lianav1.Change{c}, ResumeToken: strings.Repeat("x", at+1)}); err != nil {
 			return err
@@ -74,7 +74,7 @@ func TestWatchPrintsChangesAndResumes(t *testing.T) {
 		t.Errorf("the file has %q, %v", token, err)
 	}
 	n := len(changes.requests)
-	if last := changes.requests[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != 7 {
+	if last := changes.requests[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != "7" {
 		t.Errorf("%d requests, the last %v", n, last)
 	}
 	if out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr", addr); out != "" {
@@ -196,7 +196,7 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 		req := new(lianav1.MutateEdgesRequest)
 		for range n {
 			src, dst := uint64(1+rng.Intn(100)), uint64(1+rng.Intn(50))
-			m := &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "like", SrcId: src, DstId: dst}
+			m := &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "like", SrcId: lianav1.FormatID(src), DstId: lianav1.FormatID(dst)}
 			edge := fmt.Sprint(src, " ", dst)
 			if want[edge] {
 				m.Op = lianav1.MutationOp_DELETE

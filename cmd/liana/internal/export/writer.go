@@ -46,8 +46,8 @@ var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	},
 	columns: func(e *lianav1.Edge) ParquetEdge {
 		return ParquetEdge{
-			SrcType: e.GetSrc().GetType(), SrcID: e.GetSrc().GetId(), Type: e.GetType(),
-			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(), Properties: cli.FormatProperties(e.GetProperties()),
+			SrcType: e.GetSrc().GetType(), SrcID: lianav1.IntID(e.GetSrc().GetId()), Type: e.GetType(),
+			DstType: e.GetDst().GetType(), DstID: lianav1.IntID(e.GetDst().GetId()), Time: e.GetTime(), Properties: cli.FormatProperties(e.GetProperties()),
 		}
 	},
 }
@@ -78,7 +78,7 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	},
 	columns: func(c *lianav1.ExportedCounter) ParquetCounter {
 		out := ParquetCounter{
-			VertexType: c.GetVertex().GetType(), VertexID: c.GetVertex().GetId(), Metric: c.GetMetric(),
+			VertexType: c.GetVertex().GetType(), VertexID: lianav1.IntID(c.GetVertex().GetId()), Metric: c.GetMetric(),
 			Key: c.GetKey(), BinaryKey: c.GetBinaryKey(), Value: c.GetValue(),
 		}
 		if c.GetExpireAt() != 0 {

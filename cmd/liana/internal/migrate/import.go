@@ -178,7 +178,7 @@ func tokenRequest(token string) *lianav1.GetCounterRequest {
 // Mutations contain only vertex IDs, so the server could not detect wrong vertex types later.
 func CheckSchema(ctx context.Context, client lianav1.GraphClient, m *Mapping) error {
 	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
-		Src: &lianav1.Vertex{Type: m.From, Id: 1}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: 1}})
+		Src: &lianav1.Vertex{Type: m.From, Id: "1"}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: "1"}})
 	if err != nil && load.IsRejected(err) {
 		return cli.Annotate(err, fmt.Sprintf("--type %s --from %s --to %s", m.Type, m.From, m.To))
 	}

@@ -85,9 +85,9 @@ func (m *Mapping) parserFor(name string) columnParser {
 	case "-":
 		return func(*lianav1.Mutation, []byte) error { return nil }
 	case "src":
-		return idColumn(name, m.From, func(m *lianav1.Mutation, id uint64) { m.SrcId = id })
+		return idColumn(name, m.From, func(m *lianav1.Mutation, id uint64) { m.SrcId = lianav1.FormatID(id) })
 	case "dst":
-		return idColumn(name, m.To, func(m *lianav1.Mutation, id uint64) { m.DstId = id })
+		return idColumn(name, m.To, func(m *lianav1.Mutation, id uint64) { m.DstId = lianav1.FormatID(id) })
 	case "time_s":
 		return m.timeColumn(name, 1_000_000)
 	case "time_ms":

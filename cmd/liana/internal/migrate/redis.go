@@ -211,7 +211,7 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 	if err != nil {
 		return nil, rejectf("%s: %v", item.Key, err)
 	}
-	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: id}, Metric: k.metrics[0]}
+	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: lianav1.FormatID(id)}, Metric: k.metrics[0]}
 	if out.Field != "" {
 		out.Ref.Metric = out.Field
 	}

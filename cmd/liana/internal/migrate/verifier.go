@@ -106,7 +106,7 @@ func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edg
 		}
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
-		id := v.canonicalID(uint64(v.typeIndex(row.mapping)), m.SrcId, m.DstId)
+		id := v.canonicalID(uint64(v.typeIndex(row.mapping)), lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId))
 		if err != nil || v.types[id.typeIndex].symmetric && id.src == id.dst { // Symmetric types forbid self-loops.
 			v.report.Rejected++
 			if _, suspect := v.seenInSource[id]; suspect {
@@ -171,7 +171,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 }
 
 func recordOf(typeIndex uint64, e *lianav1.Edge) edgeRecord {
-	return edgeRecord{edgeID: edgeID{typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()}, time: e.GetTime(),
+	return edgeRecord{edgeID: edgeID{typeIndex, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId())}, time: e.GetTime(),
 		properties: propertiesHash(e.GetProperties())}
 }
 
@@ -413,7 +413,7 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 		// ID may have leading zeros, such as 007, so deleting the edge is not safe.
 		return nil
 	case source == nil:
-		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: v.types[id.typeIndex].Type, SrcId: id.src, DstId: id.dst}
+		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: v.types[id.typeIndex].Type, SrcId: lianav1.FormatID(id.src), DstId: lianav1.FormatID(id.dst)}
 	case stored == nil:
 		return source.row
 	}
@@ -431,7 +431,7 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
 	m := v.types[id.typeIndex]
 	resp, err := load.CallWithRetry(ctx, v.target.Graph.GetEdge, &lianav1.GetEdgeRequest{
-		Src: &lianav1.Vertex{Type: m.From, Id: id.src}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: id.dst},
+		Src: &lianav1.Vertex{Type: m.From, Id: lianav1.FormatID(id.src)}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: lianav1.FormatID(id.dst)},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if status.Code(err) == codes.NotFound {
 		return nil, nil

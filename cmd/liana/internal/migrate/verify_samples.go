@@ -104,7 +104,7 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 // compareCount compares the length of an edge list in the source and Liana. It returns any difference found.
 func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) (*Difference, error) {
 	m := v.types[l.typeIndex]
-	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: l.id}
+	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: lianav1.FormatID(l.id)}
 	var want uint64
 	for _, d := range m.directions(l.direction) {
 		n, known, err := v.source.count(ctx, m.Mapping, d, l.id)
@@ -158,9 +158,9 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 			neighbor = m.parserFor("src")
 		}
 		for _, text := range neighbors {
-			e := &lianav1.Mutation{SrcId: l.id, DstId: l.id}
+			e := &lianav1.Mutation{SrcId: lianav1.FormatID(l.id), DstId: lianav1.FormatID(l.id)}
 			if neighbor(e, []byte(text)) == nil && (!m.symmetric || e.SrcId != e.DstId) {
-				edges = append(edges, v.canonicalID(l.typeIndex, e.SrcId, e.DstId))
+				edges = append(edges, v.canonicalID(l.typeIndex, lianav1.IntID(e.SrcId), lianav1.IntID(e.DstId)))
 			}
 		}
 	}
@@ -181,7 +181,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].Type,
 			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 		for _, e := range part {
-			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
+			request.SrcIds, request.DstIds = append(request.SrcIds, lianav1.FormatID(e.src)), append(request.DstIds, lianav1.FormatID(e.dst))
 		}
 		response, err := load.CallWithRetry(ctx, v.target.Graph.HasEdges, request)
 		if err != nil {

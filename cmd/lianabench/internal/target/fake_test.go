@@ -70,18 +70,18 @@ func validateTypes(src *lianav1.Vertex, kind string, dst *lianav1.Vertex) error 
 
 func (f *fakeGraph) AddEdge(_ context.Context, r *lianav1.AddEdgeRequest) (*lianav1.AddEdgeResponse, error) {
 	e := r.GetEdge()
-	changed := f.apply(lianav1.MutationOp_ADD, e.GetSrc().GetId(), e.GetDst().GetId(), e.GetTime())
+	changed := f.apply(lianav1.MutationOp_ADD, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId()), e.GetTime())
 	return &lianav1.AddEdgeResponse{Changed: changed}, validateTypes(e.GetSrc(), e.GetType(), e.GetDst())
 }
 
 func (f *fakeGraph) DeleteEdge(_ context.Context, r *lianav1.DeleteEdgeRequest) (*lianav1.DeleteEdgeResponse, error) {
-	changed := f.apply(lianav1.MutationOp_DELETE, r.GetSrc().GetId(), r.GetDst().GetId(), 0)
+	changed := f.apply(lianav1.MutationOp_DELETE, lianav1.IntID(r.GetSrc().GetId()), lianav1.IntID(r.GetDst().GetId()), 0)
 	return &lianav1.DeleteEdgeResponse{Changed: changed}, validateTypes(r.GetSrc(), r.GetType(), r.GetDst())
 }
 
 func (f *fakeGraph) UpdateEdge(_ context.Context, r *lianav1.UpdateEdgeRequest) (*lianav1.UpdateEdgeResponse, error) {
 	e := r.GetEdge()
-	if !f.apply(lianav1.MutationOp_UPDATE, e.GetSrc().GetId(), e.GetDst().GetId(), e.GetTime()) {
+	if !f.apply(lianav1.MutationOp_UPDATE, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId()), e.GetTime()) {
 		return nil, status.Error(codes.NotFound, "no such edge")
 	}
 	return &lianav1.UpdateEdgeResponse{Changed: true}, nil
@@ -91,7 +91,7 @@ func (f *fakeGraph) outcomes(ms []*lianav1.Mutation) []lianav1.Outcome {
 	var out []lianav1.Outcome
 	for _, m := range ms {
 		o := lianav1.Outcome_UNCHANGED
-		if f.apply(m.GetOp(), m.GetSrcId(), m.GetDstId(), m.GetTime()) {
+		if f.apply(m.GetOp(), lianav1.IntID(m.GetSrcId()), lianav1.IntID(m.GetDstId()), m.GetTime()) {
 			o = lianav1.Outcome_CHANGED
 		}
 		out = append(out, o)
@@ -123,8 +123,8 @@ func (f *fakeGraph) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*li
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := &lianav1.HasEdgesResponse{}
-	for _, dst := range r.GetDstIds() {
-		_, exists := f.likes[[2]uint64{r.GetSrcIds()[0], dst}]
+	for _, dst := range r.GetPackedDstIds() {
+		_, exists := f.likes[[2]uint64{r.GetPackedSrcIds()[0], dst}]
 		out.Exists = append(out.Exists, exists)
 	}
 	return out, nil
@@ -136,8 +136,8 @@ func (f *fakeGraph) list(v *lianav1.Vertex, d lianav1.Direction) []*lianav1.Edge
 	defer f.mu.Unlock()
 	var out []*lianav1.Edge
 	for key, at := range f.likes {
-		in := d == lianav1.Direction_IN && v.GetType() == "note" && key[1] == v.GetId()
-		if in || d == lianav1.Direction_OUT && v.GetType() == "user" && key[0] == v.GetId() {
+		in := d == lianav1.Direction_IN && v.GetType() == "note" && key[1] == lianav1.IntID(v.GetId())
+		if in || d == lianav1.Direction_OUT && v.GetType() == "user" && key[0] == lianav1.IntID(v.GetId()) {
 			out = append(out, &lianav1.Edge{Src: userVertex(key[0]), Type: "like", Dst: noteVertex(key[1]), Time: at})
 		}
 	}
@@ -159,9 +159,9 @@ func (f *fakeGraph) CountEdgesBatch(
 	_ context.Context, r *lianav1.CountEdgesBatchRequest) (*lianav1.CountEdgesBatchResponse, error,
 ) {
 	out := &lianav1.CountEdgesBatchResponse{}
-	for _, id := range r.GetVertexIds() {
+	for _, id := range r.GetPackedVertexIds() {
 		out.Counts = append(out.Counts,
-			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertexType(), Id: id}, r.GetLists()[0].GetDirection()))))
+			uint64(len(f.list(&lianav1.Vertex{Type: r.GetVertexType(), Id: lianav1.FormatID(id)}, r.GetLists()[0].GetDirection()))))
 	}
 	return out, nil
 }

@@ -19,7 +19,7 @@ type FriendsQuerier interface {
 func (s *lianaServer) Follow(ctx context.Context, user uint64, others []uint64) error {
 	ms := make([]*lianav1.Mutation, len(others))
 	for i, u := range others {
-		ms[i] = &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "follow", SrcId: user, DstId: u}
+		ms[i] = &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Type: "follow", SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(u)}
 	}
 	resp, err := lianav1.NewGraphClient(s.conns[0]).MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: ms})
 	if err == nil && len(resp.GetErrors()) > 0 {
@@ -32,8 +32,8 @@ func (s *lianaServer) Follow(ctx context.Context, user uint64, others []uint64) 
 func (s *lianaServer) CountFriendsWhoLiked(ctx context.Context, user, note uint64) (int, error) {
 	conn := s.conns[s.roundRobin.Add(1)%uint64(len(s.conns))]
 	resp, err := lianav1.NewGraphClient(conn).Intersect(ctx, &lianav1.IntersectRequest{
-		A: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: userType, Id: user}, Type: "follow"},
-		B: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: noteType, Id: note}, Type: likeType,
+		A: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: userType, Id: lianav1.FormatID(user)}, Type: "follow"},
+		B: &lianav1.EdgeList{Vertex: &lianav1.Vertex{Type: noteType, Id: lianav1.FormatID(note)}, Type: likeType,
 			Direction: lianav1.Direction_IN},
 		PageSize: 1000,
 	})

@@ -58,8 +58,12 @@ func (s *lianaSession) Close() error {
 	return nil
 }
 
-func userVertex(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: userType, Id: id} }
-func noteVertex(id uint64) *lianav1.Vertex { return &lianav1.Vertex{Type: noteType, Id: id} }
+func userVertex(id uint64) *lianav1.Vertex {
+	return &lianav1.Vertex{Type: userType, Id: lianav1.FormatID(id)}
+}
+func noteVertex(id uint64) *lianav1.Vertex {
+	return &lianav1.Vertex{Type: noteType, Id: lianav1.FormatID(id)}
+}
 
 func protoEdge(e workload.Edge) *lianav1.Edge {
 	return &lianav1.Edge{Src: userVertex(e.Src), Type: likeType, Dst: noteVertex(e.Dst), Time: e.Time}
@@ -90,7 +94,7 @@ func (s *lianaSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 	}
 	batch := s.mutations[:len(edges)]
 	for i, e := range edges {
-		batch[i].SrcId, batch[i].DstId, batch[i].Time = e.Src, e.Dst, e.Time
+		batch[i].SrcId, batch[i].DstId, batch[i].Time = lianav1.FormatID(e.Src), lianav1.FormatID(e.Dst), e.Time
 	}
 	if s.api == APIStream {
 		return s.sendBatch(ctx, batch)
@@ -160,7 +164,7 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	s.source[0] = src
 	r, err := s.graph.HasEdges(ctx,
-		&lianav1.HasEdgesRequest{Type: likeType, SrcIds: s.source, DstIds: dsts, Consistency: s.consistency})
+		&lianav1.HasEdgesRequest{Type: likeType, PackedSrcIds: s.source, PackedDstIds: dsts, Consistency: s.consistency})
 	if err != nil {
 		return err
 	}
@@ -173,7 +177,7 @@ func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, 
 
 func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
-		VertexType: vertexOf(List{In: in}).GetType(), VertexIds: ids,
+		VertexType: vertexOf(List{In: in}).GetType(), PackedVertexIds: ids,
 		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in)}}, Consistency: s.consistency,
 	})
 	if err != nil {
@@ -213,7 +217,7 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 		if l.In {
 			peer = e.GetSrc()
 		}
-		page = append(page, Peer{ID: peer.GetId(), Time: e.GetTime()})
+		page = append(page, Peer{ID: lianav1.IntID(peer.GetId()), Time: e.GetTime()})
 	}
 	return page, nil
 }

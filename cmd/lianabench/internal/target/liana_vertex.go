@@ -16,7 +16,7 @@ type VertexDeleter interface {
 // DeleteNote implements VertexDeleter.
 func (s *lianaServer) DeleteNote(ctx context.Context, note uint64) error {
 	graph := lianav1.NewGraphClient(s.conns[0])
-	v := &lianav1.Vertex{Type: noteType, Id: note}
+	v := &lianav1.Vertex{Type: noteType, Id: lianav1.FormatID(note)}
 	job, err := graph.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 	for err == nil && job.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
 		select {

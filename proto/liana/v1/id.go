@@ -1,0 +1,37 @@
+package lianav1
+
+import (
+	"math"
+	"strconv"
+)
+
+// FormatID returns an integer vertex ID in the form that Vertex.Id uses.
+func FormatID(id uint64) string { return strconv.FormatUint(id, 10) }
+
+// FormatIDs applies FormatID to each element of ids.
+func FormatIDs(ids []uint64) []string {
+	texts := make([]string, len(ids))
+	for i, id := range ids {
+		texts[i] = FormatID(id)
+	}
+	return texts
+}
+
+// IntID is the inverse of FormatID. If id is not a decimal integer, it returns math.MaxUint64, which
+// is not a valid vertex ID.
+func IntID(id string) uint64 {
+	n, err := strconv.ParseUint(id, 10, 64)
+	if err != nil {
+		return math.MaxUint64
+	}
+	return n
+}
+
+// IntIDs applies IntID to each element of ids.
+func IntIDs(ids []string) []uint64 {
+	numbers := make([]uint64, len(ids))
+	for i, id := range ids {
+		numbers[i] = IntID(id)
+	}
+	return numbers
+}
