@@ -12,10 +12,13 @@ type Schema struct {
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef
 	derived  []*Derived
+	retired  []retiredName
+	source   schemaDoc // the document as it was written, before IDs were assigned
 
 	vertexByName  map[string]*VertexTypeDef
 	vertexByID    map[VertexType]*VertexTypeDef
 	edgeByName    map[string]*EdgeTypeDef
+	edgeByInverse map[string]*EdgeTypeDef
 	edgeByID      map[EdgeType]*EdgeTypeDef
 	derivedBySum  map[EdgeType][]*Derived
 	derivedByOver map[EdgeType][]*Derived
@@ -23,10 +26,11 @@ type Schema struct {
 
 // VertexTypeDef defines a vertex type.
 type VertexTypeDef struct {
-	ID      VertexType
-	Name    string
-	Dense   bool // IDs are small and have few gaps
-	Metrics []*MetricDef
+	ID        VertexType
+	Name      string
+	Dense     bool // IDs are small and have few gaps
+	StringIDs bool // callers identify vertices by strings instead of integers
+	Metrics   []*MetricDef
 }
 
 // MetricDef defines a counter that every vertex of a type has. Its ID selects a field of the
@@ -44,13 +48,32 @@ func (d *MetricDef) HasMin() bool { return d.Min != math.MinInt64 }
 // HasMax reports whether the metric has an upper bound.
 func (d *MetricDef) HasMax() bool { return d.Max != math.MaxInt64 }
 
-// EdgeTypeDef defines an edge type.
+// EdgeTypeDef defines an edge type for one destination type. An edge type with several destination
+// types has one EdgeTypeDef, called a variant, for each. Variants differ only in ID and To.
 type EdgeTypeDef struct {
 	ID        EdgeType
 	Name      string
 	From, To  VertexType
 	Inverse   string
 	Symmetric bool
+	// MaxOutDegree limits the edges of one source, summed over all variants. Zero means no limit.
+	MaxOutDegree uint64
+
+	variants []*EdgeTypeDef
+}
+
+// Variants returns all variants of the edge type, including d, in declared order. The caller must
+// not modify them.
+func (d *EdgeTypeDef) Variants() []*EdgeTypeDef { return d.variants }
+
+// Variant finds the variant of the edge type that has the given destination type.
+func (d *EdgeTypeDef) Variant(to VertexType) (*EdgeTypeDef, bool) {
+	for _, v := range d.variants {
+		if v.To == to {
+			return v, true
+		}
+	}
+	return nil, false
 }
 
 // ForwardList returns the list that holds the forward edges of src.
@@ -93,6 +116,7 @@ func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 // Derived defines a counter that is computed from edges. To compute it for a vertex, follow the vertex's edges of
 // type Over, and count the edges of type Sum that point to each destination. For example, likes_received counts
 // the "like" edges of the notes that a user "published". A note with several publishers counts fully for each.
+// A metric has one Derived for each destination type that the two edge types share.
 type Derived struct {
 	Vertex VertexType
 	Metric Metric
@@ -129,7 +153,19 @@ func (s *Schema) Dense(t VertexType) bool {
 	return ok && d.Dense
 }
 
-// EdgeType finds an edge type by name.
+// StringIDs reports whether the vertex type is declared to have string IDs.
+func (s *Schema) StringIDs(t VertexType) bool {
+	d, ok := s.vertexByID[t]
+	return ok && d.StringIDs
+}
+
+// EdgeTypeByInverse finds an edge type by its inverse name and returns its first variant.
+func (s *Schema) EdgeTypeByInverse(name string) (*EdgeTypeDef, bool) {
+	d, ok := s.edgeByInverse[name]
+	return d, ok
+}
+
+// EdgeType finds an edge type by name and returns its first variant.
 func (s *Schema) EdgeType(name string) (*EdgeTypeDef, bool) {
 	d, ok := s.edgeByName[name]
 	return d, ok
@@ -141,7 +177,7 @@ func (s *Schema) EdgeTypeByID(id EdgeType) (*EdgeTypeDef, bool) {
 	return d, ok
 }
 
-// EdgeTypes returns all edge types, ordered by ID.
+// EdgeTypes returns every variant of every edge type, ordered by ID.
 func (s *Schema) EdgeTypes() []*EdgeTypeDef { return s.edges }
 
 // Metric finds a metric of a vertex type by name.

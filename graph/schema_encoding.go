@@ -1,11 +1,8 @@
 package graph
 
 import (
-	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"math"
 
 	"go.yaml.in/yaml/v3"
@@ -14,24 +11,27 @@ import (
 // schemaDoc is the serialized form of a schema. Users write it as YAML, and shards store it as
 // JSON.
 type schemaDoc struct {
-	Version  uint64      `yaml:"version,omitempty" json:"version,omitempty"`
-	Vertices []vertexDoc `yaml:"vertices" json:"vertices"`
-	Edges    []edgeDoc   `yaml:"edges" json:"edges"`
+	Version  uint64        `yaml:"version,omitempty" json:"version,omitempty"`
+	Retired  []retiredName `yaml:"-" json:"retired,omitempty"`
+	Vertices []vertexDoc   `yaml:"vertices" json:"vertices"`
+	Edges    []edgeDoc     `yaml:"edges" json:"edges"`
 }
 
 type vertexDoc struct {
-	Name    string      `yaml:"name" json:"name"`
-	ID      uint32      `yaml:"id" json:"id"`
-	IDs     string      `yaml:"ids,omitempty" json:"ids,omitempty"`
-	Metrics []metricDoc `yaml:"metrics,omitempty" json:"metrics,omitempty"`
+	Name        string      `yaml:"name" json:"name"`
+	RenamedFrom string      `yaml:"renamed_from,omitempty" json:"-"`
+	ID          uint32      `yaml:"id" json:"id"`
+	IDs         string      `yaml:"ids,omitempty" json:"ids,omitempty"`
+	Metrics     []metricDoc `yaml:"metrics,omitempty" json:"metrics,omitempty"`
 }
 
 type metricDoc struct {
-	Name    string      `yaml:"name" json:"name"`
-	ID      uint32      `yaml:"id" json:"id"`
-	Min     *int64      `yaml:"min,omitempty" json:"min,omitempty"`
-	Max     *int64      `yaml:"max,omitempty" json:"max,omitempty"`
-	Derived *derivedDoc `yaml:"derived,omitempty" json:"derived,omitempty"`
+	Name        string      `yaml:"name" json:"name"`
+	RenamedFrom string      `yaml:"renamed_from,omitempty" json:"-"`
+	ID          uint32      `yaml:"id" json:"id"`
+	Min         *int64      `yaml:"min,omitempty" json:"min,omitempty"`
+	Max         *int64      `yaml:"max,omitempty" json:"max,omitempty"`
+	Derived     *derivedDoc `yaml:"derived,omitempty" json:"derived,omitempty"`
 }
 
 type derivedDoc struct {
@@ -40,60 +40,51 @@ type derivedDoc struct {
 }
 
 type edgeDoc struct {
-	Name      string `yaml:"name" json:"name"`
-	ID        uint32 `yaml:"id" json:"id"`
-	From      string `yaml:"from" json:"from"`
-	To        string `yaml:"to" json:"to"`
-	Inverse   string `yaml:"inverse,omitempty" json:"inverse,omitempty"`
-	Symmetric bool   `yaml:"symmetric,omitempty" json:"symmetric,omitempty"`
+	Name         string            `yaml:"name" json:"name"`
+	RenamedFrom  string            `yaml:"renamed_from,omitempty" json:"-"`
+	ID           oneOrMore[uint32] `yaml:"id,flow" json:"id"` // one for each element of To
+	From         string            `yaml:"from" json:"from"`
+	To           oneOrMore[string] `yaml:"to,flow" json:"to"`
+	Inverse      string            `yaml:"inverse,omitempty" json:"inverse,omitempty"`
+	Symmetric    bool              `yaml:"symmetric,omitempty" json:"symmetric,omitempty"`
+	MaxOutDegree uint64            `yaml:"max_out_degree,omitempty" json:"max_out_degree,omitempty"`
 }
 
-func defaultDoc() schemaDoc {
-	return schemaDoc{
-		Version: 1,
-		Vertices: []vertexDoc{
-			{Name: "user", ID: 1, Metrics: []metricDoc{
-				{Name: "likes_received", ID: 1, Derived: &derivedDoc{Sum: "like", Over: "published"}},
-			}},
-			{Name: "note", ID: 2, Metrics: []metricDoc{
-				{Name: "views", ID: 1}, {Name: "replies", ID: 2}, {Name: "shares", ID: 3},
-			}},
-			{Name: "comment", ID: 3},
-		},
-		Edges: []edgeDoc{
-			{Name: "like", ID: 1, From: "user", To: "note", Inverse: "liked_by"},
-			{Name: "favorite", ID: 2, From: "user", To: "note", Inverse: "favorited_by"},
-			{Name: "follow", ID: 3, From: "user", To: "user", Inverse: "followed_by"},
-			{Name: "published", ID: 4, From: "user", To: "note", Inverse: "published_by"},
-		},
-	}
-}
+const defaultSchema = `
+vertices:
+  - name: user
+    metrics: [{name: likes_received, derived: {sum: like, over: published}}]
+  - name: note
+    metrics: [{name: views}, {name: replies}, {name: shares}]
+  - name: comment
+edges:
+  - {name: like, from: user, to: note, inverse: liked_by}
+  - {name: favorite, from: user, to: note, inverse: favorited_by}
+  - {name: follow, from: user, to: user, inverse: followed_by}
+  - {name: published, from: user, to: note, inverse: published_by}
+`
 
 // DefaultSchema returns the schema that is used if none is configured.
 func DefaultSchema() *Schema {
-	s, err := newSchema(defaultDoc())
+	s, err := ParseSchema([]byte(defaultSchema))
 	if err != nil {
 		panic("bug: invalid default schema: " + err.Error())
 	}
 	return s
 }
 
-// ParseSchema parses and validates a YAML schema. It rejects unknown keys. All errors wrap
-// ErrSchema.
+// ParseSchema parses and validates a YAML schema, and assigns the IDs that the text omits as for a
+// new cluster. It rejects unknown keys. All errors wrap ErrSchema.
 func ParseSchema(text []byte) (*Schema, error) {
-	dec := yaml.NewDecoder(bytes.NewReader(text))
-	dec.KnownFields(true)
-	var doc schemaDoc
-	if err := dec.Decode(&doc); err != nil {
-		if errors.Is(err, io.EOF) {
-			return nil, fmt.Errorf("%w: the file is empty", ErrSchema)
-		}
-		return nil, fmt.Errorf("%w: %w", ErrSchema, err)
+	doc, err := decodeYAML(text)
+	if err != nil {
+		return nil, err
 	}
-	return newSchema(doc)
+	return new(Schema).resolve(doc)
 }
 
-// YAML returns the schema in the format of ParseSchema.
+// YAML returns the schema in the format of ParseSchema. Unlike Encode, it omits the record of
+// renamed and dropped types.
 func (s *Schema) YAML() string {
 	b, err := yaml.Marshal(s.doc())
 	if err != nil {
@@ -121,11 +112,13 @@ func DecodeSchema(b []byte) (*Schema, error) {
 }
 
 func (s *Schema) doc() schemaDoc {
-	doc := schemaDoc{Version: s.Version}
+	doc := schemaDoc{Version: s.Version, Retired: s.retired}
 	for _, v := range s.vertices {
 		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID)}
 		if v.Dense {
 			vd.IDs = "dense"
+		} else if v.StringIDs {
+			vd.IDs = "string"
 		}
 		for _, m := range v.Metrics {
 			vd.Metrics = append(vd.Metrics, s.metricDoc(v, m))
@@ -133,10 +126,14 @@ func (s *Schema) doc() schemaDoc {
 		doc.Vertices = append(doc.Vertices, vd)
 	}
 	for _, e := range s.edges {
-		doc.Edges = append(doc.Edges, edgeDoc{
-			Name: e.Name, ID: uint32(e.ID), From: s.VertexTypeName(e.From), To: s.VertexTypeName(e.To),
-			Inverse: e.Inverse, Symmetric: e.Symmetric,
-		})
+		if e != e.variants[0] {
+			continue
+		}
+		ed := edgeDoc{Name: e.Name, From: s.VertexTypeName(e.From), Inverse: e.Inverse, Symmetric: e.Symmetric, MaxOutDegree: e.MaxOutDegree}
+		for _, v := range e.variants {
+			ed.ID, ed.To = append(ed.ID, uint32(v.ID)), append(ed.To, s.VertexTypeName(v.To))
+		}
+		doc.Edges = append(doc.Edges, ed)
 	}
 	return doc
 }

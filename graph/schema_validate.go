@@ -11,10 +11,11 @@ import (
 
 // Schema limits.
 const (
-	maxTypes    = 1024
-	maxMetrics  = 64     // per vertex type; each metric is a field of the vertex's counter row
-	MaxTypeID   = 0xFEFF // higher numbers are reserved by the key layout
-	maxNameSize = 63
+	maxTypes        = 1024
+	maxMetrics      = 64     // per vertex type; each metric is a field of the vertex's counter row
+	MaxTypeID       = 0xFEFF // higher numbers are reserved by the key layout
+	maxNameSize     = 63
+	maxDestinations = 16 // per edge type; a read of a whole list visits each destination type
 )
 
 // ErrSchema means that a schema is invalid or incompatible with the current one.
@@ -22,16 +23,14 @@ var ErrSchema = errors.New("schema")
 
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
-		Version:      max(doc.Version, 1),
-		vertexByName: map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
+		Version: max(doc.Version, 1), retired: doc.Retired, source: doc,
+		edgeByInverse: map[string]*EdgeTypeDef{},
+		vertexByName:  map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
 		edgeByName: map[string]*EdgeTypeDef{}, edgeByID: map[EdgeType]*EdgeTypeDef{},
 		derivedBySum: map[EdgeType][]*Derived{}, derivedByOver: map[EdgeType][]*Derived{},
 	}
-	if len(doc.Vertices) == 0 || len(doc.Edges) == 0 {
-		return nil, fmt.Errorf("%w: declare at least one type under vertices and one under edges", ErrSchema)
-	}
-	if len(doc.Vertices) > maxTypes || len(doc.Edges) > maxTypes {
-		return nil, fmt.Errorf("%w: too many types (allowed: at most %d each under vertices and edges)", ErrSchema, maxTypes)
+	if err := doc.validateSize(); err != nil {
+		return nil, err
 	}
 	for _, v := range doc.Vertices {
 		if err := s.addVertexType(v); err != nil {
@@ -55,6 +54,32 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 	return s, nil
 }
 
+func (doc *schemaDoc) validateSize() error {
+	if len(doc.Vertices) == 0 || len(doc.Edges) == 0 {
+		return schemaErrorf("declare at least one type under vertices and one under edges")
+	}
+	variants := 0
+	for _, e := range doc.Edges {
+		if len(e.To) == 0 || len(e.To) > maxDestinations {
+			return schemaErrorf("edges[%s].to: has %d vertex types (allowed: 1 to %d)", e.Name, len(e.To), maxDestinations)
+		}
+		variants += len(e.To)
+	}
+	if len(doc.Vertices) > maxTypes || variants > maxTypes {
+		return schemaErrorf("too many types (allowed: at most %d each under vertices and edges; each destination type counts as an edge type)", maxTypes)
+	}
+	for _, v := range doc.Vertices {
+		if len(v.Metrics) > maxMetrics {
+			return schemaErrorf("vertices[%s].metrics: has %d metrics (allowed: at most %d)", v.Name, len(v.Metrics), maxMetrics)
+		}
+	}
+	return nil
+}
+
+func schemaErrorf(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrSchema, fmt.Sprintf(format, args...))
+}
+
 func (s *Schema) addVertexType(v vertexDoc) error {
 	path := fmt.Sprintf("vertices[%s]", v.Name)
 	if err := validateNameAndID(path, v.Name, v.ID); err != nil {
@@ -63,10 +88,10 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
 		return fmt.Errorf("%w: %s: the name or id %d is already in use; both must be unique", ErrSchema, path, v.ID)
 	}
-	if v.IDs != "" && v.IDs != "dense" && v.IDs != "sparse" {
-		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: dense, sparse)", ErrSchema, path, v.IDs)
+	if v.IDs != "" && v.IDs != "dense" && v.IDs != "sparse" && v.IDs != "string" {
+		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: dense, sparse, string)", ErrSchema, path, v.IDs)
 	}
-	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, Dense: v.IDs == "dense"}
+	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, Dense: v.IDs == "dense", StringIDs: v.IDs == "string"}
 	for _, m := range v.Metrics {
 		md, err := newMetric(path, d, m)
 		if err != nil {
@@ -111,27 +136,47 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 
 func (s *Schema) addEdgeType(e edgeDoc) error {
 	path := fmt.Sprintf("edges[%s]", e.Name)
-	if err := validateNameAndID(path, e.Name, e.ID); err != nil {
-		return err
-	}
-	if s.edgeByName[e.Name] != nil || s.edgeByID[EdgeType(e.ID)] != nil {
-		return fmt.Errorf("%w: %s: the name or id %d is already in use; both must be unique", ErrSchema, path, e.ID)
-	}
 	from, ok := s.vertexByName[e.From]
-	if !ok {
-		return fmt.Errorf("%w: %s.from: unknown vertex type %q; declare it under vertices", ErrSchema, path, e.From)
+	switch {
+	case !ok:
+		return schemaErrorf("%s.from: unknown vertex type %q; declare it under vertices", path, e.From)
+	case len(e.ID) != len(e.To):
+		return schemaErrorf("%s.id: needs one ID for each destination type", path)
+	case e.Symmetric && (len(e.To) > 1 || e.To[0] != e.From):
+		return schemaErrorf(`%s: a symmetric edge type needs the same vertex type in "from" and "to"`, path)
+	case e.Symmetric && e.MaxOutDegree != 0:
+		return schemaErrorf("%s.max_out_degree: a symmetric edge type cannot have a limit, because its edges have no direction", path)
 	}
-	to, ok := s.vertexByName[e.To]
-	if !ok {
-		return fmt.Errorf("%w: %s.to: unknown vertex type %q; declare it under vertices", ErrSchema, path, e.To)
+	variants := make([]*EdgeTypeDef, len(e.To))
+	for i, name := range e.To {
+		if err := validateNameAndID(path, e.Name, e.ID[i]); err != nil {
+			return err
+		}
+		id, to := EdgeType(e.ID[i]), s.vertexByName[name]
+		switch {
+		case to == nil:
+			return schemaErrorf("%s.to: unknown vertex type %q; declare it under vertices", path, name)
+		case slices.Contains(e.To[:i], name):
+			return schemaErrorf("%s.to: vertex type %q is listed twice", path, name)
+		case s.edgeByName[e.Name] != nil || s.edgeByInverse[e.Name] != nil || s.edgeByID[id] != nil:
+			return schemaErrorf("%s: the name or id %d is already in use; both must be unique", path, id)
+		}
+		variants[i] = &EdgeTypeDef{
+			ID: id, Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric,
+			MaxOutDegree: e.MaxOutDegree, variants: variants,
+		}
+		s.edgeByID[id] = variants[i]
 	}
-	if e.Symmetric && from != to {
-		return fmt.Errorf("%w: %s: a symmetric edge type needs the same vertex type in \"from\" and \"to\"", ErrSchema, path)
+	s.edges = append(s.edges, variants...)
+	s.edgeByName[e.Name] = variants[0]
+	if e.Inverse == "" || e.Symmetric && e.Inverse == e.Name {
+		return nil
 	}
-	d := &EdgeTypeDef{ID: EdgeType(e.ID), Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric}
-	s.edges = append(s.edges, d)
-	s.edgeByName[d.Name], s.edgeByID[d.ID] = d, d
-	return nil
+	if s.edgeByName[e.Inverse] != nil || s.edgeByInverse[e.Inverse] != nil {
+		return schemaErrorf("%s.inverse: %q is already the name or inverse name of an edge type", path, e.Inverse)
+	}
+	s.edgeByInverse[e.Inverse] = variants[0]
+	return validateName(path+".inverse", e.Inverse)
 }
 
 func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
@@ -147,25 +192,37 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 		return fmt.Errorf(`%w: %s: "sum" and "over" must not be symmetric edge types`, ErrSchema, path)
 	case sum == over:
 		return fmt.Errorf(`%w: %s: "sum" and "over" must be different edge types`, ErrSchema, path)
-	case over.From != VertexType(v.ID) || sum.To != over.To:
-		return fmt.Errorf(`%w: %s: the "over" edge type must start at %s and have the same destination type as "sum"`,
-			ErrSchema, path, v.Name)
 	}
-	d := &Derived{Vertex: VertexType(v.ID), Metric: Metric(m.ID), Sum: sum.ID, Over: over.ID}
-	s.derived = append(s.derived, d)
-	s.derivedBySum[sum.ID] = append(s.derivedBySum[sum.ID], d)
-	s.derivedByOver[over.ID] = append(s.derivedByOver[over.ID], d)
+	before := len(s.derived)
+	for _, owned := range over.variants {
+		if counted, ok := sum.Variant(owned.To); ok {
+			d := &Derived{Vertex: VertexType(v.ID), Metric: Metric(m.ID), Sum: counted.ID, Over: owned.ID}
+			s.derived = append(s.derived, d)
+			s.derivedBySum[d.Sum] = append(s.derivedBySum[d.Sum], d)
+			s.derivedByOver[d.Over] = append(s.derivedByOver[d.Over], d)
+		}
+	}
+	if over.From != VertexType(v.ID) || len(s.derived) == before {
+		return schemaErrorf(`%s: the "over" edge type must start at %s and share a destination type with "sum"`, path, v.Name)
+	}
 	return nil
 }
 
-func validateNameAndID(path, name string, id uint32) error {
+func validateName(path, name string) error {
 	ok := len(name) > 0 && len(name) <= maxNameSize && name[0] >= 'a' && name[0] <= 'z'
 	for _, c := range []byte(name) {
 		ok = ok && (c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '_')
 	}
 	if !ok {
-		return fmt.Errorf("%w: %s.name: must start with a letter and consist of at most %d characters from a-z, 0-9 and _",
+		return fmt.Errorf("%w: %s: must start with a letter and consist of at most %d characters from a-z, 0-9 and _",
 			ErrSchema, path, maxNameSize)
+	}
+	return nil
+}
+
+func validateNameAndID(path, name string, id uint32) error {
+	if err := validateName(path+".name", name); err != nil {
+		return err
 	}
 	if id == 0 || id > MaxTypeID {
 		return fmt.Errorf("%w: %s.id: %d is out of range (allowed: 1 to %d)", ErrSchema, path, id, MaxTypeID)
@@ -177,16 +234,19 @@ func validateNameAndID(path, name string, id uint32) error {
 // declarations, it returns s. Otherwise it returns a copy of next with version s.Version+1. It
 // fails if next is not a compatible extension of s (see Extends).
 func (s *Schema) Successor(next *Schema) (*Schema, error) {
-	candidate := *next
+	candidate, err := s.resolve(next.source)
+	if err != nil {
+		return nil, err
+	}
 	candidate.Version = s.Version
 	if bytes.Equal(candidate.Encode(), s.Encode()) {
 		return s, nil
 	}
-	if err := next.Extends(s); err != nil {
+	if err := candidate.Extends(s); err != nil {
 		return nil, err
 	}
-	candidate.Version = s.Version + 1
-	return &candidate, nil
+	candidate.Version++
+	return candidate, nil
 }
 
 // Extends returns an error unless s keeps every type and metric of old with its name, ID and

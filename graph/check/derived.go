@@ -239,12 +239,12 @@ func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn
 		if err != nil {
 			return nil // verifyRow reports malformed rows.
 		}
-		for _, d := range v.Schema.DerivedCounters() {
-			if d.Vertex != row.Owner.Type {
+		for _, d := range v.Schema.Metrics(row.Owner.Type) {
+			if !d.Derived {
 				continue
 			}
-			if n := values.Get(uint16(d.Metric)-1, v.Now).Value; n != 0 {
-				fn(DerivedPart{Owner: row.Owner, Metric: d.Metric, Value: n})
+			if n := values.Get(uint16(d.ID)-1, v.Now).Value; n != 0 {
+				fn(DerivedPart{Owner: row.Owner, Metric: d.ID, Value: n})
 			}
 		}
 	case row.Kind == codec.FamilyList && row.List.Dir == graph.In:

@@ -7,14 +7,15 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// DerivedName identifies a derived counter.
+// DerivedName identifies the part of a derived counter that covers one destination type.
 type DerivedName struct {
 	Vertex graph.VertexType
 	Metric graph.Metric
+	Over   graph.EdgeType
 }
 
 // DerivedNameOf returns the identifier of d.
-func DerivedNameOf(d *graph.Derived) DerivedName { return DerivedName{d.Vertex, d.Metric} }
+func DerivedNameOf(d *graph.Derived) DerivedName { return DerivedName{d.Vertex, d.Metric, d.Over} }
 
 // FindDerivedCounter returns the definition of a derived counter, or nil.
 func FindDerivedCounter(s *graph.Schema, n DerivedName) *graph.Derived {
@@ -42,7 +43,7 @@ const backfillVersion = 1
 // BackfillCursors lists the running backfills of a shard, ordered by counter. It is immutable once
 // shared.
 //
-//	version [1] | repeated (vertex type | metric | UpTo [12])
+//	version [1] | repeated (vertex type | metric | edge type | UpTo [12])
 type BackfillCursors []BackfillCursor
 
 // Includes reports whether the derived counter already includes the edges of v.
@@ -60,7 +61,7 @@ func (b BackfillCursors) Find(n DerivedName) int {
 func (b BackfillCursors) Encode() []byte {
 	out := []byte{backfillVersion}
 	for i := range b {
-		out = appendUvarints(out, uint64(b[i].Vertex), uint64(b[i].Metric))
+		out = appendUvarints(out, uint64(b[i].Vertex), uint64(b[i].Metric), uint64(b[i].Over))
 		out = append(out, b[i].UpTo[:]...)
 	}
 	return out
@@ -71,7 +72,7 @@ func DecodeBackfills(row []byte) (BackfillCursors, error) {
 	d := rowDecoder("backfill", backfillVersion, row)
 	var b BackfillCursors
 	for len(d.Rest) > 0 {
-		b = append(b, BackfillCursor{DerivedName{graph.VertexType(d.Uint16()), graph.Metric(d.Uint16())}, decodeVertexPrefix(&d)})
+		b = append(b, BackfillCursor{decodeDerivedName(&d), decodeVertexPrefix(&d)})
 	}
 	return b, d.Err
 }
@@ -84,12 +85,16 @@ type BackfillStep struct {
 
 // Encode returns the command encoded for the Raft log.
 func (s BackfillStep) Encode() []byte {
-	return slices.Concat(encodeUvarints(CmdBackfill, uint64(s.Vertex), uint64(s.Metric)), s.From[:], s.To[:])
+	return slices.Concat(encodeUvarints(CmdBackfill, uint64(s.Vertex), uint64(s.Metric), uint64(s.Over)), s.From[:], s.To[:])
 }
 
 // DecodeBackfillStep decodes the body of a CmdBackfill.
 func DecodeBackfillStep(b []byte) (BackfillStep, error) {
 	d := wire.Decoder{Rest: b}
-	s := BackfillStep{DerivedName{graph.VertexType(d.Uint16()), graph.Metric(d.Uint16())}, decodeVertexPrefix(&d), decodeVertexPrefix(&d)}
+	s := BackfillStep{decodeDerivedName(&d), decodeVertexPrefix(&d), decodeVertexPrefix(&d)}
 	return s, d.Finish()
+}
+
+func decodeDerivedName(d *wire.Decoder) DerivedName {
+	return DerivedName{graph.VertexType(d.Uint16()), graph.Metric(d.Uint16()), graph.EdgeType(d.Uint16())}
 }

@@ -30,7 +30,7 @@ const (
 	CmdSkip          byte = 0x21 // from | epoch | cursor | to
 	CmdEdit          byte = 0x28 // n | n × (counter | kind [1] | condition [1] | flags [1] | ±value | ±expiry)
 	CmdSetRetention  byte = 0x29 // entries | bytes | age in µs
-	CmdBackfill      byte = 0x30 // vertex type | metric | from [12] | to [12]
+	CmdBackfill      byte = 0x30 // vertex type | metric | edge type | from [12] | to [12]
 	CmdMark          byte = 0x31 // operation [1] | vertex
 	CmdJobStep       byte = 0x32 // vertex | job | edge type | direction | peer | edges
 	CmdJobEnd        byte = 0x33 // vertex | job

@@ -142,7 +142,7 @@ func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 		}
 	}
 	slices.SortFunc(next, func(a, b codec.BackfillCursor) int {
-		return cmp.Or(cmp.Compare(a.Vertex, b.Vertex), cmp.Compare(a.Metric, b.Metric))
+		return cmp.Or(cmp.Compare(a.Vertex, b.Vertex), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Over, b.Over))
 	})
 	dc.setBackfills(next)
 }

@@ -1,0 +1,263 @@
+package graph
+
+import (
+	"fmt"
+	"slices"
+)
+
+// namespace identifies a set of declarations whose names and IDs must be unique.
+type namespace struct {
+	Kind   string     `json:"kind"`
+	Vertex VertexType `json:"vertex,omitempty"` // the type that has the metric
+}
+
+// These are the values of namespace.Kind.
+const (
+	kindVertex = "vertex"
+	kindEdge   = "edge"
+	kindMetric = "metric"
+)
+
+// retiredName records a name that an ID had before it was renamed or dropped. The ID is never
+// assigned again, so rows, cache entries and log records of a dropped type cannot reappear.
+type retiredName struct {
+	namespace
+	ID   uint32     `json:"id"`
+	Name string     `json:"name"`
+	To   VertexType `json:"to,omitempty"` // the destination type of an edge type
+}
+
+// idSpace matches the declarations of one namespace with those of the current schema, and assigns
+// IDs to new ones.
+type idSpace struct {
+	limit   uint32
+	initial bool // there is no current schema
+	byName  map[string]uint32
+	byID    map[uint32]string
+	former  map[uint32][]string
+	taken   map[uint32]bool // IDs that the new document uses
+	matched map[string]bool
+}
+
+func (s *Schema) newIDSpace(ns namespace, limit uint32) *idSpace {
+	sp := &idSpace{
+		limit: limit, initial: s.Version == 0, byName: map[string]uint32{}, byID: map[uint32]string{},
+		former: map[uint32][]string{}, taken: map[uint32]bool{}, matched: map[string]bool{},
+	}
+	for _, r := range s.retired {
+		if r.namespace == ns {
+			sp.former[r.ID] = append(sp.former[r.ID], r.Name)
+		}
+	}
+	return sp
+}
+
+func (sp *idSpace) addCurrent(name string, id uint32) { sp.byName[name], sp.byID[id] = id, name }
+
+// match returns the current name of the declaration that a new one continues, or "" if there is
+// none. It tries the name, then renamedFrom, then the explicit ID. It ignores a dropped ID.
+func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, error) {
+	current := sp.byID[id]
+	switch {
+	case sp.byName[name] != 0:
+		if renamedFrom != name && sp.byName[renamedFrom] != 0 && !sp.wasNamed(name, renamedFrom) {
+			return "", schemaErrorf("%s.renamed_from: the name %q is in use; rename or drop its holder in a separate change first", path, name)
+		}
+		current = name
+	case sp.byName[renamedFrom] != 0:
+		current = renamedFrom
+	case renamedFrom != "" && !sp.initial:
+		return "", schemaErrorf("%s.renamed_from: the current schema has no %q; correct the name or remove the key", path, renamedFrom)
+	case current == "":
+		return "", nil
+	}
+	if dropped := sp.byID[id] == "" && sp.former[id] != nil; id != 0 && !dropped && sp.byID[id] != current {
+		return "", schemaErrorf("%s.id: cannot change from %d to %d; remove the key to keep the current ID", path, sp.byName[current], id)
+	}
+	if sp.matched[current] {
+		return "", schemaErrorf("%s: two declarations refer to the current %q; to reuse a name, rename it in a separate change first", path, current)
+	}
+	sp.matched[current] = true
+	return current, nil
+}
+
+func (sp *idSpace) wasNamed(current, former string) bool {
+	for id, names := range sp.former {
+		if sp.byID[id] == current && slices.Contains(names, former) {
+			return true
+		}
+	}
+	return false
+}
+
+// allocate returns the requested ID, or the lowest free one if the request is 0 or has been used.
+func (sp *idSpace) allocate(path string, requested uint32) (uint32, error) {
+	unused := func(id uint32) bool { return sp.byID[id] == "" && sp.former[id] == nil }
+	if requested != 0 && unused(requested) {
+		return requested, nil
+	}
+	for id := uint32(1); id <= sp.limit; id++ {
+		if !sp.taken[id] && unused(id) {
+			sp.taken[id] = true
+			return id, nil
+		}
+	}
+	return 0, schemaErrorf("%s: all %d IDs have been used, and dropped IDs cannot be reused", path, sp.limit)
+}
+
+// assign returns the ID of a vertex type or metric.
+func (sp *idSpace) assign(path, name, renamedFrom string, id uint32) (uint32, error) {
+	current, err := sp.match(path, name, renamedFrom, id)
+	if err != nil || current != "" {
+		return sp.byName[current], err
+	}
+	return sp.allocate(path, id)
+}
+
+// resolve builds the schema that source declares. Declarations that continue one of s keep its ID.
+func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
+	if err := source.validateSize(); err != nil {
+		return nil, err
+	}
+	doc := schemaDoc{Version: source.Version, Retired: s.retired, Vertices: slices.Clone(source.Vertices), Edges: slices.Clone(source.Edges)}
+	vertexIDs, err := s.assignVertexIDs(doc.Vertices)
+	if err != nil {
+		return nil, err
+	}
+	edges, err := s.assignEdgeIDs(doc.Edges, vertexIDs)
+	if err != nil {
+		return nil, err
+	}
+	for i := range doc.Vertices {
+		if err := s.assignMetricIDs(&doc.Vertices[i], edges); err != nil {
+			return nil, err
+		}
+	}
+	next, err := newSchema(doc)
+	if err != nil {
+		return nil, err
+	}
+	next.source = source
+	return next, nil
+}
+
+func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, err error) {
+	sp := s.newIDSpace(namespace{Kind: kindVertex}, MaxTypeID)
+	for _, v := range s.vertices {
+		sp.addCurrent(v.Name, uint32(v.ID))
+	}
+	for _, v := range docs {
+		sp.taken[v.ID] = true
+	}
+	ids = map[string]VertexType{}
+	for i, v := range docs {
+		path := fmt.Sprintf("vertices[%s]", v.Name)
+		if docs[i].ID, err = sp.assign(path, v.Name, v.RenamedFrom, v.ID); err != nil {
+			return nil, err
+		}
+		ids[v.Name] = VertexType(docs[i].ID)
+		if old := s.vertexByID[ids[v.Name]]; old != nil && old.StringIDs != (v.IDs == "string") {
+			return nil, schemaErrorf("%s.ids: cannot switch between integer and string IDs; add a new vertex type instead", path)
+		}
+	}
+	return ids, nil
+}
+
+// assignEdgeIDs returns the new name of each current variant that is kept.
+func (s *Schema) assignEdgeIDs(docs []edgeDoc, vertexIDs map[string]VertexType) (kept map[EdgeType]string, err error) {
+	sp := s.newIDSpace(namespace{Kind: kindEdge}, MaxTypeID)
+	for _, e := range slices.Backward(s.edges) {
+		sp.addCurrent(e.Name, uint32(e.ID))
+	}
+	for i, e := range docs {
+		docs[i].ID = make([]uint32, len(e.To))
+		copy(docs[i].ID, e.ID)
+		for _, id := range docs[i].ID {
+			sp.taken[id] = true
+		}
+	}
+	kept = map[EdgeType]string{}
+	continued := make([]*EdgeTypeDef, len(docs))
+	for i, e := range docs {
+		current, err := sp.match("edges["+e.Name+"]", e.Name, e.RenamedFrom, e.ID[0])
+		if err != nil {
+			return nil, err
+		}
+		if continued[i] = s.edgeByName[current]; current == "" {
+			continued[i] = new(EdgeTypeDef)
+		} else if err := s.checkEdgeChange(continued[i], e, vertexIDs); err != nil {
+			return nil, err
+		}
+	}
+	// First destination types are numbered first, so appending one does not renumber other edge types.
+	for n := range maxDestinations {
+		for i, e := range docs {
+			if n >= len(e.To) {
+				continue
+			}
+			if old, ok := continued[i].Variant(vertexIDs[e.To[n]]); ok {
+				e.ID[n], kept[old.ID] = uint32(old.ID), e.Name
+			} else if e.ID[n], err = sp.allocate("edges["+e.Name+"]", e.ID[n]); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return kept, nil
+}
+
+func (s *Schema) checkEdgeChange(old *EdgeTypeDef, e edgeDoc, vertexIDs map[string]VertexType) error {
+	if old.From != vertexIDs[e.From] || old.Symmetric != e.Symmetric {
+		return schemaErrorf(`edges[%s]: "from" and "symmetric" cannot change; add a new edge type, or set renamed_from if you renamed %s`,
+			e.Name, s.VertexTypeName(old.From))
+	}
+	_, existed := old.Variant(vertexIDs[e.To[0]])
+	if !existed || slices.ContainsFunc(e.To[1:], func(to string) bool { return vertexIDs[to] == old.To }) {
+		return schemaErrorf("edges[%s].to: %s must stay first, because it is the default destination type; "+
+			"append other types after it, or set renamed_from if you renamed it", e.Name, s.VertexTypeName(old.To))
+	}
+	return nil
+}
+
+func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (err error) {
+	t := VertexType(v.ID)
+	sp := s.newIDSpace(namespace{kindMetric, t}, maxMetrics)
+	for _, m := range s.Metrics(t) {
+		sp.addCurrent(m.Name, uint32(m.ID))
+	}
+	v.Metrics = slices.Clone(v.Metrics)
+	for _, m := range v.Metrics {
+		sp.taken[m.ID] = true
+	}
+	for i := range v.Metrics {
+		m := &v.Metrics[i]
+		path := fmt.Sprintf("vertices[%s].metrics[%s]", v.Name, m.Name)
+		if m.ID, err = sp.assign(path, m.Name, m.RenamedFrom, m.ID); err != nil {
+			return err
+		}
+		old, ok := s.MetricByID(t, Metric(m.ID))
+		if !ok {
+			continue
+		}
+		if old.Derived != (m.Derived != nil) {
+			return schemaErrorf("%s: cannot switch between stored and derived; add a new metric instead", path)
+		}
+		recompute := false
+		for _, d := range s.derived {
+			if d.Vertex != t || d.Metric != old.ID {
+				continue
+			}
+			if sum, over := keptEdges[d.Sum], keptEdges[d.Over]; sum == "" || over == "" {
+				recompute = true
+			} else if *m.Derived != (derivedDoc{sum, over}) {
+				return schemaErrorf(`%s: a derived metric must keep its "sum" and "over"; add a new metric instead`, path)
+			}
+		}
+		// The stored values include dropped edges. A new ID discards them and starts a backfill.
+		if recompute {
+			if m.ID, err = sp.allocate(path, 0); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

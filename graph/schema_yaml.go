@@ -1,0 +1,150 @@
+package graph
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// oneOrMore is a list that is written as a plain value if it has one element.
+type oneOrMore[T any] []T
+
+func (l oneOrMore[T]) plain() any {
+	if len(l) == 1 {
+		return l[0]
+	}
+	return []T(l)
+}
+
+func (l oneOrMore[T]) MarshalYAML() (any, error) { return l.plain(), nil }
+
+func (l oneOrMore[T]) MarshalJSON() ([]byte, error) { return json.Marshal(l.plain()) }
+
+func (l *oneOrMore[T]) UnmarshalYAML(n *yaml.Node) error {
+	if n.Kind == yaml.SequenceNode {
+		return n.Decode((*[]T)(l))
+	}
+	*l = make([]T, 1)
+	return n.Decode(&(*l)[0])
+}
+
+func (l *oneOrMore[T]) UnmarshalJSON(b []byte) error {
+	if bytes.HasPrefix(b, []byte("[")) {
+		return json.Unmarshal(b, (*[]T)(l))
+	}
+	*l = make([]T, 1)
+	return json.Unmarshal(b, &(*l)[0])
+}
+
+func decodeYAML(text []byte) (doc schemaDoc, err error) {
+	var root yaml.Node
+	dec := yaml.NewDecoder(bytes.NewReader(text))
+	if err := dec.Decode(&root); errors.Is(err, io.EOF) {
+		return doc, schemaErrorf("the file is empty")
+	} else if err != nil {
+		return doc, schemaErrorf("%v", err)
+	}
+	// Ignoring a second document would drop the types that it declares.
+	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
+		return doc, schemaErrorf("the file must contain exactly one YAML document")
+	}
+	if err := (shapeChecker{}).check(root.Content[0], reflect.TypeOf(doc), ""); err != nil {
+		return doc, err
+	}
+	if err := root.Decode(&doc); err != nil {
+		return doc, schemaErrorf("%v", err)
+	}
+	return doc, nil
+}
+
+// shapeChecker verifies that a YAML node fits a Go type. Its errors name the keys of the file,
+// whereas those of the YAML decoder name Go types. It remembers the nodes that it has visited, so
+// aliases cannot multiply the work.
+type shapeChecker map[typedNode]bool
+
+type typedNode struct {
+	node *yaml.Node
+	want reflect.Type
+}
+
+func shapeError(n *yaml.Node, path, problem string) error {
+	return schemaErrorf("line %d: %s: %s", n.Line, cmp.Or(strings.TrimPrefix(path, "."), "top level"), problem)
+}
+
+func (c shapeChecker) check(n *yaml.Node, t reflect.Type, path string) error {
+	n = cmp.Or(n.Alias, n)
+	if c[typedNode{n, t}] || n.ShortTag() == "!!null" {
+		return nil
+	}
+	c[typedNode{n, t}] = true
+	switch t.Kind() {
+	case reflect.Pointer:
+		return c.check(n, t.Elem(), path)
+	case reflect.Struct:
+		return c.checkMapping(n, t, path)
+	case reflect.Slice:
+		return c.checkList(n, t.Elem(), path)
+	}
+	v := reflect.New(t).Elem()
+	ok := n.Kind == yaml.ScalarNode && n.ShortTag() != "!!float" && n.Decode(v.Addr().Interface()) == nil
+	switch {
+	case v.CanUint() && (!ok || v.IsZero()):
+		return shapeError(n, path, fmt.Sprintf("must be a positive %d-bit integer, or be omitted", t.Bits()))
+	case ok:
+		return nil
+	case v.CanInt():
+		return shapeError(n, path, "must be a 64-bit integer")
+	case t.Kind() == reflect.Bool:
+		return shapeError(n, path, "must be true or false")
+	}
+	return shapeError(n, path, "must be a single name")
+}
+
+func (c shapeChecker) checkList(n *yaml.Node, element reflect.Type, path string) error {
+	if n.Kind != yaml.SequenceNode {
+		if element.Kind() == reflect.Struct {
+			return shapeError(n, path, "must be a list")
+		}
+		return c.check(n, element, path) // Lists of plain values have the type oneOrMore.
+	}
+	for i, item := range n.Content {
+		if err := c.check(item, element, fmt.Sprintf("%s[%d]", path, i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c shapeChecker) checkMapping(n *yaml.Node, t reflect.Type, path string) error {
+	var keys []string
+	var types []reflect.Type
+	for _, f := range reflect.VisibleFields(t) {
+		if key, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); key != "-" {
+			keys, types = append(keys, key), append(types, f.Type)
+		}
+	}
+	allowed := strings.Join(keys, ", ")
+	if n.Kind != yaml.MappingNode {
+		return shapeError(n, path, "must be a mapping (allowed keys: "+allowed+")")
+	}
+	for pair := range slices.Chunk(n.Content, 2) {
+		key, want := pair[0], t
+		if i := slices.Index(keys, key.Value); i >= 0 {
+			want = types[i]
+		} else if key.ShortTag() != "!!merge" {
+			return shapeError(key, path, fmt.Sprintf("unknown key %.64q (allowed: %s)", key.Value, allowed))
+		}
+		if err := c.check(pair[1], want, path+"."+key.Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
