@@ -74,7 +74,7 @@ func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequ
 func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
 	type key struct {
 		vertexType string
-		id         uint64
+		id         string
 		edgeType   string
 		direction  pb.Direction
 	}
@@ -82,7 +82,7 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
 		func(r *pb.ListLongestResponse) {
 			for _, l := range r.GetLists() {
-				k := key{l.GetVertex().GetType(), pb.IntID(l.GetVertex().GetId()), l.GetType(), l.GetDirection()}
+				k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetDirection()}
 				if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
 					longest[k] = l
 				}

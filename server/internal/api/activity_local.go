@@ -37,6 +37,7 @@ type localActivity struct {
 
 type activityDeps struct {
 	schema   schemaFunc
+	ids      idCodec
 	lists    listInspector
 	recorder *activity.Recorder
 	usage    func() *pb.NodeActivity

@@ -27,6 +27,7 @@ type replicaInspector interface {
 type adminService struct {
 	pb.UnimplementedAdminServer
 	schema  schemaFunc
+	ids     idCodec
 	backend replicaInspector
 	node    Node
 	cluster backend.Cluster

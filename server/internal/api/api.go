@@ -110,19 +110,20 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 // Attach gives each service its dependencies.
 func (s *Services) Attach(d Dependencies) {
 	schema := d.Local.Schema
-	s.graph = graphService{schema: schema, backend: d.Data, streams: d.Streams, metrics: d.Metrics, log: d.Log}
-	s.counters = counterService{schema: schema, backend: d.Data, log: d.Log}
-	s.changes = changeService{schema: schema, backend: d.Data}
+	ids := idCodec{schema: schema}
+	s.graph = graphService{schema: schema, ids: ids, backend: d.Data, streams: d.Streams, metrics: d.Metrics, log: d.Log}
+	s.counters = counterService{schema: schema, ids: ids, backend: d.Data, log: d.Log}
+	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{
-		schema: schema, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,
+		schema: schema, ids: ids, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,
 		scans: make(chan struct{}, maxScans),
 	}
 	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
-	s.cache = cacheService{schema: schema, cache: d.Cache}
+	s.cache = cacheService{schema: schema, ids: ids, cache: d.Cache}
 	s.auth = authService{schema: schema, cluster: d.Cluster, keys: d.Keys}
 	s.backup = backupService{backup: d.Backup}
 	s.activity = activityService{local: &s.localActivity, peers: d.ActivityPeers}
-	s.localActivity.deps.Store(&activityDeps{schema: schema, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
+	s.localActivity.deps.Store(&activityDeps{schema: schema, ids: ids, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
 }
 
 // LocalActivity returns an Activity service that reports only on this node. It is safe to use

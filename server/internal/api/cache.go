@@ -11,6 +11,7 @@ import (
 type cacheService struct {
 	pb.UnimplementedCacheServer
 	schema schemaFunc
+	ids    idCodec
 	cache  backend.Cache // may be nil
 }
 
@@ -52,9 +53,6 @@ func (s *cacheService) GetCacheStats(ctx context.Context, _ *pb.GetCacheStatsReq
 
 func (s *cacheService) DropCached(ctx context.Context, req *pb.DropCachedRequest) (*pb.DropCachedResponse, error) {
 	v, err := s.schema.codec().decodeVertex("vertex", req.GetVertex())
-	if err == nil {
-		err = checkID("vertex.id", v.ID)
-	}
 	if err != nil {
 		return nil, err
 	}

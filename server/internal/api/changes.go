@@ -26,6 +26,7 @@ type changeWatcher interface {
 type changeService struct {
 	pb.UnimplementedChangesServer
 	schema  schemaFunc
+	ids     idCodec
 	backend changeWatcher
 }
 
@@ -108,18 +109,15 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 		f.EdgeTypes = append(f.EdgeTypes, def.ID)
 	}
 	for i, name := range req.GetVertexTypes() {
-		v, err := sc.decodeVertex("", &pb.Vertex{Type: name})
+		t, err := sc.decodeVertexType(elementPath("vertex_types", i), name)
 		if err != nil {
-			return f, fieldMap{".type", elementPath("vertex_types", i)}.rename(err)
+			return f, err
 		}
-		f.VertexTypes = append(f.VertexTypes, v.Type)
+		f.VertexTypes = append(f.VertexTypes, t)
 	}
 	if req.GetVertex() != nil {
 		v, err := sc.decodeVertex("vertex", req.GetVertex())
 		if err != nil {
-			return f, err
-		}
-		if err := checkID("vertex.id", v.ID); err != nil {
 			return f, err
 		}
 		f.Vertex = &v

@@ -23,6 +23,7 @@ type counterStore interface {
 type counterService struct {
 	pb.UnimplementedCountersServer
 	schema  schemaFunc
+	ids     idCodec
 	backend counterStore
 	log     *slog.Logger
 }
@@ -34,7 +35,11 @@ var (
 )
 
 func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
-	inc, err := decodeIncrement(s.schema.codec(), "increment", req.GetIncrement())
+	var inc graph.Increment
+	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		inc, err = decodeIncrement(sc, "increment", req.GetIncrement())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -53,17 +58,21 @@ func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
-	sc := s.schema.codec()
 	if len(req.GetIncrements()) == 0 || len(req.GetIncrements()) > graph.MaxBatch {
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
 	incs := make([]graph.Increment, len(req.GetIncrements()))
-	for i, p := range req.GetIncrements() {
-		var err error
-		if incs[i], err = decodeIncrement(sc, "increment", p); err != nil {
-			_, err = decodeIncrement(sc, elementPath("increments", i), p) // Format the field path only on failure.
-			return nil, err
+	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		for i, p := range req.GetIncrements() {
+			if incs[i], err = decodeIncrement(sc, "increment", p); err != nil {
+				_, err = decodeIncrement(sc, elementPath("increments", i), p) // Format the field path only on failure.
+				return err
+			}
 		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
 	results, token, err := s.backend.IncrBy(ctx, incs, req.GetRequestId())
 	if err != nil {
@@ -81,7 +90,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 }
 
 func decodeIncrement(sc schemaCodec, field string, p *pb.Increment) (graph.Increment, error) {
-	ref, err := sc.decodeWritableCounter(field+".counter", p.GetCounter())
+	ref, err := sc.creating(true).decodeWritableCounter(field+".counter", p.GetCounter())
 	if err != nil {
 		return graph.Increment{}, err
 	}
@@ -100,7 +109,12 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	requested, refs, err := decodeGet(s.schema.codec(), req)
+	var requested []*pb.CounterRef
+	var refs []graph.CounterRef
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		requested, refs, err = decodeGet(sc, req)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +176,6 @@ func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []g
 const maxKeyBytes = 3 << 20
 
 func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersRequest) (*pb.BatchGetCountersResponse, error) {
-	sc := s.schema.codec()
 	opts, err := decodeConsistency(req.GetConsistency())
 	if err != nil {
 		return nil, err
@@ -172,11 +185,19 @@ func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersR
 		return nil, batchSizeError("counters", len(requested))
 	}
 	refs := make([]graph.CounterRef, len(requested))
-	keys := 0
-	for i, ref := range requested {
-		if refs[i], err = sc.decodeCounter("counter", ref); err != nil {
-			return nil, fieldMap{"counter", elementPath("counters", i)}.rename(err)
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		for i, ref := range requested {
+			if refs[i], err = sc.decodeCounter("counter", ref); err != nil {
+				return fieldMap{"counter", elementPath("counters", i)}.rename(err)
+			}
 		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	keys := 0
+	for _, ref := range requested {
 		keys += len(ref.GetKey())
 	}
 	if keys > maxKeyBytes {
@@ -198,7 +219,11 @@ func encodeCounters(requested []*pb.CounterRef, values []graph.CounterValue) []*
 }
 
 func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
-	ref, err := s.schema.codec().decodeWritableCounter("counter", req.GetCounter())
+	var ref graph.CounterRef
+	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		ref, err = sc.creating(true).decodeWritableCounter("counter", req.GetCounter())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -210,7 +235,11 @@ func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*p
 }
 
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
-	ref, err := s.schema.codec().decodeWritableCounter("counter", req.GetCounter())
+	var ref graph.CounterRef
+	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		ref, err = sc.decodeWritableCounter("counter", req.GetCounter())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ edges:
 }
 
 func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
-	short, long := schemaCodec{graph.DefaultSchema()}, schemaCodec{longNameSchema(t)}
+	short, long := schemaCodec{Schema: graph.DefaultSchema()}, schemaCodec{Schema: longNameSchema(t)}
 	def, _ := short.EdgeType("like")
 	if n, err := pageSize(graph.MaxPageSize, short.edgeOverhead(def)); err != nil || n != graph.MaxPageSize {
 		t.Errorf("default schema: %d, %v", n, err)
@@ -47,7 +47,7 @@ func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
 	if worst := n*long.edgeOverhead(longDef) + 3*graph.MaxPageBytes; err != nil || worst > clientLimit || n < 1000 {
 		t.Errorf("longest names: %d edges, up to %d bytes, %v", n, worst, err)
 	}
-	edges, err := long.encodePage(&pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)}, longDef, graph.Out,
+	edges, err := idCodec{}.encoder(long, 1).encodePage(&pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)}, longDef, graph.Out,
 		[]edgelist.Edge{{Peer: graph.MaxID, Time: -1}})
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
 // Redis clients can create keys that are not valid UTF-8. Such keys must not break watches.
 func TestEncodeCounterSanitizesInvalidUTF8(t *testing.T) {
 	for _, key := range []string{"\xff\x00", "plain", "\u00e9"} {
-		ref := schemaCodec{graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key})
+		ref := schemaCodec{Schema: graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key})
 		if _, err := proto.Marshal(ref); err != nil {
 			t.Errorf("key %q: %v", key, err)
 		}

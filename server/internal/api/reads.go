@@ -30,7 +30,12 @@ func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	def, src, dst, err := s.schema.codec().decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+	var def *graph.EdgeTypeDef
+	var src, dst uint64
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		def, src, dst, err = sc.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -47,23 +52,39 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	def, err := s.schema.codec().decodeEdgeType("type", req.GetType())
+	var def *graph.EdgeTypeDef
+	var srcs, dsts []uint64
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		def, srcs, dsts, err = sc.decodeHasEdges(req)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	srcs, dsts := req.GetSrcIds(), req.GetDstIds()
-	if len(dsts) == 0 || len(dsts) > graph.MaxBatch {
-		return nil, batchSizeError("dst_ids", len(dsts))
-	}
-	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "has %d IDs", len(srcs))
-	}
 	exists := make([]bool, len(dsts))
-	token, err := s.backend.HasEdges(ctx, opts, def.ID, pb.IntIDs(srcs), pb.IntIDs(dsts), exists)
+	token, err := s.backend.HasEdges(ctx, opts, def.ID, srcs, dsts, exists)
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
 	return &pb.HasEdgesResponse{Exists: exists, Token: token}, nil
+}
+
+func (sc schemaCodec) decodeHasEdges(req *pb.HasEdgesRequest) (def *graph.EdgeTypeDef, srcs, dsts []uint64, err error) {
+	if def, err = sc.decodeEdgeType("type", req.GetType()); err != nil {
+		return nil, nil, nil, err
+	}
+	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
+	if n == 0 || n > graph.MaxBatch {
+		return nil, nil, nil, batchSizeError("dst_ids", n)
+	}
+	if k := max(len(req.GetSrcIds()), len(req.GetPackedSrcIds())); k != 1 && k != n {
+		return nil, nil, nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "has %d IDs", k)
+	}
+	if srcs, err = sc.decodeIDs("src_ids", def.From, req.GetSrcIds(), req.GetPackedSrcIds()); err != nil {
+		return nil, nil, nil, err
+	}
+	dsts, err = sc.decodeIDs("dst_ids", def.To, req.GetDstIds(), req.GetPackedDstIds())
+	return def, srcs, dsts, err
 }
 
 func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb.GetEdgeResponse, error) {
@@ -71,7 +92,12 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	def, src, dst, err := s.schema.codec().decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+	var def *graph.EdgeTypeDef
+	var src, dst uint64
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		def, src, dst, err = sc.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +122,11 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 	if err != nil {
 		return nil, err
 	}
-	list, _, err := decodeList(s.schema.codec(), req)
+	var list graph.ListKey
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		list, _, err = decodeList(sc, req)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -138,15 +168,18 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 		return nil, err
 	}
 	var lists []graph.ListKey
-	switch byID := req.GetVertexType() != "" || len(req.GetVertexIds()) > 0; {
-	case byID && len(req.GetVertices()) > 0:
-		err = graph.Invalidf("vertices", "vertices, or vertex_type and vertex_ids",
-			"cannot be combined with vertex_type or vertex_ids")
-	case byID:
-		lists, err = decodeListsByID(s.schema.codec(), req.GetVertexType(), pb.IntIDs(req.GetVertexIds()), req.GetLists())
-	default:
-		lists, err = decodeLists(s.schema.codec(), req.GetVertices(), req.GetLists())
-	}
+	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		switch byID := req.GetVertexType() != "" || len(req.GetVertexIds())+len(req.GetPackedVertexIds()) > 0; {
+		case byID && len(req.GetVertices()) > 0:
+			err = graph.Invalidf("vertices", "vertices, or vertex_type and vertex_ids",
+				"cannot be combined with vertex_type or vertex_ids")
+		case byID:
+			lists, err = decodeListsByID(sc, req)
+		default:
+			lists, err = decodeLists(sc, req.GetVertices(), req.GetLists())
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -168,9 +201,6 @@ func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([
 	lists := make([]graph.ListKey, 0, len(vertices)*len(kinds))
 	for i, pv := range vertices {
 		v, err := sc.decodeVertex("vertex", pv)
-		if err == nil {
-			err = checkID("vertex.id", v.ID) // The backend's error would not identify the vertex.
-		}
 		if err != nil {
 			return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
 		}
@@ -211,24 +241,26 @@ func decodeKinds(
 }
 
 // decodeListsByID is like decodeLists for vertices of a single type.
-func decodeListsByID(sc schemaCodec, vertexType string, ids []uint64, kinds []*pb.ListKind) ([]graph.ListKey, error) {
-	defs, dirs, err := decodeKinds(sc, "vertex_ids", len(ids), kinds)
+func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) ([]graph.ListKey, error) {
+	kinds := req.GetLists()
+	defs, dirs, err := decodeKinds(sc, "vertex_ids", max(len(req.GetVertexIds()), len(req.GetPackedVertexIds())), kinds)
 	if err != nil {
 		return nil, err
 	}
-	v, err := sc.decodeVertex("vertex", &pb.Vertex{Type: vertexType})
+	t, err := sc.decodeVertexType("vertex_type", req.GetVertexType())
 	templates := make([]graph.ListKey, len(kinds))
 	for j := 0; err == nil && j < len(kinds); j++ {
-		templates[j], err = sc.listKey("vertex", v, defs[j], dirs[j])
+		templates[j], err = sc.listKey("vertex", graph.Vertex{Type: t}, defs[j], dirs[j])
 	}
 	if err != nil {
 		return nil, fieldMap{"vertex.type", "vertex_type"}.rename(err)
 	}
+	ids, err := sc.decodeIDs("vertex_ids", t, req.GetVertexIds(), req.GetPackedVertexIds())
+	if err != nil {
+		return nil, err
+	}
 	lists := make([]graph.ListKey, 0, len(ids)*len(kinds))
-	for i, id := range ids {
-		if checkID("", id) != nil { // Format the field path only on failure.
-			return nil, checkID(elementPath("vertex_ids", i), id)
-		}
+	for _, id := range ids {
 		for _, l := range templates {
 			l.Vertex.ID = id
 			lists = append(lists, l)
@@ -242,8 +274,12 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	sc := s.schema.codec()
-	list, def, err := decodeList(sc, req)
+	var list graph.ListKey
+	var def *graph.EdgeTypeDef
+	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		list, def, err = decodeList(sc, req)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -262,11 +298,12 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
-	edges, err := sc.encodePage(req.GetVertex(), def, list.Dir, page.Edges)
+	enc := s.ids.encoder(sc, len(page.Edges))
+	edges, err := enc.encodePage(req.GetVertex(), def, list.Dir, page.Edges)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ListEdgesResponse{Edges: edges, NextPageToken: page.Next, Token: page.Token}, nil
+	return &pb.ListEdgesResponse{Edges: edges, NextPageToken: page.Next, Token: page.Token}, enc.flush(ctx)
 }
 
 // maxPageOverhead is the part of a 4 MiB message that remains for everything except properties. On
@@ -288,20 +325,18 @@ func pageSize(requested int32, overhead int) (int, error) {
 
 // edgeOverhead returns the maximum encoded size of an edge without properties.
 func (sc schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
-	// The edge's tag and length take 4 bytes. Five strings and messages shorter than 128 bytes need
-	// 2 bytes of framing each. Three integers take at most 11 bytes each.
-	return 4 + 5*2 + 3*11 + len(def.Name) + len(sc.VertexTypeName(def.From)) + len(sc.VertexTypeName(def.To))
+	// The edge's tag and length take 4 bytes. Three names need 2 bytes of framing each, and the
+	// two vertices and their IDs at most 3. The time takes at most 11 bytes.
+	return 4 + 3*2 + 4*3 + 11 + sc.maxIDBytes(def.From) + sc.maxIDBytes(def.To) +
+		len(def.Name) + len(sc.VertexTypeName(def.From)) + len(sc.VertexTypeName(def.To))
 }
 
 // encodePage converts a page of the owner vertex's edge list to API messages. To save allocations,
 // it allocates the messages in bulk, and all edges point to the same owner message.
-func (sc schemaCodec) encodePage(
+func (enc *encoder) encodePage(
 	owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge,
 ) ([]*pb.Edge, error) {
-	peerType := sc.VertexTypeName(def.To)
-	if dir == graph.In {
-		peerType = sc.VertexTypeName(def.From)
-	}
+	peerType := memberType(def, dir)
 	edges := make([]*pb.Edge, len(page))
 	messages := make([]pb.Edge, len(page))
 	peers := make([]pb.Vertex, len(page))
@@ -310,7 +345,7 @@ func (sc schemaCodec) encodePage(
 		if err != nil {
 			return nil, err
 		}
-		peers[i].Type, peers[i].Id = peerType, pb.FormatID(e.Peer)
+		enc.setVertex(&peers[i], graph.Vertex{Type: peerType, ID: e.Peer})
 		m := &messages[i]
 		m.Src, m.Dst = owner, &peers[i]
 		if dir == graph.In {

@@ -14,12 +14,13 @@ import (
 // schemaFunc returns the current schema.
 type schemaFunc func() *graph.Schema
 
-func (f schemaFunc) codec() schemaCodec { return schemaCodec{f()} }
+func (f schemaFunc) codec() schemaCodec { return schemaCodec{Schema: f()} }
 
 // schemaCodec converts between API messages, which use names, and graph types, which use numeric
 // schema IDs. In its methods, the field parameter names the request field to cite in an error.
 type schemaCodec struct {
 	*graph.Schema
+	create bool // see creating
 }
 
 func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, error) {
@@ -35,15 +36,23 @@ func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, er
 }
 
 func (sc schemaCodec) decodeVertex(field string, v *pb.Vertex) (graph.Vertex, error) {
-	t, ok := sc.VertexType(v.GetType())
-	if ok {
-		return graph.Vertex{Type: t, ID: pb.IntID(v.GetId())}, nil
+	t, err := sc.decodeVertexType("type", v.GetType())
+	if err != nil {
+		return graph.Vertex{}, prefixField(field, err)
+	}
+	id, err := sc.decodeVertexID(field, t, v)
+	return graph.Vertex{Type: t, ID: id}, err
+}
+
+func (sc schemaCodec) decodeVertexType(field, name string) (graph.VertexType, error) {
+	if t, ok := sc.VertexType(name); ok {
+		return t, nil
 	}
 	var known []string
 	for _, d := range sc.VertexTypes() {
 		known = append(known, d.Name)
 	}
-	return graph.Vertex{}, unknownNameError(field+".type", v.GetType(), "vertex type", known)
+	return 0, unknownNameError(field, name, "vertex type", known)
 }
 
 // decodeEndpoint returns the ID of an edge's source or destination, which must have type want.
@@ -51,7 +60,7 @@ func (sc schemaCodec) decodeEndpoint(
 	field, side string, v *pb.Vertex, def *graph.EdgeTypeDef, want graph.VertexType,
 ) (uint64, error) {
 	if t, ok := sc.VertexType(v.GetType()); ok && t == want {
-		return pb.IntID(v.GetId()), nil
+		return sc.decodeVertexID(field, t, v)
 	}
 	allowed := sc.VertexTypeName(want)
 	if v.GetType() == "" {
@@ -181,13 +190,6 @@ func prefixField(path string, err error) error {
 func asInvalid(err error) (*graph.InvalidError, bool) {
 	var invalidErr *graph.InvalidError
 	return invalidErr, errors.As(err, &invalidErr)
-}
-
-func checkID(field string, id uint64) error {
-	if id < graph.MinID || id > graph.MaxID {
-		return graph.Invalidf(field, "1 to 18446744073709551614", "ID %d is out of range", id)
-	}
-	return nil
 }
 
 // batchSizeError reports an empty or oversized batch.

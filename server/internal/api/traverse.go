@@ -26,15 +26,24 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return err
 	}
-	sc := s.schema.codec()
-	q, err := sc.decodeTraversal(req)
+	ctx := stream.Context()
+	var q query.TraverseQuery
+	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+		q, err = sc.decodeTraversal(req)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	end, err := s.backend.Traverse(stream.Context(), opts, q, func(rs []query.Reached) error {
+	end, err := s.backend.Traverse(ctx, opts, q, func(rs []query.Reached) error {
 		for len(rs) > 0 {
 			k := min(len(rs), traverseMessageVertices)
-			if err := stream.Send(&pb.TraverseResponse{Vertices: sc.encodeReached(rs[:k])}); err != nil {
+			enc := s.ids.encoder(sc, 2*k)
+			resp := &pb.TraverseResponse{Vertices: enc.encodeReached(rs[:k])}
+			if err := enc.flush(ctx); err != nil {
+				return err
+			}
+			if err := stream.Send(resp); err != nil {
 				return err
 			}
 			rs = rs[k:]
@@ -74,13 +83,11 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 	return q, nil
 }
 
-func (sc schemaCodec) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
+func (enc *encoder) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 	out := make([]*pb.ReachedVertex, len(rs))
 	messages, ends := make([]pb.ReachedVertex, len(rs)), make([]pb.Vertex, 2*len(rs))
 	for i, r := range rs {
-		x, from := &ends[2*i], &ends[2*i+1]
-		x.Type, x.Id = sc.VertexTypeName(r.Vertex.Type), pb.FormatID(r.Vertex.ID)
-		from.Type, from.Id = sc.VertexTypeName(r.From.Type), pb.FormatID(r.From.ID)
+		x, from := enc.setVertex(&ends[2*i], r.Vertex), enc.setVertex(&ends[2*i+1], r.From)
 		m := &messages[i]
 		m.Vertex, m.Depth, m.From = x, uint32(r.Depth), from
 		out[i] = m

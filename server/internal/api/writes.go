@@ -21,6 +21,7 @@ type edgeWriter interface {
 type graphService struct {
 	pb.UnimplementedGraphServer
 	schema  schemaFunc
+	ids     idCodec
 	backend graphBackend
 	streams StreamConfig
 	metrics Metrics
@@ -55,7 +56,12 @@ func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest
 }
 
 func (s *graphService) writeEdge(ctx context.Context, op graph.Op, e *pb.Edge, wait pb.Wait) (bool, string, error) {
-	def, src, dst, err := s.schema.codec().decodeEndpoints("edge.", e.GetType(), e.GetSrc(), e.GetDst())
+	var def *graph.EdgeTypeDef
+	var src, dst uint64
+	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		def, src, dst, err = sc.creating(createsEdge(op)).decodeEndpoints("edge.", e.GetType(), e.GetSrc(), e.GetDst())
+		return err
+	})
 	if err != nil {
 		return false, "", err
 	}
@@ -68,7 +74,12 @@ func (s *graphService) writeEdge(ctx context.Context, op graph.Op, e *pb.Edge, w
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
-	def, src, dst, err := s.schema.codec().decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+	var def *graph.EdgeTypeDef
+	var src, dst uint64
+	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		def, src, dst, err = sc.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +137,11 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 	if err != nil {
 		return batchResult{}, err
 	}
-	ms, err := decodeMutations(s.schema.codec(), batch)
+	var ms []graph.Mutation
+	_, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		ms, err = decodeMutations(sc, batch)
+		return err
+	})
 	if err != nil {
 		return batchResult{}, err
 	}
@@ -175,7 +190,13 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, er
 		if err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
-		ms[i] = graph.Mutation{Op: op, Type: def.ID, Src: pb.IntID(m.GetSrcId()), Dst: pb.IntID(m.GetDstId()), Time: m.GetTime(), Props: props}
+		sc := sc.creating(createsEdge(op))
+		src, srcErr := sc.decodeID("src_id", def.From, m.GetSrcId())
+		dst, dstErr := sc.decodeID("dst_id", def.To, m.GetDstId())
+		if err := cmp.Or(srcErr, dstErr); err != nil {
+			return nil, prefixField(elementPath("mutations", i), err)
+		}
+		ms[i] = graph.Mutation{Op: op, Type: def.ID, Src: src, Dst: dst, Time: m.GetTime(), Props: props}
 	}
 	return ms, nil
 }

@@ -62,7 +62,7 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		if !ok { // the route maps the body to a scalar field
 			return m.JSONPb.Unmarshal(b, v)
 		}
-		return m.UnmarshalOptions.Unmarshal(b, msg)
+		return m.UnmarshalOptions.Unmarshal(quoteNumericIDs(b), msg)
 	})
 }
 

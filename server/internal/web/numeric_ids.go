@@ -1,0 +1,54 @@
+package web
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+)
+
+// isIDField reports whether a JSON key names a request field that holds vertex IDs.
+func isIDField(key string) bool {
+	switch key {
+	case "id", "src_id", "srcId", "dst_id", "dstId", "src_ids", "srcIds", "dst_ids", "dstIds", "vertex_ids", "vertexIds":
+		return true
+	}
+	return false
+}
+
+// quoteNumericIDs puts quotes around the numbers in vertex ID fields, which are protobuf strings.
+// It copies the digits, so large IDs lose no precision. It leaves syntax errors to the decoder.
+func quoteNumericIDs(body []byte) []byte {
+	var out, lastString, key []byte
+	copied, inProperties := 0, false // Property keys are chosen by the caller and are never IDs.
+	for i := 0; i < len(body); i++ {
+		start := i
+		switch c := body[i]; {
+		case c == '"':
+			for i++; i < len(body) && body[i] != '"'; i++ {
+				if body[i] == '\\' {
+					i++
+				}
+			}
+			lastString = body[start+1 : min(i, len(body))]
+		case c == ':':
+			key = lastString
+		case c == '{' || c == '}':
+			inProperties, key = c == '{' && string(key) == "properties", nil
+		case c == '-' || '0' <= c && c <= '9':
+			for i+1 < len(body) && strings.IndexByte("0123456789+-.eE", body[i+1]) >= 0 {
+				i++
+			}
+			// A fraction or exponent suggests that the client has already rounded the ID.
+			number := body[start : i+1]
+			if !inProperties && isIDField(string(key)) && !bytes.ContainsAny(number, ".eE") && json.Valid(number) {
+				out = append(append(out, body[copied:start]...), '"')
+				out = append(append(out, number...), '"')
+				copied = i + 1
+			}
+		}
+	}
+	if out == nil {
+		return body
+	}
+	return append(out, body[copied:]...)
+}
