@@ -5,8 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strconv"
+	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -69,9 +72,27 @@ func MarshalJSON(m proto.Message) ([]byte, error) {
 	return compact.Bytes(), nil
 }
 
-// FormatVertex formats v as type:id, such as "user:42".
+// FormatVertex formats v for display as type:id, such as "user:42". It applies Escape to the ID.
 func FormatVertex(v *lianav1.Vertex) string {
-	return v.GetType() + ":" + v.GetId()
+	return v.GetType() + ":" + Escape(v.GetId())
+}
+
+// Escape quotes text if printing it could break a table, control the terminal or make it look like
+// a different value. IDs and counter keys are untrusted.
+func Escape(text string) string {
+	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) || !utf8.ValidString(text) ||
+		strings.HasPrefix(text, `"`) || strings.TrimSpace(text) != text {
+		return strconv.Quote(text)
+	}
+	return text
+}
+
+// Plural formats a count with a noun that has a regular plural, such as "1 row" or "2 rows".
+func Plural[N int | int32 | int64 | uint32 | uint64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
 }
 
 // FormatTime formats microseconds since 1970 as RFC 3339 in UTC.
@@ -91,10 +112,10 @@ func FormatProperties(properties map[string]string) string {
 	return string(bytes.TrimSpace(text.Bytes()))
 }
 
-// FormatCounter returns a counter's key, or its vertex and metric.
+// FormatCounter formats a counter's key, or its vertex and metric, for display.
 func FormatCounter(ref *lianav1.CounterRef) string {
 	if ref.GetVertex() == nil {
-		return ref.GetKey()
+		return Escape(ref.GetKey())
 	}
 	return FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -14,17 +15,18 @@ import (
 // maxID is the largest valid vertex ID.
 const maxID = math.MaxUint64 - 1
 
-// ParseVertex parses type:id, such as "user:42". Errors refer to the argument by name.
+// ParseVertex parses type:id, such as "user:42" or "user:did:plc:abc". The ID is everything after
+// the first colon. The server validates it, because its syntax depends on the schema. Errors refer
+// to the argument by name.
 func ParseVertex(name, text string) (*lianav1.Vertex, error) {
-	vertexType, number, found := strings.Cut(text, ":")
-	if !found || vertexType == "" {
+	vertexType, id, _ := strings.Cut(text, ":")
+	if vertexType == "" || id == "" {
 		return nil, Usagef("%s: want type:id, such as user:42, got %q", name, text)
 	}
-	id, err := ParseID(number)
-	if err != nil {
-		return nil, Usagef("%s: want type:id, such as user:42, got %q: %v", name, text, err)
+	if !utf8.ValidString(text) {
+		return nil, Usagef("%s: must be valid UTF-8", name)
 	}
-	return &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(id)}, nil
+	return &lianav1.Vertex{Type: vertexType, Id: id}, nil
 }
 
 // ParseID parses a decimal vertex ID. Leading zeros are allowed.
@@ -33,8 +35,8 @@ func ParseID(text string) (uint64, error) {
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
 		return 0, fmt.Errorf("id %q is not an unsigned decimal number", text)
-	case err != nil || id == 0 || id > maxID:
-		return 0, fmt.Errorf("id %s is outside 1 to %d, the range of valid vertex IDs", text, uint64(maxID))
+	case err != nil || id > maxID:
+		return 0, fmt.Errorf("id %s is outside 0 to %d, the range of valid vertex IDs", text, uint64(maxID))
 	}
 	return id, nil
 }
@@ -52,6 +54,10 @@ func ParseInt(name, text string) (int64, error) {
 }
 
 const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
+
+// An integer in this range needs a unit. It is more likely to be seconds, milliseconds or a date
+// such as 20130901 than a time in microseconds before March 1973.
+const minAmbiguousTime, maxAmbiguousTime = 1e7, 1e14
 
 // parseTime returns microseconds since 1970. A number with both a sign and a unit is relative to
 // now. A bare integer is a year if it has four digits, and microseconds otherwise.
@@ -74,6 +80,9 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 	scale, known := UnitMicros(unit, signed)
 	if !known {
 		return 0, Usagef("%s: want %s, got %q", name, timeFormats, text)
+	}
+	if unit == "" && n >= minAmbiguousTime && n < maxAmbiguousTime {
+		return 0, Usagef("%[1]s: %[2]d microseconds since 1970 is %[3]s; add the unit that you mean: %[2]ds, %[2]dms or %[2]dus", name, n, FormatTime(n))
 	}
 	micros := n * scale
 	if micros/scale != n {

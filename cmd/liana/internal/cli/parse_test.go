@@ -9,18 +9,25 @@ import (
 )
 
 func TestParseVertex(t *testing.T) {
-	for text, want := range map[string]uint64{
-		"user:1": 1, "user:0042": 42, "user:18446744073709551614": maxID,
-	} {
-		v, err := ParseVertex("SRC", text)
-		if err != nil || v.Type != "user" || v.Id != pb.FormatID(want) {
-			t.Errorf("%s: got %v, %v", text, v, err)
+	for _, id := range []string{"0", "1", "0042", "-1", " 1 ", "did:plc:abc", "18446744073709551616"} {
+		v, err := ParseVertex("SRC", "user:"+id)
+		if err != nil || v.Type != "user" || v.Id != id {
+			t.Errorf("%s: got %v, %v", id, v, err)
 		}
 	}
-	for _, text := range []string{"", "user", ":1", "user:", "user:0", "user:-1", "user:+1", "user:x", "user:1:2", "user:1.5",
-		"user: 1", "user:0x10", "user:1_000", "user:18446744073709551615", "user:18446744073709551616", "user:99999999999999999999999"} {
+	for _, text := range []string{"", "user", ":1", "user:", "user:\xff"} {
 		if v, err := ParseVertex("SRC", text); err == nil {
 			t.Errorf("%s: got %v, want an error", text, v)
+		}
+	}
+}
+
+func TestFormatVertexEscapesIDs(t *testing.T) {
+	for id, want := range map[string]string{
+		"7": "7", "é:a b": "é:a b", "a\tb": `"a\tb"`, "\x1b[2J": `"\x1b[2J"`, "a ": `"a "`, `"a "`: `"\"a \""`,
+	} {
+		if got := FormatVertex(&pb.Vertex{Type: "user", Id: id}); got != "user:"+want {
+			t.Errorf("%q: got %s, want user:%s", id, got, want)
 		}
 	}
 }
@@ -53,7 +60,7 @@ func TestParseTime(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "yesterday", "5h", "5d", "s", "-", "-h", "1.5s", "2013-13-01", "9223372036854775808",
-		"9223372036854775807s", "-1y", "1365029107 s", "h5"} {
+		"9223372036854775807s", "-1y", "1365029107 s", "h5", "1365029107", "1365029107001", "20130901"} {
 		if got, err := parseTime("--time", text, now); err == nil {
 			t.Errorf("%q: got %d, want an error", text, got)
 		}

@@ -26,7 +26,7 @@ func TestExportParquet(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "likes.parquet")
 	mustRun(t, "--addr", addr, "export", "edges", "--format", "parquet", "--output", name)
 	rows, err := parquet.ReadFile[export.ParquetEdge](name)
-	want := export.ParquetEdge{SrcType: "user", SrcID: 18446744073709551614, Type: "like", DstType: "note", DstID: 7, Time: 1378036800500000, Properties: `{"device":"phone"}`}
+	want := export.ParquetEdge{SrcType: "user", SrcID: "18446744073709551614", Type: "like", DstType: "note", DstID: "7", Time: 1378036800500000, Properties: `{"device":"phone"}`}
 	if err != nil || len(rows) != 1 || rows[0] != want {
 		t.Errorf("%v: got %+v", err, rows)
 	}
@@ -53,10 +53,10 @@ func TestExportCounters(t *testing.T) {
 	if rows[0].Key != "" {
 		slices.Reverse(rows)
 	}
-	if r := rows[0]; r.VertexType != "note" || r.VertexID != 7 || r.Metric != "views" || r.Value != 5 || r.ExpireAt != nil {
+	if r := rows[0]; r.VertexType != "note" || r.VertexID != "7" || r.Metric != "views" || r.Value != 5 || r.ExpireAt != nil {
 		t.Errorf("got %+v", r)
 	}
-	if r := rows[1]; r.Key != "a,b" || r.Value != -3 || r.VertexID != 0 || !r.ExpireAt.Equal(time.UnixMicro(4533710400000000)) {
+	if r := rows[1]; r.Key != "a,b" || r.Value != -3 || r.VertexID != "" || !r.ExpireAt.Equal(time.UnixMicro(4533710400000000)) {
 		t.Errorf("got %+v", r)
 	}
 }

@@ -68,7 +68,8 @@ func newRootCommand(env *cli.Env, cfg Config, onStart func()) *cobra.Command {
 		Short:   "Command-line client for Liana, a store for likes, favorites and follows",
 		Long: `Command-line client for Liana, a store for likes, favorites and follows.
 
-Write vertices as type:id, such as user:42. Times can have these formats:
+Write vertices as type:id, such as user:42. The ID is everything after the first colon. Tables
+quote IDs that contain unprintable characters. Times can have these formats:
 
   RFC 3339 or a date  2013-09-01T12:00:00Z, 2013-09-01, 2013-09, 2013
   Unix time           1378036800s, 1378036800000ms, 1378036800000000 (microseconds)
@@ -83,7 +84,7 @@ The check, verify and status commands list their own exit codes.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			if err := errors.Join(checkRootFlags(env, format), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
+			if err := errors.Join(checkRootFlags(env, format), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
 				return err
 			}
 			env.Out = cli.Printer{W: env.Stdout, JSON: format == "json"}

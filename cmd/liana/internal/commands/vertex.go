@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
@@ -22,13 +21,16 @@ const jobPollInterval = 200 * time.Millisecond
 
 func newVertexCommand(env *cli.Env) *cobra.Command {
 	startJob := func(name, short, long string, call vertexCall) *cobra.Command {
-		wait := false
+		wait, finalState := false, "active"
+		if name == "delete" {
+			finalState = "deleted"
+		}
 		cmd := &cobra.Command{
 			Use: name + " VERTEX", Short: short, Long: long,
 			Example: fmt.Sprintf("  liana vertex %s user:42\n  liana vertex %s user:42 --wait", name, name),
 			Args:    cobra.ExactArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runVertexCall(cmd.Context(), env, args[0], wait, call)
+				return runVertexCall(cmd.Context(), env, args[0], wait, finalState, call)
 			},
 		}
 		cmd.Flags().BoolVar(&wait, "wait", false, "wait for the job to finish")
@@ -38,7 +40,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of its job",
 		Example: "  liana vertex show user:42", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runVertexCall(cmd.Context(), env, args[0], false, getVertexJob)
+			return runVertexCall(cmd.Context(), env, args[0], false, "active", getVertexJob)
 		},
 	}
 	jobs := &cobra.Command{
@@ -79,7 +81,9 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 	return g.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
 }
 
-func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, startJob vertexCall) error {
+// runVertexCall prints the state of a vertex after a call. It shows VERTEX_ACTIVE as finalState,
+// because the server also reports that state once a deletion has finished.
+func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, finalState string, startJob vertexCall) error {
 	v, err := cli.ParseVertex("VERTEX", name)
 	if err != nil {
 		return err
@@ -94,24 +98,29 @@ func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, st
 	if err != nil {
 		return err
 	}
-	return env.Out.Message(job, func(w io.Writer) { printJobs(w, &lianav1.ListJobsResponse{Vertices: []*lianav1.VertexJob{job}}) })
+	return env.Out.Message(job, func(w io.Writer) {
+		fmt.Fprintln(w, jobsHeader)
+		if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
+			fmt.Fprintf(w, "%s\t%s\t-\t-\n", cli.FormatVertex(job.GetVertex()), finalState)
+			return
+		}
+		printVertexJob(w, job)
+	})
 }
 
 func isJobRunning(s lianav1.VertexState) bool {
 	return s == lianav1.VertexState_VERTEX_DELETING || s == lianav1.VertexState_VERTEX_HIDING || s == lianav1.VertexState_VERTEX_RESTORING
 }
 
+const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE"
+
 func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 	state := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-	total, done := "-", "-" // An active vertex has no job.
-	if j.GetState() != lianav1.VertexState_VERTEX_ACTIVE {
-		total, done = strconv.FormatUint(j.GetTotal(), 10), strconv.FormatUint(j.GetDone(), 10)
-	}
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cli.FormatVertex(j.GetVertex()), state, total, done)
+	fmt.Fprintf(w, "%s\t%s\t%d\t%d\n", cli.FormatVertex(j.GetVertex()), state, j.GetTotal(), j.GetDone())
 }
 
 func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
-	fmt.Fprintln(w, "VERTEX\tSTATE\tTOTAL EDGES\tDONE")
+	fmt.Fprintln(w, jobsHeader)
 	for _, j := range resp.GetVertices() {
 		printVertexJob(w, j)
 	}

@@ -50,6 +50,7 @@ func TestVertexCommands(t *testing.T) {
 	f, addr := startFake(t)
 	for _, c := range []struct{ line, name, shown string }{
 		{"vertex delete user:42", "delete vertex", "deleting"},
+		{"vertex delete user:42 --wait", "vertex job", "deleted"},
 		{"vertex hide user:42 --wait", "vertex job", "hidden"},
 		{"vertex restore user:42", "restore vertex", "active"},
 		{"vertex show user:42", "vertex job", "hidden"},
@@ -65,7 +66,7 @@ func TestVertexCommands(t *testing.T) {
 		f.mu.Lock()
 		request := strings.ReplaceAll(fmt.Sprint(f.last[c.name]), "  ", " ")
 		f.mu.Unlock()
-		if request != `vertex:{type:"user" id:42}` {
+		if request != `vertex:{type:"user" id:"42"}` {
 			t.Errorf("%s sent request %s", c.line, request)
 		}
 	}

@@ -7,10 +7,8 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -272,19 +270,10 @@ func printChange(env *cli.Env, change *lianav1.Change) error {
 		item = fmt.Sprintf("%s %s %s", cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()))
 		value = cli.FormatTime(e.GetTime())
 	} else {
-		item, value = quoteKey(cli.FormatCounter(change.GetCounter())), formatCounterChange(change)
+		item, value = cli.FormatCounter(change.GetCounter()), formatCounterChange(change)
 	}
 	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n", change.GetKind(), item, value, change.GetSlot(), change.GetPosition())
 	return err
-}
-
-// quoteKey escapes unprintable characters. Counter keys are untrusted and could otherwise inject
-// terminal escape sequences.
-func quoteKey(key string) string {
-	if strings.ContainsFunc(key, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return strconv.Quote(key)
-	}
-	return key
 }
 
 func formatCounterChange(change *lianav1.Change) string {

@@ -24,13 +24,17 @@ type layout[Row proto.Message, Columns any] struct {
 	columns func(Row) Columns
 }
 
-// ParquetEdge is the Parquet schema of an edge.
+// vertexField formats v as type:id. The ID is not escaped, because CSV quoting preserves it.
+func vertexField(v *lianav1.Vertex) string { return v.GetType() + ":" + v.GetId() }
+
+// ParquetEdge is the Parquet schema of an edge. IDs are strings, as in the API, because one column
+// can hold the IDs of several vertex types.
 type ParquetEdge struct {
 	SrcType    string `parquet:"src_type,dict"`
-	SrcID      uint64 `parquet:"src_id"`
+	SrcID      string `parquet:"src_id"`
 	Type       string `parquet:"type,dict"`
 	DstType    string `parquet:"dst_type,dict"`
-	DstID      uint64 `parquet:"dst_id"`
+	DstID      string `parquet:"dst_id"`
 	Time       int64  `parquet:"time,timestamp(microsecond)"`
 	Properties string `parquet:"properties,optional,json"`
 }
@@ -41,13 +45,13 @@ const EdgeColumns = "src,type,dst,time,properties"
 var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	header: strings.Split(EdgeColumns, ","),
 	record: func(e *lianav1.Edge) []string {
-		return []string{cli.FormatVertex(e.GetSrc()), e.GetType(), cli.FormatVertex(e.GetDst()),
+		return []string{vertexField(e.GetSrc()), e.GetType(), vertexField(e.GetDst()),
 			strconv.FormatInt(e.GetTime(), 10), cli.FormatProperties(e.GetProperties())}
 	},
 	columns: func(e *lianav1.Edge) ParquetEdge {
 		return ParquetEdge{
-			SrcType: e.GetSrc().GetType(), SrcID: lianav1.IntID(e.GetSrc().GetId()), Type: e.GetType(),
-			DstType: e.GetDst().GetType(), DstID: lianav1.IntID(e.GetDst().GetId()), Time: e.GetTime(), Properties: cli.FormatProperties(e.GetProperties()),
+			SrcType: e.GetSrc().GetType(), SrcID: e.GetSrc().GetId(), Type: e.GetType(),
+			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(), Properties: cli.FormatProperties(e.GetProperties()),
 		}
 	},
 }
@@ -56,7 +60,7 @@ var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 // key.
 type ParquetCounter struct {
 	VertexType string     `parquet:"vertex_type,optional,dict"`
-	VertexID   uint64     `parquet:"vertex_id,optional"`
+	VertexID   string     `parquet:"vertex_id,optional"`
 	Metric     string     `parquet:"metric,optional,dict"`
 	Key        string     `parquet:"key,optional"`
 	BinaryKey  []byte     `parquet:"binary_key,optional"`
@@ -69,7 +73,7 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	record: func(c *lianav1.ExportedCounter) []string {
 		out := []string{"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10), ""}
 		if c.GetVertex() != nil {
-			out[0] = cli.FormatVertex(c.GetVertex())
+			out[0] = vertexField(c.GetVertex())
 		}
 		if c.GetExpireAt() != 0 {
 			out[4] = strconv.FormatInt(c.GetExpireAt(), 10)
@@ -78,7 +82,7 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	},
 	columns: func(c *lianav1.ExportedCounter) ParquetCounter {
 		out := ParquetCounter{
-			VertexType: c.GetVertex().GetType(), VertexID: lianav1.IntID(c.GetVertex().GetId()), Metric: c.GetMetric(),
+			VertexType: c.GetVertex().GetType(), VertexID: c.GetVertex().GetId(), Metric: c.GetMetric(),
 			Key: c.GetKey(), BinaryKey: c.GetBinaryKey(), Value: c.GetValue(),
 		}
 		if c.GetExpireAt() != 0 {
