@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/graph/consistency"
 )
 
 // Metadata is what a node knows about the cluster as a whole: the schema, the timeline, the owners
@@ -45,7 +47,7 @@ func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
 // ObserveTimeline updates the node's cluster history ID (see Timeline) if the given ID results from
 // a later backup restore.
 func (md *Metadata) ObserveTimeline(timeline uint64) {
-	for current := md.timeline.Load(); timeline != current && TimelineAfter(timeline, current); current = md.timeline.Load() {
+	for current := md.timeline.Load(); timeline != current && consistency.TimelineAfter(timeline, current); current = md.timeline.Load() {
 		if md.timeline.CompareAndSwap(current, timeline) {
 			return
 		}
@@ -59,7 +61,7 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 	switch current := md.Timeline(); {
 	case t == current:
 		return nil
-	case TimelineAfter(t, current):
+	case consistency.TimelineAfter(t, current):
 		return fmt.Errorf("this node has not yet learned of the latest restore: %w", ErrNotFresh)
 	}
 	return ErrOldTimeline

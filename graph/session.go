@@ -1,5 +1,7 @@
 package graph
 
+import "github.com/lianadb/liana/graph/consistency"
+
 // Session provides read-your-writes consistency for protocols whose clients do not pass consistency
 // tokens. It remembers the latest change sequence number (position) that a connection has seen for
 // each slot. Unlike a Token, it has room for every slot. It is not safe for concurrent use.
@@ -20,14 +22,14 @@ func NewSession(timeline uint64) *Session {
 // ValidFor reports whether the session's cluster history ID equals timeline or results from a later
 // backup restore.
 func (s *Session) ValidFor(timeline uint64) bool {
-	return s.timeline == timeline || TimelineAfter(s.timeline, timeline)
+	return s.timeline == timeline || consistency.TimelineAfter(s.timeline, timeline)
 }
 
 // advance resets the session if the given cluster history ID is newer than the session's. It
 // reports whether the IDs are then equal. The session's ID can be the newer one, because a session
 // on a gateway can learn of a backup restore before the gateway does.
 func (s *Session) advance(timeline uint64) bool {
-	if timeline != 0 && timeline != s.timeline && TimelineAfter(timeline, s.timeline) {
+	if timeline != 0 && timeline != s.timeline && consistency.TimelineAfter(timeline, s.timeline) {
 		*s = *NewSession(timeline)
 	}
 	return timeline == s.timeline

@@ -1,6 +1,9 @@
 package graph
 
-import "github.com/lianadb/liana/kv"
+import (
+	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/kv"
+)
 
 // NumSlots is the number of hash slots. It must not change, because stored keys contain slots.
 const NumSlots = kv.NumSlots
@@ -9,7 +12,7 @@ const NumSlots = kv.NumSlots
 const MaxShards = NumSlots
 
 // Slot is a hash slot: 0 to NumSlots-1.
-type Slot uint16
+type Slot = consistency.Slot
 
 // SlotOf returns the slot of a vertex: the top 12 bits of a hash of its type and ID. Stored keys
 // depend on it.

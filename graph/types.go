@@ -3,6 +3,8 @@ package graph
 import (
 	"fmt"
 	"math"
+
+	"github.com/lianadb/liana/graph/consistency"
 )
 
 // VertexType, EdgeType and Metric are IDs that the schema assigns. A Metric is unique within its
@@ -105,14 +107,14 @@ type ReadOptions struct {
 
 // Limits that bound the cost of a request.
 const (
-	MaxBatch          = 10_000   // items per request
-	MaxPageSize       = 10_000   // edges
-	MaxPageBytes      = 1 << 20  // bytes of edges in a page, well under gRPC's 4 MiB
-	MaxProps          = 1 << 10  // bytes of an edge's encoded properties
-	MaxCounterKey     = 512      // bytes
-	MaxRequestID      = 64       // bytes
-	maxClockAhead     = 5 * 60e6 // microseconds by which an edge's time may be in the future
-	DefaultPageSize   = 100      // edges
-	MaxTokenSlots     = 32       // positions in a token
-	maxTokenTextBytes = 2048     // characters of a token or page token
+	MaxBatch          = 10_000               // items per request
+	MaxPageSize       = 10_000               // edges
+	MaxPageBytes      = 1 << 20              // bytes of edges in a page, well under gRPC's 4 MiB
+	MaxProps          = 1 << 10              // bytes of an edge's encoded properties
+	MaxCounterKey     = 512                  // bytes
+	MaxRequestID      = 64                   // bytes
+	maxClockAhead     = 5 * 60e6             // microseconds by which an edge's time may be in the future
+	DefaultPageSize   = 100                  // edges
+	MaxTokenSlots     = consistency.MaxSlots // positions in a token
+	maxTokenTextBytes = 2048                 // characters of a token or page token
 )

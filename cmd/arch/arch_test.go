@@ -59,18 +59,19 @@ var layers = []layer{
 	{"graph/calltrace", nil},
 	{"graph/internal/wait", nil},
 	{"graph/background", []string{"graph/internal/wait"}},
-	{"graph", []string{"edgelist", "kv", "kv/counter", "kv/wire"}},
-	{"graph/internal/codec", []string{"edgelist", "graph", "kv", "kv/backup", "kv/counter", "kv/wire"}},
+	{"graph/consistency", []string{"kv", "kv/wire"}},
+	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire"}},
+	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph"}},
 	{"graph/query", []string{"edgelist", "graph", "kv/wire"}},
 	{"graph/internal/view", []string{
 		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/internal/codec",
 		"graph/internal/pagecache", "graph/internal/wait", "kv", "kv/counter",
 	}},
-	{"graph/watch", []string{"graph", "graph/internal/codec", "graph/internal/wait", "kv", "kv/wire"}},
+	{"graph/watch", []string{"graph", "graph/consistency", "graph/internal/codec", "graph/internal/wait", "kv", "kv/wire"}},
 	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "graph/internal/wait", "kv"}},
 	{"graph/internal/state", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/view", "kv",
+		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/statemachine", "kv/wire",
 	}},
 	{"graph/router", []string{
@@ -100,7 +101,7 @@ var layers = []layer{
 		"graph/replica", "kv", "kv/backup", "kv/counter",
 	}},
 	{"graph/store", []string{
-		"edgelist", "graph", "graph/calltrace", "graph/check", "graph/internal/codec", "graph/internal/outbox",
+		"edgelist", "graph", "graph/consistency", "graph/calltrace", "graph/check", "graph/internal/codec", "graph/internal/outbox",
 		"graph/internal/view", "graph/internal/wait", "graph/replica", "graph/snapshot", "kv", "kv/counter",
 		"kv/shard",
 	}},

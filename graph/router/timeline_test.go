@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
@@ -18,7 +19,7 @@ import (
 func newRoutersAfterRestore(t *testing.T) []*router.Router {
 	return storetest.NewPair(t, func(node int, c *store.Config) {
 		if node == 1 {
-			c.Timeline = graph.NextTimeline(c.Timeline)
+			c.Timeline = consistency.NextTimeline(c.Timeline)
 		}
 	}).Routers[:]
 }
@@ -69,13 +70,13 @@ func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	}
 	s := graph.NewSession(old)
 	s.ObserveEdit(&keys[0], &results[0])
-	if !s.ValidFor(old) || !s.ValidFor(graph.NextTimeline(old)) {
+	if !s.ValidFor(old) || !s.ValidFor(consistency.NextTimeline(old)) {
 		t.Error("the session would be discarded, and with it the position of its write")
 	}
 	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(keys)}, keys); err != nil {
 		t.Errorf("reading the session's own write: %v", err)
 	}
-	current := graph.Token{Timeline: graph.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Pos: 1}}}
+	current := graph.Token{Timeline: consistency.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Pos: 1}}}
 	if err := graph.NewSession(old).Join(current.Encode()); err != nil {
 		t.Errorf("joining a token from after the restore: %v", err)
 	}

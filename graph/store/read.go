@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
@@ -93,7 +94,7 @@ func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage string) (*readTxn,
 			return nil, err
 		}
 		// An empty token requires nothing, so it stays valid after a restore.
-		if t == nil || t.IsEmpty() && t.Timeline != timeline && graph.TimelineAfter(timeline, t.Timeline) {
+		if t == nil || t.IsEmpty() && t.Timeline != timeline && consistency.TimelineAfter(timeline, t.Timeline) {
 			continue
 		}
 		if err := r.meta.CheckTimeline(t.Timeline); err != nil {

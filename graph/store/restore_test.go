@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/store"
@@ -119,7 +120,7 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	if got, want := dumpContent(t, node.State), dumpContent(t, a.store); got != want {
 		t.Fatalf("restored:\n%.3000s\nin the backup:\n%.3000s", got, want)
 	}
-	if now := node.Store.Meta().Timeline(); now != graph.NextTimeline(timeline) {
+	if now := node.Store.Meta().Timeline(); now != consistency.NextTimeline(timeline) {
 		t.Fatalf("got timeline %d, want the successor of %d", now, timeline)
 	}
 	if _, err := node.Store.HasEdges(context.Background(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}, like, []uint64{1}, []uint64{2}, make([]bool, 1)); !errors.Is(err, graph.ErrOldTimeline) {

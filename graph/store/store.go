@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv"
@@ -169,7 +170,7 @@ func (s *Store) start(cfg *Config) error {
 		if v.Schema == nil {
 			continue
 		}
-		if v.Timeline != cfg.Timeline && !graph.TimelineAfter(v.Timeline, cfg.Timeline) {
+		if v.Timeline != cfg.Timeline && !consistency.TimelineAfter(v.Timeline, cfg.Timeline) {
 			return fmt.Errorf("shard %d belongs to another timeline (data history): the data directory mixes files from different clusters", r.ID)
 		}
 		s.meta.ObserveSchema(v.Schema)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/store"
@@ -389,7 +390,7 @@ func TestOverflowedTokenConfirmsLeadershipOncePerShard(t *testing.T) {
 func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	node.Add(1, 1, 1, 5)
-	node.Store.Meta().ObserveTimeline(graph.NextTimeline(node.Store.Meta().Timeline()))
+	node.Store.Meta().ObserveTimeline(consistency.NextTimeline(node.Store.Meta().Timeline()))
 	ro := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: (&graph.Token{Timeline: node.Store.Meta().Timeline()}).Encode()}
 	_, err := node.Store.CountEdges(context.Background(), ro, []graph.ListKey{graphtest.LikesOfNote(1)}, graph.AllTime(), make([]uint64, 1))
 	if !errors.Is(err, graph.ErrNotFresh) {

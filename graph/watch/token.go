@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -33,7 +34,7 @@ func (t *resumeToken) Encode() string {
 		b = binary.AppendUvarint(b, uint64(p.Last-p.First)+1)
 		b = binary.AppendUvarint(b, p.Pos)
 	}
-	return graph.EncodeTokenText(b)
+	return consistency.EncodeText(b)
 }
 
 // parseResumeToken decodes a token. It returns nil for "".
@@ -44,7 +45,7 @@ func parseResumeToken(text string) (*resumeToken, error) {
 	invalid := func(reason string) error {
 		return graph.Invalidf("resume_token", "an unmodified token from an earlier watch", "%s", reason)
 	}
-	body, err := graph.DecodeTokenText(text, watchTokenVersion, maxWatchToken)
+	body, err := consistency.DecodeText(text, watchTokenVersion, maxWatchToken)
 	if err != nil {
 		return nil, invalid(err.Error())
 	}

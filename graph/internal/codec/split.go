@@ -2,6 +2,7 @@ package codec
 
 import (
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -21,7 +22,7 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	d := rowDecoder("owners", ownersVersion, b)
 	var o graph.Owners
 	for len(d.Rest) > 0 {
-		c := graph.ShardDescriptor{First: graph.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
+		c := graph.ShardDescriptor{First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
 		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= graph.MaxShards {
 			d.Failf("owners row: descriptor of shard %d is out of order or out of range", c.Shard)
 		} else if n > 0 {
@@ -60,7 +61,7 @@ func (f *Lineage) Encode() []byte {
 // DecodeLineage decodes a row written by Lineage.Encode.
 func DecodeLineage(b []byte) (*Lineage, error) {
 	d := rowDecoder("lineage", lineageVersion, b)
-	f := &Lineage{Root: d.Uint32(), First: graph.DecodeSlot(&d), Last: graph.DecodeSlot(&d)}
+	f := &Lineage{Root: d.Uint32(), First: consistency.DecodeSlot(&d), Last: consistency.DecodeSlot(&d)}
 	if d.Err != nil {
 		return nil, d.Err
 	}
@@ -100,6 +101,6 @@ func (s Split) Encode() []byte {
 // DecodeSplit decodes the body of a CmdSplit.
 func DecodeSplit(b []byte) (Split, error) {
 	d := wire.Decoder{Rest: b}
-	s := Split{Child: d.Uint32(), At: graph.DecodeSlot(&d)}
+	s := Split{Child: d.Uint32(), At: consistency.DecodeSlot(&d)}
 	return s, d.Finish()
 }

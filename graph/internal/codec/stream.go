@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wire"
 )
@@ -191,7 +192,7 @@ func EncodeStreamEnd(slot graph.Slot) []byte {
 // DecodeStreamEnd decodes the body of a CmdStreamEnd.
 func DecodeStreamEnd(b []byte) (graph.Slot, error) {
 	d := wire.Decoder{Rest: b}
-	slot := graph.DecodeSlot(&d)
+	slot := consistency.DecodeSlot(&d)
 	return slot, d.Finish()
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
 )
@@ -147,7 +148,7 @@ func (m *Machine) startNewTimeline() error {
 	}
 	m.derived.startBackfills(backupSchema)
 	m.restore.finishSwitch()
-	m.log.timeline = graph.NextTimeline(m.log.timeline)
+	m.log.timeline = consistency.NextTimeline(m.log.timeline)
 	m.log.restartAt(m.log.pos, m.meta.clock.Now)
 	// A delayed command from before the restore may have created a stream while the rows were being moved.
 	m.streams.discard()

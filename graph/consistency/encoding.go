@@ -1,0 +1,133 @@
+package consistency
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/lianadb/liana/kv/wire"
+)
+
+const (
+	tokenVersion = 2
+
+	// Flag bits.
+	tokenOverflow    = 1
+	tokenUndelivered = 2
+)
+
+// Encode returns the token as URL-safe text of at most MaxTextBytes. If the token does not fit,
+// Encode returns a shorter one with stricter requirements.
+func (t *Token) Encode() string {
+	short := *t
+	for {
+		switch text := short.encode(); {
+		case len(text) <= MaxTextBytes:
+			return text
+		case len(short.Floors) > 1:
+			short.Floors = coarsen(short.Floors)
+		default:
+			short = Token{Timeline: t.Timeline, Overflow: true, Undelivered: t.Undelivered}
+		}
+	}
+}
+
+func (t *Token) encode() string {
+	var stack [128]byte
+	b := append(stack[:0], tokenVersion, 0)
+	if t.Overflow {
+		b[1] |= tokenOverflow
+	}
+	if t.Undelivered {
+		b[1] |= tokenUndelivered
+	}
+	b = binary.BigEndian.AppendUint64(b, t.Timeline)
+	b = binary.AppendUvarint(b, uint64(len(t.Seen)))
+	for _, s := range t.Seen {
+		b = binary.AppendUvarint(b, uint64(s.Slot))
+		b = binary.AppendUvarint(b, s.Pos)
+	}
+	b = binary.AppendUvarint(b, uint64(len(t.Pending)))
+	for _, p := range t.Pending {
+		b = binary.AppendUvarint(b, uint64(p.Src))
+		b = binary.AppendUvarint(b, p.Pos)
+		b = binary.AppendUvarint(b, uint64(p.Dst))
+	}
+	b = binary.AppendUvarint(b, uint64(len(t.Floors)))
+	var previous Slot
+	for _, f := range t.Floors {
+		b = binary.AppendUvarint(b, uint64(f.First-previous))
+		b = binary.AppendUvarint(b, f.Pos)
+		previous = f.First
+	}
+	return EncodeText(b)
+}
+
+// EncodeText appends a CRC-32C to a token's body and returns the result as unpadded base64url.
+func EncodeText(b []byte) string {
+	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
+	return base64.RawURLEncoding.EncodeToString(b)
+}
+
+// DecodeText is the inverse of EncodeText. It checks the length of the text, the checksum
+// and the leading version byte, and returns the rest of the body.
+func DecodeText(text string, version byte, maxLen int) ([]byte, error) {
+	if len(text) > maxLen {
+		return nil, fmt.Errorf("the token is too long: %d bytes, limit is %d", len(text), maxLen)
+	}
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(b) <= crc32.Size {
+		return nil, errors.New("the token is malformed or truncated")
+	}
+	body := b[:len(b)-crc32.Size]
+	if crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(b[len(body):]) {
+		return nil, errors.New("checksum mismatch: the token was modified or truncated")
+	}
+	if body[0] != version {
+		return nil, errors.New("wrong kind or version of token")
+	}
+	return body[1:], nil
+}
+
+// Parse decodes a token. It returns nil for "".
+func Parse(text string) (*Token, error) {
+	if text == "" {
+		return nil, nil
+	}
+	body, err := DecodeText(text, tokenVersion, MaxTextBytes)
+	if err != nil {
+		return nil, err
+	}
+	d := wire.Decoder{Rest: body}
+	flags := d.Byte()
+	t := &Token{Timeline: d.Fixed64(), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0}
+	for n := d.Count(); n > 0 && d.Err == nil; n-- {
+		t.Seen = append(t.Seen, SlotPosition{DecodeSlot(&d), d.Uvarint()})
+	}
+	for n := d.Count(); n > 0 && d.Err == nil; n-- {
+		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), DecodeSlot(&d)})
+	}
+	var first Slot
+	for n := d.Count(); n > 0 && d.Err == nil; n-- {
+		step := DecodeSlot(&d)
+		if first += step; first >= numSlots || step == 0 && len(t.Floors) > 0 {
+			d.Failf("floor at slot %d is out of order or out of range", first)
+		}
+		t.Floors = append(t.Floors, Floor{first, d.Uvarint()})
+	}
+	if d.Finish() != nil || len(t.Seen) > MaxSlots || len(t.Pending) > MaxSlots {
+		return nil, errors.New("the token's contents are malformed")
+	}
+	return t, nil
+}
+
+// DecodeSlot reads a uvarint and fails the decoder if it is not a valid slot.
+func DecodeSlot(d *wire.Decoder) Slot {
+	v := d.Uvarint()
+	if v >= numSlots {
+		d.Failf("slot %d is out of range", v)
+	}
+	return Slot(v)
+}

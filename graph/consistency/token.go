@@ -1,0 +1,144 @@
+// Package consistency encodes and merges consistency tokens. Both the server and the Go client use
+// it. Applications should treat tokens as opaque text.
+//
+// In the encoding, fields without a size in bytes are uvarints:
+//
+//	base64url( version [1] | flags [1] | timeline [8] | n | n × (slot, position)
+//	           | n | n × (source shard, position, destination slot)
+//	           | n | n × (first slot minus that of the previous floor, position) | CRC-32C [4] )
+package consistency
+
+import (
+	"slices"
+
+	"github.com/lianadb/liana/kv"
+)
+
+const (
+	// MaxSlots limits the length of Token.Seen and of Token.Pending.
+	MaxSlots = 32
+	// MaxTextBytes limits an encoded token, so that it fits in a cookie.
+	MaxTextBytes = 1000
+
+	numSlots = kv.NumSlots
+)
+
+// Slot is a hash slot: 0 to 4,095.
+type Slot uint16
+
+// Token is a decoded consistency token. It lists the latest change sequence number (position) that
+// a client has seen for each slot, and the inverse edges that were still pending when the client's
+// writes returned. A read with the token reflects all of those changes.
+type Token struct {
+	Timeline uint64
+	// Overflow is set if an entry was dropped because Seen or Pending was full. The dropped entry
+	// could concern any slot, even a listed one, so every read with this token must be
+	// linearizable.
+	Overflow bool
+	// Undelivered is set if a write returned before its inverse edge was applied. If Overflow is
+	// set too, a read must wait for everything that other shards have queued for the shard it
+	// reads.
+	Undelivered bool
+	Seen        []SlotPosition
+	Pending     []PendingInverse
+	// Floors summarizes older positions, in ascending slot order. Tokens share this slice, so it
+	// must not be modified in place.
+	Floors []Floor
+}
+
+// SlotPosition pairs a hash slot with a position: a sequence number in the change log of the shard
+// that owns the slot. In a Token, it means that reads of Slot must reflect all changes up to Pos.
+type SlotPosition struct {
+	Slot Slot
+	Pos  uint64
+}
+
+// PendingInverse is an undelivered inverse edge. Reads of slot Dst must wait until the slot's owner
+// has applied the updates from shard Src up to Src's sequence number Pos. Both fields stay valid
+// after a split: undelivered updates remain with shard Src, and a new owner of Dst inherits the
+// record of which updates were received.
+type PendingInverse struct {
+	Src uint32
+	Pos uint64
+	Dst Slot
+}
+
+// Observe records that the client has seen the changes of slot up to sequence number pos. It sets
+// Overflow if the token has no room for another slot.
+func (t *Token) Observe(slot Slot, pos uint64) {
+	for i := range t.Seen {
+		if t.Seen[i].Slot == slot {
+			t.Seen[i].Pos = max(t.Seen[i].Pos, pos)
+			return
+		}
+	}
+	if len(t.Seen) >= MaxSlots {
+		t.Overflow = true
+		return
+	}
+	t.Seen = append(t.Seen, SlotPosition{slot, pos})
+}
+
+// AddPending records a pending inverse edge. It sets Overflow if the token is full.
+func (t *Token) AddPending(p PendingInverse) {
+	for i := range t.Pending {
+		if t.Pending[i].Src == p.Src && t.Pending[i].Dst == p.Dst {
+			t.Pending[i].Pos = max(t.Pending[i].Pos, p.Pos)
+			return
+		}
+	}
+	if len(t.Pending) >= MaxSlots {
+		t.Overflow = true
+		return
+	}
+	t.Pending = append(t.Pending, p)
+}
+
+// Position returns the change sequence number that reads of slot must reflect, or 0 if the token
+// does not list the slot.
+func (t *Token) Position(slot Slot) uint64 {
+	for i := range t.Seen {
+		if t.Seen[i].Slot == slot {
+			return t.Seen[i].Pos
+		}
+	}
+	return 0
+}
+
+// IsEmpty reports whether t is nil or places no requirement on reads. An empty token remains valid after
+// a restore, because a node without replicas issues such tokens and may not know of the latest restore.
+func (t *Token) IsEmpty() bool {
+	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending)+len(t.Floors) == 0
+}
+
+// Merge adds the requirements of other, which may be nil, to t. Positions on different timelines
+// cannot be combined, so in that case t remains unchanged if it is from a later restore, and
+// otherwise becomes a copy of other.
+func (t *Token) Merge(other *Token) {
+	if other == nil {
+		return
+	}
+	if t.Timeline != other.Timeline {
+		if !t.IsEmpty() && (other.IsEmpty() || TimelineAfter(t.Timeline, other.Timeline)) {
+			return
+		}
+		*t = Token{Timeline: other.Timeline}
+	}
+	t.Overflow = t.Overflow || other.Overflow
+	t.Undelivered = t.Undelivered || other.Undelivered
+	t.Floors = maxFloors(t.Floors, other.Floors)
+	if len(t.Seen)+len(other.Seen) > MaxSlots {
+		t.Seen = slices.DeleteFunc(t.Seen, t.belowFloor)
+	}
+	for _, s := range other.Seen {
+		if len(t.Seen) < MaxSlots || !t.belowFloor(s) {
+			t.Observe(s.Slot, s.Pos)
+		}
+	}
+	for _, p := range other.Pending {
+		t.AddPending(p)
+	}
+}
+
+// belowFloor reports whether a floor makes s redundant.
+func (t *Token) belowFloor(s SlotPosition) bool { return len(t.Floors) > 0 && s.Pos <= t.Floor(s.Slot) }
