@@ -422,8 +422,10 @@ type IncrementResult struct {
 	Value   int64                  `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
 	Changed bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	// Set if the increment failed. It was not applied, unless the reason is OUTCOME_UNKNOWN.
-	ErrorReason   string `protobuf:"bytes,3,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
-	ErrorMessage  string `protobuf:"bytes,4,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
+	ErrorReason  string `protobuf:"bytes,3,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
+	ErrorMessage string `protobuf:"bytes,4,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
+	// True if the increment failed, but may succeed later.
+	Retryable     bool `protobuf:"varint,5,opt,name=retryable,proto3" json:"retryable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -484,6 +486,13 @@ func (x *IncrementResult) GetErrorMessage() string {
 		return x.ErrorMessage
 	}
 	return ""
+}
+
+func (x *IncrementResult) GetRetryable() bool {
+	if x != nil {
+		return x.Retryable
+	}
+	return false
 }
 
 type Counter struct {
@@ -1037,12 +1046,13 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\tR\x05token\"`\n" +
 	"\x13IncrByBatchResponse\x123\n" +
 	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x89\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xa7\x01\n" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12!\n" +
 	"\ferror_reason\x18\x03 \x01(\tR\verrorReason\x12#\n" +
-	"\rerror_message\x18\x04 \x01(\tR\ferrorMessage\"\x84\x01\n" +
+	"\rerror_message\x18\x04 \x01(\tR\ferrorMessage\x12\x1c\n" +
+	"\tretryable\x18\x05 \x01(\bR\tretryable\"\x84\x01\n" +
 	"\aCounter\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x16\n" +

@@ -1,0 +1,188 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	_ "google.golang.org/grpc/health" // Enables client-side health checking.
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
+)
+
+// These gRPC service configurations select the nodes that a channel uses.
+const (
+	readyNodes = `{"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}`
+	allNodes   = `{"loadBalancingConfig": [{"round_robin": {}}]}`
+	firstNode  = `{"loadBalancingConfig": [{"pick_first": {}}]}`
+)
+
+// The monitor counts ticks instead of measuring time, so that a pause of the local process is not
+// mistaken for a failure of a node.
+const (
+	monitorTick     = 125 * time.Millisecond
+	probeAfterTicks = 3
+	closeAfterTicks = 10
+	idleAfterTicks  = 2 * closeAfterTicks
+)
+
+// channel is a gRPC channel that can detect unresponsive nodes. It connects on first use.
+//
+// A paused or unplugged node leaves its sockets open. gRPC keepalive needs more than 10 seconds to
+// notice that, and a timeout per attempt cannot distinguish it from a slow call. The monitor
+// therefore sends health checks while a socket is silent, and closes a socket that stays silent
+// although another one responds. gRPC then fails the calls on that socket, and avoids the node
+// until it completes a new handshake. A node that is not ready receives no health checks, so calls
+// that are stuck there also move to another node.
+type channel struct {
+	*grpc.ClientConn
+	loopbackOnly bool
+	calls        atomic.Int64 // calls and streams in flight
+	idleTicks    atomic.Int64 // ticks since a call was in flight
+
+	mu      sync.Mutex
+	sockets map[*socket]struct{}
+}
+
+func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
+	ch := &channel{loopbackOnly: cfg.loopbackOnly(), sockets: map[*socket]struct{}{}}
+	creds := insecure.NewCredentials()
+	if cfg.TLS != nil {
+		creds = credentials.NewTLS(cfg.TLS)
+	}
+	opts := []grpc.DialOption{
+		grpc.WithTransportCredentials(creds), grpc.WithContextDialer(ch.dial),
+		grpc.WithDisableServiceConfig(), grpc.WithDefaultServiceConfig(serviceConfig),
+		// The server disconnects clients that ping more often than every 10 seconds.
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 10 * time.Second}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
+			MinConnectTimeout: 5 * time.Second,
+		}),
+	}
+	if cfg.APIKey != "" {
+		opts = append(opts, grpc.WithPerRPCCredentials(apiKey(cfg.APIKey)))
+	}
+	scheme := "dns"
+	if len(cfg.Addrs) > 1 {
+		var state resolver.State
+		for _, addr := range cfg.Addrs {
+			state.Addresses = append(state.Addresses, resolver.Address{Addr: addr, ServerName: addr})
+		}
+		scheme = "liana"
+		static := manual.NewBuilderWithScheme(scheme)
+		static.InitialState(state)
+		opts = append(opts, grpc.WithResolvers(static))
+	}
+	var err error
+	if ch.ClientConn, err = grpc.NewClient(scheme+":///"+cfg.Addrs[0], append(opts, cfg.DialOptions...)...); err != nil {
+		return nil, fmt.Errorf("liana: %w", err)
+	}
+	return ch, nil
+}
+
+func (ch *channel) dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	// A resolver can map "localhost" to another machine.
+	if remote, ok := conn.RemoteAddr().(*net.TCPAddr); ch.loopbackOnly && (!ok || !remote.IP.IsLoopback()) {
+		_ = conn.Close()
+		return nil, ErrInsecureAPIKey
+	}
+	return &socket{Conn: conn, channel: ch}, nil
+}
+
+func (ch *channel) beginCall() {
+	ch.calls.Add(1)
+	ch.idleTicks.Store(0)
+}
+
+func (ch *channel) endCall() { ch.calls.Add(-1) }
+
+// monitor closes unresponsive sockets until ctx is done.
+func (ch *channel) monitor(ctx context.Context) {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	for sleep(ctx, monitorTick) {
+		for range ch.checkSockets() {
+			probes.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, closeAfterTicks*monitorTick)
+				defer cancel()
+				// The socket records that a response arrived. Its content is irrelevant.
+				_, _ = healthpb.NewHealthClient(ch).Check(ctx, &healthpb.HealthCheckRequest{})
+			})
+		}
+	}
+}
+
+// checkSockets performs one tick of the monitor and returns the number of health checks to send.
+// Round-robin balancing spreads them over the sockets.
+func (ch *channel) checkSockets() (probes int) {
+	ch.mu.Lock()
+	sockets := slices.Collect(maps.Keys(ch.sockets))
+	ch.mu.Unlock()
+	idle := ch.calls.Load() == 0 && ch.idleTicks.Add(1) > idleAfterTicks
+	responding := false
+	for _, s := range sockets {
+		s.silentTicks++
+		if s.received.Swap(false) || idle || len(sockets) == 1 {
+			s.silentTicks, responding = 0, true
+		}
+	}
+	for _, s := range sockets {
+		if s.silentTicks >= probeAfterTicks {
+			probes = len(sockets)
+		}
+		if !responding {
+			// The local network may be down. When it recovers, all nodes need time to respond.
+			s.silentTicks = min(s.silentTicks, closeAfterTicks-probeAfterTicks)
+		}
+		if s.silentTicks >= closeAfterTicks {
+			_ = s.Close()
+		}
+	}
+	return probes
+}
+
+// socket is a TCP connection that the monitor observes from the first byte that it receives.
+type socket struct {
+	net.Conn
+	channel     *channel
+	register    sync.Once
+	received    atomic.Bool // data arrived since the last tick
+	silentTicks int         // used only by the monitor
+}
+
+func (s *socket) Read(b []byte) (int, error) {
+	n, err := s.Conn.Read(b)
+	if n > 0 {
+		s.received.Store(true)
+		s.register.Do(func() {
+			s.channel.mu.Lock()
+			defer s.channel.mu.Unlock()
+			s.channel.sockets[s] = struct{}{}
+		})
+	}
+	return n, err
+}
+
+func (s *socket) Close() error {
+	s.register.Do(func() {}) // A concurrent Read must not register a closed socket.
+	s.channel.mu.Lock()
+	delete(s.channel.sockets, s)
+	s.channel.mu.Unlock()
+	return s.Conn.Close()
+}

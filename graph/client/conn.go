@@ -1,0 +1,175 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Conn adds load balancing, failover, retries and request IDs to the generated gRPC stubs. Calls
+// fail with an [*Error]. A Conn is safe for concurrent use.
+//
+// The Graph, Counters and Changes services are balanced over the nodes that are ready, or over all
+// nodes if none is. The administrative services use the first reachable node, even if it is not
+// ready.
+//
+// A Watch stream resumes itself. Other streams that only read are retried until their first
+// response. The remaining streams, such as StreamMutations, are retried only until they are open.
+type Conn struct {
+	cfg               Config
+	methods           map[string]method
+	ready, all, first *channel
+	reached           atomic.Bool // a call has reached a node
+	stop              context.CancelFunc
+	monitors          sync.WaitGroup
+}
+
+var _ grpc.ClientConnInterface = (*Conn)(nil)
+
+// Dial returns a connection for use with generated stubs. It connects on first use. Most
+// applications call [New] instead.
+func Dial(cfg Config) (*Conn, error) {
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, 30*time.Second)
+	c := &Conn{cfg: cfg, methods: loadMethods()}
+	var err error
+	if c.ready, err = newChannel(&cfg, readyNodes); err != nil {
+		return nil, err
+	}
+	if c.all, err = newChannel(&cfg, allNodes); err != nil {
+		return nil, errors.Join(err, c.ready.Close())
+	}
+	if c.first, err = newChannel(&cfg, firstNode); err != nil {
+		return nil, errors.Join(err, c.ready.Close(), c.all.Close())
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	c.stop = stop
+	c.monitors.Go(func() { c.ready.monitor(ctx) })
+	c.monitors.Go(func() { c.all.monitor(ctx) })
+	return c, nil
+}
+
+// Close closes the connection. Calls in flight fail.
+func (c *Conn) Close() error {
+	c.stop()
+	c.monitors.Wait()
+	return errors.Join(c.ready.Close(), c.all.Close(), c.first.Close())
+}
+
+// Invoke implements grpc.ClientConnInterface. It does not modify req.
+func (c *Conn) Invoke(ctx context.Context, name string, req, reply any, opts ...grpc.CallOption) error {
+	call := c.newCall(name, opts)
+	if !call.readOnly {
+		return call.write(ctx, req.(proto.Message), reply.(proto.Message))
+	}
+	for {
+		_, err := call.attempt(ctx, req, reply)
+		if err == nil {
+			return nil
+		}
+		if !err.temporary() || !call.wait(ctx, err) {
+			return err
+		}
+	}
+}
+
+// call holds the state of one RPC across its attempts.
+type call struct {
+	method
+	conn    *Conn
+	name    string
+	opts    []grpc.CallOption
+	start   time.Time
+	retries int
+}
+
+func (c *Conn) newCall(name string, opts []grpc.CallOption) call {
+	m, ok := c.methods[name]
+	if !ok {
+		m.readOnly = strings.HasPrefix(name, "/grpc.") // health and reflection
+	}
+	return call{method: m, conn: c, name: name, opts: slices.Clip(opts), start: time.Now()}
+}
+
+// send calls try with the channel for the method. The function try reports whether its request may
+// have reached a node.
+func (c *call) send(try func(*channel) (sent bool)) (sent bool) {
+	if c.balanced {
+		// If no node is ready, some shards may still work, and a node can explain the problem.
+		sent = try(c.conn.ready) || c.conn.ready.GetState() == connectivity.TransientFailure && try(c.conn.all)
+	} else {
+		sent = try(c.conn.first)
+	}
+	if sent && !c.conn.reached.Load() {
+		c.conn.reached.Store(true)
+	}
+	return sent
+}
+
+// attempt sends a unary request once and reports whether it may have reached a node.
+func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure *Error) {
+	var err error
+	sent = c.send(func(ch *channel) bool {
+		ch.beginCall()
+		defer ch.endCall()
+		var p peer.Peer // gRPC sets it only if the call was assigned to a socket.
+		err = ch.Invoke(ctx, c.name, req, reply, append(c.opts, grpc.Peer(&p))...)
+		return err == nil || p.Addr != nil
+	})
+	if err != nil {
+		return sent, fromStatus(err)
+	}
+	return true, nil
+}
+
+// method describes how an RPC is routed and retried.
+type method struct {
+	balanced   bool
+	readOnly   bool
+	idempotent bool                         // the write may be repeated without a request ID
+	requestID  protoreflect.FieldDescriptor // nil if the request has no such field
+}
+
+// loadMethods describes all liana.v1 methods. A new write is not idempotent until it is listed here.
+func loadMethods() map[string]method {
+	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
+	adminReads := []protoreflect.Name{"ListKeys", "ReadBackup", "GetRestore", "ExportEdges", "ExportCounters"}
+	// Counters.Set and Counters.Delete are absent because repeating them can erase increments.
+	idempotent := []protoreflect.Name{
+		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex", "KeepBackup",
+	}
+	methods := map[string]method{}
+	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
+		for i := range file.Services().Len() {
+			service := file.Services().Get(i)
+			for j := range service.Methods().Len() {
+				m := service.Methods().Get(j)
+				policy := proto.GetExtension(m.Options(), pb.E_Policy).(*pb.MethodPolicy)
+				methods["/"+string(service.FullName())+"/"+string(m.Name())] = method{
+					balanced:   slices.Contains(balanced, service.Name()),
+					readOnly:   policy.GetRole() == pb.MethodPolicy_READ || slices.Contains(adminReads, m.Name()),
+					idempotent: slices.Contains(idempotent, m.Name()),
+					requestID:  m.Input().Fields().ByName("request_id"),
+				}
+			}
+		}
+		return true
+	})
+	return methods
+}

@@ -1,0 +1,26 @@
+// Package client is the Go client for Liana.
+//
+// Create one [Client] per process with [New]. Use a [Session] per user, so that users always see
+// their own writes. [Conn] gives the generated gRPC stubs the same balancing and retries.
+//
+// # Failover
+//
+// Calls are balanced over the nodes that are ready. If a node stops responding while another one
+// responds, its calls move to another node after about 1.5 seconds. A slow call on a responsive
+// node is not interrupted. Give calls a deadline of 5 seconds or more to outlast an election.
+//
+// # Retries
+//
+// Temporary failures are retried with exponential backoff and jitter until the context's deadline,
+// for at most 5 minutes. Edge writes and increments get a request ID, so they are applied once and
+// a retry returns the original result. The ID contains the time, so the client's clock must be
+// within a few minutes of the servers' clocks. If the server has no room for an ID, the write is
+// sent without one.
+//
+// A write that is not safe to repeat, such as [Client.SetCounter], is retried only if it certainly
+// had no effect. If a write fails and any attempt may have been applied, the error matches
+// [ErrOutcomeUnknown].
+//
+// Failed items of a batch are retried too, unless that would reorder the writes to one edge list
+// or counter.
+package client

@@ -1,0 +1,175 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// Use errors.Is to test for these errors. A write that fails with an error other than
+// ErrOutcomeUnknown or ErrInversePending has changed nothing.
+var (
+	// ErrOutcomeUnknown means that a write may have been applied, or may still be applied.
+	ErrOutcomeUnknown = errors.New("the write may or may not have been applied")
+	// ErrInversePending means that an edge write is durable, but the list and count of its
+	// destination may not reflect it yet. The server completes the write in the background.
+	ErrInversePending = errors.New("the inverse edge is pending")
+	// ErrInvalid means that an argument is invalid. Error.Metadata names the field and the limit.
+	ErrInvalid = errors.New("invalid argument")
+	// ErrNotFound means that an edge does not exist.
+	ErrNotFound = errors.New("not found")
+	// ErrQuotaExceeded means that the Quota of a write is used up.
+	ErrQuotaExceeded = errors.New("quota exceeded")
+	// ErrListFull means that an edge list has reached its limit, such as max_out_degree.
+	ErrListFull = errors.New("the edge list is full")
+	// ErrVertexInactive means that a vertex is hidden or is being deleted.
+	ErrVertexInactive = errors.New("the vertex is hidden or is being deleted")
+	// ErrUnauthorized means that the API key is missing, is invalid or does not permit the call.
+	ErrUnauthorized = errors.New("unauthorized")
+	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended.
+	ErrUnavailable = errors.New("the cluster is unavailable")
+	// ErrOldTimeline means that a page or resume token predates the restore of a backup.
+	ErrOldTimeline = errors.New("the token predates a restore")
+	// ErrChangesTrimmed means that a watch cannot resume, because its changes are no longer retained.
+	ErrChangesTrimmed = errors.New("the changes are no longer retained")
+	// ErrInsecureAPIKey means that the configuration would expose the API key to the network.
+	ErrInsecureAPIKey = errors.New("refusing to send the API key in clear text; set TLS or AllowInsecureAPIKey")
+)
+
+const (
+	reasonUnknown        = "OUTCOME_UNKNOWN"
+	reasonPending        = "INVERSE_PENDING"
+	reasonConnectionLost = "CONNECTION_LOST"
+	reasonDedupeFull     = "DEDUPE_FULL"
+)
+
+// Error describes a failed call or batch item. It also works with the gRPC status package.
+type Error struct {
+	// Code is the gRPC status code. It is codes.Unknown for a batch item.
+	Code codes.Code
+	// Reason is one of the stable reasons in docs/api.md. It may be empty if no server responded.
+	Reason  string
+	Message string
+	// Metadata holds details, such as the "field" and "limit" of an invalid argument.
+	Metadata map[string]string
+	// RetryAfter is the delay that the server suggested, or 0.
+	RetryAfter time.Duration
+
+	status *status.Status
+	cause  error // the context's error, if it ended the call
+}
+
+func (e *Error) Error() string {
+	if e.Reason == "" {
+		return "liana: " + e.Message
+	}
+	return "liana: " + e.Message + " (" + e.Reason + ")"
+}
+
+// GRPCStatus returns the error as a gRPC status.
+func (e *Error) GRPCStatus() *status.Status {
+	if e.status != nil {
+		return e.status
+	}
+	st := status.New(e.Code, e.Message)
+	if full, err := st.WithDetails(&errdetails.ErrorInfo{Reason: e.Reason, Domain: "liana.dev", Metadata: e.Metadata}); err == nil {
+		return full
+	}
+	return st
+}
+
+// Unwrap returns context.Canceled or context.DeadlineExceeded if that ended the call.
+func (e *Error) Unwrap() error { return e.cause }
+
+// Is reports whether e matches one of the error variables of this package.
+func (e *Error) Is(target error) bool {
+	switch target {
+	case ErrOutcomeUnknown:
+		return e.Reason == reasonUnknown
+	case ErrInversePending:
+		return e.Reason == reasonPending
+	case ErrInvalid:
+		return e.Code == codes.InvalidArgument || e.Reason == "INVALID_FIELD"
+	case ErrNotFound:
+		return e.Code == codes.NotFound
+	case ErrQuotaExceeded:
+		return e.Reason == "QUOTA_EXCEEDED"
+	case ErrListFull:
+		return e.Reason == "LIST_FULL"
+	case ErrVertexInactive:
+		return e.Reason == "VERTEX_HIDDEN" || e.Reason == "VERTEX_DELETING"
+	case ErrUnauthorized:
+		return e.Code == codes.Unauthenticated || e.Code == codes.PermissionDenied
+	case ErrUnavailable:
+		return e.temporary()
+	case ErrOldTimeline:
+		return e.Reason == "OLD_TIMELINE"
+	case ErrChangesTrimmed:
+		return e.Reason == "CHANGES_TRIMMED"
+	}
+	return false
+}
+
+// temporary reports whether the same request may succeed soon.
+func (e *Error) temporary() bool {
+	return e.Code == codes.Unavailable || e.Metadata["retryable"] == "true"
+}
+
+// ambiguous reports whether a write that was sent and failed with e may have been applied.
+func (e *Error) ambiguous() bool {
+	switch e.Reason {
+	case reasonUnknown, reasonConnectionLost, "INTERNAL", "DEADLINE_EXCEEDED", "CANCELED":
+		return true
+	case "": // The error is from gRPC or a proxy.
+		return e.Code == codes.Unavailable || e.Code == codes.Unknown || e.Code == codes.Internal || e.cause != nil
+	}
+	return false
+}
+
+// fromStatus converts a non-nil gRPC error.
+func fromStatus(err error) *Error {
+	st := status.Convert(err)
+	e := &Error{Code: st.Code(), Message: st.Message(), status: st}
+	for _, detail := range st.Details() {
+		switch d := detail.(type) {
+		case *errdetails.ErrorInfo:
+			e.Reason, e.Metadata = d.GetReason(), d.GetMetadata()
+		case *errdetails.RetryInfo:
+			e.RetryAfter = d.GetRetryDelay().AsDuration()
+		}
+	}
+	switch e.Code {
+	case codes.DeadlineExceeded:
+		e.cause = context.DeadlineExceeded
+	case codes.Canceled:
+		e.cause = context.Canceled
+	}
+	return e
+}
+
+// unknownOutcome returns the error of a write that may have been applied, given its last error.
+func unknownOutcome(last *Error) *Error {
+	if last.Reason == reasonUnknown {
+		return last
+	}
+	return &Error{
+		Code: codes.Unknown, Reason: reasonUnknown, cause: last.cause,
+		Message: ErrOutcomeUnknown.Error() + "; last error: " + last.Message,
+	}
+}
+
+// itemError returns the error of a batch item.
+func itemError(reason, message string, retryable bool) *Error {
+	e := &Error{Code: codes.Unknown, Reason: reason, Message: message}
+	if retryable && reason != reasonUnknown && reason != reasonPending {
+		e.Metadata = map[string]string{"retryable": "true"}
+	}
+	return e
+}
+
+// errMalformed means that a response does not have one result per item of the request.
+var errMalformed = errors.New("liana: the response has the wrong number of results")

@@ -1,0 +1,187 @@
+package client
+
+import (
+	"context"
+	cryptorand "crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	minBackoff = 10 * time.Millisecond
+	// maxBackoffDoublings keeps the delay below half a second, so that a call completes soon after
+	// an election.
+	maxBackoffDoublings = 5
+	// maxRetryTime is well below the 10 minutes for which the server remembers a request ID.
+	maxRetryTime = 5 * time.Minute
+)
+
+// wait sleeps before the next attempt and reports whether to make one. If the context ends the
+// retries, wait records that in err.
+func (c *call) wait(ctx context.Context, err *Error) bool {
+	cfg := &c.conn.cfg
+	if cfg.DisableRetries || cfg.FailFast && !c.conn.reached.Load() {
+		return false
+	}
+	delay := minBackoff << min(c.retries, maxBackoffDoublings)
+	switch err.Reason {
+	case "STOPPING", "REPLICA_BEHIND", "SHARD_FAILED": // Another node can serve the call now.
+	default:
+		delay = max(delay, err.RetryAfter)
+	}
+	delay += rand.N(delay / 2)
+	c.retries++
+	limit := min(cfg.RetryTimeout, maxRetryTime)
+	if deadline, ok := ctx.Deadline(); ok {
+		if limit = maxRetryTime; time.Until(deadline) < delay {
+			err.cause = context.DeadlineExceeded
+			return false
+		}
+	}
+	if time.Since(c.start)+delay > limit {
+		return false
+	}
+	if !sleep(ctx, delay) {
+		err.cause = ctx.Err()
+		return false
+	}
+	return true
+}
+
+// sleep waits for d and returns true, or returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// write adds a request ID to a copy of req and sends it until it has a final result.
+func (c *call) write(ctx context.Context, req, reply proto.Message) error {
+	w := writeCall{call: c, req: req}
+	if c.requestID != nil {
+		w.req = shallowCopy(req)
+		w.hasID = req.ProtoReflect().Has(c.requestID)
+		if !w.hasID && !c.conn.cfg.DisableRequestIDs {
+			w.req.ProtoReflect().Set(c.requestID, protoreflect.ValueOfString(newRequestID()))
+			w.hasID, w.automaticID = true, true
+		}
+	}
+	switch req := w.req.(type) {
+	case *pb.MutateEdgesRequest:
+		return w.mutateEdges(ctx, req, reply.(*pb.MutateEdgesResponse))
+	case *pb.IncrByBatchRequest:
+		return w.incrByBatch(ctx, req, reply.(*pb.IncrByBatchResponse))
+	}
+	var state writeState
+	for {
+		sent, err := w.attempt(ctx, w.req, reply)
+		if err == nil {
+			return nil
+		}
+		state.record(err, sent)
+		if err.Reason == reasonDedupeFull && state.progress == notApplied && w.dropID() {
+			continue
+		}
+		if !w.canRetry(state) || !w.wait(ctx, err) {
+			return state.result()
+		}
+	}
+}
+
+// writeCall is a call that changes data.
+type writeCall struct {
+	*call
+	req                proto.Message
+	hasID, automaticID bool
+}
+
+// dropID removes an automatic request ID and reports whether there was one. The server stores a
+// limited number of IDs per slot, which must not limit the write rate of a popular counter.
+func (w *writeCall) dropID() bool {
+	if !w.automaticID || w.conn.cfg.DisableRetries {
+		return false
+	}
+	w.req.ProtoReflect().Clear(w.requestID)
+	w.hasID, w.automaticID = false, false
+	return true
+}
+
+// canRetry reports whether repeating a write is safe and may improve its result.
+func (w *writeCall) canRetry(s writeState) bool {
+	if s.progress == applied || !w.hasID && (s.progress == inversePending || s.progress == maybeApplied && !w.idempotent) {
+		return false
+	}
+	return s.last.temporary() || s.last.Reason == reasonUnknown || s.last.Reason == reasonPending
+}
+
+// progress is what the client knows about a write. It never decreases, because a rejected attempt
+// does not undo an earlier one.
+type progress uint8
+
+const (
+	notApplied progress = iota
+	maybeApplied
+	inversePending
+	applied
+)
+
+// writeState combines the attempts of a write or of one batch item.
+type writeState struct {
+	progress progress
+	last     *Error
+	pending  *Error // the error that reported inversePending
+}
+
+// record adds the result of an attempt. A nil error means success.
+func (s *writeState) record(err *Error, sent bool) {
+	s.last = err
+	switch {
+	case err == nil:
+		s.progress = applied
+	case err.Reason == reasonPending:
+		s.progress, s.pending = max(s.progress, inversePending), err
+	case sent && err.ambiguous():
+		s.progress = max(s.progress, maybeApplied)
+	}
+}
+
+// result returns the error to report for a write whose progress is less than applied.
+func (s *writeState) result() *Error {
+	switch s.progress {
+	case maybeApplied:
+		return unknownOutcome(s.last)
+	case inversePending:
+		return s.pending
+	}
+	return s.last
+}
+
+// newRequestID returns a UUIDv7 (RFC 9562). Its timestamp lets the server reject an attempt that
+// was delayed for so long that the server has forgotten the ID.
+func newRequestID() string {
+	var b [16]byte
+	binary.BigEndian.PutUint64(b[:], uint64(time.Now().UnixMilli())<<16)
+	_, _ = cryptorand.Read(b[6:]) // It never fails.
+	b[6], b[8] = b[6]&0x0f|0x70, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}
+
+// shallowCopy returns a message that shares the field values of m.
+func shallowCopy(m proto.Message) proto.Message {
+	out := m.ProtoReflect().New()
+	m.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		out.Set(field, v)
+		return true
+	})
+	return out.Interface()
+}

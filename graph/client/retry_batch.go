@@ -1,0 +1,202 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// orderKey is equal for batch items that must be applied in order.
+type orderKey [3]string
+
+// batchSender sends the items with the given indexes once. It returns either one error per item,
+// which is nil on success, or an error for the whole attempt.
+type batchSender func(indexes []int) (items []*Error, sent bool, err *Error)
+
+// runBatch sends a batch until each item has a final result, which it stores in states. It returns
+// an error only if no attempt produced results for individual items.
+func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(int) orderKey, send batchSender) error {
+	indexes := make([]int, len(states))
+	for i := range indexes {
+		indexes[i] = i
+	}
+	var whole writeState
+	for {
+		items, sent, err := send(indexes)
+		whole.record(err, sent)
+		for j, i := range indexes {
+			if err != nil {
+				states[i].record(err, sent)
+			} else {
+				states[i].record(items[j], true)
+			}
+		}
+		retry, reorders := w.itemsToRetry(states, key)
+		if len(retry) == 0 {
+			break
+		}
+		needsID := func(i int) bool { return states[i].progress != notApplied || states[i].last.Reason != reasonDedupeFull }
+		if !slices.ContainsFunc(retry, needsID) && w.dropID() {
+			indexes = retry
+			continue
+		}
+		// The server identifies an item by the request ID and its index. A batch with an ID must
+		// therefore be repeated in full or not at all.
+		if w.hasID && reorders || !w.wait(ctx, states[retry[0]].last) {
+			break
+		}
+		if !w.hasID {
+			indexes = retry
+		}
+	}
+	if whole.progress != applied {
+		return whole.result()
+	}
+	return nil
+}
+
+// itemsToRetry returns the indexes of the items to send again. It omits an item if a later one with
+// the same key may have overtaken it, and reports whether there is such an item.
+func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (retry []int, reorders bool) {
+	if !slices.ContainsFunc(states, w.canRetry) {
+		return nil, false
+	}
+	later := map[orderKey]progress{}
+	for i, s := range slices.Backward(states) {
+		k := key(i)
+		switch {
+		case !w.canRetry(s):
+		case s.progress < inversePending && s.progress < later[k]:
+			reorders = true
+		default:
+			retry = append(retry, i)
+		}
+		later[k] = max(later[k], s.progress)
+	}
+	slices.Reverse(retry)
+	return retry, reorders
+}
+
+func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest, reply *pb.MutateEdgesResponse) error {
+	all := req.Mutations
+	states, outcomes := make([]writeState, len(all)), make([]pb.Outcome, len(all))
+	// Only the schema knows the source's vertex type. The edge type implies it, and mutations of
+	// different edge types never affect the same list.
+	key := func(i int) orderKey { return orderKey{all[i].GetType(), all[i].GetSrcId()} }
+	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
+		req.Mutations = selectItems(all, indexes)
+		if sent, err := w.attempt(ctx, req, reply); err != nil {
+			return nil, sent, err
+		}
+		if len(reply.Outcomes) != len(indexes) {
+			return nil, true, fromStatus(errMalformed)
+		}
+		req.Token = cmp.Or(reply.Token, req.Token) // The next token also covers this attempt.
+		for j, i := range indexes {
+			if states[i].progress != applied {
+				outcomes[i] = reply.Outcomes[j]
+			}
+		}
+		return mutationErrors(reply), true, nil
+	})
+	if err != nil {
+		return err
+	}
+	reply.Outcomes, reply.Errors, reply.Token = outcomes, nil, req.Token
+	for i, s := range states {
+		switch s.progress {
+		case applied:
+			continue
+		case notApplied:
+			outcomes[i] = pb.Outcome_FAILED
+		case maybeApplied:
+			outcomes[i] = pb.Outcome_OUTCOME_UNKNOWN
+		case inversePending:
+			outcomes[i] = pb.Outcome_INVERSE_PENDING
+		}
+		e := s.result()
+		reply.Errors = append(reply.Errors,
+			&pb.MutationError{Index: uint32(i), Reason: e.Reason, Message: e.Message, Retryable: e.temporary()})
+	}
+	return nil
+}
+
+// mutationErrors returns one error per outcome, which is nil if the mutation succeeded.
+func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
+	details := map[int]*pb.MutationError{}
+	for _, e := range resp.Errors {
+		details[int(e.Index)] = e
+	}
+	errs := make([]*Error, len(resp.Outcomes))
+	for i, outcome := range resp.Outcomes {
+		switch d := details[i]; outcome {
+		case pb.Outcome_CHANGED, pb.Outcome_UNCHANGED:
+		case pb.Outcome_FAILED:
+			errs[i] = itemError(cmp.Or(d.GetReason(), "UNREACHABLE"), d.GetMessage(), d.GetRetryable())
+		case pb.Outcome_INVERSE_PENDING:
+			errs[i] = itemError(reasonPending, d.GetMessage(), false)
+		default:
+			errs[i] = itemError(reasonUnknown, d.GetMessage(), false)
+		}
+	}
+	return errs
+}
+
+func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest, reply *pb.IncrByBatchResponse) error {
+	all := req.Increments
+	states, results := make([]writeState, len(all)), make([]*pb.IncrementResult, len(all))
+	key := func(i int) orderKey {
+		c := all[i].GetCounter()
+		return orderKey{c.GetVertex().GetType(), c.GetVertex().GetId(), c.GetMetric() + c.GetKey()}
+	}
+	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
+		req.Increments = selectItems(all, indexes)
+		if sent, err := w.attempt(ctx, req, reply); err != nil {
+			return nil, sent, err
+		}
+		if len(reply.Results) != len(indexes) {
+			return nil, true, fromStatus(errMalformed)
+		}
+		req.Token = cmp.Or(reply.Token, req.Token) // The next token also covers this attempt.
+		errs := make([]*Error, len(indexes))
+		for j, r := range reply.Results {
+			if r.ErrorReason != "" {
+				errs[j] = itemError(r.ErrorReason, r.ErrorMessage, r.Retryable)
+			}
+			if i := indexes[j]; states[i].progress != applied {
+				results[i] = r
+			}
+		}
+		return errs, true, nil
+	})
+	if err != nil {
+		return err
+	}
+	reply.Results, reply.Token = results, req.Token
+	for i, s := range states {
+		if s.progress != applied {
+			e, r := s.result(), results[i]
+			r.ErrorReason, r.ErrorMessage, r.Retryable = cmp.Or(e.Reason, "UNREACHABLE"), e.Message, e.temporary()
+		}
+	}
+	return nil
+}
+
+// selectItems returns the items at the given indexes, which must be ascending and distinct.
+func selectItems[T any](items []T, indexes []int) []T {
+	if len(indexes) == len(items) {
+		return items
+	}
+	return convert(indexes, func(i int) T { return items[i] })
+}
+
+// convert applies f to each element of in.
+func convert[In, Out any](in []In, f func(In) Out) []Out {
+	out := make([]Out, len(in))
+	for i, v := range in {
+		out[i] = f(v)
+	}
+	return out
+}
