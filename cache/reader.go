@@ -119,6 +119,8 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 			return RowKey(q.Slot, q.List.Vertex), first
 		}
 		return WindowKey(q.Slot, q.List), first
+	case GetEdge:
+		return WindowKey(q.Slot, q.List), first && q.List.Dir != graph.In
 	case ListPage:
 		return WindowKey(q.Slot, q.List), first
 	case ReadMetric:
@@ -219,6 +221,8 @@ func (e *Entry) evaluate(q *Query, result *Result) (known bool) {
 		result.Found, known = e.Chunk.has(q.Peer), true
 	case e.Window != nil && q.Kind == HasEdge:
 		result.Found, known = e.Window.has(q.Peer)
+	case e.Window != nil && q.Kind == GetEdge:
+		result.Value, result.Found, known = e.Window.get(q.Peer)
 	case e.Window != nil && q.Kind == CountEdges:
 		result.Count, known = e.Window.count(q.Page.Since, q.Page.Until)
 	case e.Window != nil && q.Kind == ListPage:

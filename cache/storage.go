@@ -63,12 +63,13 @@ type Options struct {
 // QueryKind is the operation that a Query performs.
 type QueryKind uint8
 
-// Query kinds.
+// Query kinds. All except ListPage can be converted to a graph.LookupKind.
 const (
-	HasEdge    QueryKind = iota + 1 // whether List contains Peer
-	CountEdges                      // number of edges in List from Page.Since to Page.Until
-	ListPage                        // a page of List
-	ReadMetric                      // value of Metric for List.Vertex
+	HasEdge    = QueryKind(graph.LookupExists) // whether List contains Peer
+	GetEdge    = QueryKind(graph.LookupEdge)   // like HasEdge, but also reads the time and properties
+	CountEdges = QueryKind(graph.LookupCount)  // number of edges in List from Page.Since to Page.Until
+	ReadMetric = QueryKind(graph.LookupMetric) // value of Metric for List.Vertex
+	ListPage   = GetEdge + 1                   // a page of List
 )
 
 // Query is a read of one list or metric.
@@ -84,13 +85,13 @@ type Query struct {
 
 // Result is the result of a Query. Which fields are set depends on the query's kind.
 type Result struct {
-	Found bool   // whether the edge (HasEdge) or counter (ReadMetric) exists
+	Found bool   // whether the edge or counter exists
 	Count uint64 // result of a CountEdges query
-	Value int64  // result of a ReadMetric query
+	Value int64  // result of a ReadMetric query, or the edge's time for GetEdge
 	Edges []Edge // result of a ListPage query, newest first
 	More  bool   // whether another page follows Edges
 	// Properties and expiry times are not cached, so only storage sets these fields. Props is
-	// parallel to Edges, or nil if no edge has properties.
+	// parallel to Edges, or nil if no edge has properties. For GetEdge, it has at most one element.
 	Props    [][]byte
 	ExpireAt int64
 }

@@ -56,6 +56,17 @@ func (w *Window) has(peer uint64) (found, known bool) {
 	return false, w.Complete()
 }
 
+// get is like has, but also returns the edge's time. If the edge may have properties, known is false.
+func (w *Window) get(peer uint64) (time int64, found, known bool) {
+	if found, known = w.has(peer); !found {
+		return 0, false, known
+	}
+	if w.HasProps {
+		return 0, false, false
+	}
+	return w.Edges[slices.IndexFunc(w.Edges, func(e Edge) bool { return e.Peer == peer })].Time, true, true
+}
+
 // span returns the index range of edges with since <= time < until. If until is math.MaxInt64,
 // there is no upper bound.
 func (w *Window) span(since, until int64) (from, to int) {

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -13,8 +14,7 @@ import (
 type Service interface {
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error)
 	HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error)
-	GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
-	CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
+	Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (string, error)
 	ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 	// ReadLists and FindPeers read many lists per request, for traversals and set queries.
 	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error)
@@ -81,6 +81,25 @@ func (r *Router) HasEdges(
 	return token, err
 }
 
+// Lookup stores the result of qs[i] in results[i]. The window applies only to counts. Unless it has
+// to retry, Lookup sends at most one request to each node.
+func (r *Router) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (string, error) {
+	if r.leadsAllShards() {
+		inner, step := r.startSpan(ctx, r.cfg.Self)
+		token, err := r.cfg.Local.Lookup(inner, ro, qs, w, results)
+		step.End()
+		if !canRetry(err, kindLeaderRead) {
+			return token, err
+		}
+	}
+	return routeReads(ctx, r, readKind(ro), qs, results, func(q *graph.Lookup) graph.Vertex { return q.List.Vertex },
+		func(ctx context.Context, s Service, qs []graph.Lookup, results []graph.LookupResult) (string, error) {
+			return s.Lookup(ctx, ro, qs, w, results)
+		})
+}
+
 // GetEdge returns an edge with its properties, or graph.ErrNoEdge.
 func (r *Router) GetEdge(
 	ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64,
@@ -89,12 +108,16 @@ func (r *Router) GetEdge(
 	if !ok {
 		return e, "", graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", t)
 	}
-	l, _ := def.Locate(src, dst)
-	err = r.routeOne(ctx, graph.SlotOf(l.Vertex), readKind(ro), func(ctx context.Context, s Service) error {
-		e, token, err = s.GetEdge(ctx, ro, t, src, dst)
-		return err
-	})
-	return e, token, err
+	if err := cmp.Or(graph.ValidateID("src.id", src), graph.ValidateID("dst.id", dst)); err != nil {
+		return e, "", err
+	}
+	l, peer := def.Locate(src, dst)
+	var result [1]graph.LookupResult
+	token, err = r.Lookup(ctx, ro, []graph.Lookup{{Kind: graph.LookupEdge, List: l, Peer: peer}}, graph.AllTime(), result[:])
+	if err != nil || !result[0].Found {
+		return e, "", cmp.Or(err, graph.ErrNoEdge)
+	}
+	return edgelist.Edge{Peer: dst, Time: result[0].Time, Props: result[0].Props}, token, nil
 }
 
 // CountEdges sets counts[i] to the number of edges of lists[i] in the window.
@@ -108,15 +131,18 @@ func (r *Router) CountEdges(
 		return "", err
 	}
 	schema := r.meta.Schema()
-	for _, l := range lists {
+	qs, results := make([]graph.Lookup, len(lists)), make([]graph.LookupResult, len(lists))
+	for i, l := range lists {
 		if _, err := schema.Resolve(l); err != nil {
 			return "", err
 		}
+		qs[i] = graph.Lookup{Kind: graph.LookupCount, List: l}
 	}
-	return routeReads(ctx, r, readKind(ro), lists, counts, listVertex,
-		func(ctx context.Context, s Service, lists []graph.ListKey, counts []uint64) (string, error) {
-			return s.CountEdges(ctx, ro, lists, w, counts)
-		})
+	token, err := r.Lookup(ctx, ro, qs, w, results)
+	for i := range results {
+		counts[i] = uint64(results[i].Value)
+	}
+	return token, err
 }
 
 // ListEdges returns one page of a list.

@@ -65,29 +65,6 @@ func (tx *readTxn) hasEdges(ctx context.Context, def *graph.EdgeTypeDef, srcs, d
 	return tx.finish()
 }
 
-// GetEdge returns an edge, with dst as its Peer. It fails with graph.ErrNoEdge if there is none.
-func (r *Reader) GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
-	def, err := r.edgeType(t)
-	if err = cmp.Or(err, graph.ValidateID("src.id", src), graph.ValidateID("dst.id", dst)); err != nil {
-		return edgelist.Edge{}, "", err
-	}
-	owner, peer := src, dst
-	if def.Symmetric && src > dst {
-		owner, peer = dst, src
-	}
-	var edge edgelist.Edge
-	var found bool
-	token, err := r.forEachList(ctx, opts, []graph.ListKey{def.ForwardList(owner)}, func(_ int, list *edgelist.List) (err error) {
-		edge, found, err = list.Get(peer)
-		return err
-	})
-	if err != nil || !found {
-		return edgelist.Edge{}, "", cmp.Or(err, graph.ErrNoEdge)
-	}
-	edge.Peer = dst
-	return edge, token, nil
-}
-
 // CountEdges sets counts[i] to the number of edges of lists[i] within a time window.
 func (r *Reader) CountEdges(
 	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, window graph.Window, counts []uint64,

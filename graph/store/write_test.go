@@ -294,7 +294,7 @@ edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 				t.Fatalf("got count %d for user %d, direction %v, want 1", n, i, d)
 			}
 		}
-		e, _, err := node.Store.GetEdge(context.Background(), graph.ReadOptions{}, friend, i, 1)
+		e, _, err := node.Router().GetEdge(context.Background(), graph.ReadOptions{}, friend, i, 1)
 		if err != nil || e.Peer != 1 || e.Time != int64(i) {
 			t.Fatalf("GetEdge = %+v, %v, want the edge to user 1", e, err)
 		}

@@ -110,9 +110,7 @@ func TestCancellationReachesServer(t *testing.T) {
 		"HasEdges": func(ctx context.Context) (string, error) {
 			return c.HasEdges(ctx, graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1))
 		},
-		"CountEdges": func(ctx context.Context) (string, error) {
-			return c.CountEdges(ctx, graph.ReadOptions{}, []graph.ListKey{list}, graph.AllTime(), make([]uint64, 1))
-		},
+		"Lookup": func(ctx context.Context) (string, error) { return lookupOne(ctx, c) },
 		"ReadLists": func(ctx context.Context) (string, error) {
 			return c.ReadLists(ctx, graph.ReadOptions{}, many[:1], make([]graph.ListRun, 1))
 		},
@@ -180,7 +178,7 @@ func (w *blockingReads) HasEdges(ctx context.Context, _ graph.ReadOptions, _ gra
 	return w.block(ctx)
 }
 
-func (w *blockingReads) CountEdges(ctx context.Context, _ graph.ReadOptions, _ []graph.ListKey, _ graph.Window, _ []uint64) (string, error) {
+func (w *blockingReads) Lookup(ctx context.Context, _ graph.ReadOptions, _ []graph.Lookup, _ graph.Window, _ []graph.LookupResult) (string, error) {
 	return w.block(ctx)
 }
 

@@ -44,7 +44,7 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 		"write":          write,
 		"delivery":       func() error { _, err := c.Deliver(ctx, 1, []byte{1}); return err },
 		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*maxBatchedRequestBytes)); return err },
-		"read":           func() error { _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); return err },
+		"read":           func() error { _, err := lookupOne(ctx, c); return err },
 		"cache poll":     func() error { _, err := c.LastChanges(ctx, 1, make([]graph.Slot, 2), make([]uint64, 2)); return err },
 		"vertex states": func() error {
 			_, err := c.VertexStates(ctx, make([]graph.Vertex, 2), make([]graph.VertexState, 2))
@@ -89,7 +89,7 @@ func TestIdleConnectionsDoNotLockOutNodes(t *testing.T) {
 		}
 		defer conn.Close()
 	}
-	if _, _, err := clientOf(t, port, "b").GetEdge(testCtx(t), graph.ReadOptions{}, 1, 1, 1); err != nil {
+	if _, err := lookupOne(testCtx(t), clientOf(t, port, "b")); err != nil {
 		t.Fatal(err)
 	}
 }

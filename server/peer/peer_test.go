@@ -65,13 +65,14 @@ func (e *fakeNode) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.E
 	return "token", e.record(ctx, []any{ro, t, srcs, dsts})
 }
 
-func (e *fakeNode) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
-	return edgelist.Edge{Peer: dst, Time: 5, Props: []byte("p")}, "token", e.record(ctx, []any{ro, t, src, dst})
+func (e *fakeNode) Lookup(ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (string, error) {
+	results[len(results)-1] = graph.LookupResult{Found: true, Value: -9, Time: 5, Props: []byte("p")}
+	return "token", e.record(ctx, []any{ro, qs, w})
 }
 
-func (e *fakeNode) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
-	counts[0] = 9
-	return "token", e.record(ctx, []any{ro, lists, w})
+// lookupOne sends a small read.
+func lookupOne(ctx context.Context, c *Client) (string, error) {
+	return c.Lookup(ctx, graph.ReadOptions{}, make([]graph.Lookup, 1), graph.AllTime(), make([]graph.LookupResult, 1))
 }
 
 func (e *fakeNode) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
@@ -290,6 +291,10 @@ func TestCallsRoundTrip(t *testing.T) {
 		{List: list, Order: graph.OldestFirst, Window: graph.Window{Since: -1, Until: 3}, From: &edgelist.Key{Time: -4, ID: 8}, Limit: 5},
 		{List: list, Window: graph.AllTime(), Limit: 1},
 	}
+	lookups := []graph.Lookup{
+		{Kind: graph.LookupMetric, List: graph.ListKey{Vertex: graph.Vertex{Type: 65535}, Type: 65534}, Metric: 65533},
+		{Kind: graph.LookupEdge, List: list, Peer: 1<<64 - 2},
+	}
 	query := graph.ListQuery{List: list, Order: graph.IDAscending, PageSize: 5, PageToken: "p", Skip: 8, Window: graph.AllTime()}
 	for _, call := range []struct {
 		name string
@@ -307,15 +312,11 @@ func TestCallsRoundTrip(t *testing.T) {
 			token, err := c.HasEdges(ctx, ro, 3, []uint64{1}, []uint64{2, 3}, exists)
 			return []any{exists, token}, err
 		}, []any{ro, graph.EdgeType(3), []uint64{1}, []uint64{2, 3}}, []any{[]bool{false, true}, "token"}},
-		{"GetEdge", func() ([]any, error) {
-			edge, token, err := c.GetEdge(ctx, ro, 3, 1, 2)
-			return []any{edge, token}, err
-		}, []any{ro, graph.EdgeType(3), uint64(1), uint64(2)}, []any{edgelist.Edge{Peer: 2, Time: 5, Props: []byte("p")}, "token"}},
-		{"CountEdges", func() ([]any, error) {
-			counts := make([]uint64, 1)
-			token, err := c.CountEdges(ctx, ro, []graph.ListKey{list}, graph.Window{Since: -1, Until: 3}, counts)
-			return []any{counts, token}, err
-		}, []any{ro, []graph.ListKey{list}, graph.Window{Since: -1, Until: 3}}, []any{[]uint64{9}, "token"}},
+		{"Lookup", func() ([]any, error) {
+			results := make([]graph.LookupResult, 2)
+			token, err := c.Lookup(ctx, ro, lookups, graph.Window{Since: -1, Until: 3}, results)
+			return []any{results, token}, err
+		}, []any{ro, lookups, graph.Window{Since: -1, Until: 3}}, []any{[]graph.LookupResult{{}, {Found: true, Value: -9, Time: 5, Props: []byte("p")}}, "token"}},
 		{"ListEdges", func() ([]any, error) {
 			page, err := c.ListEdges(ctx, ro, query)
 			return []any{page}, err
@@ -446,7 +447,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 	p.Serve(Services{NodeID: "b", Local: e, MaxReads: 2, Cluster: noCluster{}})
 	t.Cleanup(p.Stop)
 	c, ctx := clientOf(t, p, "b"), testCtx(t)
-	small := func() error { _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); return err }
+	small := func() error { _, err := lookupOne(ctx, c); return err }
 	large := func() error {
 		many := make([]uint64, 20_000) // too large to batch
 		_, err := c.HasEdges(ctx, graph.ReadOptions{}, 1, many, many, make([]bool, len(many)))
@@ -494,7 +495,7 @@ func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
 	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("unsent write: got %v, want only ErrUnreachable", err)
 	}
-	if _, _, err := c.GetEdge(ctx, graph.ReadOptions{}, 1, 1, 1); !errors.Is(err, graph.ErrUnreachable) {
+	if _, err := lookupOne(ctx, c); !errors.Is(err, graph.ErrUnreachable) {
 		t.Errorf("unsent read: got %v, want ErrUnreachable", err)
 	}
 }
@@ -672,14 +673,14 @@ func TestCheckCallsRoundTrip(t *testing.T) {
 
 type panickingNode struct{ fakeNode }
 
-func (*panickingNode) GetEdge(context.Context, graph.ReadOptions, graph.EdgeType, uint64, uint64) (edgelist.Edge, string, error) {
+func (*panickingNode) Lookup(context.Context, graph.ReadOptions, []graph.Lookup, graph.Window, []graph.LookupResult) (string, error) {
 	panic("planted")
 }
 
 // A call that panics must not be retried on another replica.
 func TestPanicFailsOnlyItsCall(t *testing.T) {
 	_, c := serve(t, &panickingNode{}, nil)
-	if _, _, err := c.GetEdge(testCtx(t), graph.ReadOptions{}, 1, 1, 1); err == nil || errors.Is(err, graph.ErrConnectionLost) {
+	if _, err := lookupOne(testCtx(t), c); err == nil || errors.Is(err, graph.ErrConnectionLost) {
 		t.Errorf("got %v, want a non-retryable error", err)
 	}
 	if _, err := c.HasEdges(testCtx(t), graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1)); err != nil {

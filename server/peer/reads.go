@@ -3,7 +3,6 @@ package peer
 import (
 	"context"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -18,15 +17,8 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		exists := make([]bool, len(r.GetDsts()))
 		token, err := local.HasEdges(ctx, ro, graph.EdgeType(r.GetType()), r.GetSrcs(), r.GetDsts(), exists)
 		return &peerv1.Response{Token: token, Exists: exists}, err
-	case *peerv1.Request_GetEdge:
-		r := body.GetEdge
-		edge, token, err := local.GetEdge(ctx, ro, graph.EdgeType(r.GetType()), r.GetSrc(), r.GetDst())
-		return &peerv1.Response{Token: token, Edge: edgeToProto(edge)}, err
-	case *peerv1.Request_CountEdges:
-		r := body.CountEdges
-		counts := make([]uint64, len(r.GetLists()))
-		token, err := local.CountEdges(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), windowFromProto(r.GetWindow()), counts)
-		return &peerv1.Response{Token: token, Counts: counts}, err
+	case *peerv1.Request_Lookup:
+		return serveLookup(ctx, local, ro, body.Lookup)
 	case *peerv1.Request_ListEdges:
 		r := body.ListEdges
 		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
@@ -71,31 +63,6 @@ func (c *Client) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 	}
 	copy(exists, res.GetExists())
 	return res.GetToken(), c.checkLen(len(res.GetExists()), len(dsts))
-}
-
-// GetEdge implements router.Service.
-func (c *Client) GetEdge(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error) {
-	req := &peerv1.GetEdgeRequest{
-		Type: uint32(t), Src: src, Dst: dst,
-	}
-	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_GetEdge{GetEdge: req}})
-	if err != nil {
-		return edgelist.Edge{}, "", err
-	}
-	return edgeFromProto(res.GetEdge()), res.GetToken(), nil
-}
-
-// CountEdges implements router.Service.
-func (c *Client) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
-	req := &peerv1.CountEdgesRequest{
-		Lists: mapSlice(lists, listKeyToProto), Window: windowToProto(w),
-	}
-	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_CountEdges{CountEdges: req}})
-	if err != nil {
-		return "", err
-	}
-	copy(counts, res.GetCounts())
-	return res.GetToken(), c.checkLen(len(res.GetCounts()), len(lists))
 }
 
 // ListEdges implements router.Service.

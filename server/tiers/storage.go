@@ -155,15 +155,15 @@ func readOptions(opt *cache.Options) graph.ReadOptions {
 
 // canBatch reports whether one router call can execute both queries.
 func canBatch(a, b *cache.Query) bool {
-	switch {
-	case a.Kind != b.Kind:
-		return false
-	case a.Kind == cache.HasEdge:
-		return a.List.Type == b.List.Type
-	case a.Kind == cache.CountEdges:
-		return a.Page.Since == b.Page.Since && a.Page.Until == b.Page.Until
+	return a == b || a.Kind != cache.ListPage && b.Kind != cache.ListPage && countWindow(a) == countWindow(b)
+}
+
+// countWindow returns the time window that the router's Lookup needs for q.
+func countWindow(q *cache.Query) graph.Window {
+	if q.Kind == cache.CountEdges {
+		return timeRange(&q.Page)
 	}
-	return a.Kind == cache.ReadMetric || a == b
+	return graph.AllTime()
 }
 
 // storageRead holds the state of one Storage.Read call.
@@ -177,56 +177,20 @@ type storageRead struct {
 
 // readBatch executes the queries at the given indexes, which must satisfy canBatch.
 func (r *storageRead) readBatch(ctx context.Context, indexes []int) (token string, err error) {
-	switch q := &r.qs[indexes[0]]; q.Kind {
-	case cache.HasEdge:
-		return r.hasEdges(ctx, q, indexes)
-	case cache.CountEdges:
-		return r.countEdges(ctx, q, indexes)
-	case cache.ReadMetric:
-		return r.readMetrics(ctx, indexes)
-	case cache.ListPage:
-		return r.listEdges(ctx, q, &r.results[indexes[0]])
+	first := &r.qs[indexes[0]]
+	if first.Kind == cache.ListPage {
+		return r.listEdges(ctx, first, &r.results[indexes[0]])
 	}
-	return "", fmt.Errorf("unknown query kind %d", r.qs[indexes[0]].Kind)
-}
-
-func (r *storageRead) hasEdges(ctx context.Context, q *cache.Query, indexes []int) (string, error) {
-	srcs, dsts, found := make([]uint64, len(indexes)), make([]uint64, len(indexes)), make([]bool, len(indexes))
+	lookups, results := make([]graph.Lookup, len(indexes)), make([]graph.LookupResult, len(indexes))
 	for j, i := range indexes {
-		srcs[j], dsts[j] = r.qs[i].List.Vertex.ID, r.qs[i].Peer
+		q := &r.qs[i]
+		lookups[j] = graph.Lookup{Kind: graph.LookupKind(q.Kind), List: q.List, Peer: q.Peer, Metric: q.Metric}
 	}
-	token, err := r.s.router.HasEdges(ctx, r.ro, q.List.Type, srcs, dsts, found)
+	token, err = r.s.router.Lookup(ctx, r.ro, lookups, countWindow(first), results)
 	for j, i := range indexes {
-		r.results[i].Found = found[j]
+		r.results[i] = toCacheResult(lookups[j].Kind, &results[j])
 	}
 	return token, err
-}
-
-func (r *storageRead) countEdges(ctx context.Context, q *cache.Query, indexes []int) (string, error) {
-	lists, counts := make([]graph.ListKey, len(indexes)), make([]uint64, len(indexes))
-	for j, i := range indexes {
-		lists[j] = r.qs[i].List
-	}
-	token, err := r.s.router.CountEdges(ctx, r.ro, lists, timeRange(&q.Page), counts)
-	for j, i := range indexes {
-		r.results[i].Count = counts[j]
-	}
-	return token, err
-}
-
-func (r *storageRead) readMetrics(ctx context.Context, indexes []int) (string, error) {
-	refs := make([]graph.CounterRef, len(indexes))
-	for j, i := range indexes {
-		refs[j] = graph.CounterRef{Vertex: r.qs[i].List.Vertex, Metric: r.qs[i].Metric}
-	}
-	values, token, err := r.s.router.GetCounters(ctx, r.ro, refs)
-	if err != nil {
-		return "", err
-	}
-	for j, i := range indexes {
-		r.results[i].Value, r.results[i].Found, r.results[i].ExpireAt = values[j].Value, values[j].Exists, values[j].ExpireAt
-	}
-	return token, nil
 }
 
 func (r *storageRead) listEdges(ctx context.Context, q *cache.Query, a *cache.Result) (string, error) {

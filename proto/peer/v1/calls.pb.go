@@ -195,8 +195,7 @@ type Request struct {
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Request_HasEdges
-	//	*Request_GetEdge
-	//	*Request_CountEdges
+	//	*Request_Lookup
 	//	*Request_ListEdges
 	//	*Request_ReadLists
 	//	*Request_FindPeers
@@ -299,19 +298,10 @@ func (x *Request) GetHasEdges() *HasEdgesRequest {
 	return nil
 }
 
-func (x *Request) GetGetEdge() *GetEdgeRequest {
+func (x *Request) GetLookup() *LookupRequest {
 	if x != nil {
-		if x, ok := x.Body.(*Request_GetEdge); ok {
-			return x.GetEdge
-		}
-	}
-	return nil
-}
-
-func (x *Request) GetCountEdges() *CountEdgesRequest {
-	if x != nil {
-		if x, ok := x.Body.(*Request_CountEdges); ok {
-			return x.CountEdges
+		if x, ok := x.Body.(*Request_Lookup); ok {
+			return x.Lookup
 		}
 	}
 	return nil
@@ -470,12 +460,8 @@ type Request_HasEdges struct {
 	HasEdges *HasEdgesRequest `protobuf:"bytes,6,opt,name=has_edges,json=hasEdges,proto3,oneof"`
 }
 
-type Request_GetEdge struct {
-	GetEdge *GetEdgeRequest `protobuf:"bytes,7,opt,name=get_edge,json=getEdge,proto3,oneof"`
-}
-
-type Request_CountEdges struct {
-	CountEdges *CountEdgesRequest `protobuf:"bytes,8,opt,name=count_edges,json=countEdges,proto3,oneof"`
+type Request_Lookup struct {
+	Lookup *LookupRequest `protobuf:"bytes,7,opt,name=lookup,proto3,oneof"`
 }
 
 type Request_ListEdges struct {
@@ -546,9 +532,7 @@ type Request_GetShardJobs struct {
 
 func (*Request_HasEdges) isRequest_Body() {}
 
-func (*Request_GetEdge) isRequest_Body() {}
-
-func (*Request_CountEdges) isRequest_Body() {}
+func (*Request_Lookup) isRequest_Body() {}
 
 func (*Request_ListEdges) isRequest_Body() {}
 
@@ -590,9 +574,8 @@ type Response struct {
 	Error *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// The consistency token, for requests that return one.
 	Token         string                   `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
-	Exists        []bool                   `protobuf:"varint,4,rep,packed,name=exists,proto3" json:"exists,omitempty"`  // HasEdges
-	Edge          *Edge                    `protobuf:"bytes,5,opt,name=edge,proto3" json:"edge,omitempty"`              // GetEdge
-	Counts        []uint64                 `protobuf:"varint,6,rep,packed,name=counts,proto3" json:"counts,omitempty"`  // CountEdges
+	Exists        []bool                   `protobuf:"varint,4,rep,packed,name=exists,proto3" json:"exists,omitempty"` // HasEdges
+	Lookup        *LookupResponse          `protobuf:"bytes,5,opt,name=lookup,proto3" json:"lookup,omitempty"`
 	Page          *EdgePage                `protobuf:"bytes,7,opt,name=page,proto3" json:"page,omitempty"`              // ListEdges
 	Runs          []*ListRun               `protobuf:"bytes,8,rep,name=runs,proto3" json:"runs,omitempty"`              // ReadLists
 	Found         []*FoundPeers            `protobuf:"bytes,9,rep,name=found,proto3" json:"found,omitempty"`            // FindPeers
@@ -670,16 +653,9 @@ func (x *Response) GetExists() []bool {
 	return nil
 }
 
-func (x *Response) GetEdge() *Edge {
+func (x *Response) GetLookup() *LookupResponse {
 	if x != nil {
-		return x.Edge
-	}
-	return nil
-}
-
-func (x *Response) GetCounts() []uint64 {
-	if x != nil {
-		return x.Counts
+		return x.Lookup
 	}
 	return nil
 }
@@ -1325,66 +1301,6 @@ func (x *Edge) GetProperties() []byte {
 	return nil
 }
 
-type GetEdgeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Type          uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
-	Src           uint64                 `protobuf:"varint,2,opt,name=src,proto3" json:"src,omitempty"`
-	Dst           uint64                 `protobuf:"varint,3,opt,name=dst,proto3" json:"dst,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *GetEdgeRequest) Reset() {
-	*x = GetEdgeRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *GetEdgeRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*GetEdgeRequest) ProtoMessage() {}
-
-func (x *GetEdgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use GetEdgeRequest.ProtoReflect.Descriptor instead.
-func (*GetEdgeRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *GetEdgeRequest) GetType() uint32 {
-	if x != nil {
-		return x.Type
-	}
-	return 0
-}
-
-func (x *GetEdgeRequest) GetSrc() uint64 {
-	if x != nil {
-		return x.Src
-	}
-	return 0
-}
-
-func (x *GetEdgeRequest) GetDst() uint64 {
-	if x != nil {
-		return x.Dst
-	}
-	return 0
-}
-
 type List struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
@@ -1397,7 +1313,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1325,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1338,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1463,7 +1379,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1391,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1404,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1505,28 +1421,103 @@ func (x *Window) GetUntil() int64 {
 	return 0
 }
 
-type CountEdgesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lists         []*List                `protobuf:"bytes,1,rep,name=lists,proto3" json:"lists,omitempty"`
-	Window        *Window                `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
+// LookupRequest holds a batch of graph.Lookup values in parallel arrays, which can be decoded
+// without an allocation per lookup.
+type LookupRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// From the least significant bit: kind (8 bits), direction (8), vertex type (16), edge type (16)
+	// and metric (16).
+	Selectors     []uint64 `protobuf:"fixed64,1,rep,packed,name=selectors,proto3" json:"selectors,omitempty"`
+	VertexIds     []uint64 `protobuf:"fixed64,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
+	Peers         []uint64 `protobuf:"varint,3,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	Window        *Window  `protobuf:"bytes,4,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *CountEdgesRequest) Reset() {
-	*x = CountEdgesRequest{}
+func (x *LookupRequest) Reset() {
+	*x = LookupRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookupRequest) ProtoMessage() {}
+
+func (x *LookupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
+func (*LookupRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *LookupRequest) GetSelectors() []uint64 {
+	if x != nil {
+		return x.Selectors
+	}
+	return nil
+}
+
+func (x *LookupRequest) GetVertexIds() []uint64 {
+	if x != nil {
+		return x.VertexIds
+	}
+	return nil
+}
+
+func (x *LookupRequest) GetPeers() []uint64 {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+func (x *LookupRequest) GetWindow() *Window {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
+type LookupResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Found  []bool                 `protobuf:"varint,1,rep,packed,name=found,proto3" json:"found,omitempty"`
+	Values []int64                `protobuf:"zigzag64,2,rep,packed,name=values,proto3" json:"values,omitempty"`
+	Times  []int64                `protobuf:"varint,3,rep,packed,name=times,proto3" json:"times,omitempty"`
+	// The key is the index of the lookup.
+	Properties    map[uint32][]byte `protobuf:"bytes,4,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookupResponse) Reset() {
+	*x = LookupResponse{}
 	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *CountEdgesRequest) String() string {
+func (x *LookupResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*CountEdgesRequest) ProtoMessage() {}
+func (*LookupResponse) ProtoMessage() {}
 
-func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
+func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1538,21 +1529,35 @@ func (x *CountEdgesRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use CountEdgesRequest.ProtoReflect.Descriptor instead.
-func (*CountEdgesRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
+func (*LookupResponse) Descriptor() ([]byte, []int) {
 	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
-func (x *CountEdgesRequest) GetLists() []*List {
+func (x *LookupResponse) GetFound() []bool {
 	if x != nil {
-		return x.Lists
+		return x.Found
 	}
 	return nil
 }
 
-func (x *CountEdgesRequest) GetWindow() *Window {
+func (x *LookupResponse) GetValues() []int64 {
 	if x != nil {
-		return x.Window
+		return x.Values
+	}
+	return nil
+}
+
+func (x *LookupResponse) GetTimes() []int64 {
+	if x != nil {
+		return x.Times
+	}
+	return nil
+}
+
+func (x *LookupResponse) GetProperties() map[uint32][]byte {
+	if x != nil {
+		return x.Properties
 	}
 	return nil
 }
@@ -3915,17 +3920,16 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\bcanceled\x18\x02 \x03(\x04R\bcanceled\"Z\n" +
 	"\rBatchResponse\x12/\n" +
 	"\tresponses\x18\x01 \x03(\v2\x11.peer.v1.ResponseR\tresponses\x12\x18\n" +
-	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xad\v\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xea\n" +
+	"\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12%\n" +
 	"\x0etimeout_micros\x18\x03 \x01(\x04R\rtimeoutMicros\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
 	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x127\n" +
-	"\thas_edges\x18\x06 \x01(\v2\x18.peer.v1.HasEdgesRequestH\x00R\bhasEdges\x124\n" +
-	"\bget_edge\x18\a \x01(\v2\x17.peer.v1.GetEdgeRequestH\x00R\agetEdge\x12=\n" +
-	"\vcount_edges\x18\b \x01(\v2\x1a.peer.v1.CountEdgesRequestH\x00R\n" +
-	"countEdges\x12:\n" +
+	"\thas_edges\x18\x06 \x01(\v2\x18.peer.v1.HasEdgesRequestH\x00R\bhasEdges\x120\n" +
+	"\x06lookup\x18\a \x01(\v2\x16.peer.v1.LookupRequestH\x00R\x06lookup\x12:\n" +
 	"\n" +
 	"list_edges\x18\t \x01(\v2\x19.peer.v1.ListEdgesRequestH\x00R\tlistEdges\x12:\n" +
 	"\n" +
@@ -3954,14 +3958,13 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xe7\x06\n" +
+	"\x04body\"\xdd\x06\n" +
 	"\bResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x05error\x18\x02 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
-	"\x06exists\x18\x04 \x03(\bR\x06exists\x12!\n" +
-	"\x04edge\x18\x05 \x01(\v2\r.peer.v1.EdgeR\x04edge\x12\x16\n" +
-	"\x06counts\x18\x06 \x03(\x04R\x06counts\x12%\n" +
+	"\x06exists\x18\x04 \x03(\bR\x06exists\x12/\n" +
+	"\x06lookup\x18\x05 \x01(\v2\x17.peer.v1.LookupResponseR\x06lookup\x12%\n" +
 	"\x04page\x18\a \x01(\v2\x11.peer.v1.EdgePageR\x04page\x12$\n" +
 	"\x04runs\x18\b \x03(\v2\x10.peer.v1.ListRunR\x04runs\x12)\n" +
 	"\x05found\x18\t \x03(\v2\x13.peer.v1.FoundPeersR\x05found\x12-\n" +
@@ -4025,11 +4028,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1e\n" +
 	"\n" +
 	"properties\x18\x03 \x01(\fR\n" +
-	"properties\"H\n" +
-	"\x0eGetEdgeRequest\x12\x12\n" +
-	"\x04type\x18\x01 \x01(\rR\x04type\x12\x10\n" +
-	"\x03src\x18\x02 \x01(\x04R\x03src\x12\x10\n" +
-	"\x03dst\x18\x03 \x01(\x04R\x03dst\"v\n" +
+	"properties\"v\n" +
 	"\x04List\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
@@ -4038,10 +4037,23 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tdirection\x18\x04 \x01(\rR\tdirection\"4\n" +
 	"\x06Window\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"a\n" +
-	"\x11CountEdgesRequest\x12#\n" +
-	"\x05lists\x18\x01 \x03(\v2\r.peer.v1.ListR\x05lists\x12'\n" +
-	"\x06window\x18\x02 \x01(\v2\x0f.peer.v1.WindowR\x06window\"\xc4\x01\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\x8b\x01\n" +
+	"\rLookupRequest\x12\x1c\n" +
+	"\tselectors\x18\x01 \x03(\x06R\tselectors\x12\x1d\n" +
+	"\n" +
+	"vertex_ids\x18\x02 \x03(\x06R\tvertexIds\x12\x14\n" +
+	"\x05peers\x18\x03 \x03(\x04R\x05peers\x12'\n" +
+	"\x06window\x18\x04 \x01(\v2\x0f.peer.v1.WindowR\x06window\"\xdc\x01\n" +
+	"\x0eLookupResponse\x12\x14\n" +
+	"\x05found\x18\x01 \x03(\bR\x05found\x12\x16\n" +
+	"\x06values\x18\x02 \x03(\x12R\x06values\x12\x14\n" +
+	"\x05times\x18\x03 \x03(\x03R\x05times\x12G\n" +
+	"\n" +
+	"properties\x18\x04 \x03(\v2'.peer.v1.LookupResponse.PropertiesEntryR\n" +
+	"properties\x1a=\n" +
+	"\x0fPropertiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc4\x01\n" +
 	"\x10ListEdgesRequest\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
@@ -4240,7 +4252,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*BatchRequest)(nil),            // 1: peer.v1.BatchRequest
@@ -4255,10 +4267,10 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*MutationResult)(nil),          // 10: peer.v1.MutationResult
 	(*HasEdgesRequest)(nil),         // 11: peer.v1.HasEdgesRequest
 	(*Edge)(nil),                    // 12: peer.v1.Edge
-	(*GetEdgeRequest)(nil),          // 13: peer.v1.GetEdgeRequest
-	(*List)(nil),                    // 14: peer.v1.List
-	(*Window)(nil),                  // 15: peer.v1.Window
-	(*CountEdgesRequest)(nil),       // 16: peer.v1.CountEdgesRequest
+	(*List)(nil),                    // 13: peer.v1.List
+	(*Window)(nil),                  // 14: peer.v1.Window
+	(*LookupRequest)(nil),           // 15: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 16: peer.v1.LookupResponse
 	(*ListEdgesRequest)(nil),        // 17: peer.v1.ListEdgesRequest
 	(*EdgePage)(nil),                // 18: peer.v1.EdgePage
 	(*Key)(nil),                     // 19: peer.v1.Key
@@ -4296,6 +4308,7 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*Fill)(nil),                    // 51: peer.v1.Fill
 	(*Metric)(nil),                  // 52: peer.v1.Metric
 	(*Length)(nil),                  // 53: peer.v1.Length
+	nil,                             // 54: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	3,  // 0: peer.v1.BatchRequest.requests:type_name -> peer.v1.Request
@@ -4303,78 +4316,77 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 2: peer.v1.Request.class:type_name -> peer.v1.Request.Class
 	7,  // 3: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
 	11, // 4: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
-	13, // 5: peer.v1.Request.get_edge:type_name -> peer.v1.GetEdgeRequest
-	16, // 6: peer.v1.Request.count_edges:type_name -> peer.v1.CountEdgesRequest
-	17, // 7: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	21, // 8: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	23, // 9: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
-	32, // 10: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
-	49, // 11: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
-	9,  // 12: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	39, // 13: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	30, // 14: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
-	34, // 15: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
-	35, // 16: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
-	36, // 17: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	40, // 18: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	25, // 19: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	47, // 20: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	42, // 21: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	44, // 22: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	5,  // 23: peer.v1.Response.error:type_name -> peer.v1.Error
-	12, // 24: peer.v1.Response.edge:type_name -> peer.v1.Edge
-	18, // 25: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	22, // 26: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	24, // 27: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	33, // 28: peer.v1.Response.values:type_name -> peer.v1.CounterValue
-	51, // 29: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	10, // 30: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	31, // 31: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	38, // 32: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	41, // 33: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	26, // 34: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	48, // 35: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	43, // 36: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	45, // 37: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	6,  // 38: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	8,  // 39: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	5,  // 40: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	14, // 41: peer.v1.CountEdgesRequest.lists:type_name -> peer.v1.List
-	15, // 42: peer.v1.CountEdgesRequest.window:type_name -> peer.v1.Window
-	14, // 43: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	15, // 44: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	12, // 45: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	14, // 46: peer.v1.ListRead.list:type_name -> peer.v1.List
-	15, // 47: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	19, // 48: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	20, // 49: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	14, // 50: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	6,  // 51: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	27, // 52: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	28, // 53: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	29, // 54: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	5,  // 55: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	28, // 56: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	28, // 57: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	28, // 58: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	37, // 59: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	28, // 60: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	33, // 61: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	5,  // 62: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	41, // 63: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	46, // 64: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	50, // 65: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	52, // 66: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	53, // 67: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 68: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
-	3,  // 69: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 70: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
-	4,  // 71: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	70, // [70:72] is the sub-list for method output_type
-	68, // [68:70] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	15, // 5: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	17, // 6: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	21, // 7: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	23, // 8: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	32, // 9: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
+	49, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	9,  // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	39, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	30, // 13: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
+	34, // 14: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
+	35, // 15: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
+	36, // 16: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	40, // 17: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	25, // 18: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	47, // 19: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	42, // 20: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	44, // 21: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	5,  // 22: peer.v1.Response.error:type_name -> peer.v1.Error
+	16, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	18, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	22, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	24, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	33, // 27: peer.v1.Response.values:type_name -> peer.v1.CounterValue
+	51, // 28: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	10, // 29: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	31, // 30: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	38, // 31: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	41, // 32: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	26, // 33: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	48, // 34: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	43, // 35: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	45, // 36: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	6,  // 37: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	8,  // 38: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	5,  // 39: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	14, // 40: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	54, // 41: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	13, // 42: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	14, // 43: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	12, // 44: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	13, // 45: peer.v1.ListRead.list:type_name -> peer.v1.List
+	14, // 46: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	19, // 47: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	20, // 48: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	13, // 49: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	6,  // 50: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	27, // 51: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	28, // 52: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	29, // 53: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	5,  // 54: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	28, // 55: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
+	28, // 56: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	28, // 57: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	37, // 58: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	28, // 59: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	33, // 60: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	5,  // 61: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	41, // 62: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	46, // 63: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	50, // 64: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	52, // 65: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	53, // 66: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 67: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
+	3,  // 68: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 69: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
+	4,  // 70: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	69, // [69:71] is the sub-list for method output_type
+	67, // [67:69] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4384,8 +4396,7 @@ func file_peer_v1_calls_proto_init() {
 	}
 	file_peer_v1_calls_proto_msgTypes[2].OneofWrappers = []any{
 		(*Request_HasEdges)(nil),
-		(*Request_GetEdge)(nil),
-		(*Request_CountEdges)(nil),
+		(*Request_Lookup)(nil),
 		(*Request_ListEdges)(nil),
 		(*Request_ReadLists)(nil),
 		(*Request_FindPeers)(nil),
@@ -4410,7 +4421,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   53,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

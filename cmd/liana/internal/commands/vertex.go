@@ -56,7 +56,8 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			return env.Out.Message(resp, func(w io.Writer) { printJobs(w, resp) })
 		},
 	}
-	return newGroup("vertex", "Delete, hide and restore (unhide) vertices",
+	return newGroup("vertex", "Read, delete, hide and restore (unhide) vertices",
+		newVertexGetCommand(env),
 		startJob("delete", "Delete all edges and counters of a vertex",
 			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\n"+
 				"New edges to or from the vertex are rejected until the job finishes.",

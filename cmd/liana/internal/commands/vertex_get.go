@@ -1,0 +1,133 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// vertexGetFlags holds the flags of "vertex get".
+type vertexGetFlags struct {
+	readFlags
+	viewer               string
+	counts, metrics, has []string
+	details              bool
+}
+
+func newVertexGetCommand(env *cli.Env) *cobra.Command {
+	f := new(vertexGetFlags)
+	cmd := &cobra.Command{
+		Use:   "get VERTEX [VERTEX...]",
+		Short: "Read a feed page: the counts and metrics of vertices, and a viewer's edges to them",
+		Long: "Read the edge counts and metrics of up to 1,000 vertices, and a viewer's edges to them, in one call.\n" +
+			"A value that does not apply to the type of a vertex is zero. JSON output has one result per vertex,\n" +
+			"with the values in the order of the flags.",
+		Example: `  liana vertex get note:1 note:2 --viewer user:42 --count like:in --count favorite:in --has like --metric views
+  liana vertex get note:1 --viewer user:42 --has like --details -o json
+  liana vertex get user:7 --count follow:in --count like:out:note`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(args)
+			if err != nil {
+				return err
+			}
+			resp, err := env.Graph().GetVertices(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			if len(resp.GetResults()) != len(args) {
+				return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetResults()), len(args))
+			}
+			return env.Out.Message(resp, func(w io.Writer) { f.print(w, req.GetVertices(), resp.GetResults()) })
+		},
+	}
+	f.register(cmd)
+	cmd.Flags().StringSliceVar(&f.counts, "count", nil, "count the edges of a `list`: TYPE[:in|out[:PEER_TYPE]] (repeatable)")
+	cmd.Flags().StringSliceVar(&f.metrics, "metric", nil, "read the metric with this `name` (repeatable)")
+	cmd.Flags().StringVar(&f.viewer, "viewer", "", "the `vertex` whose edges --has checks, such as user:42")
+	cmd.Flags().StringSliceVar(&f.has, "has", nil, "check for an edge of this `type` from the viewer (repeatable)")
+	cmd.Flags().BoolVar(&f.details, "details", false, "also print the time and properties of the viewer's edges")
+	return cmd
+}
+
+func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest, err error) {
+	switch {
+	case len(f.counts)+len(f.metrics)+len(f.has) == 0:
+		return nil, cli.Usagef("select what to read with --count, --metric or --has, for example --count like:in")
+	case len(f.has) > 0 && f.viewer == "":
+		return nil, cli.Usagef("--has requires --viewer, for example --viewer user:42")
+	case f.details && len(f.has) == 0:
+		return nil, cli.Usagef("--details requires --has")
+	}
+	req = &lianav1.GetVerticesRequest{Metrics: f.metrics, ViewerEdges: f.has, EdgeDetails: f.details}
+	for _, arg := range args {
+		v, err := cli.ParseVertex("VERTEX", arg)
+		if err != nil {
+			return nil, err
+		}
+		req.Vertices = append(req.Vertices, v)
+	}
+	for _, text := range f.counts {
+		kind, err := parseListKind(text)
+		if err != nil {
+			return nil, err
+		}
+		req.Counts = append(req.Counts, kind)
+	}
+	if f.viewer != "" {
+		if req.Viewer, err = cli.ParseVertex("--viewer", f.viewer); err != nil {
+			return nil, err
+		}
+	}
+	req.Consistency, err = f.consistency()
+	return req, err
+}
+
+func parseListKind(text string) (*lianav1.ListKind, error) {
+	name, rest, hasDirection := strings.Cut(text, ":")
+	direction, peerType, _ := strings.Cut(rest, ":")
+	kind := &lianav1.ListKind{Type: name, PeerType: peerType}
+	switch {
+	case direction == "in":
+		kind.Direction = lianav1.Direction_IN
+	case hasDirection && direction != "out":
+		return nil, cli.Usagef("--count: want TYPE[:in|out[:PEER_TYPE]], such as like:in, got %q", text)
+	}
+	return kind, nil
+}
+
+func (f *vertexGetFlags) print(w io.Writer, vertices []*lianav1.Vertex, results []*lianav1.VertexResult) {
+	header := slices.Concat([]string{"vertex"}, f.counts, f.metrics)
+	for _, name := range f.has {
+		header = append(header, "has "+name)
+		if f.details {
+			header = append(header, "time", "properties")
+		}
+	}
+	fmt.Fprintln(w, strings.ToUpper(strings.Join(header, "\t")))
+	for i, r := range results {
+		fmt.Fprint(w, cli.FormatVertex(vertices[i]))
+		for _, n := range r.GetCounts() {
+			fmt.Fprintf(w, "\t%d", n)
+		}
+		for _, n := range r.GetMetrics() {
+			fmt.Fprintf(w, "\t%d", n)
+		}
+		for _, e := range r.GetViewerEdges() {
+			fmt.Fprintf(w, "\t%s", yesNo(e.GetExists()))
+			switch {
+			case f.details && e.GetExists():
+				fmt.Fprintf(w, "\t%s\t%s", cli.FormatTime(e.GetTime()), cli.FormatProperties(e.GetProperties()))
+			case f.details:
+				fmt.Fprint(w, "\t-\t-")
+			}
+		}
+		fmt.Fprintln(w)
+	}
+}

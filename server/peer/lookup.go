@@ -1,0 +1,66 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/lianadb/liana/graph"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+// Lookup implements router.Service.
+func (c *Client) Lookup(
+	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
+) (string, error) {
+	n := len(qs)
+	req := &peerv1.LookupRequest{
+		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Peers: make([]uint64, n), Window: windowToProto(w),
+	}
+	for i := range qs {
+		q := &qs[i]
+		req.Selectors[i] = uint64(q.Kind) | uint64(q.List.Dir)<<8 | uint64(q.List.Vertex.Type)<<16 |
+			uint64(q.List.Type)<<32 | uint64(q.Metric)<<48
+		req.VertexIds[i], req.Peers[i] = q.List.Vertex.ID, q.Peer
+	}
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_Lookup{Lookup: req}})
+	if err != nil {
+		return "", err
+	}
+	r := res.GetLookup()
+	if err := cmp.Or(c.checkLen(len(r.GetFound()), n), c.checkLen(len(r.GetValues()), n), c.checkLen(len(r.GetTimes()), n)); err != nil {
+		return "", err
+	}
+	for i := range qs {
+		results[i] = graph.LookupResult{Found: r.Found[i], Value: r.Values[i], Time: r.Times[i], Props: r.Properties[uint32(i)]}
+	}
+	return res.GetToken(), nil
+}
+
+func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *peerv1.LookupRequest) (*peerv1.Response, error) {
+	n := len(req.GetSelectors())
+	if len(req.GetVertexIds()) != n || len(req.GetPeers()) != n {
+		return nil, graph.Invalidf("selectors", "as many as vertex_ids and peers", "has %d elements", n)
+	}
+	qs, results := make([]graph.Lookup, n), make([]graph.LookupResult, n)
+	for i, s := range req.GetSelectors() {
+		vertex := graph.Vertex{Type: graph.VertexType(s >> 16), ID: req.VertexIds[i]}
+		qs[i] = graph.Lookup{
+			Kind: graph.LookupKind(s), Peer: req.Peers[i], Metric: graph.Metric(s >> 48),
+			List: graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8)},
+		}
+	}
+	token, err := local.Lookup(ctx, ro, qs, windowFromProto(req.GetWindow()), results)
+	if err != nil {
+		return nil, err
+	}
+	res := &peerv1.LookupResponse{
+		Found: make([]bool, n), Values: make([]int64, n), Times: make([]int64, n), Properties: map[uint32][]byte{},
+	}
+	for i, r := range results {
+		res.Found[i], res.Values[i], res.Times[i] = r.Found, r.Value, r.Time
+		if len(r.Props) > 0 {
+			res.Properties[uint32(i)] = r.Props
+		}
+	}
+	return &peerv1.Response{Token: token, Lookup: res}, nil
+}
