@@ -101,6 +101,9 @@ func authorizeRequest(caller *auth.Caller, req any) error {
 	if err := caller.AdmitRequest(); err != nil || !caller.HasTypeRestriction() {
 		return err
 	}
+	if m, ok := req.(interface{ GetMetrics() []string }); ok && len(m.GetMetrics()) > 0 {
+		return caller.CheckEdgeTypes(nil) // Metrics are forbidden even if the request also reads allowed edges.
+	}
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {
 		types = appendEdgeTypes(m.ProtoReflect(), nil)
@@ -137,7 +140,7 @@ func isEdgeType(f protoreflect.FieldDescriptor) bool {
 	switch f.Name() {
 	case "type":
 		return f.Parent().Name() != "Vertex"
-	case "edge_types":
+	case "edge_types", "viewer_edges":
 		return true
 	}
 	return false

@@ -18,6 +18,10 @@ func evaluate(q *cache.Query, edges []cache.Edge, value cache.Field) cache.Resul
 	switch q.Kind {
 	case cache.HasEdge:
 		a.Found = slices.ContainsFunc(edges, func(e cache.Edge) bool { return e.Peer == q.Peer })
+	case cache.GetEdge:
+		if i := slices.IndexFunc(edges, func(e cache.Edge) bool { return e.Peer == q.Peer }); i >= 0 {
+			a.Found, a.Value = true, edges[i].Time
+		}
 	case cache.CountEdges:
 		for _, e := range edges {
 			if in(e) {

@@ -2212,7 +2212,11 @@ func (x *ListEdgesResponse) GetToken() string {
 }
 
 // The vertices may have different types. A count, metric or viewer edge that does not apply to the
-// type of a vertex is zero for that vertex. It is an error if it applies to none of the vertices.
+// type of a vertex is zero for that vertex. To catch a forgotten direction, it is an error to count
+// outgoing edges if the vertices can only have incoming edges of that type.
+//
+// A request may have 100 each of counts, metrics and viewer edges, and may read 10,000 values in
+// total. A count reads one value per destination type.
 type GetVerticesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 to 1,000 vertices.
@@ -2225,7 +2229,8 @@ type GetVerticesRequest struct {
 	Viewer *Vertex `protobuf:"bytes,4,opt,name=viewer,proto3" json:"viewer,omitempty"`
 	// The edge types to look up from the viewer to each vertex.
 	ViewerEdges []string `protobuf:"bytes,5,rep,name=viewer_edges,json=viewerEdges,proto3" json:"viewer_edges,omitempty"`
-	// Also return the time and properties of the viewer's edges.
+	// Also return the time and properties of the viewer's edges. The call fails if the properties
+	// exceed 1 MiB, which cannot happen with up to 1,000 edges.
 	EdgeDetails   bool         `protobuf:"varint,6,opt,name=edge_details,json=edgeDetails,proto3" json:"edge_details,omitempty"`
 	Consistency   *Consistency `protobuf:"bytes,7,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields

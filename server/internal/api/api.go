@@ -37,6 +37,7 @@ type DataBackend interface {
 type graphBackend interface {
 	edgeWriter
 	edgeReader
+	lookupReader
 	setQuerier
 	traverser
 	vertexJobRunner

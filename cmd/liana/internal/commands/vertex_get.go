@@ -74,7 +74,7 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 		req.Vertices = append(req.Vertices, v)
 	}
 	for _, text := range f.counts {
-		kind, err := parseListKind(text)
+		kind, err := parseCountFlag(text)
 		if err != nil {
 			return nil, err
 		}
@@ -89,7 +89,7 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 	return req, err
 }
 
-func parseListKind(text string) (*lianav1.ListKind, error) {
+func parseCountFlag(text string) (*lianav1.ListKind, error) {
 	name, rest, hasDirection := strings.Cut(text, ":")
 	direction, peerType, _ := strings.Cut(rest, ":")
 	kind := &lianav1.ListKind{Type: name, PeerType: peerType}

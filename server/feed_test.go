@@ -1,0 +1,64 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Lookup supports only edge lookups. Package node tests GetVertices against real storage.
+func (f *fakeBackend) Lookup(ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, _ graph.Window, results []graph.LookupResult) (string, error) {
+	if err := f.read(ctx, opts); err != nil {
+		return "", err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i, q := range qs {
+		m, ok := f.edges[edgeKey{q.List.Type, q.List.Vertex.ID, q.Peer}]
+		results[i] = graph.LookupResult{Found: ok, Time: m.Time, Props: m.Props}
+	}
+	return f.token(), nil
+}
+
+func TestGetVerticesHonorsKeyRestrictions(t *testing.T) {
+	r := newTestEnv(t, nil)
+	ctx := withKey(t.Context(), newKeyring(t, r.Server).likes)
+	likes := []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}
+	for req, want := range map[*pb.GetVerticesRequest]codes.Code{
+		{Counts: likes}:                                                             codes.OK,
+		{ViewerEdges: []string{"like"}}:                                             codes.OK,
+		{Counts: likes, ViewerEdges: []string{"favorite"}}:                          codes.PermissionDenied,
+		{Counts: likes, Metrics: []string{"views"}}:                                 codes.PermissionDenied,
+		{Counts: []*pb.ListKind{{Type: "favorite"}}, ViewerEdges: []string{"like"}}: codes.PermissionDenied,
+	} {
+		req.Viewer, req.Vertices = user(1), []*pb.Vertex{note(1)}
+		if _, err := r.graph.GetVertices(ctx, req); status.Code(err) != want {
+			t.Errorf("GetVertices(%v) = %v, want %v", req, err, want)
+		}
+	}
+}
+
+func TestGetVerticesFitsTheMessageLimit(t *testing.T) {
+	r := newTestEnv(t, nil)
+	props := map[string]string{} // Many short names take the most space on the wire.
+	for i := range graph.MaxProps / 4 {
+		props[string(rune(128+i))] = ""
+	}
+	edge := &pb.Edge{Src: user(1), Type: "like", Dst: note(1), Properties: props}
+	if _, err := r.graph.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: edge}); err != nil {
+		t.Fatal(err)
+	}
+	req := &pb.GetVerticesRequest{Viewer: user(1), Vertices: slices.Repeat([]*pb.Vertex{note(1)}, 1000), EdgeDetails: true}
+	for _, want := range []codes.Code{codes.OK, codes.InvalidArgument} {
+		req.ViewerEdges = append(req.ViewerEdges, "like")
+		if _, err := r.graph.GetVertices(t.Context(), req); status.Code(err) != want {
+			t.Errorf("%d viewer edges: got %v, want %v", len(req.ViewerEdges), err, want)
+		}
+	}
+}
