@@ -32,7 +32,8 @@ type Increment struct {
 	Delta          int64
 	Min, Max       int64 // Min applies only if HasMin is set, and Max only if HasMax is set
 	HasMin, HasMax bool
-	ExpireAt       int64 // Unix microseconds; 0 keeps the current expiry time
+	ExpireAt       int64  // Unix microseconds; 0 keeps the current expiry time
+	Quota          *Quota // if non-nil, charged Delta when the increment is applied
 }
 
 // IncrResult is the result of one increment. If a bound prevented it, Changed is false and Value is

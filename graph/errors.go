@@ -28,10 +28,12 @@ var (
 	ErrOverflow = errors.New("counter would overflow; nothing was changed")
 	// ErrDerived means that a client tried to write a counter that the server computes from edges.
 	ErrDerived = errors.New("metric is derived and cannot be written")
-	// ErrDedupeFull means that a shard has no room to store another request ID for deduplication.
-	ErrDedupeFull = errors.New("too many request IDs in the deduplication window; nothing was changed")
 	// ErrRequestIDReused means that a request differs from an earlier one with the same ID.
 	ErrRequestIDReused = errors.New("request_id was already used with different arguments")
+	// ErrQuotaExceeded means that the quota of a write is used up. See LimitError.
+	ErrQuotaExceeded = errors.New("the quota is used up; nothing was changed")
+	// ErrDegreeLimit means that the source of a new edge has reached max_out_degree. See LimitError.
+	ErrDegreeLimit = errors.New("the source vertex has too many edges; nothing was changed")
 	// ErrDiskFull means that free disk space is below the configured reserve.
 	ErrDiskFull = errors.New("free disk space is below the reserve; nothing was changed")
 	// ErrTrimmed means that changes were removed by retention. See TrimmedError.

@@ -44,7 +44,12 @@ const (
 	OpAdd    Op = iota + 1 // has no effect if the edge exists
 	OpDelete               // has no effect if the edge does not exist
 	OpUpdate               // replaces the time and properties of an existing edge
+	OpUpsert               // updates the edge if it exists, and adds it otherwise
+	OpToggle               // deletes the edge if it exists, and adds it otherwise
 )
+
+// MayAdd reports whether the operation can create an edge.
+func (op Op) MayAdd() bool { return op == OpAdd || op == OpUpsert || op == OpToggle }
 
 // Mutation is a write of one edge. Type determines the vertex types of Src and Dst.
 type Mutation struct {
@@ -53,6 +58,16 @@ type Mutation struct {
 	Src, Dst uint64
 	Time     int64  // Unix microseconds; 0 uses the leader's clock
 	Props    []byte // encoded by EncodeProps
+	Quota    *Quota // if non-nil, charged 1 when the edge is created
+
+	// RequestID, if not empty, makes a retry return the original result. All mutations of a call have
+	// the same ID. Ordinal is the index of the mutation in the client's request.
+	RequestID string
+	Ordinal   uint32
+
+	// The server sets the remaining fields. They may differ between the attempts of a request.
+	TimeAssigned bool        // Time comes from the leader's clock
+	DstState     VertexState // state of the destination according to the router
 }
 
 // Wait selects when a write is acknowledged.
@@ -67,7 +82,7 @@ const (
 // Outcome is the effect of one mutation.
 type Outcome uint8
 
-// Outcomes.
+// Outcomes. They are stored with request IDs, so their values must not change.
 const (
 	Changed        Outcome = iota + 1
 	Unchanged              // the edge was already in the requested state
@@ -79,6 +94,10 @@ const (
 	// Only the state machine returns these. Clients see Failed with the corresponding error.
 	RejectedDeleting // reported to clients as ErrDeleting
 	RejectedHidden   // reported to clients as ErrHidden
+	RejectedQuota    // reported to clients as a LimitError
+	RejectedDegree   // reported to clients as a LimitError
+	RejectedIDReused // reported to clients as ErrRequestIDReused
+	RejectedIDTooOld // reported to clients as ErrIDTooOld
 )
 
 // MutationResult is the result of one mutation. Err is set for InversePending, Failed and Unknown.
@@ -86,6 +105,7 @@ const (
 type MutationResult struct {
 	Outcome Outcome
 	Changed bool
+	Created bool // the change added the edge
 	Err     error
 }
 

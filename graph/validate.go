@@ -32,8 +32,14 @@ func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	if err := ValidateBatchSize("mutations", len(ms)); err != nil {
 		return err
 	}
+	if err := validateRequestID(ms[0].RequestID); err != nil {
+		return err
+	}
 	now := md.NowMicros()
 	for i := range ms {
+		if ms[i].RequestID != ms[0].RequestID {
+			return Invalidf("request_id", "one ID per batch", "mutation %d has a different ID", i)
+		}
 		// Formatting field paths costs far more than the checks, so it is done only for an error.
 		if normalizeMutation(s, func(name string) string { return name }, &ms[i], now) != nil {
 			return normalizeMutation(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
@@ -61,17 +67,24 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 		m.Src, m.Dst = min(m.Src, m.Dst), max(m.Src, m.Dst)
 	}
 	switch m.Op {
-	case OpAdd, OpUpdate:
+	case OpAdd, OpUpdate, OpUpsert, OpToggle:
 		if err := validateTime(field("time"), m.Time, now); err != nil {
 			return err
 		}
 	case OpDelete:
 		m.Time, m.Props = 0, nil
 	default:
-		return Invalidf(field("op"), "ADD, DELETE or UPDATE", "unknown operation %d", m.Op)
+		return Invalidf(field("op"), "ADD, DELETE, UPDATE or UPSERT", "unknown operation %d", m.Op)
 	}
 	if len(m.Props) > MaxProps {
 		return Invalidf(field("properties"), fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", len(m.Props))
+	}
+	return validateEdgeQuota(field, def, m)
+}
+
+func validateRequestID(id string) error {
+	if len(id) > MaxRequestID {
+		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "got %d bytes", len(id))
 	}
 	return nil
 }
@@ -147,8 +160,8 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 	if err := ValidateBatchSize("increments", len(ins)); err != nil {
 		return err
 	}
-	if len(requestID) > MaxRequestID {
-		return Invalidf("request_id", fmt.Sprintf("at most %d bytes", MaxRequestID), "got %d bytes", len(requestID))
+	if err := validateRequestID(requestID); err != nil {
+		return err
 	}
 	s, now := md.Schema(), md.NowMicros()
 	for i := range ins {
@@ -159,6 +172,9 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 		}
 		if in.HasMin && in.HasMax && in.Min > in.Max {
 			return Invalidf(field("max"), "at least min", "%d is less than %d", in.Max, in.Min)
+		}
+		if err := validateIncrementQuota(field, in); err != nil {
+			return err
 		}
 		// A past expiry time is allowed with a request ID, because a retry must get the original
 		// result.

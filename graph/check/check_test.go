@@ -78,10 +78,10 @@ func (f *faultFixture) counterKey() []byte {
 	return codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: graph.Vertex{Type: f.like.From, ID: author}, Metric: 1})
 }
 
-// corruptDedupeCount stores a nonzero count of dedupe records in a slot that has none.
-func (f *faultFixture) corruptDedupeCount(slot uint16) {
-	const dedupeCountRow = 4
-	key := append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, slot), codec.TypeDedupe), dedupeCountRow)
+// corruptQuota stores a malformed quota row in a slot.
+func (f *faultFixture) corruptQuota(slot uint16) {
+	const quotaRow = 4
+	key := append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, slot), codec.TypeDedupe), quotaRow)
 	f.write(func(b kv.Batch) { graphtest.Must(f.t, b.Set(key, []byte{7})) })
 }
 
@@ -140,8 +140,8 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 		"counter row": func(f *faultFixture) {
 			f.write(func(b kv.Batch) { graphtest.Must(f.t, b.Set(f.counterKey(), []byte("no row"))) })
 		},
-		"slot 4095: found 0 dedupe records, but the stored count is 07": func(f *faultFixture) { f.corruptDedupeCount(graph.NumSlots - 1) }, // The slot has no other data.
-		"slot 0: found 0 dedupe records, but the stored count is 07":    func(f *faultFixture) { f.corruptDedupeCount(0) },
+		"slot 4095: found 0 dedupe records, but the stored count is 07": func(f *faultFixture) { f.corruptQuota(graph.NumSlots - 1) }, // The slot has no other data.
+		"slot 0: found 0 dedupe records, but the stored count is 07":    func(f *faultFixture) { f.corruptQuota(0) },
 		`page .* is missing`: func(f *faultFixture) {
 			rows := f.rows(f.store, f.like.InverseList(1))
 			if len(rows) < 4 {

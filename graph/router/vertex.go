@@ -46,14 +46,15 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	return all, nil
 }
 
-// rejectedAdds returns errors, keyed by index in ms, for mutations that add an edge to a vertex
-// that is hidden or being deleted. The router checks this because the source's shard knows only its
-// own vertices. The check is best effort. If it misses an edge, the destination's shard hides or
-// deletes that edge later.
-func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.Mutation) (map[int]error, error) {
+// withDestinationStates returns ms with DstState set for destinations that are hidden or being
+// deleted. The router reads the states because the source's shard knows only its own vertices. That
+// shard decides whether to reject a mutation, because it may be a retry or find an existing edge.
+// The check is best effort. If it misses an edge, the destination's shard hides or deletes that edge
+// later.
+func (r *Router) withDestinationStates(ctx context.Context, s *graph.Schema, ms []graph.Mutation) ([]graph.Mutation, error) {
 	local, remote := r.verticesToCheck(s, ms)
 	if len(local)+len(remote) == 0 {
-		return nil, nil
+		return ms, nil
 	}
 	states := map[graph.Vertex]graph.VertexState{}
 	resolved, err := r.vertexStates(ctx, local, states)
@@ -66,27 +67,11 @@ func (r *Router) rejectedAdds(ctx context.Context, s *graph.Schema, ms []graph.M
 		}
 	}
 	r.checkRemoteStates(ctx, remote, states)
-	var hidden []int
-	out := map[int]error{}
-	reject := func(i int, reason error) {
-		v := destination(s, &ms[i])
-		out[i] = fmt.Errorf("%s %d: %w", s.VertexTypeName(v.Type), v.ID, reason)
-	}
+	ms = slices.Clone(ms)
 	for i := range ms {
-		if ms[i].Op != graph.OpAdd {
-			continue
-		}
-		switch state := states[destination(s, &ms[i])]; {
-		case state == graph.VertexDeleting:
-			reject(i, graph.ErrDeleting)
-		case state.HidesEdges():
-			hidden = append(hidden, i)
-		}
+		ms[i].DstState = states[destination(s, &ms[i])]
 	}
-	for _, i := range r.missingEdges(ctx, ms, hidden) {
-		reject(i, graph.ErrHidden)
-	}
-	return out, nil
+	return ms, nil
 }
 
 func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
@@ -111,7 +96,7 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 	marked := r.cfg.Local.HasVertexMarks()
 	seen, checking := map[graph.Vertex]bool{}, map[uint32]bool{}
 	for i := range ms {
-		if ms[i].Op != graph.OpAdd {
+		if !ms[i].Op.MayAdd() {
 			continue
 		}
 		v := destination(s, &ms[i])
@@ -202,25 +187,4 @@ func (r *Router) vertexStates(
 		}
 	}
 	return resolved, err
-}
-
-// missingEdges returns the indexes in adds whose edges are not visible or could not be read.
-func (r *Router) missingEdges(ctx context.Context, ms []graph.Mutation, adds []int) (out []int) {
-	byType := map[graph.EdgeType][]int{}
-	for _, i := range adds {
-		byType[ms[i].Type] = append(byType[ms[i].Type], i)
-	}
-	for t, adds := range byType {
-		srcs, dsts, exists := make([]uint64, len(adds)), make([]uint64, len(adds)), make([]bool, len(adds))
-		for j, i := range adds {
-			srcs[j], dsts[j] = ms[i].Src, ms[i].Dst
-		}
-		_, err := r.HasEdges(ctx, graph.ReadOptions{Level: graph.Linearizable}, t, srcs, dsts, exists)
-		for j, i := range adds {
-			if err != nil || !exists[j] {
-				out = append(out, i)
-			}
-		}
-	}
-	return out
 }

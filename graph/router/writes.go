@@ -2,12 +2,15 @@ package router
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
 
 // Mutate applies mutations and returns one result for each and a consistency token. A mutation has
 // the outcome Failed if its shard has no leader in time, and Unknown if the connection is lost.
+// With a request ID, Mutate also retries unknown outcomes, because the shard deduplicates them.
 func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	s := r.meta.Schema()
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
@@ -17,41 +20,11 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	if err := r.Shed(ctx, len(ms)); err != nil {
 		return nil, "", err
 	}
-	rejected, err := r.rejectedAdds(ctx, s, ms)
+	ms, err := r.withDestinationStates(ctx, s, ms)
 	if err != nil {
 		return nil, "", err
-	}
-	if len(rejected) > 0 {
-		return r.mutateAccepted(ctx, ms, wait, rejected)
 	}
 	return r.mutate(ctx, s, ms, wait)
-}
-
-// mutateAccepted applies the mutations that are not in rejected and merges the results.
-func (r *Router) mutateAccepted(
-	ctx context.Context, ms []graph.Mutation, wait graph.Wait, rejected map[int]error,
-) ([]graph.MutationResult, string, error) {
-	results := make([]graph.MutationResult, len(ms))
-	var rest []graph.Mutation
-	var indexes []int
-	for i := range ms {
-		if err := rejected[i]; err != nil {
-			results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
-			continue
-		}
-		rest, indexes = append(rest, ms[i]), append(indexes, i)
-	}
-	if len(rest) == 0 {
-		return results, (&graph.Token{Timeline: r.meta.Timeline()}).Encode(), nil
-	}
-	done, token, err := r.mutate(ctx, r.meta.Schema(), rest, wait)
-	if err != nil {
-		return nil, "", err
-	}
-	for j, i := range indexes {
-		results[i] = done[j]
-	}
-	return results, token, nil
 }
 
 // mutate sends each mutation to the leader of its source's shard.
@@ -59,25 +32,37 @@ func (r *Router) mutate(
 	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
 ) ([]graph.MutationResult, string, error) {
 	results := make([]graph.MutationResult, len(ms))
+	anyUnknown := func() bool {
+		return slices.ContainsFunc(results, func(r graph.MutationResult) bool { return r.Outcome == graph.Unknown })
+	}
 	shardOf := func(i int) uint32 {
 		def, _ := s.EdgeTypeByID(ms[i].Type)
 		return r.meta.ShardOf(graph.SlotOf(def.ForwardList(ms[i].Src).Vertex))
 	}
 	token, remaining, err := r.routeBatch(ctx, len(ms), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
 		res, token, err := svc.Mutate(ctx, selectItems(ms, indexes), wait)
-		if err != nil {
-			return "", nil, recordBatchError(err, results, indexes)
+		switch {
+		case err == nil:
+		case graph.IsOutcomeUnknown(err):
+			res = slices.Repeat([]graph.MutationResult{{Outcome: graph.Unknown, Err: err}}, len(indexes))
+		case canRetry(err, kindWrite), len(indexes) == len(ms) && !anyUnknown():
+			return "", nil, err
+		default:
+			res = slices.Repeat([]graph.MutationResult{{Outcome: graph.Failed, Err: err}}, len(indexes))
 		}
 		var retry []int
 		for j, i := range indexes {
-			results[i] = res[j]
-			if res[j].Outcome == graph.Failed && canRetry(res[j].Err, kindWrite) {
+			failed := res[j].Outcome == graph.Failed
+			if !failed || results[i].Outcome != graph.Unknown || isFinalRejection(res[j].Err) {
+				results[i] = res[j]
+			}
+			if failed && canRetry(res[j].Err, kindWrite) || res[j].Outcome == graph.Unknown && ms[i].RequestID != "" {
 				retry = append(retry, i)
 			}
 		}
 		return token, retry, nil
 	})
-	if len(remaining) == 0 && err != nil || len(remaining) == len(ms) && err != nil {
+	if err != nil && (len(remaining) == 0 || len(remaining) == len(ms) && !anyUnknown()) {
 		return nil, "", err
 	}
 	for _, i := range remaining {
@@ -88,21 +73,13 @@ func (r *Router) mutate(
 	return results, token, nil
 }
 
-// recordBatchError handles an error that affects all mutations sent to one node. It returns err if
-// they can be retried or if the whole request definitely failed. Otherwise it stores err in their
-// results.
-func recordBatchError(err error, results []graph.MutationResult, indexes []int) error {
-	if canRetry(err, kindWrite) || len(indexes) == len(results) && !graph.IsOutcomeUnknown(err) {
-		return err
+// isFinalRejection reports whether the shard returns err for every attempt with the same request ID.
+// After any other error, an earlier attempt with an unknown outcome may still have been applied.
+func isFinalRejection(err error) bool {
+	final := []error{
+		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow, graph.ErrRequestIDReused,
 	}
-	out := graph.Failed
-	if graph.IsOutcomeUnknown(err) {
-		out = graph.Unknown
-	}
-	for _, i := range indexes {
-		results[i] = graph.MutationResult{Outcome: out, Err: err}
-	}
-	return nil
+	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
 }
 
 // IncrBy applies increments. With a request ID, it also retries those with an unknown outcome,
@@ -154,7 +131,7 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 		}
 	}
 	for i := range results {
-		if results[i].Err != nil && ambiguous[i] != nil {
+		if results[i].Err != nil && ambiguous[i] != nil && !isFinalRejection(results[i].Err) {
 			results[i].Err = ambiguous[i] // A rejected retry does not rule out that an earlier attempt was applied.
 		}
 	}

@@ -46,6 +46,10 @@ func (w *Writer) IncrPart(
 				results[i].Err = w.errNotOwned(b.shard, slot)
 				continue
 			}
+			if q := increments[i].Quota; item.Outcome == counter.QuotaExceeded {
+				results[i].Err = &graph.LimitError{Name: q.Name, Limit: q.Limit, ResetAt: item.Value}
+				continue
+			}
 			results[i] = graph.IncrResult{Value: item.Value, Changed: item.Outcome == counter.Applied, Err: outcomeError(item.Outcome)}
 			token.Observe(slot, w.replicas.LastChange(b.shard, slot))
 		}
@@ -86,8 +90,6 @@ func outcomeError(o counter.Outcome) error {
 		return graph.ErrOverflow
 	case counter.ExpiryInPast:
 		return graph.Invalidf("expire_at", "a future time in microseconds", "the time is in the past")
-	case counter.DedupeFull:
-		return graph.ErrDedupeFull
 	case counter.IDReused:
 		return graph.ErrRequestIDReused
 	case counter.IDTooOld:

@@ -69,7 +69,7 @@ func (w *Writer) withTimestamps(mutations []graph.Mutation) []graph.Mutation {
 		if !cloned { // The caller may retry the original mutations on another node.
 			mutations, cloned = slices.Clone(mutations), true
 		}
-		mutations[i].Time = w.clock.next(w.meta.NowMicros())
+		mutations[i].Time, mutations[i].TimeAssigned = w.clock.next(w.meta.NowMicros()), true
 	}
 	return mutations
 }
@@ -171,6 +171,9 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 		b := &p.batches[last.index]
 		b.indexes = append(b.indexes, i)
 		last.bytes += mutationOverheadBytes + len(mutations[i].Props)
+		if q := mutations[i].Quota; q != nil {
+			last.bytes += mutationOverheadBytes + len(q.Name)
+		}
 		open[from] = last
 	}
 	return p
@@ -211,20 +214,13 @@ func (p *pendingWrite) collectResults(ctx context.Context) {
 
 func (p *pendingWrite) recordResult(b *shardBatch, res *codec.MutateResult) {
 	for j, i := range b.indexes {
-		result := graph.MutationResult{Outcome: graph.Failed}
-		switch outcome := res.Outcomes[j]; outcome {
-		case graph.RejectedDeleting:
-			result.Err = fmt.Errorf("mutations[%d]: %w", i, graph.ErrDeleting)
-		case graph.RejectedHidden:
-			result.Err = fmt.Errorf("mutations[%d]: %w", i, graph.ErrHidden)
-		case graph.Failed:
-			src, _ := p.slots(i)
-			result.Err = p.writer.errNotOwned(b.shard, src)
-		default:
-			result.Outcome, result.Changed = outcome, outcome == graph.Changed
-			p.streams[i].to = res.InverseShards[j]
+		effect := res.Effects[j]
+		if err := p.rejection(b.shard, i, effect); err != nil {
+			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
+			continue
 		}
-		p.results[i] = result
+		p.results[i] = graph.MutationResult{Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created}
+		p.streams[i].to = res.InverseShards[j]
 	}
 	for _, target := range res.Waits {
 		if p.targets == nil {
@@ -233,6 +229,29 @@ func (p *pendingWrite) recordResult(b *shardBatch, res *codec.MutateResult) {
 		stream := streamID{b.shard, target.Shard}
 		p.targets[stream] = max(p.targets[stream], target.Pos)
 	}
+}
+
+// rejection returns the error for mutation i, or nil if the shard accepted it.
+func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffect) error {
+	switch m := &p.mutations[i]; effect.Outcome {
+	case graph.RejectedDeleting:
+		return graph.ErrDeleting
+	case graph.RejectedHidden:
+		return graph.ErrHidden
+	case graph.RejectedIDReused:
+		return graph.ErrRequestIDReused
+	case graph.RejectedIDTooOld:
+		return graph.ErrIDTooOld
+	case graph.RejectedQuota:
+		return &graph.LimitError{Name: m.Quota.Name, Limit: m.Quota.Limit, ResetAt: effect.Detail}
+	case graph.RejectedDegree:
+		def, _ := p.schema.EdgeTypeByID(m.Type)
+		return &graph.LimitError{Name: def.Name, Limit: effect.Detail}
+	case graph.Failed:
+		src, _ := p.slots(i)
+		return p.writer.errNotOwned(shard, src)
+	}
+	return nil
 }
 
 // awaitInverses waits until the inverse edges are applied. If a wait fails, its mutations become InversePending. A

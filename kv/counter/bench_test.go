@@ -37,7 +37,6 @@ func BenchmarkIncr(b *testing.B) {
 	} {
 		b.Run(bench.name, func(b *testing.B) {
 			cfg := testConfig()
-			cfg.MaxDedupeRecords = 1 << 30
 			r := newHarness(b, cfg)
 			refs := make([]Ref, bench.counters)
 			for i := range refs {

@@ -1,7 +1,6 @@
 package counter
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -9,7 +8,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// CheckSlot verifies that a slot's expiry queues, dedupe records and record count are consistent
+// CheckSlot verifies that a slot's expiry queues, dedupe records and quota rows are consistent
 // with each other and with the counter rows. It passes inconsistencies to report and returns only
 // read errors. A complete check also calls CheckRow for every counter row.
 func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) error {
@@ -20,15 +19,12 @@ func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) erro
 	if err := c.forEach(kindDedupeExpiry, c.checkDedupeExpiry); err != nil {
 		return err
 	}
-	records := 0
-	err := c.forEach(kindDedupe, func(suffix, value []byte) error {
-		records++
-		return c.checkDedupeRecord(suffix, value)
-	})
-	if err != nil {
+	if err := c.forEach(kindDedupe, c.checkDedupeRecord); err != nil {
 		return err
 	}
-	return c.checkDedupeCount(records)
+	return c.forEach(kindQuota, func(suffix, value []byte) error {
+		return CheckRow(cfg, view, slot, append(c.keys.appendPrefix(nil, slot, kindQuota), suffix...), value, report)
+	})
 }
 
 // CheckRow verifies that a counter row is well formed and that each expiring field has an entry in
@@ -141,19 +137,4 @@ func (c *checker) checkDedupeRecord(suffix, value []byte) error {
 	}
 	order := binary.BigEndian.AppendUint64(nil, uint64(rec.elapsed))
 	return c.requireRow(kindDedupeExpiry, append(order, suffix...), "dedupe record %x was created at %d", suffix, rec.elapsed)
-}
-
-func (c *checker) checkDedupeCount(records int) error {
-	row, err := c.get(kindDedupeCount, nil)
-	if err != nil {
-		return err
-	}
-	var want []byte
-	if records > 0 {
-		want = binary.BigEndian.AppendUint64(nil, uint64(records))
-	}
-	if !bytes.Equal(row, want) {
-		c.report(fmt.Errorf("slot %d: found %d dedupe records, but the stored count is %x", c.slot, records, row))
-	}
-	return nil
 }

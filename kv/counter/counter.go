@@ -1,7 +1,6 @@
 package counter
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -94,18 +93,21 @@ type Increment struct {
 	// MaxRequestID bytes. Ordinal is the index of the increment within the request.
 	RequestID string
 	Ordinal   uint32
+	// Quota, if non-nil, is charged Delta if the increment is applied. Delta must be positive.
+	Quota *Quota
 }
 
-// hash hashes the arguments that must be identical in a retry. It also returns buf for reuse.
-func (in *Increment) hash(buf []byte) ([]byte, uint64) {
-	buf = binary.BigEndian.AppendUint16(buf[:0], in.Field)
+// appendArgs appends the arguments that must be identical in a retry.
+func (in *Increment) appendArgs(buf []byte) []byte {
+	buf = binary.BigEndian.AppendUint16(buf, in.Field)
 	for _, v := range [...]int64{in.Delta, in.ExpireAt, in.Caps.Min, in.Caps.Max} {
 		buf = binary.BigEndian.AppendUint64(buf, uint64(v))
 	}
-	buf = append(buf, boolByte(in.Caps.HasMin), boolByte(in.Caps.HasMax))
-	buf = append(buf, in.Row...)
-	sum := sha256.Sum256(buf)
-	return buf, binary.BigEndian.Uint64(sum[:])
+	buf = append(buf, boolByte(in.Caps.HasMin), boolByte(in.Caps.HasMax)|boolByte(in.Quota != nil)<<1)
+	if in.Quota != nil {
+		buf = in.Quota.Append(buf)
+	}
+	return append(buf, in.Row...)
 }
 
 func boolByte(b bool) byte {
@@ -132,7 +134,7 @@ const (
 	Capped                  // the new value would be out of bounds
 	Overflow                // the new value would overflow int64
 	ExpiryInPast            // ExpireAt is not in the future
-	DedupeFull              // the slot has reached Config.MaxDedupeRecords
+	QuotaExceeded           // the quota of the increment is used up
 	IDReused                // the request ID was already used with different arguments
 	IDTooOld                // the request ID is a UUIDv7 that is older than Config.Window
 	ConditionFailed         // a condition of an Edit was not met
@@ -148,8 +150,8 @@ func (o Outcome) String() string {
 		return "overflow"
 	case ExpiryInPast:
 		return "expire_at is in the past"
-	case DedupeFull:
-		return "too many request IDs in the deduplication window"
+	case QuotaExceeded:
+		return "quota exceeded"
 	case IDReused:
 		return "request_id was already used with different arguments"
 	case IDTooOld:
@@ -162,12 +164,14 @@ func (o Outcome) String() string {
 
 // isRecorded reports whether the outcome is saved for retries. Other outcomes are evaluated again
 // on every attempt.
-func (o Outcome) isRecorded() bool { return o == Applied || o == Capped || o == Overflow }
+func (o Outcome) isRecorded() bool {
+	return o == Applied || o == Capped || o == Overflow || o == QuotaExceeded
+}
 
 // Result is the result of an Increment.
 type Result struct {
-	// Value is the counter's value after the call. It is 0 for DedupeFull, IDReused and IDTooOld,
-	// which do not read the counter.
+	// Value is the counter's value after the call. It is 0 for IDReused and IDTooOld, which do not
+	// read the counter. For QuotaExceeded, it is the log time at which the quota resets.
 	Value   int64
 	Outcome Outcome
 	// Repeated is set if this is the saved result of an earlier call with the same request ID. The

@@ -1,6 +1,7 @@
 package counter
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,10 +14,57 @@ import (
 const (
 	dedupeRecordVersion = 1
 	dedupeRecordLen     = 26
-	countNotLoaded      = -1 // in dedupeTable.counts, a count not yet read from the store
 )
 
-// dedupeRecord is the saved result of an increment that has a request ID.
+// Request identifies one write of a client request.
+type Request struct {
+	Slot    uint16
+	ID      string // 1 to MaxRequestID bytes
+	Ordinal uint32 // index of the write within the request
+	Args    []byte // encoding of the arguments that must be identical in a retry
+}
+
+// Deduplicate calls apply and saves its result for Config.Window. If req is a retry, it returns the
+// saved result instead. It also skips apply if the outcome is IDReused or IDTooOld. A write that is
+// not an increment should return the outcome Applied and encode its own result in Value.
+func (s *State) Deduplicate(req Request, clk Clock, apply func() (Result, error)) (Result, error) {
+	if !s.keys.owns(req.Slot) {
+		return Result{}, fmt.Errorf("request %q: the shard does not own slot %d", req.ID, req.Slot)
+	}
+	if err := s.cleanUp(req.Slot, clk); err != nil {
+		return Result{}, err
+	}
+	return s.deduplicate(req, clk, apply)
+}
+
+func (s *State) deduplicate(req Request, clk Clock, apply func() (Result, error)) (Result, error) {
+	if len(req.ID) > MaxRequestID {
+		return Result{}, fmt.Errorf("slot %d: request ID is too long (%d bytes)", req.Slot, len(req.ID))
+	}
+	sum := sha256.Sum256(req.Args)
+	hash := binary.BigEndian.Uint64(sum[:])
+	prior, ok, err := s.dedupe.find(req.Slot, req.ID, req.Ordinal, clk.Elapsed)
+	switch {
+	case err != nil:
+		return Result{}, err
+	case ok && prior.hash != hash:
+		return Result{Outcome: IDReused}, nil
+	case ok:
+		return Result{Value: prior.value, Outcome: prior.outcome, Repeated: true}, nil
+	}
+	// Reject a request ID whose timestamp is older than the deduplication window. The request could be
+	// a retry whose dedupe record has expired, and would then be applied twice.
+	if at, ok := uuidV7Time(req.ID); ok && at < clk.Now-s.window {
+		return Result{Outcome: IDTooOld}, nil
+	}
+	res, err := apply()
+	if err == nil && res.Outcome.isRecorded() {
+		s.dedupe.add(req.Slot, req.ID, req.Ordinal, dedupeRecord{outcome: res.Outcome, value: res.Value, hash: hash, elapsed: clk.Elapsed})
+	}
+	return res, err
+}
+
+// dedupeRecord is the saved result of a write that has a request ID.
 type dedupeRecord struct {
 	outcome Outcome
 	value   int64
@@ -51,36 +99,25 @@ func appendRequest(dst []byte, id string, ordinal uint32) []byte {
 	return binary.BigEndian.AppendUint32(dst, ordinal)
 }
 
-// dedupeTable stores the results of recent requests, so that retries are not applied twice.
+// dedupeTable stores the results of recent requests, so that retries are not applied twice. Its
+// size is bounded by the write rate times the window. A fixed cap would throttle popular counters.
 type dedupeTable struct {
-	keys        keySpace
-	view        kv.Reader
-	window      int64 // microseconds
-	limit       int   // maximum records per slot
-	expiry      *queue
-	pending     map[string][]byte // records modified since the last batch; nil means deleted
-	counts      []int             // number of records per slot, or countNotLoaded
-	dirtyCounts map[uint16]bool   // slots whose count changed since the last batch
-	key         []byte
-	suffix      []byte
-	buf         []byte
+	keys    keySpace
+	view    kv.Reader
+	window  int64 // microseconds
+	expiry  *queue
+	pending map[string][]byte // records modified since the last batch; nil means deleted
+	key     []byte
+	suffix  []byte
+	buf     []byte
 }
 
-func openDedupeTable(keys keySpace, window int64, limit int, view kv.Reader) (*dedupeTable, error) {
+func openDedupeTable(keys keySpace, window int64, view kv.Reader) (*dedupeTable, error) {
 	expiry, err := openQueue(keys, kindDedupeExpiry, view)
 	if err != nil {
 		return nil, err
 	}
-	d := &dedupeTable{
-		keys: keys, view: view, window: window, limit: limit, expiry: expiry,
-		pending:     make(map[string][]byte),
-		counts:      make([]int, keys.slots()),
-		dirtyCounts: make(map[uint16]bool),
-	}
-	for i := range d.counts {
-		d.counts[i] = countNotLoaded
-	}
-	return d, nil
+	return &dedupeTable{keys: keys, view: view, window: window, expiry: expiry, pending: make(map[string][]byte)}, nil
 }
 
 // find returns the record of a request. It deletes an expired record and reports it as absent, so
@@ -99,7 +136,8 @@ func (d *dedupeTable) find(slot uint16, id string, ordinal uint32, elapsed int64
 		return rec, true, nil
 	}
 	d.expiry.remove(slot, rec.elapsed, d.suffix)
-	return dedupeRecord{}, false, d.drop(slot, d.suffix)
+	d.drop(slot, d.suffix)
+	return dedupeRecord{}, false, nil
 }
 
 func (d *dedupeTable) read(slot uint16, suffix []byte) ([]byte, error) {
@@ -107,29 +145,23 @@ func (d *dedupeTable) read(slot uint16, suffix []byte) ([]byte, error) {
 	if row, ok := d.pending[string(d.key)]; ok {
 		return row, nil
 	}
-	return d.get(d.key)
-}
-
-// get reads a stored row into d.buf. It returns nil if the key is absent.
-func (d *dedupeTable) get(key []byte) ([]byte, error) {
-	row, err := d.view.Get(d.buf[:0], key)
+	row, err := d.view.Get(d.buf[:0], d.key)
 	if errors.Is(err, kv.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("counter row %x: %w", key, err)
+		return nil, fmt.Errorf("dedupe record %x: %w", d.key, err)
 	}
 	d.buf = row
 	return row, nil
 }
 
 // add saves the result of a request that has no record yet.
-func (d *dedupeTable) add(slot uint16, id string, ordinal uint32, rec dedupeRecord) error {
+func (d *dedupeTable) add(slot uint16, id string, ordinal uint32, rec dedupeRecord) {
 	d.suffix = appendRequest(d.suffix[:0], id, ordinal)
 	d.key = append(d.keys.appendPrefix(d.key[:0], slot, kindDedupe), d.suffix...)
-	d.pending[string(d.key)] = rec.append(nil)
+	d.pending[string(d.key)] = rec.append(make([]byte, 0, dedupeRecordLen))
 	d.expiry.add(slot, rec.elapsed, d.suffix)
-	return d.addCount(slot, 1)
 }
 
 // expire removes up to limit expired records from slot. It does nothing unless the oldest one
@@ -141,80 +173,19 @@ func (d *dedupeTable) expire(slot uint16, elapsed, grace int64, limit int) (int,
 		return 0, err
 	}
 	for _, e := range popped {
-		if err := d.drop(slot, e.suffix); err != nil {
-			return 0, err
-		}
+		d.drop(slot, e.suffix)
 	}
 	return len(popped), nil
 }
 
-func (d *dedupeTable) drop(slot uint16, suffix []byte) error {
+func (d *dedupeTable) drop(slot uint16, suffix []byte) {
 	d.key = append(d.keys.appendPrefix(d.key[:0], slot, kindDedupe), suffix...)
 	d.pending[string(d.key)] = nil
-	return d.addCount(slot, -1)
-}
-
-// isFull reports whether slot is still at its limit after removing a few expired records.
-func (d *dedupeTable) isFull(slot uint16, elapsed int64) (bool, error) {
-	n := &d.counts[slot-d.keys.first]
-	if err := d.addCount(slot, 0); err != nil || *n < d.limit {
-		return false, err
-	}
-	_, err := d.expire(slot, elapsed, 0, inlineDedupeCleanup)
-	return *n >= d.limit, err
-}
-
-// addCount adds delta to the record count of slot, loading the count if necessary.
-func (d *dedupeTable) addCount(slot uint16, delta int) error {
-	n := &d.counts[slot-d.keys.first]
-	if *n == countNotLoaded {
-		row, err := d.get(d.keys.appendPrefix(nil, slot, kindDedupeCount))
-		if err != nil {
-			return err
-		}
-		stored, err := parseCount(row)
-		if err != nil {
-			return fmt.Errorf("slot %d: %w", slot, err)
-		}
-		*n = stored
-	}
-	if *n+delta < 0 {
-		return kv.Corruptionf("slot %d has more dedupe records than its stored count of %d", slot, *n)
-	}
-	if delta != 0 {
-		*n += delta
-		d.dirtyCounts[slot] = true
-	}
-	return nil
-}
-
-// parseCount decodes a record count. A nil row means 0.
-func parseCount(row []byte) (int, error) {
-	if row == nil {
-		return 0, nil
-	}
-	if len(row) != 8 {
-		return 0, kv.Corruptionf("malformed dedupe record count %x", row)
-	}
-	n := binary.BigEndian.Uint64(row)
-	if n == 0 || n > 1<<32 {
-		return 0, kv.Corruptionf("dedupe record count %d is out of range", n)
-	}
-	return int(n), nil
 }
 
 func (d *dedupeTable) writeBatch(b kv.Batch) error {
 	for _, key := range slices.Sorted(maps.Keys(d.pending)) {
 		if err := setOrDelete(b, []byte(key), d.pending[key]); err != nil {
-			return err
-		}
-	}
-	for _, slot := range slices.Sorted(maps.Keys(d.dirtyCounts)) {
-		var row []byte
-		if n := d.counts[slot-d.keys.first]; n > 0 {
-			row = binary.BigEndian.AppendUint64(nil, uint64(n))
-		}
-		if err := setOrDelete(b, d.keys.appendPrefix(nil, slot, kindDedupeCount), row); err != nil {
 			return err
 		}
 	}
@@ -233,7 +204,6 @@ func (d *dedupeTable) batchCommitted(view kv.Reader) {
 	d.view = view
 	d.expiry.batchCommitted(view)
 	clear(d.pending)
-	clear(d.dirtyCounts)
 }
 
 // uuidV7Time returns the Unix timestamp of a version 7 UUID (RFC 9562). It accepts only the

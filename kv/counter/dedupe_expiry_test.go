@@ -61,37 +61,32 @@ func TestChildShardsInheritDedupeRecords(t *testing.T) {
 	}
 }
 
-func TestFullDedupeTableRejectsWithoutEvicting(t *testing.T) {
-	cfg := testConfig()
-	cfg.MaxDedupeRecords = 20
-	r := newHarness(t, cfg)
-	request := func(i int) Increment {
-		return Increment{Ref: ref(1, 0), Delta: 1, RequestID: fmt.Sprint("id", i)}
+// A popular counter receives 500 request IDs per second for the whole window.
+func TestBusySlotKeepsEveryRequestID(t *testing.T) {
+	const n = 300_000
+	r := newHarness(t, testConfig())
+	request := func(i int64) Increment { return Increment{Ref: ref(1, 0), Delta: 1, RequestID: fmt.Sprint(i)} }
+	for i := range int64(n) {
+		if res, err := r.Incr(request(i), at(i*sec/500)); err != nil || res.Outcome != Applied {
+			t.Fatalf("request %d: got %+v, %v, want it applied", i, res, err)
+		}
 	}
-	for i := range 20 {
-		r.wantIncr(request(i), at(int64(i)), fmt.Sprintf("%d applied", i+1))
-	}
-	r.restart()
-	r.wantIncr(request(20), at(100), "0 too many request IDs in the deduplication window")
-	for i := range 20 {
+	for i := int64(0); i < n; i += 997 {
 		r.wantIncr(request(i), at(600*sec-1), fmt.Sprintf("%d applied again", i+1))
 	}
-	r.wantIncr(Increment{Ref: ref(1, 0), Delta: 1}, at(600*sec-1), "21 applied")
-	r.wantIncr(Increment{Ref: ref(2, 0), Delta: 1, RequestID: "id20"}, at(600*sec-1), "1 applied")
-	// Only the oldest record has expired, so there is room for exactly one more.
-	r.wantIncr(request(20), at(600*sec), "22 applied")
-	r.wantIncr(request(21), at(600*sec), "0 too many request IDs in the deduplication window")
-	// Each write removes several expired records, so the table shrinks.
-	for i := range 5 {
-		r.wantIncr(request(30+i), at(3000*sec), fmt.Sprintf("%d applied", 23+i))
+}
+
+// Writes other than increments also remove expired records, so the table stays bounded without Sweep.
+func TestDeduplicateRemovesExpiredRecords(t *testing.T) {
+	r := newHarness(t, testConfig())
+	apply := func() (Result, error) { return Result{Outcome: Applied}, nil }
+	for i := range int64(100) {
+		if _, err := r.Deduplicate(Request{Slot: 1, ID: fmt.Sprint(i)}, at(i*60*sec), apply); err != nil {
+			t.Fatal(err)
+		}
 	}
-	r.restart()
-	r.check()
-	if n := r.dedupe.counts[1]; n != countNotLoaded {
-		t.Fatalf("count after restart = %d, want countNotLoaded", n)
-	}
-	if err := r.dedupe.addCount(1, 0); err != nil || r.dedupe.counts[1] != 5 {
-		t.Fatalf("got %d dedupe records, want 5 (error: %v)", r.dedupe.counts[1], err)
+	if n, err := r.Sweep(at(99*hour), 1000); n < 10 || n > 11 || err != nil {
+		t.Fatalf("Sweep = %d, %v, want the 10 or 11 newest records", n, err)
 	}
 }
 
@@ -156,6 +151,7 @@ func TestRequestIDReuseIsDetectedForEveryArgument(t *testing.T) {
 		func(in *Increment) { in.Caps.HasMax = false },
 		func(in *Increment) { in.Caps.HasMin = true },
 		func(in *Increment) { in.Caps.Min = -1 },
+		func(in *Increment) { in.Quota = &Quota{Name: "q", Limit: 5, PeriodSeconds: 1} },
 	} {
 		r := newHarness(t, testConfig())
 		r.wantIncr(first, at(1), "1 applied")

@@ -1,5 +1,5 @@
 // Package counter implements the counters of a shard's state machine: 64-bit integers with bounds,
-// expiry, and deduplication of retries by request ID.
+// expiry, quotas, and deduplication of retries by request ID.
 //
 // The package is deterministic and takes the time as an argument. The shard's apply goroutine owns
 // a [State], which buffers changes until [State.WriteBatch], so many increments of one counter cost
@@ -31,7 +31,9 @@
 //	counter expiry queue  1 | expiry time [8] | field [1] | row key       → empty
 //	dedupe expiry queue   2 | elapsed [8] | length [1] | ID | ordinal [4] → empty
 //	dedupe record         3 | length [1] | ID | ordinal [4]               → record
-//	dedupe record count   4                                               → count [8]
+//	quota usage           4 | owner | period [4] | name                   → counter row
 //
 // A record is: version 1 [1] | outcome [1] | value [8] | argument hash [8] | elapsed [8].
+// A quota's owner is: field [1] | length (uvarint) | row key. Its row has one field, which expires
+// at the end of the period.
 package counter

@@ -125,10 +125,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		{"dedupe record truncated", local(kindDedupe, request), []byte{1}, "invalid dedupe record", true},
 		{"dedupe expiry row missing", local(kindDedupeExpiry, second+request), nil, "no matching expiry queue entry or dedupe record (row kind 2)", false},
 		{"dedupe expiry row truncated", local(kindDedupeExpiry, "\x01"), []byte{}, "too short", true},
-		{"count missing", local(kindDedupeCount, ""), nil, "1 dedupe records, but the stored count", true},
-		{"count wrong", local(kindDedupeCount, ""), []byte{0, 0, 0, 0, 0, 0, 0, 9}, "1 dedupe records, but the stored count", false},
-		{"count of 0", local(kindDedupeCount, ""), make([]byte, 8), "1 dedupe records, but the stored count", true},
-		{"count truncated", local(kindDedupeCount, ""), []byte{7}, "1 dedupe records, but the stored count", true},
+		{"quota row truncated", local(kindQuota, ""), []byte{7}, "too short", false},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			r := newHarness(t, testConfig())

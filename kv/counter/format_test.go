@@ -28,7 +28,6 @@ func TestGoldenRows(t *testing.T) {
 		"0001fffe" + "02" + "0000000000000102" + "03" + "726571" + "00000002 = ",
 		"0001fffe" + "03" + "03" + "726571" + "00000002 = " +
 			"01" + "01" + "0000000000000102" + "63993034dd54eee8" + "0000000000000102",
-		"0001fffe" + "04 = " + "0000000000000001",
 		// a free-form key
 		"00026b6579 = " + "0000000000000007" + "01" + "01" + "01",
 	}
@@ -38,7 +37,7 @@ func TestGoldenRows(t *testing.T) {
 }
 
 func TestOutcomesAreStoredByNumber(t *testing.T) {
-	if Applied != 1 || Capped != 2 || Overflow != 3 {
+	if Applied != 1 || Capped != 2 || Overflow != 3 || QuotaExceeded != 5 {
 		t.Fatal("the value of a stored Outcome has changed")
 	}
 }

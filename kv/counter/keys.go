@@ -5,7 +5,7 @@ const (
 	kindExpiry       = 1
 	kindDedupeExpiry = 2
 	kindDedupe       = 3
-	kindDedupeCount  = 4
+	kindQuota        = 4
 )
 
 // keySpace builds the keys of the per-slot rows for slots [first, end).
@@ -24,4 +24,6 @@ func (k keySpace) appendPrefix(dst []byte, slot uint16, kind byte) []byte {
 
 // IsDedupeKey reports whether a per-slot row holds deduplication state. suffix is the part of the
 // key after Config.Prefix.
-func IsDedupeKey(suffix []byte) bool { return len(suffix) > 0 && suffix[0] != kindExpiry }
+func IsDedupeKey(suffix []byte) bool {
+	return len(suffix) > 0 && suffix[0] != kindExpiry && suffix[0] != kindQuota
+}

@@ -15,10 +15,10 @@ import (
 
 // model is a reference implementation of State without storage, batches or indexes.
 type model struct {
-	window, limit int64
-	grace         int64
-	counters      map[string]*Counter
-	records       map[uint16][]modelRecord // per slot, in expiry order
+	window   int64
+	grace    int64
+	counters map[string]*Counter
+	records  map[uint16][]modelRecord // per slot, in expiry order
 }
 
 type modelRecord struct {
@@ -31,7 +31,7 @@ type modelRecord struct {
 
 func newModel(cfg Config) *model {
 	return &model{
-		window: cfg.Window.Microseconds(), limit: int64(cfg.MaxDedupeRecords), grace: cfg.SweepGrace.Microseconds(),
+		window: cfg.Window.Microseconds(), grace: cfg.SweepGrace.Microseconds(),
 		counters: map[string]*Counter{}, records: map[uint16][]modelRecord{},
 	}
 }
@@ -79,12 +79,6 @@ func (m *model) incr(in Increment, clk Clock) Result {
 		}
 		list = slices.Delete(slices.Clone(list), i, i+1)
 		m.records[in.Slot] = list
-	}
-	if int64(len(list)) >= m.limit {
-		m.cleanUpInline(in.Slot, clk.Elapsed, 0)
-		if list = m.records[in.Slot]; int64(len(list)) >= m.limit {
-			return Result{Outcome: DedupeFull}
-		}
 	}
 	res := m.add(in, clk.Now)
 	if res.Outcome == Applied || res.Outcome == Capped || res.Outcome == Overflow {
@@ -329,7 +323,6 @@ func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 	}
 	cfg := testConfig()
 	cfg.Window = 700 * time.Microsecond
-	cfg.MaxDedupeRecords = 6
 	cfg.SweepGrace = 200 * time.Microsecond
 	for i := range runs {
 		seed := seed + uint64(i)
@@ -358,7 +351,6 @@ func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 func TestRandomOpsCoverEveryOutcome(t *testing.T) {
 	cfg := testConfig()
 	cfg.Window = 700 * time.Microsecond
-	cfg.MaxDedupeRecords = 6
 	cfg.SweepGrace = 200 * time.Microsecond
 	r := newHarness(t, cfg)
 	seen := map[string]int{}
@@ -372,7 +364,7 @@ func TestRandomOpsCoverEveryOutcome(t *testing.T) {
 		}
 		seen[res.Outcome.String()]++
 	}
-	for _, o := range []Outcome{Applied, Capped, Overflow, ExpiryInPast, DedupeFull, IDReused} {
+	for _, o := range []Outcome{Applied, Capped, Overflow, ExpiryInPast, IDReused} {
 		if seen[o.String()] < 5 {
 			t.Errorf("outcome %v occurred %d times, want at least 5", o, seen[o.String()])
 		}

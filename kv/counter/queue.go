@@ -82,7 +82,7 @@ func (q *queue) loadBounds() (err error) {
 func (q *queue) bound(slot uint16) *int64 { return &q.bounds[slot-q.keys.first] }
 
 func (q *queue) key(slot uint16, time int64, suffix ...[]byte) []byte {
-	key := q.keys.appendPrefix(nil, slot, q.kind)
+	key := q.keys.appendPrefix(make([]byte, 0, 64), slot, q.kind) // Most keys fit without growing.
 	key = binary.BigEndian.AppendUint64(key, uint64(time))
 	for _, t := range suffix {
 		key = append(key, t...)

@@ -8,13 +8,13 @@ import (
 )
 
 // These constants limit the expired counters and dedupe records that a write removes from its slot
-// if Sweep has fallen behind. A write adds at most one of each, so the backlog shrinks.
+// if Sweep has fallen behind. A write adds at most two of each, so the backlog shrinks.
 const (
 	inlineCounterCleanup = 8
 	inlineDedupeCleanup  = 4
 )
 
-// Config configures a State. Window, MaxDedupeRecords and SweepGrace affect the replicated state,
+// Config configures a State. Window and SweepGrace affect the replicated state,
 // so they must be equal on all replicas and must never change.
 type Config struct {
 	// Prefix appends the key prefix that is reserved for this package in slot. No slot's prefix may
@@ -24,9 +24,6 @@ type Config struct {
 	FirstSlot, EndSlot uint16
 	// Window is how long request IDs are deduplicated. Default 10 minutes.
 	Window time.Duration
-	// MaxDedupeRecords limits the records per slot. The default of 262,144 sustains about 430
-	// request IDs per second on one slot.
-	MaxDedupeRecords int
 	// SweepGrace is how long expired entries are left to Sweep, which is more efficient, before
 	// writes start removing them. Default 5 seconds. A negative value means no delay.
 	SweepGrace time.Duration
@@ -38,9 +35,6 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Window == 0 {
 		c.Window = 10 * time.Minute
-	}
-	if c.MaxDedupeRecords == 0 {
-		c.MaxDedupeRecords = 1 << 18
 	}
 	if c.SweepGrace == 0 {
 		c.SweepGrace = 5 * time.Second
@@ -82,7 +76,7 @@ func Open(cfg Config, view kv.Reader) (*State, error) {
 		return nil, err
 	}
 	window := cfg.Window.Microseconds()
-	table, err := openDedupeTable(keys, window, cfg.MaxDedupeRecords, view)
+	table, err := openDedupeTable(keys, window, view)
 	if err != nil {
 		return nil, err
 	}
@@ -102,35 +96,9 @@ func (s *State) Incr(in Increment, clk Clock) (Result, error) {
 	if in.RequestID == "" {
 		return s.add(&in, clk.Now)
 	}
-	if len(in.RequestID) > MaxRequestID {
-		return Result{}, fmt.Errorf("%v: request ID is too long (%d bytes)", in.Ref, len(in.RequestID))
-	}
-	var hash uint64
-	s.buf, hash = in.hash(s.buf)
-	prior, ok, err := s.dedupe.find(in.Slot, in.RequestID, in.Ordinal, clk.Elapsed)
-	switch {
-	case err != nil:
-		return Result{}, err
-	case ok && prior.hash != hash:
-		return Result{Outcome: IDReused}, nil
-	case ok:
-		return Result{Value: prior.value, Outcome: prior.outcome, Repeated: true}, nil
-	}
-	// Reject a request ID whose timestamp is older than the deduplication window. The request could be
-	// a retry whose dedupe record has expired, and would then be applied twice.
-	if at, ok := uuidV7Time(in.RequestID); ok && at < clk.Now-s.window {
-		return Result{Outcome: IDTooOld}, nil
-	}
-	full, err := s.dedupe.isFull(in.Slot, clk.Elapsed)
-	if full || err != nil {
-		return Result{Outcome: DedupeFull}, err
-	}
-	res, err := s.add(&in, clk.Now)
-	if err != nil || !res.Outcome.isRecorded() {
-		return res, err
-	}
-	return res, s.dedupe.add(in.Slot, in.RequestID, in.Ordinal,
-		dedupeRecord{outcome: res.Outcome, value: res.Value, hash: hash, elapsed: clk.Elapsed})
+	s.buf = in.appendArgs(s.buf[:0])
+	req := Request{Slot: in.Slot, ID: in.RequestID, Ordinal: in.Ordinal, Args: s.buf}
+	return s.deduplicate(req, clk, func() (Result, error) { return s.add(&in, clk.Now) })
 }
 
 func (s *State) add(in *Increment, now int64) (Result, error) {
@@ -143,6 +111,11 @@ func (s *State) add(in *Increment, now int64) (Result, error) {
 		return Result{Value: c.Value, Outcome: ExpiryInPast}, nil
 	}
 	sum, outcome := in.Caps.Intersect(in.Schema).add(c.Value, in.Delta)
+	if outcome == Applied && in.Quota != nil {
+		if resetAt, err := s.consume(in.Ref, in.Quota, in.Delta, now); resetAt != 0 || err != nil {
+			return Result{Value: resetAt, Outcome: QuotaExceeded}, err
+		}
+	}
 	if outcome == Applied {
 		at := c.ExpireAt
 		if at == 0 {
@@ -235,16 +208,13 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 }
 
 // Once deduplicates an internal operation. It returns true for the first call with name within
-// Config.Window, unless the slot's dedupe table is full. name must not be a valid client request
-// ID.
+// Config.Window. name must not be a valid client request ID.
 func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
 	if _, known, err := s.dedupe.find(slot, name, 0, clk.Elapsed); known || err != nil {
 		return false, err
 	}
-	if full, err := s.dedupe.isFull(slot, clk.Elapsed); full || err != nil {
-		return false, err
-	}
-	return true, s.dedupe.add(slot, name, 0, dedupeRecord{outcome: Applied, elapsed: clk.Elapsed})
+	s.dedupe.add(slot, name, 0, dedupeRecord{outcome: Applied, elapsed: clk.Elapsed})
+	return true, nil
 }
 
 // Sweep removes up to limit expired counters and up to limit expired dedupe records, oldest first,
@@ -317,15 +287,20 @@ func (s *State) BatchCommitted(view kv.Reader) {
 	s.dedupe.batchCommitted(view)
 }
 
-// prepareWrite validates ref and removes a few expired entries that Sweep has left in its slot.
+// prepareWrite validates ref and cleans up its slot.
 func (s *State) prepareWrite(ref Ref, clk Clock) error {
 	if err := s.checkRef(ref); err != nil {
 		return err
 	}
-	if _, err := s.expire(ref.Slot, clk.Now, s.grace, inlineCounterCleanup); err != nil {
+	return s.cleanUp(ref.Slot, clk)
+}
+
+// cleanUp removes a few expired entries that Sweep has left in slot.
+func (s *State) cleanUp(slot uint16, clk Clock) error {
+	if _, err := s.expire(slot, clk.Now, s.grace, inlineCounterCleanup); err != nil {
 		return err
 	}
-	_, err := s.dedupe.expire(ref.Slot, clk.Elapsed, s.grace, inlineDedupeCleanup)
+	_, err := s.dedupe.expire(slot, clk.Elapsed, s.grace, inlineDedupeCleanup)
 	return err
 }
 

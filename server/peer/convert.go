@@ -33,18 +33,34 @@ func readOptionsToProto(o graph.ReadOptions) *peerv1.ReadOptions {
 func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 	return graph.Mutation{
 		Op: graph.Op(m.GetOp()), Type: graph.EdgeType(m.GetType()), Src: m.GetSrc(), Dst: m.GetDst(),
-		Time: m.GetTime(), Props: m.GetProperties(),
+		Time: m.GetTime(), Props: m.GetProperties(), Quota: quotaFromProto(m.GetQuota()),
+		Ordinal: m.GetOrdinal(), DstState: graph.VertexState(m.GetDstState()),
 	}
 }
 
 func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 	return &peerv1.Mutation{
 		Op: uint32(m.Op), Type: uint32(m.Type), Src: m.Src, Dst: m.Dst, Time: m.Time, Properties: m.Props,
+		Quota: quotaToProto(m.Quota), Ordinal: m.Ordinal, DstState: uint32(m.DstState),
 	}
 }
 
 func mutationResultToProto(r graph.MutationResult) *peerv1.MutationResult {
-	return &peerv1.MutationResult{Outcome: uint32(r.Outcome), Changed: r.Changed, Error: encodeError(r.Err)}
+	return &peerv1.MutationResult{Outcome: uint32(r.Outcome), Changed: r.Changed, Created: r.Created, Error: encodeError(r.Err)}
+}
+
+func quotaFromProto(q *peerv1.Quota) *graph.Quota {
+	if q == nil {
+		return nil
+	}
+	return &graph.Quota{Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: q.UtcOffsetSeconds}
+}
+
+func quotaToProto(q *graph.Quota) *peerv1.Quota {
+	if q == nil {
+		return nil
+	}
+	return &peerv1.Quota{Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UtcOffsetSeconds: q.UTCOffsetSeconds}
 }
 
 func edgeFromProto(e *peerv1.Edge) edgelist.Edge {
@@ -93,13 +109,13 @@ func incrementFromProto(in *peerv1.Increment) graph.Increment {
 	return graph.Increment{
 		Counter: counterRefFromProto(in.GetCounter()), Delta: in.GetDelta(),
 		Min: in.GetMin(), HasMin: in.Min != nil, Max: in.GetMax(), HasMax: in.Max != nil,
-		ExpireAt: in.GetExpireAt(),
+		ExpireAt: in.GetExpireAt(), Quota: quotaFromProto(in.GetQuota()),
 	}
 }
 
 func incrementToProto(in graph.Increment, ordinal uint32) *peerv1.Increment {
 	out := &peerv1.Increment{
-		Counter: counterRefToProto(in.Counter), Delta: in.Delta, ExpireAt: in.ExpireAt, Ordinal: ordinal,
+		Counter: counterRefToProto(in.Counter), Delta: in.Delta, ExpireAt: in.ExpireAt, Ordinal: ordinal, Quota: quotaToProto(in.Quota),
 	}
 	if in.HasMin {
 		out.Min = &in.Min

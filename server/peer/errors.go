@@ -21,6 +21,7 @@ const (
 	kindOther   = 1
 	kindMoved   = 2
 	kindInvalid = 3
+	kindLimit   = 4
 )
 
 // errorKind assigns a protocol code to a sentinel error.
@@ -42,7 +43,6 @@ func errorKinds() []errorKind {
 		{15, graph.ErrRequestIDReused},
 		{16, graph.ErrIDTooOld},
 		{17, graph.ErrOldTimeline},
-		{18, graph.ErrDedupeFull},
 		{19, graph.ErrDiskFull},
 		{32, graph.ErrSplitRejected},
 		{33, graph.ErrTrimmed},
@@ -72,6 +72,9 @@ func errorKinds() []errorKind {
 func encodeError(err error) *peerv1.Error {
 	if err == nil {
 		return nil
+	}
+	if e, ok := errors.AsType[*graph.LimitError](err); ok {
+		return &peerv1.Error{Kind: kindLimit, Exceeded: &peerv1.ExceededLimit{Name: e.Name, Limit: e.Limit, ResetAt: e.ResetAt}}
 	}
 	out := &peerv1.Error{Kind: kindOther, Message: strings.ToValidUTF8(err.Error(), "?")}
 	var invalid *graph.InvalidError
@@ -107,6 +110,8 @@ func decodeError(node string, e *peerv1.Error) error {
 		return nil
 	case e.Kind == kindInvalid:
 		return &graph.InvalidError{Field: e.Field, Limit: e.Limit, Msg: e.Message}
+	case e.Kind == kindLimit:
+		return &graph.LimitError{Name: e.Exceeded.GetName(), Limit: e.Exceeded.GetLimit(), ResetAt: e.Exceeded.GetResetAt()}
 	case e.Kind == kindMoved:
 		return &graph.MovedError{Shard: e.Shard, Leader: e.Leader, Owners: mapSlice(e.Owners, descriptorFromProto)}
 	}

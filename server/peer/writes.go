@@ -13,7 +13,11 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 	switch body := req.GetBody().(type) {
 	case *peerv1.Request_Mutate:
 		r := body.Mutate
-		results, token, err := local.Mutate(ctx, mapSlice(r.GetMutations(), mutationFromProto), graph.Wait(r.GetWait()))
+		ms := mapSlice(r.GetMutations(), mutationFromProto)
+		for i := range ms {
+			ms[i].RequestID = r.GetRequestId()
+		}
+		results, token, err := local.Mutate(ctx, ms, graph.Wait(r.GetWait()))
 		return &peerv1.Response{Token: token, Mutations: mapSlice(results, mutationResultToProto)}, err
 	case *peerv1.Request_Increment:
 		r := body.Increment
@@ -50,6 +54,9 @@ func (c *Client) write(ctx context.Context, req *peerv1.Request) (*peerv1.Respon
 // Mutate implements router.Service.
 func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	req := &peerv1.MutateRequest{Mutations: mapSlice(ms, mutationToProto), Wait: uint32(wait)}
+	if len(ms) > 0 {
+		req.RequestId = ms[0].RequestID
+	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Mutate{Mutate: req}})
 	if err != nil {
 		return nil, "", err
@@ -58,7 +65,9 @@ func (c *Client) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 		return nil, "", err
 	}
 	return mapSlice(res.GetMutations(), func(r *peerv1.MutationResult) graph.MutationResult {
-		return graph.MutationResult{Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Err: decodeError(c.node, r.GetError())}
+		return graph.MutationResult{
+			Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Created: r.GetCreated(), Err: decodeError(c.node, r.GetError()),
+		}
 	}), res.GetToken(), nil
 }
 

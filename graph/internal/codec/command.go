@@ -17,7 +17,7 @@ import (
 //	counter = 0 [1] | vertex | metric, or 1 [1] | "key"
 const (
 	CmdInit          byte = 0x01 // timeline [8] | "schema" | initial shard count
-	CmdMutate        byte = 0x02 // n | n × (operation [1] | edge type | src | dst | ±time | "properties")
+	CmdMutate        byte = 0x02 // "request ID" | n | n × mutation (see EncodeMutate)
 	CmdDeliver       byte = 0x03 // schema version | from | epoch | after | up to | predecessor | base | n | n × "row"
 	CmdTrim          byte = 0x04 // to | epoch | position
 	CmdIncrement     byte = 0x05 // "request ID" | n | n × item (see Increments)
@@ -101,37 +101,4 @@ func DecodeInit(b []byte) (timeline uint64, s *graph.Schema, shards int, err err
 		return 0, nil, 0, kv.Corruptionf("decoding the schema in an init command: %w", err)
 	}
 	return binary.BigEndian.Uint64(b), s, shards, nil
-}
-
-func appendMutation(b []byte, m *graph.Mutation) []byte {
-	b = append(b, byte(m.Op))
-	b = binary.AppendUvarint(b, uint64(m.Type))
-	b = binary.AppendUvarint(b, m.Src)
-	b = binary.AppendUvarint(b, m.Dst)
-	b = binary.AppendVarint(b, m.Time)
-	return wire.AppendBytes(b, m.Props)
-}
-
-// EncodeMutate returns a command with the mutations at the given indexes, in that order.
-func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
-	b := make([]byte, 0, 16+40*len(indexes))
-	b = binary.AppendUvarint(append(b, CmdMutate), uint64(len(indexes)))
-	for _, i := range indexes {
-		b = appendMutation(b, &ms[i])
-	}
-	return b
-}
-
-// DecodeMutation reads one mutation of a CmdMutate.
-func DecodeMutation(d *wire.Decoder) graph.Mutation {
-	m := graph.Mutation{Op: graph.Op(d.Byte())}
-	if (m.Op < graph.OpAdd || m.Op > graph.OpUpdate) && d.Err == nil {
-		d.Failf("edge mutation has unknown operation %d", m.Op)
-	}
-	m.Type = graph.EdgeType(d.Uint16())
-	m.Src = d.Uvarint()
-	m.Dst = d.Uvarint()
-	m.Time = d.Varint()
-	m.Props = d.Bytes()
-	return m
 }

@@ -46,6 +46,7 @@ const (
 	incrHasMin    = 1
 	incrHasMax    = 2
 	incrHasExpire = 4
+	incrHasQuota  = 8
 )
 
 func appendCounter(b []byte, c *graph.CounterRef) []byte {
@@ -71,9 +72,9 @@ func DecodeCounterRef(d *wire.Decoder) graph.CounterRef {
 // Increments is the command that applies increments. Ordinals holds their indexes in the client's
 // request, which may span shards.
 //
-//	item = counter | flags [1] | ±delta | ordinal | ±min | ±max | ±expiry
+//	item = counter | flags [1] | ±delta | ordinal | ±min | ±max | ±expiry | quota
 //
-// Each of the last three fields is present only if its flag is set.
+// Each of the last four fields is present only if its flag is set.
 type Increments struct {
 	RequestID string
 	Items     []graph.Increment
@@ -97,6 +98,9 @@ func (v *Increments) Encode() []byte {
 		if in.ExpireAt != 0 {
 			flags |= incrHasExpire
 		}
+		if in.Quota != nil {
+			flags |= incrHasQuota
+		}
 		b = binary.AppendVarint(append(b, flags), in.Delta)
 		b = binary.AppendUvarint(b, uint64(v.Ordinals[i]))
 		if in.HasMin {
@@ -107,6 +111,9 @@ func (v *Increments) Encode() []byte {
 		}
 		if in.ExpireAt != 0 {
 			b = binary.AppendVarint(b, in.ExpireAt)
+		}
+		if in.Quota != nil {
+			b = in.Quota.Append(b)
 		}
 	}
 	return b
@@ -131,6 +138,9 @@ func DecodeIncrements(b []byte) (*Increments, error) {
 		}
 		if flags&incrHasExpire != 0 {
 			in.ExpireAt = d.Varint()
+		}
+		if flags&incrHasQuota != 0 {
+			in.Quota = counter.DecodeQuota(&d)
 		}
 		v.Items = append(v.Items, in)
 	}

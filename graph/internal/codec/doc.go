@@ -15,7 +15,7 @@
 //	list page          list head | order [1] | page number [4]
 //	counter row        vertex | 0x20
 //	vertex mark        slot [2] | 0xFFFD | vertex type [2] | vertex ID [8]
-//	counter indexes    slot [2] | 0xFFFE | request ID or expiry key of package counter
+//	counter indexes    slot [2] | 0xFFFE | request ID, quota or expiry key of package counter
 //	free-form counter  slot [2] | 0xFFFF | key
 //	shard-local row    0xFFF0 | shard [4] | family [1] | suffix (see LocalPrefix)
 package codec

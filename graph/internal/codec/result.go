@@ -25,7 +25,7 @@ type RemoveResult struct{ Existed, Rejected bool }
 // shard in InverseShards. A WaitBoth write waits until those positions are acknowledged even if it
 // changed nothing, because the inverse edge of an earlier, identical write may still be pending.
 type MutateResult struct {
-	Outcomes      []graph.Outcome
+	Effects       []MutationEffect
 	InverseShards []uint32 // for each mutation, the shard that stores the inverse edge
 	Waits         []StreamPosition
 }

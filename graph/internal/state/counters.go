@@ -90,7 +90,7 @@ func (cs *counterSet) applyIncrement(body []byte) (*codec.IncrementResult, error
 		r, err := cs.state.Incr(counter.Increment{
 			Ref: cs.ref(&in.Counter), Delta: in.Delta, Schema: bounds,
 			Caps:     counter.Bounds{Min: in.Min, Max: in.Max, HasMin: in.HasMin, HasMax: in.HasMax},
-			ExpireAt: in.ExpireAt, RequestID: cmd.RequestID, Ordinal: cmd.Ordinals[i],
+			ExpireAt: in.ExpireAt, RequestID: cmd.RequestID, Ordinal: cmd.Ordinals[i], Quota: in.Quota,
 		}, cs.meta.clock)
 		if err != nil {
 			return nil, fmt.Errorf("increment %d: %w", i, err)

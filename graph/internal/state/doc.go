@@ -16,7 +16,7 @@
 //	streamSet        outbox rows for other shards, and cursors of the streams from them
 //	listSet          edge lists and edge totals
 //	markSet          vertices that are hidden or have a running job
-//	counterSet       counters
+//	counterSet       counters, quotas and request IDs
 //	derivedCounters  updates and backfills of derived counters
 //	edgeWriter       rules for forward, inverse and hidden edges
 //	jobRunner        rules for jobs that delete, hide or unhide a vertex

@@ -2,22 +2,21 @@ package state
 
 import (
 	"bytes"
-	"cmp"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv/wire"
 )
 
 // edgeWriter applies changes of forward and inverse edges. It has no state of its own.
 type edgeWriter struct {
-	meta    *metadata
-	log     *changeLog
-	streams *streamSet
-	lists   *listSet
-	marks   *markSet
-	derived *derivedCounters
+	meta     *metadata
+	log      *changeLog
+	streams  *streamSet
+	lists    *listSet
+	marks    *markSet
+	counters *counterSet
+	derived  *derivedCounters
 }
 
 // forwardEdge identifies an edge whose source is in this shard.
@@ -33,34 +32,6 @@ func edgeOf(rec *codec.Record) edgelist.Edge {
 	return edgelist.Edge{Peer: rec.Peer, Time: rec.Time, Props: rec.Props}
 }
 
-func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
-	d := wire.Decoder{Rest: body}
-	n := d.Count()
-	res := &codec.MutateResult{Outcomes: make([]graph.Outcome, n), InverseShards: make([]uint32, n)}
-	for i := range n {
-		mu := codec.DecodeMutation(&d)
-		if d.Err != nil {
-			break
-		}
-		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
-		if !ok {
-			res.Outcomes[i] = graph.Failed
-			continue
-		}
-		var err error
-		if res.Outcomes[i], err = ew.mutate(f, &mu); err != nil {
-			return nil, err
-		}
-		// Even if the mutation changed nothing, the caller must wait for the outbox. It may be a
-		// retry of a mutation whose inverse edge has not been delivered yet.
-		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
-		if res.InverseShards[i] = shard; !local {
-			res.AddWait(shard, ew.streams.get(shard).Last)
-		}
-	}
-	return res, d.Finish()
-}
-
 // resolve looks up an edge's type. It returns false if the type is unknown or the shard does not serve the source.
 func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, bool) {
 	def, ok := ew.meta.schema.EdgeTypeByID(t)
@@ -68,21 +39,7 @@ func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, b
 	return f, ok && ew.meta.serves(graph.SlotOf(f.list().Vertex))
 }
 
-func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (graph.Outcome, error) {
-	e := edgelist.Edge{Peer: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
-	switch mu.Op {
-	case graph.OpAdd:
-		return ew.add(f, e)
-	case graph.OpDelete:
-		return ew.delete(f)
-	}
-	return ew.update(f, e)
-}
-
 func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
-	if outcome, err := ew.checkAdd(f); outcome != 0 || err != nil {
-		return outcome, err
-	}
 	l, err := ew.lists.open(f.list())
 	if err != nil {
 		return 0, err

@@ -307,7 +307,7 @@ func FuzzDecoders(f *testing.F) {
 		}
 		mu := wire.Decoder{Rest: b}
 		for n := mu.Count(); n > 0 && mu.Err == nil; n-- {
-			codec.DecodeMutation(&mu)
+			codec.DecodeMutation(&mu, "id")
 		}
 		if v, err := codec.DecodeIncrements(b); err == nil {
 			if again, err := codec.DecodeIncrements(v.Encode()[1:]); err != nil || len(again.Items) != len(v.Items) {

@@ -26,17 +26,20 @@ func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, e edgelist.Edge, fo
 	return ew.lists.get(f.list().WithDir(graph.HiddenOut), f.dst)
 }
 
-// checkAdd returns the outcome of an add if the edge is hidden or an endpoint is hidden or being
-// deleted. It returns 0 if the add may proceed.
-func (ew *edgeWriter) checkAdd(f forwardEdge) (graph.Outcome, error) {
-	src, dst := ew.marks.state(f.list().Vertex), ew.marks.state(f.inverseList().Vertex)
-	if src == graph.VertexDeleting || dst == graph.VertexDeleting {
+// checkHidden returns the outcome of a mutation that would add an edge, if the edge is hidden or an
+// endpoint is hidden or being deleted. It returns 0 if the add may proceed.
+func (ew *edgeWriter) checkHidden(f forwardEdge, mu *graph.Mutation) (graph.Outcome, error) {
+	states := []graph.VertexState{ew.marks.state(f.list().Vertex), ew.marks.state(f.inverseList().Vertex), mu.DstState}
+	if slices.Contains(states, graph.VertexDeleting) {
 		return graph.RejectedDeleting, nil
 	}
 	if _, _, found, err := ew.getHidden(f); found || err != nil {
-		return graph.Unchanged, err
+		if mu.Op == graph.OpAdd && !mu.DstState.HidesEdges() {
+			return graph.Unchanged, err
+		}
+		return graph.RejectedHidden, err
 	}
-	if !src.HidesEdges() && !dst.HidesEdges() {
+	if !slices.ContainsFunc(states, graph.VertexState.HidesEdges) {
 		return 0, nil
 	}
 	if _, _, found, err := ew.lists.get(f.list(), f.dst); found || err != nil {

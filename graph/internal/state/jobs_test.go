@@ -85,7 +85,7 @@ func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 	k := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
 	src, dst := k.Ends()
 	m := s.owner(def.ForwardList(mu.Src).Vertex)
-	got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].(*codec.MutateResult).Outcomes[0]
+	got := s.apply(m, commit, graphtest.MutateCommand(mu))[0].(*codec.MutateResult).Effects[0].Outcome
 	_, exists := s.model[k]
 	uncertain := s.uncertain[k] || s.states[src] == graph.VertexDeleting || s.states[dst] == graph.VertexDeleting
 	marked := s.states[src] != graph.VertexActive || s.states[dst] != graph.VertexActive

@@ -113,7 +113,9 @@ func (m *Machine) load(clock counter.Clock) error {
 		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
 		deltas: map[graph.CounterRef]int64{},
 	}
-	m.edges = &edgeWriter{meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, derived: m.derived}
+	m.edges = &edgeWriter{
+		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, derived: m.derived,
+	}
 	m.jobs = &jobRunner{
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, edges: m.edges,
 	}

@@ -425,7 +425,11 @@ type IncrementResult struct {
 	ErrorReason  string `protobuf:"bytes,3,opt,name=error_reason,json=errorReason,proto3" json:"error_reason,omitempty"`
 	ErrorMessage string `protobuf:"bytes,4,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
 	// True if the increment failed, but may succeed later.
-	Retryable     bool `protobuf:"varint,5,opt,name=retryable,proto3" json:"retryable,omitempty"`
+	Retryable bool `protobuf:"varint,5,opt,name=retryable,proto3" json:"retryable,omitempty"`
+	// For QUOTA_EXCEEDED, the limit.
+	Limit int64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
+	// For QUOTA_EXCEEDED, when the quota resets, in microseconds since the Unix epoch.
+	ResetAt       int64 `protobuf:"varint,7,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -493,6 +497,20 @@ func (x *IncrementResult) GetRetryable() bool {
 		return x.Retryable
 	}
 	return false
+}
+
+func (x *IncrementResult) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *IncrementResult) GetResetAt() int64 {
+	if x != nil {
+		return x.ResetAt
+	}
+	return 0
 }
 
 type Counter struct {
@@ -1046,13 +1064,15 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\tR\x05token\"`\n" +
 	"\x13IncrByBatchResponse\x123\n" +
 	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xa7\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xd8\x01\n" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12!\n" +
 	"\ferror_reason\x18\x03 \x01(\tR\verrorReason\x12#\n" +
 	"\rerror_message\x18\x04 \x01(\tR\ferrorMessage\x12\x1c\n" +
-	"\tretryable\x18\x05 \x01(\bR\tretryable\"\x84\x01\n" +
+	"\tretryable\x18\x05 \x01(\bR\tretryable\x12\x14\n" +
+	"\x05limit\x18\x06 \x01(\x03R\x05limit\x12\x19\n" +
+	"\breset_at\x18\a \x01(\x03R\aresetAt\"\x84\x01\n" +
 	"\aCounter\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x16\n" +

@@ -50,7 +50,7 @@ const (
 //
 // Graph stores edges such as likes, favorites and follows.
 //
-// Edge writes are idempotent and safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
+// Edge writes with a request_id are safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
 // reason. OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.
@@ -376,7 +376,7 @@ func (c *graphClient) IntersectMany(ctx context.Context, in *IntersectManyReques
 //
 // Graph stores edges such as likes, favorites and follows.
 //
-// Edge writes are idempotent and safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
+// Edge writes with a request_id are safe to retry. Errors carry a google.rpc.ErrorInfo with a stable
 // reason. OUTCOME_UNKNOWN (code UNKNOWN) means that the write may or may not have been applied.
 // INVERSE_PENDING (code ABORTED) means that the edge is durable, but may not appear among the
 // incoming edges of its destination yet. The server completes such a write in the background.

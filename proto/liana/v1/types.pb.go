@@ -452,7 +452,7 @@ type Quota struct {
 	// The length of a period, from 1 second to 366 days. Periods are aligned to the Unix epoch, so
 	// 86400 resets the quota at midnight UTC.
 	PeriodSeconds int64 `protobuf:"varint,3,opt,name=period_seconds,json=periodSeconds,proto3" json:"period_seconds,omitempty"`
-	// Aligns the periods to a time zone that is this many seconds east of UTC.
+	// Aligns the periods to a time zone that is this many seconds east of UTC, from -64800 to 64800.
 	UtcOffsetSeconds int32 `protobuf:"varint,4,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache

@@ -84,7 +84,8 @@ var rules = []rule{
 	{target: graph.ErrIDTooOld, Code: codes.FailedPrecondition, Reason: "REQUEST_ID_TOO_OLD", fullText: true},
 	{target: graph.ErrOldTimeline, Code: codes.FailedPrecondition, Reason: "OLD_TIMELINE", fullText: true},
 	{target: graph.ErrSchema, Code: codes.InvalidArgument, Reason: "INVALID_SCHEMA", fullText: true},
-	{target: graph.ErrDedupeFull, Code: codes.ResourceExhausted, Reason: "DEDUPE_FULL", retryAfter: later, fullText: true},
+	{target: graph.ErrQuotaExceeded, Code: codes.ResourceExhausted, Reason: "QUOTA_EXCEEDED", fullText: true},
+	{target: graph.ErrDegreeLimit, Code: codes.FailedPrecondition, Reason: "DEGREE_LIMIT_EXCEEDED", fullText: true},
 	{target: graph.ErrDiskFull, Code: codes.ResourceExhausted, Reason: "DISK_FULL", retryAfter: 10 * time.Second,
 		fullText: true, respPrefix: "MISCONF"},
 	{target: graph.ErrSplitRejected, Code: codes.FailedPrecondition, Reason: "SPLIT_REJECTED", fullText: true},
@@ -162,8 +163,10 @@ const maxLongMessageLen = 1024
 // Error is the client-facing form of an error: a Code, a stable Reason and a Message.
 type Error struct {
 	rule
-	Message  string
-	metadata map[string]string
+	Message string
+	// Limit and ResetAt are set for a graph.LimitError.
+	Limit, ResetAt int64
+	metadata       map[string]string
 }
 
 // Classify returns the client-facing form of err. Unknown errors become INTERNAL.
@@ -176,6 +179,9 @@ func Classify(err error) Error {
 			metadata: map[string]string{"field": invalidErr.Field, "limit": invalidErr.Limit}}
 	default:
 		e = matchRule(err)
+	}
+	if exceeded, ok := errors.AsType[*graph.LimitError](err); ok {
+		e.Limit, e.ResetAt, e.metadata = exceeded.Limit, exceeded.ResetAt, limitMetadata(exceeded)
 	}
 	var extra *metadataError
 	if errors.As(err, &extra) {
@@ -190,6 +196,14 @@ func Classify(err error) Error {
 	}
 	e.Message = Truncate(e.Message, limit)
 	return e
+}
+
+func limitMetadata(e *graph.LimitError) map[string]string {
+	limit := strconv.FormatInt(e.Limit, 10)
+	if errors.Is(e, graph.ErrDegreeLimit) {
+		return map[string]string{"edge_type": e.Name, "limit": limit}
+	}
+	return map[string]string{"quota": e.Name, "limit": limit, "reset_at": strconv.FormatInt(e.ResetAt, 10)}
 }
 
 func matchRule(err error) Error {

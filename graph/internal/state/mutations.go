@@ -1,0 +1,134 @@
+package state
+
+import (
+	"cmp"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// The request IDs and quotas of edge writes are stored in the slot of the source vertex. They
+// therefore change atomically with the forward edge and stay with it in a split.
+
+func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
+	d := wire.Decoder{Rest: body}
+	requestID, n := string(d.Bytes()), d.Count()
+	res := &codec.MutateResult{Effects: make([]codec.MutationEffect, n), InverseShards: make([]uint32, n)}
+	for i := range n {
+		mu := codec.DecodeMutation(&d, requestID)
+		if d.Err != nil {
+			break
+		}
+		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
+		if !ok {
+			res.Effects[i].Outcome = graph.Failed
+			continue
+		}
+		var err error
+		if res.Effects[i], err = ew.mutateOnce(f, &mu); err != nil {
+			return nil, err
+		}
+		// Even if the mutation changed nothing, the caller must wait for the outbox. It may be a
+		// retry of a mutation whose inverse edge has not been delivered yet.
+		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
+		if res.InverseShards[i] = shard; !local {
+			res.AddWait(shard, ew.streams.get(shard).Last)
+		}
+	}
+	return res, d.Finish()
+}
+
+// mutateOnce applies a mutation, or returns its original effect if it is a retry. Rejections are
+// saved too. Otherwise a retry could apply a mutation after those that follow it in its batch.
+func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
+	if mu.RequestID == "" {
+		return ew.mutate(f, mu)
+	}
+	req := counter.Request{
+		Slot: uint16(graph.SlotOf(f.list().Vertex)), ID: mu.RequestID, Ordinal: mu.Ordinal,
+		Args: codec.AppendMutationArgs(make([]byte, 0, 48), *mu),
+	}
+	res, err := ew.counters.state.Deduplicate(req, ew.meta.clock, func() (counter.Result, error) {
+		effect, err := ew.mutate(f, mu)
+		return counter.Result{Outcome: counter.Applied, Value: effect.Pack()}, err
+	})
+	switch res.Outcome {
+	case counter.IDReused:
+		return effectOf(graph.RejectedIDReused, err)
+	case counter.IDTooOld:
+		return effectOf(graph.RejectedIDTooOld, err)
+	}
+	return codec.UnpackMutationEffect(res.Value), err
+}
+
+func effectOf(outcome graph.Outcome, err error) (codec.MutationEffect, error) {
+	return codec.MutationEffect{Outcome: outcome}, err
+}
+
+func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
+	e := edgelist.Edge{Peer: f.dst, Time: cmp.Or(mu.Time, ew.meta.clock.Now), Props: mu.Props}
+	limited := mu.Quota != nil || f.def.MaxOutDegree > 0
+	exists := false
+	if mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle || mu.Op == graph.OpAdd && limited { // Other writes skip this lookup.
+		var err error
+		if _, _, exists, err = ew.lists.get(f.list(), f.dst); err != nil {
+			return codec.MutationEffect{}, err
+		}
+	}
+	switch {
+	case mu.Op == graph.OpDelete, mu.Op == graph.OpToggle && exists:
+		return effectOf(ew.delete(f))
+	case mu.Op == graph.OpUpdate, mu.Op == graph.OpUpsert && exists:
+		return effectOf(ew.update(f, e))
+	}
+	if outcome, err := ew.checkHidden(f, mu); outcome != 0 || err != nil {
+		return effectOf(outcome, err)
+	}
+	if limited && !exists {
+		if rejection, err := ew.enforceLimits(f, mu.Quota); rejection.Outcome != 0 || err != nil {
+			return rejection, err
+		}
+	}
+	outcome, err := ew.add(f, e)
+	return codec.MutationEffect{Outcome: outcome, Created: outcome == graph.Changed}, err
+}
+
+// enforceLimits checks max_out_degree and charges a new edge to the quota, which may be nil. It
+// returns the zero effect if the edge may be added. No other check may follow it, because a rejected
+// write must not consume the quota.
+func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
+	if limit := f.def.MaxOutDegree; limit > 0 {
+		if degree, err := ew.outDegree(f); degree >= uint64(limit) || err != nil {
+			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, err
+		}
+	}
+	if quota != nil {
+		src := f.list().Vertex
+		owner := counter.Ref{Slot: uint16(graph.SlotOf(src)), Row: codec.AppendVertexKey(nil, src)}
+		if resetAt, err := ew.counters.state.Consume(owner, quota, 1, ew.meta.clock); resetAt != 0 || err != nil {
+			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, err
+		}
+	}
+	return codec.MutationEffect{}, nil
+}
+
+// outDegree counts the edges of f's source to all destination types of its edge type. It includes
+// hidden edges, so that unhiding a vertex cannot exceed max_out_degree.
+func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {
+	for _, def := range f.def.Variants() {
+		for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
+			if !ew.lists.mayHave(def.ID, dir) {
+				continue
+			}
+			n, err := ew.lists.count(def.ForwardList(f.src).WithDir(dir))
+			if err != nil {
+				return 0, err
+			}
+			degree += n
+		}
+	}
+	return degree, nil
+}

@@ -1,0 +1,76 @@
+package graph
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// Quota limits the new edges of a source vertex, or the increments of a counter, per period.
+type Quota = counter.Quota
+
+// LimitError reports that a quota or the max_out_degree of an edge type rejected a write.
+type LimitError struct {
+	Name    string // of the quota or the edge type
+	Limit   int64
+	ResetAt int64 // Unix microseconds at which the quota resets; 0 for max_out_degree
+}
+
+func (e *LimitError) Error() string {
+	if e.ResetAt == 0 {
+		return fmt.Sprintf("the source vertex has reached the max_out_degree of %d for edge type %q; delete an edge first",
+			e.Limit, e.Name)
+	}
+	// The name comes last, because long messages are truncated.
+	return fmt.Sprintf("the write would exceed the limit of %d, which resets at %s, of quota %q",
+		e.Limit, time.UnixMicro(e.ResetAt).UTC().Format(time.RFC3339), e.Name)
+}
+
+// Unwrap returns ErrQuotaExceeded or ErrDegreeLimit.
+func (e *LimitError) Unwrap() error {
+	if e.ResetAt == 0 {
+		return ErrDegreeLimit
+	}
+	return ErrQuotaExceeded
+}
+
+// validateQuota checks the fields of q. field maps a field name to its path in the request.
+func validateQuota(field func(string) string, q *Quota) error {
+	switch {
+	case q.Name == "" || len(q.Name) > counter.MaxQuotaName:
+		return Invalidf(field("quota.name"), fmt.Sprintf("1 to %d bytes", counter.MaxQuotaName), "got %d bytes", len(q.Name))
+	case q.Limit < 1:
+		return Invalidf(field("quota.limit"), "at least 1", "got %d", q.Limit)
+	case q.PeriodSeconds < 1 || q.PeriodSeconds > counter.MaxQuotaPeriodSeconds:
+		return Invalidf(field("quota.period_seconds"), fmt.Sprintf("1 to %d, which is 366 days", counter.MaxQuotaPeriodSeconds),
+			"got %d", q.PeriodSeconds)
+	case q.UTCOffsetSeconds < -counter.MaxUTCOffsetSeconds || q.UTCOffsetSeconds > counter.MaxUTCOffsetSeconds:
+		return Invalidf(field("quota.utc_offset_seconds"), fmt.Sprintf("-%[1]d to %[1]d", counter.MaxUTCOffsetSeconds),
+			"got %d", q.UTCOffsetSeconds)
+	}
+	return nil
+}
+
+func validateEdgeQuota(field func(string) string, def *EdgeTypeDef, m *Mutation) error {
+	switch {
+	case m.Quota == nil:
+		return nil
+	case !m.Op.MayAdd():
+		return Invalidf(field("quota"), "only with ADD or UPSERT", "only new edges consume a quota; omit it")
+	case def.Symmetric:
+		return Invalidf(field("quota"), "only with a directed edge type",
+			"a quota belongs to the source vertex, but symmetric edge type %q has no source", def.Name)
+	}
+	return validateQuota(field, m.Quota)
+}
+
+func validateIncrementQuota(field func(string) string, in *Increment) error {
+	switch {
+	case in.Quota == nil:
+		return nil
+	case in.Delta < 1:
+		return Invalidf(field("delta"), "at least 1 if a quota is set", "got %d", in.Delta)
+	}
+	return validateQuota(field, in.Quota)
+}

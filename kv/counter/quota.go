@@ -1,0 +1,77 @@
+package counter
+
+import (
+	"encoding/binary"
+
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// Limits on the fields of a Quota.
+const (
+	MaxQuotaName          = 320 // bytes; enough for a string vertex ID and a prefix
+	MaxQuotaPeriodSeconds = 366 * 24 * 60 * 60
+	MaxUTCOffsetSeconds   = 18 * 60 * 60
+)
+
+const microsPerSecond = 1_000_000
+
+// Quota limits the total cost of writes per period. Its owner, Name and PeriodSeconds identify the
+// stored usage. Changing the limit or the time zone therefore does not reset the usage.
+type Quota struct {
+	Name          string
+	Limit         int64
+	PeriodSeconds int64
+	// UTCOffsetSeconds aligns the periods to the Unix epoch in a time zone this far east of UTC.
+	UTCOffsetSeconds int64
+}
+
+// Append appends the length-prefixed name, followed by the other fields as signed varints.
+func (q *Quota) Append(b []byte) []byte {
+	b = binary.AppendVarint(wire.AppendBytes(b, q.Name), q.Limit)
+	return binary.AppendVarint(binary.AppendVarint(b, q.PeriodSeconds), q.UTCOffsetSeconds)
+}
+
+// DecodeQuota is the inverse of Quota.Append.
+func DecodeQuota(d *wire.Decoder) *Quota {
+	q := &Quota{Name: string(d.Bytes()), Limit: d.Varint(), PeriodSeconds: d.Varint(), UTCOffsetSeconds: d.Varint()}
+	if len(q.Name) > MaxQuotaName || q.Limit < 1 || q.PeriodSeconds < 1 || q.PeriodSeconds > MaxQuotaPeriodSeconds {
+		d.Failf("invalid quota %+v", *q)
+	}
+	return q
+}
+
+// periodEnd returns the end of the period that contains now. Both times are in microseconds.
+func (q *Quota) periodEnd(now int64) int64 {
+	period := q.PeriodSeconds * microsPerSecond
+	local := now + q.UTCOffsetSeconds*microsPerSecond
+	return now + period - (local%period+period)%period
+}
+
+// Consume charges a positive cost to a quota of owner and returns 0. If that would exceed the limit,
+// it charges nothing and returns the log time at which the quota resets. The owner only
+// distinguishes quotas, so it does not have to be a counter.
+func (s *State) Consume(owner Ref, q *Quota, cost int64, clk Clock) (resetAt int64, err error) {
+	if err := s.prepareWrite(owner, clk); err != nil {
+		return 0, err
+	}
+	return s.consume(owner, q, cost, clk.Now)
+}
+
+func (s *State) consume(owner Ref, q *Quota, cost, now int64) (resetAt int64, err error) {
+	key := append(s.keys.appendPrefix(make([]byte, 0, 64), owner.Slot, kindQuota), byte(owner.Field))
+	key = binary.BigEndian.AppendUint32(wire.AppendBytes(key, owner.Row), uint32(q.PeriodSeconds))
+	ref := Ref{Slot: owner.Slot, Row: append(key, q.Name...)}
+	row, err := s.loadLive(ref, now)
+	if err != nil {
+		return 0, err
+	}
+	usage := row.get(0)
+	if !usage.Exists {
+		usage.ExpireAt = q.periodEnd(now)
+	}
+	if cost > q.Limit-usage.Value {
+		return usage.ExpireAt, nil
+	}
+	s.put(row, ref, usage.Value+cost, usage.ExpireAt)
+	return 0, nil
+}
