@@ -140,8 +140,8 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 		"counter row": func(f *faultFixture) {
 			f.write(func(b kv.Batch) { graphtest.Must(f.t, b.Set(f.counterKey(), []byte("no row"))) })
 		},
-		"slot 4095: found 0 dedupe records, but the stored count is 07": func(f *faultFixture) { f.corruptQuota(graph.NumSlots - 1) }, // The slot has no other data.
-		"slot 0: found 0 dedupe records, but the stored count is 07":    func(f *faultFixture) { f.corruptQuota(0) },
+		"counter row 0ffffffe04: .*too short": func(f *faultFixture) { f.corruptQuota(graph.NumSlots - 1) }, // The slot has no other data.
+		"counter row 0000fffe04: .*too short": func(f *faultFixture) { f.corruptQuota(0) },
 		`page .* is missing`: func(f *faultFixture) {
 			rows := f.rows(f.store, f.like.InverseList(1))
 			if len(rows) < 4 {

@@ -55,6 +55,16 @@ func TestFormatsMatchGolden(t *testing.T) {
 	graphtest.Must(t, err)
 	line("props", props)
 	line("cmd mutate", codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}))
+	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -1}
+	toggle := graph.Mutation{
+		Op: graph.OpToggle, Type: 1, Src: 2, Dst: 3, Time: 4, Quota: quota,
+		RequestID: "id", Ordinal: 7, TimeAssigned: true, DstState: graph.VertexDeleting,
+	}
+	line("cmd mutate with options", graphtest.MutateCommand(toggle))
+	line("mutation arguments", codec.AppendMutationArgs(nil, toggle))
+	line("mutation effect", fmt.Appendf(nil, "%x", codec.MutationEffect{Outcome: graph.RejectedDegree, Created: true, Detail: 3}.Pack()))
+	clap := graph.Increment{Counter: graph.CounterRef{Key: "k"}, Delta: 1, Quota: quota}
+	line("cmd increment with quota", (&codec.Increments{Items: []graph.Increment{clap}, Ordinals: []uint32{0}}).Encode())
 	d := codec.Delivery{From: 1, Epoch: 2, After: 3, SchemaVersion: 4, Rows: [][]byte{{1, 2}, {3}}}
 	line("cmd deliver", d.Encode())
 	d = codec.Delivery{From: 1, Epoch: 2, After: 3, UpTo: 9, Predecessor: codec.Predecessor{Shard: 7, Base: 8}, SchemaVersion: 4, Rows: [][]byte{{1, 2}}}

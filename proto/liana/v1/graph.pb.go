@@ -300,7 +300,8 @@ type AddEdgeResponse struct {
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// If return_count was set, the number of edges of this type that point to the destination.
+	// If return_count was set, the number of edges of this type that point to the destination. It is
+	// absent if the write succeeded but the count could not be read in time.
 	Count *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	// True if the edge is new. It differs from changed only if an upsert updated an existing edge.
 	Created       bool `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
@@ -469,7 +470,8 @@ type DeleteEdgeResponse struct {
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// If return_count was set, the number of edges of this type that point to the destination.
+	// If return_count was set, the number of edges of this type that point to the destination. It is
+	// absent if the write succeeded but the count could not be read in time.
 	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -612,7 +614,8 @@ type UpdateEdgeResponse struct {
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// If return_count was set, the number of edges of this type that point to the destination.
+	// If return_count was set, the number of edges of this type that point to the destination. It is
+	// absent if the write succeeded but the count could not be read in time.
 	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -765,7 +768,8 @@ type ToggleEdgeResponse struct {
 	Exists bool `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// If return_count was set, the number of edges of this type that point to the destination.
+	// If return_count was set, the number of edges of this type that point to the destination. It is
+	// absent if the write succeeded but the count could not be read in time.
 	Count         *uint64 `protobuf:"varint,3,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -939,7 +943,11 @@ type MutationError struct {
 	// A description of at most 256 bytes. Its wording may change.
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	// True if the same mutation may succeed later.
-	Retryable     bool `protobuf:"varint,4,opt,name=retryable,proto3" json:"retryable,omitempty"`
+	Retryable bool `protobuf:"varint,4,opt,name=retryable,proto3" json:"retryable,omitempty"`
+	// For QUOTA_EXCEEDED and DEGREE_LIMIT_EXCEEDED, the limit.
+	Limit int64 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	// For QUOTA_EXCEEDED, when the quota resets, in microseconds since the Unix epoch.
+	ResetAt       int64 `protobuf:"varint,6,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1000,6 +1008,20 @@ func (x *MutationError) GetRetryable() bool {
 		return x.Retryable
 	}
 	return false
+}
+
+func (x *MutationError) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *MutationError) GetResetAt() int64 {
+	if x != nil {
+		return x.ResetAt
+	}
+	return 0
 }
 
 type MutateEdgesRequest struct {
@@ -2566,12 +2588,14 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05quota\x18\b \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"u\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x01\n" +
 	"\rMutationError\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
-	"\tretryable\x18\x04 \x01(\bR\tretryable\"\x9f\x01\n" +
+	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
+	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\x9f\x01\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +

@@ -779,6 +779,7 @@ type Error struct {
 	Limit string `protobuf:"bytes,6,opt,name=limit,proto3" json:"limit,omitempty"`
 	// For a redirect after a split: the current owners of the slots.
 	Owners        []*ShardDescriptor `protobuf:"bytes,7,rep,name=owners,proto3" json:"owners,omitempty"`
+	Exceeded      *ExceededLimit     `protobuf:"bytes,8,opt,name=exceeded,proto3" json:"exceeded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -862,6 +863,142 @@ func (x *Error) GetOwners() []*ShardDescriptor {
 	return nil
 }
 
+func (x *Error) GetExceeded() *ExceededLimit {
+	if x != nil {
+		return x.Exceeded
+	}
+	return nil
+}
+
+// See graph.LimitError.
+type ExceededLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Limit         int64                  `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	ResetAt       int64                  `protobuf:"varint,3,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExceededLimit) Reset() {
+	*x = ExceededLimit{}
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExceededLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExceededLimit) ProtoMessage() {}
+
+func (x *ExceededLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExceededLimit.ProtoReflect.Descriptor instead.
+func (*ExceededLimit) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ExceededLimit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ExceededLimit) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ExceededLimit) GetResetAt() int64 {
+	if x != nil {
+		return x.ResetAt
+	}
+	return 0
+}
+
+type Quota struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Limit            int64                  `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	PeriodSeconds    int64                  `protobuf:"varint,3,opt,name=period_seconds,json=periodSeconds,proto3" json:"period_seconds,omitempty"`
+	UtcOffsetSeconds int64                  `protobuf:"zigzag64,4,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *Quota) Reset() {
+	*x = Quota{}
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quota) ProtoMessage() {}
+
+func (x *Quota) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quota.ProtoReflect.Descriptor instead.
+func (*Quota) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Quota) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Quota) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Quota) GetPeriodSeconds() int64 {
+	if x != nil {
+		return x.PeriodSeconds
+	}
+	return 0
+}
+
+func (x *Quota) GetUtcOffsetSeconds() int64 {
+	if x != nil {
+		return x.UtcOffsetSeconds
+	}
+	return 0
+}
+
 // ShardDescriptor assigns an inclusive range of slots to a shard. If descriptors overlap, the
 // higher generation wins.
 type ShardDescriptor struct {
@@ -876,7 +1013,7 @@ type ShardDescriptor struct {
 
 func (x *ShardDescriptor) Reset() {
 	*x = ShardDescriptor{}
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +1025,7 @@ func (x *ShardDescriptor) String() string {
 func (*ShardDescriptor) ProtoMessage() {}
 
 func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +1038,7 @@ func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardDescriptor.ProtoReflect.Descriptor instead.
 func (*ShardDescriptor) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ShardDescriptor) GetFirst() uint32 {
@@ -942,7 +1079,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -954,7 +1091,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -967,7 +1104,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReadOptions) GetLevel() uint32 {
@@ -985,20 +1122,24 @@ func (x *ReadOptions) GetToken() string {
 }
 
 type Mutation struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Op            uint32                 `protobuf:"varint,1,opt,name=op,proto3" json:"op,omitempty"`
-	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`
-	Src           uint64                 `protobuf:"varint,3,opt,name=src,proto3" json:"src,omitempty"`
-	Dst           uint64                 `protobuf:"varint,4,opt,name=dst,proto3" json:"dst,omitempty"`
-	Time          int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
-	Properties    []byte                 `protobuf:"bytes,6,opt,name=properties,proto3" json:"properties,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Op         uint32                 `protobuf:"varint,1,opt,name=op,proto3" json:"op,omitempty"`
+	Type       uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`
+	Src        uint64                 `protobuf:"varint,3,opt,name=src,proto3" json:"src,omitempty"`
+	Dst        uint64                 `protobuf:"varint,4,opt,name=dst,proto3" json:"dst,omitempty"`
+	Time       int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
+	Properties []byte                 `protobuf:"bytes,6,opt,name=properties,proto3" json:"properties,omitempty"`
+	Quota      *Quota                 `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
+	// The index of this mutation in the client's original request.
+	Ordinal       uint32 `protobuf:"varint,8,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
+	DstState      uint32 `protobuf:"varint,9,opt,name=dst_state,json=dstState,proto3" json:"dst_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1151,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1164,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Mutation) GetOp() uint32 {
@@ -1068,17 +1209,39 @@ func (x *Mutation) GetProperties() []byte {
 	return nil
 }
 
+func (x *Mutation) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *Mutation) GetOrdinal() uint32 {
+	if x != nil {
+		return x.Ordinal
+	}
+	return 0
+}
+
+func (x *Mutation) GetDstState() uint32 {
+	if x != nil {
+		return x.DstState
+	}
+	return 0
+}
+
 type MutateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Mutations     []*Mutation            `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
 	Wait          uint32                 `protobuf:"varint,2,opt,name=wait,proto3" json:"wait,omitempty"`
+	RequestId     string                 `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutateRequest) Reset() {
 	*x = MutateRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1253,7 @@ func (x *MutateRequest) String() string {
 func (*MutateRequest) ProtoMessage() {}
 
 func (x *MutateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1266,7 @@ func (x *MutateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateRequest.ProtoReflect.Descriptor instead.
 func (*MutateRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MutateRequest) GetMutations() []*Mutation {
@@ -1120,18 +1283,26 @@ func (x *MutateRequest) GetWait() uint32 {
 	return 0
 }
 
+func (x *MutateRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type MutationResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       uint32                 `protobuf:"varint,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	Changed       bool                   `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
 	Error         *Error                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Created       bool                   `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1314,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1327,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MutationResult) GetOutcome() uint32 {
@@ -1180,6 +1351,13 @@ func (x *MutationResult) GetError() *Error {
 	return nil
 }
 
+func (x *MutationResult) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
 type HasEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Type  uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
@@ -1192,7 +1370,7 @@ type HasEdgesRequest struct {
 
 func (x *HasEdgesRequest) Reset() {
 	*x = HasEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1382,7 @@ func (x *HasEdgesRequest) String() string {
 func (*HasEdgesRequest) ProtoMessage() {}
 
 func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1395,7 @@ func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HasEdgesRequest) GetType() uint32 {
@@ -1252,7 +1430,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1442,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1455,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Edge) GetPeer() uint64 {
@@ -1313,7 +1491,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1325,7 +1503,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1338,7 +1516,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1379,7 +1557,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1569,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1582,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1437,7 +1615,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1627,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1640,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LookupRequest) GetSelectors() []uint64 {
@@ -1506,7 +1684,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1696,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1709,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LookupResponse) GetFound() []bool {
@@ -1576,7 +1754,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1766,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1779,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -1656,7 +1834,7 @@ type EdgePage struct {
 
 func (x *EdgePage) Reset() {
 	*x = EdgePage{}
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1846,7 @@ func (x *EdgePage) String() string {
 func (*EdgePage) ProtoMessage() {}
 
 func (x *EdgePage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1859,7 @@ func (x *EdgePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
 func (*EdgePage) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *EdgePage) GetEdges() []*Edge {
@@ -1709,7 +1887,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1721,7 +1899,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1734,7 +1912,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Key) GetTime() int64 {
@@ -1766,7 +1944,7 @@ type ListRead struct {
 
 func (x *ListRead) Reset() {
 	*x = ListRead{}
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1778,7 +1956,7 @@ func (x *ListRead) String() string {
 func (*ListRead) ProtoMessage() {}
 
 func (x *ListRead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1791,7 +1969,7 @@ func (x *ListRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRead.ProtoReflect.Descriptor instead.
 func (*ListRead) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListRead) GetList() *List {
@@ -1838,7 +2016,7 @@ type ReadListsRequest struct {
 
 func (x *ReadListsRequest) Reset() {
 	*x = ReadListsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +2028,7 @@ func (x *ReadListsRequest) String() string {
 func (*ReadListsRequest) ProtoMessage() {}
 
 func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +2041,7 @@ func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadListsRequest.ProtoReflect.Descriptor instead.
 func (*ReadListsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReadListsRequest) GetReads() []*ListRead {
@@ -1886,7 +2064,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +2076,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +2089,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListRun) GetPeers() []uint64 {
@@ -1953,7 +2131,7 @@ type FindPeersRequest struct {
 
 func (x *FindPeersRequest) Reset() {
 	*x = FindPeersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1965,7 +2143,7 @@ func (x *FindPeersRequest) String() string {
 func (*FindPeersRequest) ProtoMessage() {}
 
 func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1978,7 +2156,7 @@ func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPeersRequest.ProtoReflect.Descriptor instead.
 func (*FindPeersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FindPeersRequest) GetLists() []*List {
@@ -2006,7 +2184,7 @@ type FoundPeers struct {
 
 func (x *FoundPeers) Reset() {
 	*x = FoundPeers{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2018,7 +2196,7 @@ func (x *FoundPeers) String() string {
 func (*FoundPeers) ProtoMessage() {}
 
 func (x *FoundPeers) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2209,7 @@ func (x *FoundPeers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundPeers.ProtoReflect.Descriptor instead.
 func (*FoundPeers) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FoundPeers) GetAt() []uint32 {
@@ -2061,7 +2239,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2073,7 +2251,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2086,7 +2264,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2126,7 +2304,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2316,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2329,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -2206,7 +2384,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2396,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +2409,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2262,7 +2440,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2452,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2465,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -2327,13 +2505,14 @@ type Increment struct {
 	ExpireAt int64                  `protobuf:"varint,5,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// The index of this increment in the client's original request.
 	Ordinal       uint32 `protobuf:"varint,6,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
+	Quota         *Quota `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2524,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2358,7 +2537,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Increment) GetCounter() *Counter {
@@ -2403,6 +2582,13 @@ func (x *Increment) GetOrdinal() uint32 {
 	return 0
 }
 
+func (x *Increment) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
 type IncrementRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Increments    []*Increment           `protobuf:"bytes,1,rep,name=increments,proto3" json:"increments,omitempty"`
@@ -2413,7 +2599,7 @@ type IncrementRequest struct {
 
 func (x *IncrementRequest) Reset() {
 	*x = IncrementRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2425,7 +2611,7 @@ func (x *IncrementRequest) String() string {
 func (*IncrementRequest) ProtoMessage() {}
 
 func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2438,7 +2624,7 @@ func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
 func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *IncrementRequest) GetIncrements() []*Increment {
@@ -2466,7 +2652,7 @@ type IncrementResult struct {
 
 func (x *IncrementResult) Reset() {
 	*x = IncrementResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2664,7 @@ func (x *IncrementResult) String() string {
 func (*IncrementResult) ProtoMessage() {}
 
 func (x *IncrementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2677,7 @@ func (x *IncrementResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementResult.ProtoReflect.Descriptor instead.
 func (*IncrementResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *IncrementResult) GetValue() int64 {
@@ -2524,7 +2710,7 @@ type GetCountersRequest struct {
 
 func (x *GetCountersRequest) Reset() {
 	*x = GetCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2722,7 @@ func (x *GetCountersRequest) String() string {
 func (*GetCountersRequest) ProtoMessage() {}
 
 func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2549,7 +2735,7 @@ func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCountersRequest.ProtoReflect.Descriptor instead.
 func (*GetCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetCountersRequest) GetCounters() []*Counter {
@@ -2570,7 +2756,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2768,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2781,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -2630,7 +2816,7 @@ type SetCounterRequest struct {
 
 func (x *SetCounterRequest) Reset() {
 	*x = SetCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2828,7 @@ func (x *SetCounterRequest) String() string {
 func (*SetCounterRequest) ProtoMessage() {}
 
 func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2841,7 @@ func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCounterRequest.ProtoReflect.Descriptor instead.
 func (*SetCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetCounterRequest) GetCounter() *Counter {
@@ -2688,7 +2874,7 @@ type DeleteCounterRequest struct {
 
 func (x *DeleteCounterRequest) Reset() {
 	*x = DeleteCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2886,7 @@ func (x *DeleteCounterRequest) String() string {
 func (*DeleteCounterRequest) ProtoMessage() {}
 
 func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2899,7 @@ func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCounterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DeleteCounterRequest) GetCounter() *Counter {
@@ -2732,7 +2918,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2744,7 +2930,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2757,7 +2943,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -2781,7 +2967,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2793,7 +2979,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2806,7 +2992,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -2867,7 +3053,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +3065,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2892,7 +3078,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -2955,7 +3141,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2967,7 +3153,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3166,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3008,7 +3194,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3206,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3219,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3071,7 +3257,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3269,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3282,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3152,7 +3338,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +3350,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3177,7 +3363,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3206,7 +3392,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3404,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3417,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3257,7 +3443,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3455,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3468,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3302,7 +3488,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3314,7 +3500,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3327,7 +3513,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3355,7 +3541,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3553,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3566,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3415,7 +3601,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3427,7 +3613,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3440,7 +3626,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -3467,7 +3653,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3665,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3678,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -3518,7 +3704,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3530,7 +3716,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3543,7 +3729,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -3572,7 +3758,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3770,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3783,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -3691,7 +3877,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3703,7 +3889,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3716,7 +3902,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -3794,7 +3980,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3806,7 +3992,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3819,7 +4005,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -3861,7 +4047,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3873,7 +4059,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3886,7 +4072,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Length) GetType() uint32 {
@@ -3984,7 +4170,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\flast_changes\x18\x13 \x01(\v2\x1c.peer.v1.LastChangesResponseR\vlastChanges\x12E\n" +
 	"\rvertex_states\x18\x14 \x01(\v2 .peer.v1.GetVertexStatesResponseR\fvertexStates\x12<\n" +
 	"\n" +
-	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\"\xc1\x01\n" +
+	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\"\xf5\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -3992,7 +4178,17 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06leader\x18\x04 \x01(\tR\x06leader\x12\x14\n" +
 	"\x05field\x18\x05 \x01(\tR\x05field\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\tR\x05limit\x120\n" +
-	"\x06owners\x18\a \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\"q\n" +
+	"\x06owners\x18\a \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\x122\n" +
+	"\bexceeded\x18\b \x01(\v2\x16.peer.v1.ExceededLimitR\bexceeded\"T\n" +
+	"\rExceededLimit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12\x19\n" +
+	"\breset_at\x18\x03 \x01(\x03R\aresetAt\"\x86\x01\n" +
+	"\x05Quota\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
+	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x12R\x10utcOffsetSeconds\"q\n" +
 	"\x0fShardDescriptor\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x14\n" +
@@ -4002,7 +4198,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"generation\"9\n" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x86\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xe3\x01\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
@@ -4011,14 +4207,20 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x1e\n" +
 	"\n" +
 	"properties\x18\x06 \x01(\fR\n" +
-	"properties\"T\n" +
+	"properties\x12$\n" +
+	"\x05quota\x18\a \x01(\v2\x0e.peer.v1.QuotaR\x05quota\x12\x18\n" +
+	"\aordinal\x18\b \x01(\rR\aordinal\x12\x1b\n" +
+	"\tdst_state\x18\t \x01(\rR\bdstState\"s\n" +
 	"\rMutateRequest\x12/\n" +
 	"\tmutations\x18\x01 \x03(\v2\x11.peer.v1.MutationR\tmutations\x12\x12\n" +
-	"\x04wait\x18\x02 \x01(\rR\x04wait\"j\n" +
+	"\x04wait\x18\x02 \x01(\rR\x04wait\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\"\x84\x01\n" +
 	"\x0eMutationResult\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
-	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"M\n" +
+	"\x05error\x18\x03 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x18\n" +
+	"\acreated\x18\x04 \x01(\bR\acreated\"M\n" +
 	"\x0fHasEdgesRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x12\n" +
 	"\x04srcs\x18\x02 \x03(\x06R\x04srcs\x12\x12\n" +
@@ -4107,14 +4309,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"vertexType\x12\x1b\n" +
 	"\tvertex_id\x18\x02 \x01(\x04R\bvertexId\x12\x16\n" +
 	"\x06metric\x18\x03 \x01(\rR\x06metric\x12\x10\n" +
-	"\x03key\x18\x04 \x01(\fR\x03key\"\xc2\x01\n" +
+	"\x03key\x18\x04 \x01(\fR\x03key\"\xe8\x01\n" +
 	"\tIncrement\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
 	"\x03min\x18\x03 \x01(\x03H\x00R\x03min\x88\x01\x01\x12\x15\n" +
 	"\x03max\x18\x04 \x01(\x03H\x01R\x03max\x88\x01\x01\x12\x1b\n" +
 	"\texpire_at\x18\x05 \x01(\x03R\bexpireAt\x12\x18\n" +
-	"\aordinal\x18\x06 \x01(\rR\aordinalB\x06\n" +
+	"\aordinal\x18\x06 \x01(\rR\aordinal\x12$\n" +
+	"\x05quota\x18\a \x01(\v2\x0e.peer.v1.QuotaR\x05quotaB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"e\n" +
 	"\x10IncrementRequest\x122\n" +
@@ -4252,7 +4455,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*BatchRequest)(nil),            // 1: peer.v1.BatchRequest
@@ -4260,133 +4463,138 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*Request)(nil),                 // 3: peer.v1.Request
 	(*Response)(nil),                // 4: peer.v1.Response
 	(*Error)(nil),                   // 5: peer.v1.Error
-	(*ShardDescriptor)(nil),         // 6: peer.v1.ShardDescriptor
-	(*ReadOptions)(nil),             // 7: peer.v1.ReadOptions
-	(*Mutation)(nil),                // 8: peer.v1.Mutation
-	(*MutateRequest)(nil),           // 9: peer.v1.MutateRequest
-	(*MutationResult)(nil),          // 10: peer.v1.MutationResult
-	(*HasEdgesRequest)(nil),         // 11: peer.v1.HasEdgesRequest
-	(*Edge)(nil),                    // 12: peer.v1.Edge
-	(*List)(nil),                    // 13: peer.v1.List
-	(*Window)(nil),                  // 14: peer.v1.Window
-	(*LookupRequest)(nil),           // 15: peer.v1.LookupRequest
-	(*LookupResponse)(nil),          // 16: peer.v1.LookupResponse
-	(*ListEdgesRequest)(nil),        // 17: peer.v1.ListEdgesRequest
-	(*EdgePage)(nil),                // 18: peer.v1.EdgePage
-	(*Key)(nil),                     // 19: peer.v1.Key
-	(*ListRead)(nil),                // 20: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 21: peer.v1.ReadListsRequest
-	(*ListRun)(nil),                 // 22: peer.v1.ListRun
-	(*FindPeersRequest)(nil),        // 23: peer.v1.FindPeersRequest
-	(*FoundPeers)(nil),              // 24: peer.v1.FoundPeers
-	(*ChangeRowsRequest)(nil),       // 25: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 26: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 27: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 28: peer.v1.Counter
-	(*Increment)(nil),               // 29: peer.v1.Increment
-	(*IncrementRequest)(nil),        // 30: peer.v1.IncrementRequest
-	(*IncrementResult)(nil),         // 31: peer.v1.IncrementResult
-	(*GetCountersRequest)(nil),      // 32: peer.v1.GetCountersRequest
-	(*CounterValue)(nil),            // 33: peer.v1.CounterValue
-	(*SetCounterRequest)(nil),       // 34: peer.v1.SetCounterRequest
-	(*DeleteCounterRequest)(nil),    // 35: peer.v1.DeleteCounterRequest
-	(*EditCountersRequest)(nil),     // 36: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 37: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 38: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 39: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 40: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 41: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 42: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 43: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 44: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 45: peer.v1.GetShardJobsResponse
-	(*Backfill)(nil),                // 46: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 47: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 48: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 49: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 50: peer.v1.FillRequest
-	(*Fill)(nil),                    // 51: peer.v1.Fill
-	(*Metric)(nil),                  // 52: peer.v1.Metric
-	(*Length)(nil),                  // 53: peer.v1.Length
-	nil,                             // 54: peer.v1.LookupResponse.PropertiesEntry
+	(*ExceededLimit)(nil),           // 6: peer.v1.ExceededLimit
+	(*Quota)(nil),                   // 7: peer.v1.Quota
+	(*ShardDescriptor)(nil),         // 8: peer.v1.ShardDescriptor
+	(*ReadOptions)(nil),             // 9: peer.v1.ReadOptions
+	(*Mutation)(nil),                // 10: peer.v1.Mutation
+	(*MutateRequest)(nil),           // 11: peer.v1.MutateRequest
+	(*MutationResult)(nil),          // 12: peer.v1.MutationResult
+	(*HasEdgesRequest)(nil),         // 13: peer.v1.HasEdgesRequest
+	(*Edge)(nil),                    // 14: peer.v1.Edge
+	(*List)(nil),                    // 15: peer.v1.List
+	(*Window)(nil),                  // 16: peer.v1.Window
+	(*LookupRequest)(nil),           // 17: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 18: peer.v1.LookupResponse
+	(*ListEdgesRequest)(nil),        // 19: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 20: peer.v1.EdgePage
+	(*Key)(nil),                     // 21: peer.v1.Key
+	(*ListRead)(nil),                // 22: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 23: peer.v1.ReadListsRequest
+	(*ListRun)(nil),                 // 24: peer.v1.ListRun
+	(*FindPeersRequest)(nil),        // 25: peer.v1.FindPeersRequest
+	(*FoundPeers)(nil),              // 26: peer.v1.FoundPeers
+	(*ChangeRowsRequest)(nil),       // 27: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 28: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 29: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 30: peer.v1.Counter
+	(*Increment)(nil),               // 31: peer.v1.Increment
+	(*IncrementRequest)(nil),        // 32: peer.v1.IncrementRequest
+	(*IncrementResult)(nil),         // 33: peer.v1.IncrementResult
+	(*GetCountersRequest)(nil),      // 34: peer.v1.GetCountersRequest
+	(*CounterValue)(nil),            // 35: peer.v1.CounterValue
+	(*SetCounterRequest)(nil),       // 36: peer.v1.SetCounterRequest
+	(*DeleteCounterRequest)(nil),    // 37: peer.v1.DeleteCounterRequest
+	(*EditCountersRequest)(nil),     // 38: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 39: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 40: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 41: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 42: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 43: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 44: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 45: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 46: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 47: peer.v1.GetShardJobsResponse
+	(*Backfill)(nil),                // 48: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 49: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 50: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 51: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 52: peer.v1.FillRequest
+	(*Fill)(nil),                    // 53: peer.v1.Fill
+	(*Metric)(nil),                  // 54: peer.v1.Metric
+	(*Length)(nil),                  // 55: peer.v1.Length
+	nil,                             // 56: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	3,  // 0: peer.v1.BatchRequest.requests:type_name -> peer.v1.Request
 	4,  // 1: peer.v1.BatchResponse.responses:type_name -> peer.v1.Response
 	0,  // 2: peer.v1.Request.class:type_name -> peer.v1.Request.Class
-	7,  // 3: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
-	11, // 4: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
-	15, // 5: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
-	17, // 6: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	21, // 7: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	23, // 8: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
-	32, // 9: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
-	49, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
-	9,  // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	39, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	30, // 13: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
-	34, // 14: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
-	35, // 15: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
-	36, // 16: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	40, // 17: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	25, // 18: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	47, // 19: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	42, // 20: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	44, // 21: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	9,  // 3: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
+	13, // 4: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
+	17, // 5: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	19, // 6: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	23, // 7: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	25, // 8: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	34, // 9: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
+	51, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	11, // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	41, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	32, // 13: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
+	36, // 14: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
+	37, // 15: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
+	38, // 16: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	42, // 17: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	27, // 18: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	49, // 19: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	44, // 20: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	46, // 21: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
 	5,  // 22: peer.v1.Response.error:type_name -> peer.v1.Error
-	16, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	18, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	22, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	24, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	33, // 27: peer.v1.Response.values:type_name -> peer.v1.CounterValue
-	51, // 28: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	10, // 29: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	31, // 30: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	38, // 31: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	41, // 32: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	26, // 33: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	48, // 34: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	43, // 35: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	45, // 36: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	6,  // 37: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	8,  // 38: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	5,  // 39: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	14, // 40: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	54, // 41: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	13, // 42: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	14, // 43: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	12, // 44: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	13, // 45: peer.v1.ListRead.list:type_name -> peer.v1.List
-	14, // 46: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	19, // 47: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	20, // 48: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	13, // 49: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	6,  // 50: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	27, // 51: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	28, // 52: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	29, // 53: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	5,  // 54: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	28, // 55: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	28, // 56: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	28, // 57: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	37, // 58: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	28, // 59: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	33, // 60: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	5,  // 61: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	41, // 62: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	46, // 63: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	50, // 64: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	52, // 65: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	53, // 66: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 67: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
-	3,  // 68: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 69: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
-	4,  // 70: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	69, // [69:71] is the sub-list for method output_type
-	67, // [67:69] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	18, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	20, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	24, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	26, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	35, // 27: peer.v1.Response.values:type_name -> peer.v1.CounterValue
+	53, // 28: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	12, // 29: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	33, // 30: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	40, // 31: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	43, // 32: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	28, // 33: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	50, // 34: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	45, // 35: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	47, // 36: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	8,  // 37: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	6,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	7,  // 39: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	10, // 40: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	5,  // 41: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	16, // 42: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	56, // 43: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	15, // 44: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	16, // 45: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	14, // 46: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	15, // 47: peer.v1.ListRead.list:type_name -> peer.v1.List
+	16, // 48: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	21, // 49: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	22, // 50: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	15, // 51: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	8,  // 52: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	29, // 53: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	30, // 54: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	7,  // 55: peer.v1.Increment.quota:type_name -> peer.v1.Quota
+	31, // 56: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	5,  // 57: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	30, // 58: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
+	30, // 59: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	30, // 60: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	39, // 61: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	30, // 62: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	35, // 63: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	5,  // 64: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	43, // 65: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	48, // 66: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	52, // 67: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	54, // 68: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	55, // 69: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 70: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
+	3,  // 71: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 72: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
+	4,  // 73: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	72, // [72:74] is the sub-list for method output_type
+	70, // [70:72] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4414,14 +4622,14 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetVertexStates)(nil),
 		(*Request_GetShardJobs)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[28].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   54,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

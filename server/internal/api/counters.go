@@ -83,6 +83,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
 		if r.Err != nil {
 			v := rpcerr.Report(ctx, s.log, r.Err)
+			resp.Results[i].Limit, resp.Results[i].ResetAt = v.Limit, v.ResetAt
 			resp.Results[i].ErrorReason, resp.Results[i].ErrorMessage = v.Reason, v.Message
 		}
 	}
@@ -94,7 +95,7 @@ func decodeIncrement(sc schemaCodec, field string, p *pb.Increment) (graph.Incre
 	if err != nil {
 		return graph.Increment{}, err
 	}
-	inc := graph.Increment{Counter: ref, Delta: p.GetDelta(), ExpireAt: p.GetExpireAt()}
+	inc := graph.Increment{Counter: ref, Delta: p.GetDelta(), ExpireAt: p.GetExpireAt(), Quota: decodeQuota(p.GetQuota())}
 	if p.Min != nil {
 		inc.Min, inc.HasMin = *p.Min, true
 	}

@@ -50,8 +50,10 @@ func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
 		return graph.OpDelete, nil
 	case pb.MutationOp_UPDATE:
 		return graph.OpUpdate, nil
+	case pb.MutationOp_UPSERT:
+		return graph.OpUpsert, nil
 	}
-	return 0, graph.Invalidf(field, "ADD, DELETE, UPDATE", "missing or unknown enum value %d", op)
+	return 0, graph.Invalidf(field, "ADD, DELETE, UPDATE, UPSERT", "missing or unknown enum value %d", op)
 }
 
 func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {

@@ -35,9 +35,6 @@ func (sc schemaCodec) creating(create bool) schemaCodec {
 	return sc
 }
 
-// createsEdge reports whether op can add an edge.
-func createsEdge(op graph.Op) bool { return op != graph.OpDelete && op != graph.OpUpdate }
-
 // decodeID returns the internal ID of a vertex of type t.
 func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)

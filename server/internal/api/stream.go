@@ -90,7 +90,7 @@ func (s *graphService) handleReceived(stream mutationStream, r receivedBatch) er
 	ctx, cancel := context.WithTimeout(stream.Context(), s.streams.BatchTimeout)
 	defer cancel()
 	start := time.Now()
-	a, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait())
+	a, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), "")
 	s.metrics.ObserveStreamBatch(time.Since(start))
 	if err != nil {
 		return withSequence(req, err)

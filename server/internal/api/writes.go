@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"strconv"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -31,8 +32,8 @@ type graphService struct {
 // These maps translate field paths in validation errors for requests with a single mutation.
 var (
 	edgeFields = fieldMap{
-		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0]", "edge",
-		"properties", "edge.properties",
+		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0].quota", "quota",
+		"mutations[0]", "edge", "properties", "edge.properties",
 	}
 	endpointFields = fieldMap{
 		"mutations[0].src_id", "src.id", "mutations[0].dst_id", "dst.id", "mutations[0].type", "type",
@@ -40,85 +41,143 @@ var (
 )
 
 func (s *graphService) AddEdge(ctx context.Context, req *pb.AddEdgeRequest) (*pb.AddEdgeResponse, error) {
-	changed, token, err := s.writeEdge(ctx, graph.OpAdd, req.GetEdge(), req.GetWait())
+	op := graph.OpAdd
+	if req.GetUpsert() {
+		op = graph.OpUpsert
+	}
+	r, err := s.writeEdge(ctx, op, req.GetEdge(), req.GetQuota(), req)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.AddEdgeResponse{Changed: changed, Token: token}, nil
+	return &pb.AddEdgeResponse{Changed: r.Changed, Created: r.Created, Token: r.token, Count: r.count}, nil
 }
 
 func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest) (*pb.UpdateEdgeResponse, error) {
-	changed, token, err := s.writeEdge(ctx, graph.OpUpdate, req.GetEdge(), req.GetWait())
+	r, err := s.writeEdge(ctx, graph.OpUpdate, req.GetEdge(), nil, req)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.UpdateEdgeResponse{Changed: changed, Token: token}, nil
-}
-
-func (s *graphService) writeEdge(ctx context.Context, op graph.Op, e *pb.Edge, wait pb.Wait) (bool, string, error) {
-	var def *graph.EdgeTypeDef
-	var src, dst uint64
-	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		def, src, dst, err = sc.creating(createsEdge(op)).decodeEndpoints("edge.", e.GetType(), e.GetSrc(), e.GetDst())
-		return err
-	})
-	if err != nil {
-		return false, "", err
-	}
-	props, err := graph.EncodeProps(e.GetProperties())
-	if err != nil {
-		return false, "", edgeFields.rename(err)
-	}
-	m := graph.Mutation{Op: op, Type: def.ID, Src: src, Dst: dst, Time: e.GetTime(), Props: props}
-	return s.mutateOne(ctx, m, wait, edgeFields)
+	return &pb.UpdateEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count}, nil
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
+	r, err := s.writeEdge(ctx, graph.OpDelete, &pb.Edge{Src: req.GetSrc(), Type: req.GetType(), Dst: req.GetDst()}, nil, req)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.DeleteEdgeResponse{Changed: r.Changed, Token: r.token, Count: r.count}, nil
+}
+
+func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest) (*pb.ToggleEdgeResponse, error) {
+	r, err := s.writeEdge(ctx, graph.OpToggle, req.GetEdge(), req.GetQuota(), req)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.count}, nil
+}
+
+// edgeWriteOptions holds the fields that all requests for a single edge write have.
+type edgeWriteOptions interface {
+	GetWait() pb.Wait
+	GetRequestId() string
+	GetReturnCount() bool
+}
+
+type edgeWriteResult struct {
+	graph.MutationResult
+	token string
+	count *uint64
+}
+
+func (s *graphService) writeEdge(
+	ctx context.Context, op graph.Op, e *pb.Edge, quota *pb.Quota, opts edgeWriteOptions,
+) (r edgeWriteResult, err error) {
+	prefix, fields := "edge.", edgeFields
+	if op == graph.OpDelete {
+		prefix, fields = "", endpointFields
+	}
+	wait, err := decodeWait(opts.GetWait())
+	if err != nil {
+		return r, err
+	}
+	if opts.GetReturnCount() && wait == graph.WaitForward {
+		return r, graph.Invalidf("return_count", "only if wait is BOTH", "the count cannot include a write that does not wait for its inverse edge")
+	}
+	m := graph.Mutation{Op: op, Time: e.GetTime(), Quota: decodeQuota(quota), RequestID: opts.GetRequestId()}
+	if m.Props, err = graph.EncodeProps(e.GetProperties()); err != nil {
+		return r, fields.rename(err)
+	}
 	var def *graph.EdgeTypeDef
-	var src, dst uint64
-	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		def, src, dst, err = sc.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+	_, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, m.RequestID)).decodeEndpoints(prefix, e.GetType(), e.GetSrc(), e.GetDst())
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return r, err
 	}
-	m := graph.Mutation{Op: graph.OpDelete, Type: def.ID, Src: src, Dst: dst}
-	changed, token, err := s.mutateOne(ctx, m, req.GetWait(), endpointFields)
-	if err != nil {
-		return nil, err
+	m.Type = def.ID
+	if r.MutationResult, r.token, err = s.mutateOne(ctx, m, wait); err != nil {
+		return r, fields.rename(err)
 	}
-	return &pb.DeleteEdgeResponse{Changed: changed, Token: token}, nil
+	if opts.GetReturnCount() {
+		r.count = s.countAfterWrite(ctx, def.InverseList(m.Dst), r.token)
+	}
+	return r, nil
 }
+
+// needsStableIDs reports whether a mutation must add unknown string IDs to the dictionary. A delete
+// with a request ID must do so too. Its retry would otherwise not be recognized if the edge has been
+// added in the meantime.
+func needsStableIDs(op graph.Op, requestID string) bool { return op.MayAdd() || requestID != "" }
 
 // mutateOne applies a single mutation. If the edge is stored but its inverse edge (the copy in the
 // destination's list) is not written yet, mutateOne returns an error whose metadata carries the
 // fields of the response.
-func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait pb.Wait, p fieldMap) (bool, string, error) {
-	w, err := decodeWait(wait)
+func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait graph.Wait) (graph.MutationResult, string, error) {
+	results, token, err := s.backend.Mutate(ctx, []graph.Mutation{m}, wait)
 	if err != nil {
-		return false, "", err
-	}
-	results, token, err := s.backend.Mutate(ctx, []graph.Mutation{m}, w)
-	if err != nil {
-		return false, "", p.rename(err)
+		return graph.MutationResult{}, "", err
 	}
 	r := results[0]
 	s.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
-	switch {
-	case r.Outcome == graph.Missing:
-		return false, "", graph.ErrNoEdge
-	case r.Outcome == graph.InversePending:
-		err := cmp.Or(r.Err, graph.ErrInversePending)
-		return false, "", rpcerr.WithMetadata(err, "changed", strconv.FormatBool(r.Changed), "token", token)
-	case r.Err != nil:
-		return false, "", p.rename(r.Err)
+	switch r.Outcome {
+	case graph.Missing:
+		return r, "", graph.ErrNoEdge
+	case graph.InversePending:
+		return r, "", rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
+			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token", token)
 	}
-	return r.Changed, token, nil
+	return r, token, r.Err
+}
+
+// countAfterWrite returns the length of a list, including the write that returned token. It returns
+// nil if the read fails, because an error would suggest that the write has failed. For the same
+// reason, it leaves half of the remaining time for the response.
+func (s *graphService) countAfterWrite(ctx context.Context, list graph.ListKey, token string) *uint64 {
+	timeout := graph.LeaderTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	counts := make([]uint64, 1)
+	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: token}
+	if _, err := s.backend.CountEdges(ctx, opts, []graph.ListKey{list}, graph.AllTime(), counts); err != nil {
+		rpcerr.Report(ctx, s.log, err) // This logs bugs and corruption.
+		return nil
+	}
+	return &counts[0]
+}
+
+func decodeQuota(q *pb.Quota) *graph.Quota {
+	if q == nil {
+		return nil
+	}
+	return &graph.Quota{Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: int64(q.UtcOffsetSeconds)}
 }
 
 func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
-	b, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait())
+	b, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), req.GetRequestId())
 	if err != nil {
 		return nil, err
 	}
@@ -132,14 +191,14 @@ type batchResult struct {
 }
 
 // mutateBatch applies a batch. An error means that no mutation was applied.
-func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wait pb.Wait) (batchResult, error) {
+func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wait pb.Wait, requestID string) (batchResult, error) {
 	w, err := decodeWait(wait)
 	if err != nil {
 		return batchResult{}, err
 	}
 	var ms []graph.Mutation
 	_, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ms, err = decodeMutations(sc, batch)
+		ms, err = decodeMutations(sc, batch, requestID)
 		return err
 	})
 	if err != nil {
@@ -157,14 +216,14 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 		}
 		v := rpcerr.Report(ctx, s.log, r.Err)
 		a.errors = append(a.errors, &pb.MutationError{
-			Index: uint32(i), Reason: v.Reason, Message: v.Message, Retryable: v.Retryable(),
+			Index: uint32(i), Reason: v.Reason, Message: v.Message, Retryable: v.Retryable(), Limit: v.Limit, ResetAt: v.ResetAt,
 		})
 	}
 	s.metrics.CountOutcomes(a.outcomes)
 	return a, nil
 }
 
-func decodeMutations(sc schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, error) {
+func decodeMutations(sc schemaCodec, batch []*pb.Mutation, requestID string) ([]graph.Mutation, error) {
 	if len(batch) == 0 || len(batch) > graph.MaxBatch {
 		return nil, batchSizeError("mutations", len(batch))
 	}
@@ -190,13 +249,16 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation) ([]graph.Mutation, er
 		if err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
-		sc := sc.creating(createsEdge(op))
+		sc := sc.creating(needsStableIDs(op, requestID))
 		src, srcErr := sc.decodeID("src_id", def.From, m.GetSrcId())
 		dst, dstErr := sc.decodeID("dst_id", def.To, m.GetDstId())
 		if err := cmp.Or(srcErr, dstErr); err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
-		ms[i] = graph.Mutation{Op: op, Type: def.ID, Src: src, Dst: dst, Time: m.GetTime(), Props: props}
+		ms[i] = graph.Mutation{
+			Op: op, Type: def.ID, Src: src, Dst: dst, Time: m.GetTime(), Props: props,
+			Quota: decodeQuota(m.GetQuota()), RequestID: requestID, Ordinal: uint32(i),
+		}
 	}
 	return ms, nil
 }

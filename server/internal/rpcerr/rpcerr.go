@@ -84,7 +84,8 @@ var rules = []rule{
 	{target: graph.ErrIDTooOld, Code: codes.FailedPrecondition, Reason: "REQUEST_ID_TOO_OLD", fullText: true},
 	{target: graph.ErrOldTimeline, Code: codes.FailedPrecondition, Reason: "OLD_TIMELINE", fullText: true},
 	{target: graph.ErrSchema, Code: codes.InvalidArgument, Reason: "INVALID_SCHEMA", fullText: true},
-	{target: graph.ErrQuotaExceeded, Code: codes.ResourceExhausted, Reason: "QUOTA_EXCEEDED", fullText: true},
+	// ResourceExhausted would make proxies retry a used-up quota, and dashboards count it as overload.
+	{target: graph.ErrQuotaExceeded, Code: codes.FailedPrecondition, Reason: "QUOTA_EXCEEDED", fullText: true},
 	{target: graph.ErrDegreeLimit, Code: codes.FailedPrecondition, Reason: "DEGREE_LIMIT_EXCEEDED", fullText: true},
 	{target: graph.ErrDiskFull, Code: codes.ResourceExhausted, Reason: "DISK_FULL", retryAfter: 10 * time.Second,
 		fullText: true, respPrefix: "MISCONF"},

@@ -43,7 +43,7 @@ var expectedErrors = map[string]struct {
 	"graph.ErrIDTooOld":            {graph.ErrIDTooOld, codes.FailedPrecondition, "REQUEST_ID_TOO_OLD", false},
 	"graph.ErrDiskFull":            {graph.ErrDiskFull, codes.ResourceExhausted, "DISK_FULL", true},
 	"graph.ErrDeleting":            {graph.ErrDeleting, codes.FailedPrecondition, "VERTEX_DELETING", false},
-	"graph.ErrQuotaExceeded":       {graph.ErrQuotaExceeded, codes.ResourceExhausted, "QUOTA_EXCEEDED", false},
+	"graph.ErrQuotaExceeded":       {graph.ErrQuotaExceeded, codes.FailedPrecondition, "QUOTA_EXCEEDED", false},
 	"graph.ErrDegreeLimit":         {graph.ErrDegreeLimit, codes.FailedPrecondition, "DEGREE_LIMIT_EXCEEDED", false},
 	"graph.ErrHidden":              {graph.ErrHidden, codes.FailedPrecondition, "VERTEX_HIDDEN", false},
 	"graph.ErrTooManyJobs":         {graph.ErrTooManyJobs, codes.ResourceExhausted, "TOO_MANY_JOBS", true},
