@@ -30,6 +30,28 @@ func (r *Reader) Stats() *Stats { return &r.stats }
 func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error) {
 	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch)}
 	defer b.release()
+	b.readAllFromCache(ctx)
+	return b.readFromStorage(ctx)
+}
+
+// ReadCached is like Read, but does not send queries to storage. If the cache cannot serve all of
+// them, it returns false and counts one storage read, which the caller is expected to make.
+func (r *Reader) ReadCached(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, bool) {
+	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch)}
+	defer b.release()
+	b.readAllFromCache(ctx)
+	for i := range b.states {
+		if !b.states[i].done {
+			r.stats.StorageReads.Add(1)
+			return graph.Token{}, false
+		}
+	}
+	return b.token, true
+}
+
+// readAllFromCache initializes the batch and executes the queries that the cache can serve.
+func (b *batch) readAllFromCache(ctx context.Context) {
+	opt, qs := b.opt, b.qs
 	b.states = append(b.states[:0], make([]queryState, len(qs))...)
 	b.token = opt.Token
 	b.token.Seen = append(make([]graph.SlotPosition, 0, min(len(opt.Token.Seen)+len(qs), graph.MaxTokenSlots)), opt.Token.Seen...)
@@ -39,7 +61,6 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 			break // Fall back to storage. Loading entries needs a leader, but queries can use a follower.
 		}
 	}
-	return b.readFromStorage(ctx)
 }
 
 // batch holds the state of one Read call.

@@ -18,6 +18,8 @@ type Query struct {
 	Since, Until int64
 	// OmitProps allows the iterator to skip properties, which cost an extra lookup per edge in ByTime order.
 	OmitProps bool
+
+	includeFrom bool // From is inclusive
 }
 
 func (q *Query) windowed() bool { return q.Since != 0 || q.Until != 0 }
@@ -40,7 +42,7 @@ func (q *Query) bounds() (lo, hi gap) {
 	if q.From == nil {
 		return lo, hi
 	}
-	from := gap{key: q.Order.key(q.From.Time, q.From.ID), after: !q.Descending}
+	from := gap{key: q.Order.key(q.From.Time, q.From.ID), after: q.Descending == q.includeFrom}
 	if q.Descending && from.compare(q.Order, hi) < 0 {
 		hi = from
 	}

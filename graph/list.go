@@ -73,6 +73,9 @@ type ListQuery struct {
 	PageToken string
 	Skip      uint64
 	Window    Window
+	// PeerTypes, if not empty, merges the variants of List that hold these vertex types. The vertex
+	// type is then the last component of the sort key. PeerTypes may change between pages.
+	PeerTypes []VertexType
 }
 
 // ListPage is one page of a list. Next is the page token, which is empty on the last page. Token is
@@ -81,6 +84,8 @@ type ListPage struct {
 	Edges []edgelist.Edge
 	Next  string
 	Token string
+	// PeerTypes is parallel to Edges. It is set only if the query has several PeerTypes.
+	PeerTypes []VertexType
 }
 
 // ListCount is the length of a list.
@@ -96,12 +101,17 @@ type ListRead struct {
 	Window Window
 	From   *edgelist.Key // exclusive start; nil is the start of the list
 	Limit  int           // number of edges, 1 to MaxRunEdges
+	// PeerTypes is as in ListQuery. If it is set, FromType is the vertex type of From.ID.
+	PeerTypes []VertexType
+	FromType  VertexType
 }
 
 // ListRun is the result of a ListRead. Times[i] is the time of the edge to Peers[i].
 type ListRun struct {
 	Peers []uint64
 	Times []int64
+	// PeerTypes is parallel to Peers. It is set only if the read has several PeerTypes.
+	PeerTypes []VertexType
 	// More is true if a limit ended the read before the end of the list.
 	More bool
 	// Done is false if this read was skipped because earlier reads in the request returned MaxRunEdges edges.

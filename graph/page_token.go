@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
@@ -11,17 +12,19 @@ import (
 // not exist anymore, and the consistency token of the first page, so that later pages are at least
 // as fresh. The encoding is bound to the query and signed with the cluster's key:
 //
-//	base64url( version [1] | query hash [8] | time [8] | ID [8] | consistency token | MAC [12] )
+//	base64url( version [1] | query hash [8] | time [8] | ID [8] | peer type [2]
+//	           | consistency token | MAC [12] )
 type PageCursor struct {
-	Time  int64
-	ID    uint64
-	Token string
+	Time     int64
+	ID       uint64
+	PeerType VertexType // 0 if the query has no PeerTypes
+	Token    string
 }
 
 const (
 	cursorVersion    = 1
 	macSize          = 12
-	cursorHeaderSize = 1 + 8 + 8 + 8
+	cursorHeaderSize = 1 + 8 + 8 + 8 + 2
 )
 
 // queryFingerprint hashes the fields of a query that must not change between pages.
@@ -30,7 +33,7 @@ func queryFingerprint(q *ListQuery) uint64 {
 	out := binary.BigEndian.AppendUint16(b[:0], uint16(q.List.Vertex.Type))
 	out = binary.BigEndian.AppendUint64(out, q.List.Vertex.ID)
 	out = binary.BigEndian.AppendUint16(out, uint16(q.List.Type))
-	out = append(out, byte(q.List.Dir), byte(q.Order))
+	out = append(out, byte(q.List.Dir), byte(q.Order), byte(min(len(q.PeerTypes), 1)))
 	out = binary.BigEndian.AppendUint64(out, uint64(q.Window.Since))
 	out = binary.BigEndian.AppendUint64(out, uint64(q.Window.Until))
 	sum := sha256.Sum256(out)
@@ -44,6 +47,7 @@ func (c PageCursor) Encode(key []byte, q *ListQuery) string {
 	b = binary.BigEndian.AppendUint64(b, queryFingerprint(q))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
+	b = binary.BigEndian.AppendUint16(b, uint16(c.PeerType))
 	b = append(b, c.Token...)
 	return SignPageToken(key, b)
 }
@@ -91,12 +95,13 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != queryFingerprint(q) {
-		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, direction, order or window")
+		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, peer type, direction, order or window")
 	}
 	return &PageCursor{
-		Time:  int64(binary.BigEndian.Uint64(body[9:])),
-		ID:    binary.BigEndian.Uint64(body[17:]),
-		Token: string(body[cursorHeaderSize:]),
+		Time:     int64(binary.BigEndian.Uint64(body[9:])),
+		ID:       binary.BigEndian.Uint64(body[17:]),
+		PeerType: VertexType(binary.BigEndian.Uint16(body[25:])),
+		Token:    string(body[cursorHeaderSize:]),
 	}, nil
 }
 
@@ -114,3 +119,16 @@ func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 
 // PageToken returns the token for the page of q that starts after c.
 func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Encode(md.PageKey(), q) }
+
+// NextPageToken returns the token for the page of q that follows a nonempty page. first is the
+// consistency token of the first page, or empty if page is the first.
+func (md *Metadata) NextPageToken(q *ListQuery, page *ListPage, first string) string {
+	last := len(page.Edges) - 1
+	c := PageCursor{Time: page.Edges[last].Time, ID: page.Edges[last].Peer, Token: cmp.Or(first, page.Token)}
+	if len(q.PeerTypes) > 1 {
+		c.PeerType = page.PeerTypes[last]
+	} else if len(q.PeerTypes) == 1 {
+		c.PeerType = q.PeerTypes[0]
+	}
+	return md.PageToken(q, c)
+}

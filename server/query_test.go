@@ -51,7 +51,7 @@ func TestSetOperations(t *testing.T) {
 	likers := edgeList(note(5), "like", pb.Direction_IN)
 
 	both, err := r.graph.Intersect(ctx, &pb.IntersectRequest{A: following, B: likers})
-	if err != nil || fmt.Sprint(memberIDs(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B || both.Type != "user" || both.NextPageToken != "" || both.Token == "" {
+	if err != nil || fmt.Sprint(memberIDs(both.Members)) != "[3 2]" || both.OrderedBy != pb.SetSide_B || both.Members[0].Type != "user" || both.NextPageToken != "" || both.Token == "" {
 		t.Errorf("Intersect = %v, %v; want users [3 2] ordered by B", both, err)
 	} else if m := both.Members[0]; m.GetATime() != 3 || m.GetBTime() != 202 {
 		t.Errorf("times: %v", m)

@@ -9,5 +9,4 @@ const MinRoundEdges = minRoundEdges
 var (
 	ParseSetCursor = parseSetCursor
 	InWindow       = inWindow
-	PeerTypeOf     = peerType
 )

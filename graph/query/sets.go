@@ -3,9 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
-	"slices"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -23,9 +21,11 @@ const (
 type SetSide struct {
 	List   graph.ListKey
 	Window graph.Window
+	// PeerType selects the variant of List that holds this vertex type. 0 selects all variants.
+	PeerType graph.VertexType
 }
 
-// SetQuery requests one page of A op B. The peers of both lists must have the same vertex type.
+// SetQuery requests one page of A op B. The lists must have a peer type in common.
 type SetQuery struct {
 	Op        SetOp
 	A, B      SetSide
@@ -45,6 +45,7 @@ const (
 // SetMember is a vertex in the result of a set operation. InA and InB report which lists contain
 // the vertex. TimeA and TimeB are the timestamps of its edges in those lists.
 type SetMember struct {
+	Type         graph.VertexType
 	ID           uint64
 	InA, InB     bool
 	TimeA, TimeB int64
@@ -64,17 +65,19 @@ type SetPage struct {
 
 // Combine returns one page of the intersection, difference or union of two lists.
 func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q SetQuery) (SetPage, error) {
-	if err := normalizeSetQuery(meta.Schema(), &q); err != nil {
+	schema := meta.Schema()
+	a, b, err := normalizeSetQuery(schema, &q)
+	if err != nil {
 		return SetPage{}, err
 	}
 	from, err := parseSetCursor(meta.PageKey(), &q)
 	if err != nil {
 		return SetPage{}, err
 	}
-	c := pageBuilder{meta: meta, lister: lister, ro: ro, q: q, budget: q.MaxEdges}
+	c := pageBuilder{operandReader: operandReader{schema: schema, lister: lister, ro: ro}, meta: meta, q: q, a: a, b: b, budget: q.MaxEdges}
 	if from != nil {
 		c.firstToken, c.page.ByB = from.Token, from.ByB
-		c.from = &edgelist.Key{Time: from.Time, ID: from.ID}
+		c.from = &position{peer: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
 		c.addToken(from.Token)
 		// Later pages must be at least as fresh as the first.
 		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), []string{ro.Token, from.Token}); err != nil {
@@ -99,14 +102,13 @@ func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.
 
 // pageBuilder computes one SetPage.
 type pageBuilder struct {
+	operandReader
 	meta       *graph.Metadata
-	lister     Lister
-	ro         graph.ReadOptions
+	a, b       operand
 	q          SetQuery
-	from       *edgelist.Key // last edge processed in the scanned list; a union sets only the ID
-	budget     int           // number of edges that may still be read
-	firstToken string        // consistency token of the first page; empty while building that page
-	tokens     []string
+	from       *position // last edge processed in the scanned list; a union sets only the peer
+	budget     int       // number of edges that may still be read
+	firstToken string    // consistency token of the first page; empty while building that page
 	page       SetPage
 }
 
@@ -121,23 +123,23 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 	}
 	if more {
 		first := cmp.Or(c.firstToken, c.page.Token)
-		c.page.Next = setCursor{ByB: c.page.ByB, Time: c.from.Time, ID: c.from.ID, Token: first}.Encode(meta.PageKey(), &c.q)
+		next := setCursor{ByB: c.page.ByB, Time: c.from.time, ID: c.from.peer.ID, Type: c.from.peer.Type, Token: first}
+		c.page.Next = next.Encode(meta.PageKey(), &c.q)
 	}
 	return c.page, nil
 }
 
 func (c *pageBuilder) isBShorter(ctx context.Context) (bool, error) {
-	a, b := c.q.A, c.q.B
-	lists, n := [...]graph.ListKey{a.List, b.List}, [2]uint64{}
-	if a.Window == b.Window {
-		_, err := c.lister.CountEdges(ctx, c.ro, lists[:], a.Window, n[:])
-		return n[1] < n[0], err
+	if c.a.window == c.b.window {
+		n, err := c.count(ctx, c.a, c.b)
+		return err == nil && n[1] < n[0], err
 	}
-	_, err := c.lister.CountEdges(ctx, c.ro, lists[:1], a.Window, n[:1])
-	if err == nil {
-		_, err = c.lister.CountEdges(ctx, c.ro, lists[1:], b.Window, n[1:])
+	a, err := c.count(ctx, c.a)
+	if err != nil {
+		return false, err
 	}
-	return n[1] < n[0], err
+	b, err := c.count(ctx, c.b)
+	return err == nil && b[0] < a[0], err
 }
 
 // These are the numbers of edges that probe reads in its first request and in each later one.
@@ -149,84 +151,47 @@ const (
 // probe scans one list and looks up its peers in the other list until the page is full or MaxEdges
 // edges have been read. It reports whether the scanned list has more edges.
 func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
-	drive, other := c.q.A, c.q.B
+	drive, other := c.a, c.b
 	if c.page.ByB {
 		drive, other = other, drive
 	}
 	for n := firstProbeEdges; ; n = laterProbeEdges {
-		run, err := c.read(ctx, drive, graph.NewestFirst, n)
+		edges, more, err := c.scan(ctx, &drive, c.from, min(n, c.budget))
 		if err != nil {
 			return false, err
 		}
-		found, err := c.find(ctx, other, run.Peers)
+		c.budget -= len(edges)
+		found, err := c.find(ctx, edges, drive.types, other)
 		if err != nil {
 			return false, err
 		}
-		for i, peer := range run.Peers {
-			t, ok := found[peer]
+		for i, e := range edges {
+			t, ok := found[0][e.peer]
 			if ok == (c.q.Op == Difference) {
 				continue
 			}
 			if len(c.page.Members) == c.q.PageSize {
 				return true, nil
 			}
-			c.page.Members = append(c.page.Members, c.member(peer, run.Times[i], t, ok))
-			c.from = &edgelist.Key{Time: run.Times[i], ID: peer}
+			c.page.Members = append(c.page.Members, newMember(e, c.page.ByB, t, ok))
+			c.from = &edges[i]
 		}
-		if last := len(run.Peers) - 1; last >= 0 {
-			c.from = &edgelist.Key{Time: run.Times[last], ID: run.Peers[last]}
+		if len(edges) > 0 {
+			c.from = &edges[len(edges)-1]
 		}
-		if !run.More || c.budget == 0 {
-			return run.More, nil
+		if !more || c.budget == 0 {
+			return more, nil
 		}
 	}
 }
 
-// member builds a SetMember from a peer's edge times in the scanned (driving) list and in the other list.
-func (c *pageBuilder) member(peer uint64, driving, other int64, both bool) SetMember {
-	if c.page.ByB {
-		return SetMember{ID: peer, InA: both, TimeA: other, InB: true, TimeB: driving}
+// newMember returns the member for an edge of list A, or of list B if ofB is true. If both is true,
+// the other list has an edge to the same peer at otherTime.
+func newMember(e position, ofB bool, otherTime int64, both bool) SetMember {
+	if ofB {
+		return SetMember{Type: e.peer.Type, ID: e.peer.ID, InA: both, TimeA: otherTime, InB: true, TimeB: e.time}
 	}
-	return SetMember{ID: peer, InA: true, TimeA: driving, InB: both, TimeB: other}
-}
-
-// read reads up to n edges after c.from and charges them to the budget.
-func (c *pageBuilder) read(ctx context.Context, s SetSide, o graph.Order, n int) (graph.ListRun, error) {
-	reads := [1]graph.ListRead{{List: s.List, Order: o, Window: s.Window, From: c.from, Limit: min(n, c.budget)}}
-	var runs [1]graph.ListRun
-	token, err := c.lister.ReadLists(ctx, c.ro, reads[:], runs[:])
-	if err != nil {
-		return graph.ListRun{}, err
-	}
-	c.budget -= len(runs[0].Peers)
-	c.addToken(token)
-	return runs[0], nil
-}
-
-// find looks up peers in a list and returns the edge times of those in its window.
-func (c *pageBuilder) find(ctx context.Context, s SetSide, peers []uint64) (map[uint64]int64, error) {
-	if len(peers) == 0 {
-		return nil, nil
-	}
-	sorted := slices.Clone(peers)
-	slices.Sort(sorted)
-	var found [1]graph.FoundPeers
-	token, err := c.lister.FindPeers(ctx, c.ro, []graph.ListKey{s.List}, sorted, found[:])
-	if err != nil {
-		return nil, err
-	}
-	times := make(map[uint64]int64, len(found[0].Indexes))
-	for i, at := range found[0].Indexes {
-		if t := found[0].Times[i]; inWindow(s.Window, t) {
-			times[sorted[at]] = t
-		}
-	}
-	c.addToken(token)
-	return times, nil
-}
-
-func inWindow(w graph.Window, t int64) bool {
-	return t >= w.Since && (t < w.Until || w.Until == graph.AllTime().Until)
+	return SetMember{Type: e.peer.Type, ID: e.peer.ID, InA: true, TimeA: e.time, InB: both, TimeB: otherTime}
 }
 
 // merge computes a page of a union by merging both lists in ID order.
@@ -234,11 +199,8 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	n := c.q.PageSize + 1
 	c.budget = max(c.budget, 2) // Reading one edge of each list guarantees progress.
 	half := min(n, c.budget/2)
-	var reads [2]graph.ListRead
+	reads := [...]graph.ListRead{c.a.read(graph.IDAscending, c.from, half), c.b.read(graph.IDAscending, c.from, half)}
 	var runs [2]graph.ListRun
-	for i, l := range [...]graph.ListKey{c.q.A.List, c.q.B.List} {
-		reads[i] = graph.ListRead{List: l, Order: graph.IDAscending, Window: graph.AllTime(), From: c.from, Limit: half}
-	}
 	for first := 0; first < len(runs); {
 		token, err := c.lister.ReadLists(ctx, c.ro, reads[first:], runs[first:])
 		if err != nil {
@@ -249,22 +211,22 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 			first++
 		}
 	}
-	a, b := &runs[0], &runs[1]
+	a, b := c.a.appendEdges(nil, &runs[0]), c.b.appendEdges(nil, &runs[1])
 	for i, j := 0, 0; ; {
 		// Stop when a partially read list runs out of fetched edges, because its next ID is unknown.
-		switch endA, endB := i == len(a.Peers), j == len(b.Peers); {
+		switch endA, endB := i == len(a), j == len(b); {
 		case endA && endB:
-			return a.More || b.More, nil
-		case endA && a.More || endB && b.More, len(c.page.Members) == c.q.PageSize:
+			return runs[0].More || runs[1].More, nil
+		case endA && runs[0].More || endB && runs[1].More, len(c.page.Members) == c.q.PageSize:
 			return true, nil
-		case endB || !endA && a.Peers[i] < b.Peers[j]:
-			c.add(SetMember{ID: a.Peers[i], InA: true, TimeA: a.Times[i]})
+		case endB || !endA && comparePeers(a[i].peer, b[j].peer) < 0:
+			c.add(newMember(a[i], false, 0, false))
 			i++
-		case endA || b.Peers[j] < a.Peers[i]:
-			c.add(SetMember{ID: b.Peers[j], InB: true, TimeB: b.Times[j]})
+		case endA || a[i].peer != b[j].peer:
+			c.add(newMember(b[j], true, 0, false))
 			j++
 		default:
-			c.add(SetMember{ID: a.Peers[i], InA: true, TimeA: a.Times[i], InB: true, TimeB: b.Times[j]})
+			c.add(newMember(a[i], false, b[j].time, true))
 			i, j = i+1, j+1
 		}
 	}
@@ -272,5 +234,5 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 
 func (c *pageBuilder) add(m SetMember) {
 	c.page.Members = append(c.page.Members, m)
-	c.from = &edgelist.Key{ID: m.ID}
+	c.from = &position{peer: graph.Vertex{Type: m.Type, ID: m.ID}}
 }

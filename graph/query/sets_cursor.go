@@ -11,17 +11,19 @@ import (
 // setCursor is the decoded page token of a set query. It is signed like a graph.PageCursor but has
 // a different version byte, so the two cannot be confused:
 //
-//	base64url( version [1] | query hash [8] | ByB [1] | time [8] | ID [8] | consistency token | MAC [12] )
+//	base64url( version [1] | query hash [8] | ByB [1] | time [8] | ID [8] | vertex type [2]
+//	           | consistency token | MAC [12] )
 type setCursor struct {
 	ByB   bool
 	Time  int64
 	ID    uint64
+	Type  graph.VertexType
 	Token string
 }
 
 const (
 	setCursorVersion    = 2
-	setCursorHeaderSize = 1 + 8 + 1 + 8 + 8
+	setCursorHeaderSize = 1 + 8 + 1 + 8 + 8 + 2
 )
 
 // fingerprint hashes the fields of a query that must not change between pages.
@@ -32,6 +34,7 @@ func (q *SetQuery) fingerprint() uint64 {
 		out = binary.BigEndian.AppendUint64(out, s.List.Vertex.ID)
 		out = binary.BigEndian.AppendUint16(out, uint16(s.List.Type))
 		out = append(out, byte(s.List.Dir))
+		out = binary.BigEndian.AppendUint16(out, uint16(s.PeerType))
 		out = binary.BigEndian.AppendUint64(out, uint64(s.Window.Since))
 		out = binary.BigEndian.AppendUint64(out, uint64(s.Window.Until))
 	}
@@ -44,6 +47,7 @@ func (c setCursor) Encode(key []byte, q *SetQuery) string {
 	b = wire.AppendBool(binary.BigEndian.AppendUint64(b, q.fingerprint()), c.ByB)
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Time))
 	b = binary.BigEndian.AppendUint64(b, c.ID)
+	b = binary.BigEndian.AppendUint16(b, uint16(c.Type))
 	return graph.SignPageToken(key, append(b, c.Token...))
 }
 
@@ -60,6 +64,6 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	}
 	return &setCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),
-		Token: string(body[setCursorHeaderSize:]),
+		Type: graph.VertexType(binary.BigEndian.Uint16(body[26:])), Token: string(body[setCursorHeaderSize:]),
 	}, nil
 }

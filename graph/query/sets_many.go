@@ -1,11 +1,9 @@
 package query
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -13,7 +11,7 @@ import (
 // a user follows have liked each note in a feed.
 type ManyQuery struct {
 	A      SetSide
-	Lists  []graph.ListKey // 1 to MaxManyLists
+	Lists  []graph.ListKey // 1 to MaxManyLists; each stands for all of its variants
 	Window graph.Window    // applies to Lists
 	Limit  int             // members per list: 1 to MaxManyMembers, or 0 for DefaultManyMembers
 	// MaxEdges limits the edges read and is divided evenly among Lists: 1 to MaxSetEdges, or 0 for
@@ -26,7 +24,7 @@ const (
 	MaxManyLists       = 1000
 	MaxManyMembers     = 1000
 	DefaultManyMembers = 3
-	// maxTotalMembers keeps a response under gRPC's default message limit of 4 MiB.
+	// maxTotalMembers limits the memory that the results take.
 	maxTotalMembers = 100_000
 )
 
@@ -43,10 +41,15 @@ type ManyResult struct {
 func IntersectMany(
 	ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.ReadOptions, q ManyQuery,
 ) ([]ManyResult, string, error) {
-	if err := normalizeManyQuery(meta.Schema(), &q); err != nil {
+	schema := meta.Schema()
+	a, lists, err := normalizeManyQuery(schema, &q)
+	if err != nil {
 		return nil, "", err
 	}
-	m := multiIntersection{meta: meta, lister: lister, ro: ro, q: q, results: make([]ManyResult, len(q.Lists)), budget: max(1, q.MaxEdges/len(q.Lists))}
+	m := multiIntersection{
+		operandReader: operandReader{schema: schema, lister: lister, ro: ro}, q: q, a: a, lists: lists,
+		results: make([]ManyResult, len(lists)), budget: max(1, q.MaxEdges/len(lists)),
+	}
 	short, long, err := m.partition(ctx)
 	if err == nil && len(short) > 0 {
 		err = m.driveByLists(ctx, short)
@@ -63,28 +66,25 @@ func IntersectMany(
 
 // multiIntersection is the state of a running ManyQuery.
 type multiIntersection struct {
-	meta    *graph.Metadata
-	lister  Lister
-	ro      graph.ReadOptions
+	operandReader
+	a       operand
+	lists   []operand
 	q       ManyQuery
 	results []ManyResult
 	budget  int // maximum number of edges to read from each scanned list
-	tokens  []string
 }
 
 // partition returns the indexes of the lists that are shorter than A, and those of the others. It
 // omits lists whose intersection is trivially empty.
 func (m *multiIntersection) partition(ctx context.Context) (short, long []int, err error) {
-	var a [1]uint64
-	counts := make([]uint64, len(m.q.Lists))
-	if _, err := m.lister.CountEdges(ctx, m.ro, []graph.ListKey{m.q.A.List}, m.q.A.Window, a[:]); err != nil {
-		return nil, nil, err
-	}
-	token, err := m.lister.CountEdges(ctx, m.ro, m.q.Lists, m.q.Window, counts)
+	a, err := m.count(ctx, m.a)
 	if err != nil {
 		return nil, nil, err
 	}
-	m.tokens = append(m.tokens, token) // The results for empty lists depend on this read alone.
+	counts, err := m.count(ctx, m.lists...)
+	if err != nil {
+		return nil, nil, err
+	}
 	for i, n := range counts {
 		switch {
 		case n == 0 || a[0] == 0:
@@ -99,62 +99,28 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 
 // driveByLists scans the given lists and looks up their peers in A.
 func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) error {
-	runs, err := m.readShort(ctx, indexes)
+	edges, err := m.readShort(ctx, indexes)
 	if err != nil {
 		return err
 	}
-	var peers []uint64
-	for i := range runs {
-		peers = append(peers, runs[i].Peers...)
+	found, err := m.find(ctx, slices.Concat(edges...), m.a.types, m.a)
+	if err != nil {
+		return err
 	}
-	slices.Sort(peers)
-	peers = slices.Compact(peers)
-	times := make(map[uint64]int64)
-	for len(peers) > 0 {
-		n := min(len(peers), graph.MaxRunEdges)
-		var found [1]graph.FoundPeers
-		token, err := m.lister.FindPeers(ctx, m.ro, []graph.ListKey{m.q.A.List}, peers[:n], found[:])
-		if err != nil {
-			return err
-		}
-		m.tokens = append(m.tokens, token)
-		for i, at := range found[0].Indexes {
-			if t := found[0].Times[i]; inWindow(m.q.A.Window, t) {
-				times[peers[at]] = t
-			}
-		}
-		peers = peers[n:]
-	}
-	for i, run := range runs {
-		res := &m.results[indexes[i]]
-		res.More = run.More
-		for j, peer := range run.Peers {
-			t, ok := times[peer]
-			if !ok {
-				continue
-			}
-			if !m.add(res, SetMember{ID: peer, InA: true, TimeA: t, InB: true, TimeB: run.Times[j]}) {
-				break
-			}
-		}
+	for _, i := range indexes {
+		m.addMatches(&m.results[i], edges[i], true, found[0])
 	}
 	return nil
 }
 
 // readShort reads up to m.budget of the newest edges of each given list, repeating incomplete reads.
-func (m *multiIntersection) readShort(ctx context.Context, indexes []int) ([]graph.ListRun, error) {
-	runs := make([]graph.ListRun, len(indexes))
-	var todo []int
-	for i := range indexes {
-		todo = append(todo, i)
-	}
+// The result is parallel to m.lists. It sets More for the lists that it did not read to the end.
+func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]position, error) {
+	edges := make([][]position, len(m.lists))
 	for len(todo) > 0 {
 		reads := make([]graph.ListRead, len(todo))
 		for k, i := range todo {
-			reads[k] = graph.ListRead{List: m.q.Lists[indexes[i]], Window: m.q.Window, Limit: min(graph.MaxRunEdges, m.budget-len(runs[i].Peers))}
-			if n := len(runs[i].Peers); n > 0 {
-				reads[k].From = &edgelist.Key{Time: runs[i].Times[n-1], ID: runs[i].Peers[n-1]}
-			}
+			reads[k] = m.lists[i].read(graph.NewestFirst, lastEdge(edges[i]), min(graph.MaxRunEdges, m.budget-len(edges[i])))
 		}
 		got := make([]graph.ListRun, len(todo))
 		token, err := m.lister.ReadLists(ctx, m.ro, reads, got)
@@ -165,87 +131,66 @@ func (m *multiIntersection) readShort(ctx context.Context, indexes []int) ([]gra
 		requested := todo
 		todo = nil
 		for k, i := range requested {
-			run := &runs[i]
-			run.Peers, run.Times = append(run.Peers, got[k].Peers...), append(run.Times, got[k].Times...)
-			run.More = got[k].More
-			if !got[k].Done || run.More && len(run.Peers) < m.budget {
+			edges[i], m.results[i].More = m.lists[i].appendEdges(edges[i], &got[k]), got[k].More
+			if !got[k].Done || got[k].More && len(edges[i]) < m.budget {
 				todo = append(todo, i)
 			}
 		}
 	}
-	return runs, nil
+	return edges, nil
+}
+
+func lastEdge(edges []position) *position {
+	if len(edges) == 0 {
+		return nil
+	}
+	return &edges[len(edges)-1]
 }
 
 // driveByA scans A and looks up its peers in the given lists.
 func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
-	lists := make([]graph.ListKey, len(indexes))
+	lists := make([]operand, len(indexes))
 	for i, j := range indexes {
-		lists[i] = m.q.Lists[j]
+		lists[i] = m.lists[j]
 	}
-	c := pageBuilder{meta: m.meta, lister: m.lister, ro: m.ro, budget: m.budget}
-	for {
-		run, err := c.read(ctx, m.q.A, graph.NewestFirst, min(laterProbeEdges, graph.MaxLookups/len(lists)))
+	var from *position
+	for budget := m.budget; ; {
+		edges, more, err := m.scan(ctx, &m.a, from, min(budget, laterProbeEdges, graph.MaxLookups/len(lists)))
 		if err != nil {
 			return err
 		}
-		if err := m.probeLists(ctx, indexes, lists, run); err != nil {
+		found, err := m.find(ctx, edges, m.a.types, lists...)
+		if err != nil {
 			return err
 		}
-		last := len(run.Peers) - 1
-		if !run.More || c.budget == 0 || last < 0 || m.full(indexes) {
+		for i, j := range indexes {
+			m.addMatches(&m.results[j], edges, false, found[i])
+		}
+		from, budget = lastEdge(edges), budget-len(edges)
+		if !more || budget == 0 || from == nil || m.full(indexes) {
 			for _, j := range indexes {
-				m.results[j].More = m.results[j].More || run.More
+				m.results[j].More = m.results[j].More || more
 			}
-			m.tokens = append(m.tokens, c.tokens...)
 			return nil
 		}
-		c.from = &edgelist.Key{Time: run.Times[last], ID: run.Peers[last]}
 	}
 }
 
-func (m *multiIntersection) probeLists(ctx context.Context, indexes []int, lists []graph.ListKey, run graph.ListRun) error {
-	order := make([]int, len(run.Peers)) // offsets in run, sorted by peer ID
-	for i := range order {
-		order[i] = i
-	}
-	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(run.Peers[a], run.Peers[b]) })
-	peers := make([]uint64, len(order))
-	for i, j := range order {
-		peers[i] = run.Peers[j]
-	}
-	found := make([]graph.FoundPeers, len(lists))
-	token, err := m.lister.FindPeers(ctx, m.ro, lists, peers, found)
-	if err != nil {
-		return err
-	}
-	m.tokens = append(m.tokens, token)
-	for i, j := range indexes {
-		times := make(map[int]int64, len(found[i].Indexes)) // keyed by offset in run
-		var offsets []int
-		for k, at := range found[i].Indexes {
-			if t := found[i].Times[k]; inWindow(m.q.Window, t) {
-				times[order[at]] = t
-				offsets = append(offsets, order[at])
-			}
+// addMatches appends the peers of edges that were found in the other list. It sets More if the
+// result has no room for one.
+func (m *multiIntersection) addMatches(res *ManyResult, edges []position, ofB bool, found map[graph.Vertex]int64) {
+	for i, left := 0, len(found); i < len(edges) && left > 0; i++ {
+		t, ok := found[edges[i].peer]
+		if !ok {
+			continue
 		}
-		slices.Sort(offsets) // Restore newest-first order.
-		for _, k := range offsets {
-			if !m.add(&m.results[j], SetMember{ID: run.Peers[k], InA: true, TimeA: run.Times[k], InB: true, TimeB: times[k]}) {
-				break
-			}
+		if len(res.Members) == m.q.Limit {
+			res.More = true
+			return
 		}
+		res.Members = append(res.Members, newMember(edges[i], ofB, t, true))
+		left--
 	}
-	return nil
-}
-
-// add appends a member, or sets More and returns false if the result is full.
-func (m *multiIntersection) add(res *ManyResult, x SetMember) bool {
-	if len(res.Members) == m.q.Limit {
-		res.More = true
-		return false
-	}
-	res.Members = append(res.Members, x)
-	return true
 }
 
 // full reports whether all the given results have reached the limit.

@@ -27,9 +27,10 @@ func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
 		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return graphtest.CompareUint(x.Peer, y.Peer) })
 		drive = slices.CompactFunc(drive, func(x, y edgelist.Edge) bool { return x.Peer == y.Peer })
 	}
+	def, _ := g.Nodes[0].Store.Meta().Schema().EdgeTypeByID(q.A.List.Type)
 	var out []query.SetMember
 	for _, e := range drive {
-		m := query.SetMember{ID: e.Peer}
+		m := query.SetMember{Type: def.PeerType(q.A.List.Dir), ID: e.Peer}
 		m.TimeA, m.InA = timesA[e.Peer], has(timesA, e.Peer)
 		m.TimeB, m.InB = timesB[e.Peer], has(timesB, e.Peer)
 		if q.Op == query.Union || m.InA && m.InB == (q.Op == query.Intersect) {

@@ -3,17 +3,19 @@ package query
 import (
 	"context"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
-// Step is one hop of a traversal: which edges it follows from each vertex.
+// Step is one hop of a traversal: which edges it follows from each vertex. Type stands for all of
+// its variants. The traversal does not continue from vertices whose type has no such edges.
 type Step struct {
 	Type   graph.EdgeType
 	Dir    graph.Direction
 	Order  graph.Order
 	Window graph.Window
 	Limit  int // maximum edges to follow per vertex; 0 means DefaultStepLimit
+	// PeerType, if not 0, restricts the step to edges that lead to vertices of this type.
+	PeerType graph.VertexType
 }
 
 // TraverseQuery requests the vertices that are reachable from Start.
@@ -82,7 +84,7 @@ func Traverse(
 	}
 	w := traversal{
 		lister: lister, timeline: meta.Timeline(), ro: ro, q: q, emit: emit, schema: schema,
-		seen: map[graph.Vertex]struct{}{q.Start: {}}, frontier: []uint64{q.Start.ID}, frontierType: q.Start.Type,
+		seen: map[graph.Vertex]struct{}{q.Start: {}}, frontier: []graph.Vertex{q.Start},
 	}
 	for depth := 1; depth <= q.Depth && len(w.frontier) > 0 && !w.stopped; depth++ {
 		if err := w.hop(ctx, depth); err != nil {
@@ -91,15 +93,6 @@ func Traverse(
 	}
 	token, err := graph.MergeTokens(meta.Timeline(), w.tokens)
 	return TraverseResult{Query: q, Truncations: w.truncations, Edges: w.edges, Token: token}, err
-}
-
-// peerType returns the vertex type of the peers in lists of the given edge type and direction.
-func peerType(s *graph.Schema, t graph.EdgeType, d graph.Direction) graph.VertexType {
-	def, _ := s.EdgeTypeByID(t)
-	if d == graph.In {
-		return def.From
-	}
-	return def.To
 }
 
 // traversal is the state of a running TraverseQuery.
@@ -111,9 +104,8 @@ type traversal struct {
 	emit     func([]Reached) error
 	schema   *graph.Schema
 
-	seen         map[graph.Vertex]struct{} // the start and all emitted vertices
-	frontier     []uint64                  // IDs reached by the last hop
-	frontierType graph.VertexType
+	seen     map[graph.Vertex]struct{} // the start and all emitted vertices
+	frontier []graph.Vertex            // vertices reached by the last hop
 
 	truncations []Truncation
 	edges       int
@@ -124,28 +116,42 @@ type traversal struct {
 
 // listCursor is the read position in the list of one frontier vertex.
 type listCursor struct {
-	id        uint64
-	from      *edgelist.Key
+	operand
+	from      *position
 	remaining int // edges left under the step's limit
+}
+
+// openCursors returns a cursor for each vertex of the frontier to which the step applies.
+func (w *traversal) openCursors(step *Step) []listCursor {
+	def, _ := w.schema.EdgeTypeByID(step.Type)
+	queue := make([]listCursor, 0, len(w.frontier))
+	var types []graph.VertexType // the same for all cursors
+	for _, v := range w.frontier {
+		variants := def.Select(v.Type, step.Dir, step.PeerType)
+		if len(variants) == 0 {
+			continue
+		}
+		if types == nil {
+			types = graph.PeerTypes(variants, step.Dir)
+		}
+		list := graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: step.Dir}
+		queue = append(queue, listCursor{operand: operand{list: list, window: step.Window, types: types}, remaining: step.Limit})
+	}
+	return queue
 }
 
 // hop expands the frontier by one step. It reads the lists round-robin, so that the first list
 // cannot use up a limit that all of them share.
 func (w *traversal) hop(ctx context.Context, depth int) error {
 	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
-	from := w.frontierType
-	w.frontierType = peerType(w.schema, step.Type, step.Dir)
-	queue := make([]listCursor, len(w.frontier))
-	for i, id := range w.frontier {
-		queue[i] = listCursor{id: id, remaining: step.Limit}
-	}
+	queue := w.openCursors(&step)
 	w.frontier = nil
 	for len(queue) > 0 && !w.stopped {
 		if w.reached == w.q.Limit { // Report truncation without reading on to see if more vertices exist.
 			w.stop(VertexLimit, depth, len(queue))
 			break
 		}
-		n, reads := w.planRound(step, from, queue)
+		n, reads := w.planRound(step.Order, queue)
 		if n == 0 {
 			w.stop(EdgeLimit, depth, len(queue))
 			break
@@ -163,7 +169,7 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 		}
 		requested := queue[:n]
 		queue = queue[n:]
-		if queue, err = w.processRound(depth, from, requested, runs, queue); err != nil {
+		if queue, err = w.processRound(depth, requested, runs, queue); err != nil {
 			return err
 		}
 	}
@@ -179,7 +185,7 @@ const (
 )
 
 // planRound returns reads for the first n cursors in the queue.
-func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCursor) (n int, reads []graph.ListRead) {
+func (w *traversal) planRound(order graph.Order, queue []listCursor) (n int, reads []graph.ListRead) {
 	// Some edges lead to visited vertices, so a round reads up to four edges per vertex still
 	// needed.
 	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(minRoundEdges, 4*(w.q.Limit-w.reached)))
@@ -187,10 +193,7 @@ func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCurs
 	for n < len(queue) && n < graph.MaxBatch && budget > 0 {
 		s := &queue[n]
 		run := min(perList, s.remaining, budget)
-		reads = append(reads, graph.ListRead{
-			List:  graph.ListKey{Vertex: graph.Vertex{Type: from, ID: s.id}, Type: step.Type, Dir: step.Dir},
-			Order: step.Order, Window: step.Window, From: s.from, Limit: run,
-		})
+		reads = append(reads, s.read(order, s.from, run))
 		budget -= run
 		n++
 	}
@@ -199,7 +202,7 @@ func (w *traversal) planRound(step Step, from graph.VertexType, queue []listCurs
 
 // processRound emits the new vertices of a round and appends unfinished cursors to the queue.
 func (w *traversal) processRound(
-	depth int, from graph.VertexType, requested []listCursor, runs []graph.ListRun, queue []listCursor,
+	depth int, requested []listCursor, runs []graph.ListRun, queue []listCursor,
 ) ([]listCursor, error) {
 	var batch []Reached
 	for i := range requested {
@@ -209,8 +212,8 @@ func (w *traversal) processRound(
 			continue
 		}
 		w.edges += len(run.Peers)
-		for _, peer := range run.Peers {
-			x := graph.Vertex{Type: w.frontierType, ID: peer}
+		for j := range run.Peers {
+			x := positionAt(run, s.types, j).peer
 			if _, ok := w.seen[x]; ok {
 				continue
 			}
@@ -219,9 +222,9 @@ func (w *traversal) processRound(
 				return nil, w.emitIfAny(batch)
 			}
 			w.seen[x] = struct{}{}
-			w.frontier = append(w.frontier, peer)
+			w.frontier = append(w.frontier, x)
 			w.reached++
-			batch = append(batch, Reached{Vertex: x, Depth: depth, From: graph.Vertex{Type: from, ID: s.id}})
+			batch = append(batch, Reached{Vertex: x, Depth: depth, From: s.list.Vertex})
 		}
 		if !run.More {
 			continue
@@ -231,7 +234,8 @@ func (w *traversal) processRound(
 			continue
 		}
 		if n := len(run.Peers); n > 0 {
-			s.from = &edgelist.Key{Time: run.Times[n-1], ID: run.Peers[n-1]}
+			last := positionAt(run, s.types, n-1)
+			s.from = &last
 		}
 		queue = append(queue, s)
 	}

@@ -43,8 +43,9 @@ func modelTraverse(g *storetest.RandomGraph, q query.TraverseQuery) (depths map[
 				es = es[:st.Limit]
 				truncated++
 			}
+			def, _ := s.EdgeTypeByID(st.Type)
 			for _, e := range es {
-				y := graph.Vertex{Type: query.PeerTypeOf(s, st.Type, st.Dir), ID: e.Peer}
+				y := graph.Vertex{Type: def.PeerType(st.Dir), ID: e.Peer}
 				if _, ok := depths[y]; !ok {
 					depths[y] = d
 					next = append(next, y)

@@ -3,6 +3,7 @@ package query
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -23,10 +24,14 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	if err := normalizeLimit("max_edges", &q.MaxEdges, DefaultTraverseEdges, MaxTraverseEdges); err != nil {
 		return err
 	}
-	at := q.Start
+	if err := graph.ValidateID("start.id", q.Start.ID); err != nil {
+		return err
+	}
+	at := []graph.VertexType{q.Start.Type}
 	for i := range q.Depth {
 		st := &q.Steps[min(i, len(q.Steps)-1)]
-		if _, err := s.Resolve(graph.ListKey{Vertex: at, Type: st.Type, Dir: st.Dir}); err != nil {
+		var err error
+		if at, err = typesAfterStep(s, at, st); err != nil {
 			return stepError(i, len(q.Steps), err)
 		}
 		if err := normalizeLimit("limit", &st.Limit, DefaultStepLimit, MaxStepLimit); err != nil {
@@ -35,9 +40,24 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 		if err := graph.ValidateOrder(st.Order, st.Window); err != nil {
 			return stepError(i, len(q.Steps), err)
 		}
-		at.Type = peerType(s, st.Type, st.Dir)
 	}
 	return nil
+}
+
+// typesAfterStep returns the vertex types that a step reaches from vertices of the given types. The
+// step must apply to at least one of them.
+func typesAfterStep(s *graph.Schema, from []graph.VertexType, st *Step) ([]graph.VertexType, error) {
+	def, ok := s.EdgeTypeByID(st.Type)
+	if !ok {
+		return nil, graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", st.Type)
+	}
+	if st.Dir > graph.In {
+		return nil, graph.Invalidf("direction", "OUT or IN", "unknown direction %d", st.Dir)
+	}
+	// An edge type has one source type, so the result is the same for all types that have a list.
+	i := slices.IndexFunc(from, func(t graph.VertexType) bool { return len(def.Select(t, st.Dir, 0)) > 0 })
+	variants, err := s.SelectVariants(def, from[max(i, 0)], st.Dir, st.PeerType)
+	return graph.PeerTypes(variants, st.Dir), err
 }
 
 // stepError rewrites the field of an InvalidError to refer to step i or the start vertex.
@@ -48,8 +68,6 @@ func stepError(i, steps int, err error) error {
 	}
 	e, step := *invalid, fmt.Sprintf("steps[%d].", min(i, steps-1))
 	switch {
-	case e.Field == "vertex.id":
-		e.Field = "start.id"
 	case e.Field == "vertex.type" && i == 0:
 		e.Field = "start.type"
 	case e.Field == "vertex.type":
@@ -60,61 +78,79 @@ func stepError(i, steps int, err error) error {
 	return &e
 }
 
-func normalizeSetQuery(s *graph.Schema, q *SetQuery) error {
+// normalizeSetQuery validates q and returns its operands.
+func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 	if q.Op < Intersect || q.Op > Union {
-		return graph.Invalidf("op", "intersect, difference or union", "unknown set operation %d", q.Op)
+		return a, b, graph.Invalidf("op", "intersect, difference or union", "unknown set operation %d", q.Op)
 	}
-	if err := normalizeSides(s, q); err != nil {
-		return err
+	if a, err = normalizeSide(s, &q.A); err != nil {
+		return a, b, prefixField("a", err)
+	}
+	if b, err = normalizeSide(s, &q.B); err != nil {
+		return a, b, prefixField("b", err)
+	}
+	shared, err := requireSharedTypes(s, a, b)
+	if err != nil {
+		return a, b, err
+	}
+	if q.Op == Intersect {
+		a.types, b.types = shared, shared
 	}
 	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
-		return graph.Invalidf("a.window", "no window on either list", "a union does not support time windows")
+		return a, b, graph.Invalidf("a.window", "no window on either list", "a union does not support time windows")
 	}
 	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
-		return err
+		return a, b, err
 	}
-	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
+	return a, b, normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
-// normalizeSides validates both operands and resolves their list keys.
-func normalizeSides(s *graph.Schema, q *SetQuery) error {
-	var err error
-	if q.A.List, err = s.Resolve(q.A.List); err != nil {
-		return prefixField("a", err)
+// normalizeSide validates a side and resolves its list key.
+func normalizeSide(s *graph.Schema, side *SetSide) (o operand, err error) {
+	if side.List, err = s.Resolve(side.List); err != nil {
+		return o, err
 	}
-	if q.B.List, err = s.Resolve(q.B.List); err != nil {
-		return prefixField("b", err)
+	l := side.List
+	def, _ := s.EdgeTypeByID(l.Type)
+	variants, err := s.SelectVariants(def, l.Vertex.Type, l.Dir, side.PeerType)
+	if err != nil {
+		return o, err
 	}
-	a, b := peerType(s, q.A.List.Type, q.A.List.Dir), peerType(s, q.B.List.Type, q.B.List.Dir)
-	if a != b {
-		return graph.Invalidf("b.type", "an edge type that leads to "+s.VertexTypeName(a),
-			"list b contains vertices of type %s, but list a contains a different type", s.VertexTypeName(b))
-	}
-	if err := graph.ValidateWindow(q.A.Window); err != nil {
-		return prefixField("a", err)
-	}
-	if err := graph.ValidateWindow(q.B.Window); err != nil {
-		return prefixField("b", err)
-	}
-	return nil
+	return operand{list: l, window: side.Window, types: graph.PeerTypes(variants, l.Dir)}, graph.ValidateWindow(side.Window)
 }
 
-func normalizeManyQuery(s *graph.Schema, q *ManyQuery) error {
+// requireSharedTypes returns the peer types of both a and b, or an error if there are none.
+func requireSharedTypes(s *graph.Schema, a, b operand) ([]graph.VertexType, error) {
+	if shared := a.sharedTypes(b); len(shared) > 0 {
+		return shared, nil
+	}
+	return nil, graph.Invalidf("b.type", "an edge type that leads to "+s.VertexTypeNames(a.types),
+		"list b contains vertices of type %s, but list a contains a different type", s.VertexTypeNames(b.types))
+}
+
+// normalizeManyQuery validates q and returns its operands.
+func normalizeManyQuery(s *graph.Schema, q *ManyQuery) (a operand, lists []operand, err error) {
 	if len(q.Lists) == 0 || len(q.Lists) > MaxManyLists {
-		return graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "got %d vertices", len(q.Lists))
+		return a, nil, graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "got %d vertices", len(q.Lists))
 	}
+	if a, err = normalizeSide(s, &q.A); err != nil {
+		return a, nil, prefixField("a", err)
+	}
+	lists = make([]operand, len(q.Lists))
 	for i, l := range q.Lists {
-		both := SetQuery{A: q.A, B: SetSide{List: l, Window: q.Window}}
-		if err := normalizeSides(s, &both); err != nil {
-			return err
+		if lists[i], err = normalizeSide(s, &SetSide{List: l, Window: q.Window}); err != nil {
+			return a, nil, prefixField("b", err)
 		}
-		q.A.List, q.Lists[i] = both.A.List, both.B.List
+		if lists[i].types, err = requireSharedTypes(s, a, lists[i]); err != nil {
+			return a, nil, err
+		}
 	}
+	a.types = a.sharedTypes(lists...)
 	if err := normalizeLimit("limit", &q.Limit, DefaultManyMembers, MaxManyMembers); err != nil {
-		return err
+		return a, nil, err
 	}
 	q.Limit = min(q.Limit, maxTotalMembers/len(q.Lists))
-	return normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
+	return a, lists, normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
 // normalizeLimit validates *n and replaces 0 with the default.

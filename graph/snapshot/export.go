@@ -17,7 +17,7 @@ import (
 // ExportQuery selects what to export: all counters if Counters is true, and otherwise edges.
 type ExportQuery struct {
 	Counters bool
-	Edges    graph.EdgeType // 0 selects all edge types
+	Edges    graph.EdgeType // selects all variants of the type; 0 selects all edge types
 }
 
 // ExportedEdge is a forward edge in an export.
@@ -94,6 +94,14 @@ type exporter struct {
 
 func (x *exporter) full() bool { return x.size >= maxPageBytes }
 
+func (x *exporter) selects(t graph.EdgeType) bool {
+	if x.q.Edges == 0 || x.q.Edges == t {
+		return true
+	}
+	def, ok := x.snapshot.schema.EdgeTypeByID(t)
+	return ok && def.HasVariant(x.q.Edges)
+}
+
 // run reads from the cursor until the page is full.
 func (x *exporter) run(from ExportCursor) error {
 	ok := x.rows.SeekGE(from.Row)
@@ -108,7 +116,7 @@ func (x *exporter) run(from ExportCursor) error {
 		l, page, isList := codec.ParseListKey(x.out.Next.Row)
 		var err error
 		switch {
-		case isList && len(page) == 0 && !x.q.Counters && l.Dir == graph.Out && (x.q.Edges == 0 || x.q.Edges == l.Type):
+		case isList && len(page) == 0 && !x.q.Counters && l.Dir == graph.Out && x.selects(l.Type):
 			err = x.readList(l, from.Peer)
 		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
 			err = x.readCounters(x.out.Next.Row)

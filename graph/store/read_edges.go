@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/lianadb/liana/edgelist"
@@ -11,6 +10,7 @@ import (
 const (
 	edgeOverheadBytes   = 64  // estimated size of an edge in a response, without its properties
 	edgesPerCancelCheck = 512 // edges that a long read processes between checks of its context
+	usualVariants       = 4   // variants of a list that a read can track on the stack
 )
 
 func (r *Reader) edgeType(t graph.EdgeType) (*graph.EdgeTypeDef, error) {
@@ -100,20 +100,15 @@ func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.
 		return graph.ListPage{}, err
 	}
 	defer tx.close()
-	list, err := tx.openList(ctx, q.List)
+	page, more, err := tx.readPage(ctx, &q, from)
 	if err != nil {
 		return graph.ListPage{}, err
-	}
-	page, more, err := readPage(list, &q, from)
-	if err != nil {
-		return graph.ListPage{}, tx.listError(err, q.List)
 	}
 	if page.Token, err = tx.finish(); err != nil {
 		return graph.ListPage{}, err
 	}
 	if more {
-		last := page.Edges[len(page.Edges)-1]
-		page.Next = r.meta.PageToken(&q, graph.PageCursor{Time: last.Time, ID: last.Peer, Token: cmp.Or(firstPage, page.Token)})
+		page.Next = r.meta.NextPageToken(&q, &page, firstPage)
 	}
 	return page, nil
 }
@@ -130,17 +125,58 @@ func scanQuery(order graph.Order, window graph.Window) (edgelist.Query, bool) {
 	return q, window.Since != window.Until
 }
 
-func readPage(list *edgelist.List, q *graph.ListQuery, from *graph.PageCursor) (page graph.ListPage, more bool, err error) {
+// openVariants appends the variants of a list to parts, tagged with their peer types, and returns
+// their total length. All of them belong to one view. Without peer types, it opens only key.
+func (tx *readTxn) openVariants(
+	ctx context.Context, parts []edgelist.Part, key graph.ListKey, peerTypes []graph.VertexType,
+) (_ []edgelist.Part, total uint64, err error) {
+	v, err := tx.slotView(ctx, graph.SlotOf(key.Vertex))
+	if err != nil {
+		return nil, 0, err
+	}
+	for i := range max(1, len(peerTypes)) {
+		var part edgelist.Part
+		if len(peerTypes) > 0 {
+			part.Tag = uint16(peerTypes[i])
+			if key, err = tx.reader.meta.Schema().VariantList(key, peerTypes[i]); err != nil {
+				return nil, 0, err
+			}
+		}
+		if part.List, err = v.List(key); err != nil {
+			return nil, 0, err
+		}
+		parts, total = append(parts, part), total+part.List.Count()
+	}
+	return parts, total, nil
+}
+
+// mergeError is like listError for the variant of key that made the iterator fail, if any.
+func (tx *readTxn) mergeError(it *edgelist.MergeIterator, key graph.ListKey) error {
+	if it.Err() == nil {
+		return nil
+	}
+	if variant, err := tx.reader.meta.Schema().VariantList(key, graph.VertexType(it.Tag())); err == nil {
+		key = variant
+	}
+	return tx.listError(it.Err(), key)
+}
+
+func (tx *readTxn) readPage(ctx context.Context, q *graph.ListQuery, from *graph.PageCursor) (page graph.ListPage, more bool, err error) {
+	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.PeerTypes)
 	scan, ok := scanQuery(q.Order, q.Window)
-	if !ok {
-		return page, false, nil
+	if err != nil || !ok {
+		return page, false, err
 	}
 	scan.Skip = q.Skip
+	var fromType graph.VertexType
 	if from != nil {
-		scan.From = &edgelist.Key{Time: from.Time, ID: from.ID}
+		scan.From, fromType = &edgelist.Key{Time: from.Time, ID: from.ID}, from.PeerType
 	}
-	page.Edges = make([]edgelist.Edge, 0, min(uint64(q.PageSize), list.Count()))
-	it, size := list.Iter(scan), 0
+	page.Edges = make([]edgelist.Edge, 0, min(uint64(q.PageSize), total))
+	if len(parts) > 1 {
+		page.PeerTypes = make([]graph.VertexType, 0, cap(page.Edges))
+	}
+	it, size := edgelist.Merge(parts, scan, uint16(fromType)), 0
 	for it.Next() {
 		if len(page.Edges) == q.PageSize || size > graph.MaxPageBytes {
 			return page, true, nil
@@ -148,8 +184,11 @@ func readPage(list *edgelist.List, q *graph.ListQuery, from *graph.PageCursor) (
 		e := it.Edge()
 		size += edgeOverheadBytes + len(e.Props)
 		page.Edges = append(page.Edges, e)
+		if len(parts) > 1 {
+			page.PeerTypes = append(page.PeerTypes, graph.VertexType(it.Tag()))
+		}
 	}
-	return page, false, it.Err()
+	return page, false, tx.mergeError(&it, q.List)
 }
 
 // ReadLists stores the result of reads[i] in runs[i]. It stops after graph.MaxRunEdges edges in
@@ -172,28 +211,31 @@ func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []
 		if err != nil {
 			return "", err
 		}
-		list, err := tx.openList(ctx, key)
-		if err != nil {
+		if err := tx.readRun(ctx, &runs[i], key, &reads[i], min(budget, reads[i].Limit)); err != nil {
 			return "", err
-		}
-		if err := readRun(ctx, &runs[i], list, &reads[i], min(budget, reads[i].Limit)); err != nil {
-			return "", tx.listError(err, key)
 		}
 		budget -= len(runs[i].Peers)
 	}
 	return tx.finish()
 }
 
-func readRun(ctx context.Context, run *graph.ListRun, list *edgelist.List, q *graph.ListRead, limit int) error {
-	run.Done = true
+func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.ListKey, q *graph.ListRead, limit int) error {
+	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), key, q.PeerTypes)
+	if err != nil {
+		return err
+	}
+	*run = graph.ListRun{Done: true}
 	scan, ok := scanQuery(q.Order, q.Window)
 	if !ok {
 		return nil
 	}
 	scan.From, scan.OmitProps = q.From, true
-	n := min(uint64(limit), list.Count())
+	n := min(uint64(limit), total)
 	run.Peers, run.Times = make([]uint64, 0, n), make([]int64, 0, n)
-	it := list.Iter(scan)
+	if len(parts) > 1 {
+		run.PeerTypes = make([]graph.VertexType, 0, n)
+	}
+	it := edgelist.Merge(parts, scan, uint16(q.FromType))
 	for it.Next() {
 		if len(run.Peers) == limit {
 			run.More = true
@@ -204,8 +246,11 @@ func readRun(ctx context.Context, run *graph.ListRun, list *edgelist.List, q *gr
 		}
 		e := it.Edge()
 		run.Peers, run.Times = append(run.Peers, e.Peer), append(run.Times, e.Time)
+		if len(parts) > 1 {
+			run.PeerTypes = append(run.PeerTypes, graph.VertexType(it.Tag()))
+		}
 	}
-	return it.Err()
+	return tx.mergeError(&it, key)
 }
 
 // FindPeers stores in found[i] which of the peers are in lists[i]. peers must be in ascending order.

@@ -10,7 +10,7 @@ import (
 // Filter selects changes. A change must match every field that is not empty.
 type Filter struct {
 	Kinds       []graph.ChangeKind
-	EdgeTypes   []graph.EdgeType
+	EdgeTypes   []graph.EdgeType   // each matches all of its variants, including those added later
 	VertexTypes []graph.VertexType // matches either endpoint of an edge, or a counter's vertex
 	Vertex      *graph.Vertex      // matches either endpoint of an edge, or a counter's vertex
 }
@@ -30,7 +30,7 @@ func (f *Filter) matches(s *graph.Schema, c *graph.Change) bool {
 	if ok && def.Symmetric && c.List.Vertex.ID > c.Edge.Peer || c.List.Dir == graph.In {
 		return false
 	}
-	if len(f.EdgeTypes) > 0 && !slices.Contains(f.EdgeTypes, c.List.Type) {
+	if len(f.EdgeTypes) > 0 && !slices.Contains(f.EdgeTypes, c.List.Type) && !(ok && slices.ContainsFunc(f.EdgeTypes, def.HasVariant)) {
 		return false
 	}
 	other := graph.Vertex{Type: c.List.Vertex.Type, ID: c.Edge.Peer}

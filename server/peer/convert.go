@@ -159,8 +159,17 @@ func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 	}
 }
 
+// convertTypes converts vertex types to or from their protobuf representation.
+func convertTypes[To, From graph.VertexType | uint32](types []From) []To {
+	if len(types) == 0 {
+		return nil
+	}
+	return mapSlice(types, func(t From) To { return To(t) })
+}
+
 func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 	out := graph.ListRead{List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), Window: graph.AllTime(), Limit: int(r.GetLimit())}
+	out.PeerTypes, out.FromType = convertTypes[graph.VertexType](r.GetPeerTypes()), graph.VertexType(r.GetFromType())
 	if w := r.GetWindow(); w != nil {
 		out.Window = windowFromProto(w)
 	}
@@ -172,6 +181,7 @@ func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 
 func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 	out := &peerv1.ListRead{List: listKeyToProto(r.List), Order: uint32(r.Order), Limit: uint32(r.Limit)}
+	out.PeerTypes, out.FromType = convertTypes[uint32](r.PeerTypes), uint32(r.FromType)
 	if !r.Window.IsAll() {
 		out.Window = windowToProto(r.Window)
 	}
@@ -182,7 +192,9 @@ func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 }
 
 func listRunToProto(r graph.ListRun) *peerv1.ListRun {
-	return &peerv1.ListRun{Peers: r.Peers, Times: deltaEncode(r.Times), More: r.More, Done: r.Done}
+	return &peerv1.ListRun{
+		Peers: r.Peers, Times: deltaEncode(r.Times), PeerTypes: convertTypes[uint32](r.PeerTypes), More: r.More, Done: r.Done,
+	}
 }
 
 func foundPeersToProto(f graph.FoundPeers) *peerv1.FoundPeers {

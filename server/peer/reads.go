@@ -24,9 +24,12 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
 			List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), PageSize: int(r.GetPageSize()),
 			PageToken: r.GetPageToken(), Skip: r.GetSkip(), Window: windowFromProto(r.GetWindow()),
+			PeerTypes: convertTypes[graph.VertexType](r.GetPeerTypes()),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
-		return &peerv1.Response{Token: page.Token, Page: &peerv1.EdgePage{Edges: edges, NextPageToken: page.Next}}, err
+		return &peerv1.Response{Token: page.Token, Page: &peerv1.EdgePage{
+			Edges: edges, NextPageToken: page.Next, PeerTypes: convertTypes[uint32](page.PeerTypes),
+		}}, err
 	case *peerv1.Request_GetCounters:
 		values, token, err := local.GetCounters(ctx, ro, mapSlice(body.GetCounters.GetCounters(), counterRefFromProto))
 		return &peerv1.Response{Token: token, Values: mapSlice(values, counterValueToProto)}, err
@@ -69,13 +72,20 @@ func (c *Client) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.Edg
 func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	req := &peerv1.ListEdgesRequest{
 		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
-		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window),
+		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window), PeerTypes: convertTypes[uint32](q.PeerTypes),
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {
 		return graph.ListPage{}, err
 	}
-	return graph.ListPage{Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(), Token: res.GetToken()}, nil
+	page := graph.ListPage{
+		Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(), Token: res.GetToken(),
+		PeerTypes: convertTypes[graph.VertexType](res.GetPage().GetPeerTypes()),
+	}
+	if len(q.PeerTypes) > 1 {
+		err = c.checkLen(len(page.PeerTypes), len(page.Edges))
+	}
+	return page, err
 }
 
 // GetCounters implements router.Service.
@@ -112,6 +122,12 @@ func (c *Client) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 			return "", err
 		}
 		runs[i] = graph.ListRun{Peers: r.GetPeers(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone()}
+		if len(reads[i].PeerTypes) > 1 {
+			if err := c.checkLen(len(r.GetPeerTypes()), len(r.GetPeers())); err != nil {
+				return "", err
+			}
+			runs[i].PeerTypes = convertTypes[graph.VertexType](r.GetPeerTypes())
+		}
 	}
 	return res.GetToken(), nil
 }

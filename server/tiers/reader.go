@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/lianadb/liana/cache"
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
@@ -125,55 +124,6 @@ func (r *Reader) CountEdges(ctx context.Context, ro graph.ReadOptions, lists []g
 		counts[i] = buf.results[i].Count
 	}
 	return encodeToken(&token), nil
-}
-
-// ListEdges is the cached version of the router's ListEdges. Only newest-first order is cached.
-func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
-	original := q
-	from, err := r.graph.Meta().PageStart(&q)
-	if err != nil || q.Order != graph.NewestFirst || q.Window.Since == q.Window.Until {
-		return r.Router.ListEdges(ctx, ro, original)
-	}
-	first := ""
-	if from != nil {
-		first = from.Token
-	}
-	opt, ok := r.options(ro, first, 1)
-	if !ok {
-		return r.Router.ListEdges(ctx, ro, original)
-	}
-	query := cache.Query{Kind: cache.ListPage, Slot: graph.SlotOf(q.List.Vertex), List: q.List, Page: cache.PageQuery{
-		Skip: q.Skip, Limit: q.PageSize, Since: q.Window.Since, Until: q.Window.Until,
-	}}
-	if from != nil {
-		query.Page.From = &cache.Edge{Time: from.Time, Peer: from.ID}
-	}
-	results := make([]cache.Result, 1)
-	token, err := r.cache.Read(ctx, opt, []cache.Query{query}, results)
-	if err != nil {
-		return graph.ListPage{}, err
-	}
-	return r.buildPage(&q, &results[0], encodeToken(&token), first), nil
-}
-
-// buildPage converts a result to a page. first is the consistency token of the listing's first
-// page, or empty if this is the first page.
-func (r *Reader) buildPage(q *graph.ListQuery, a *cache.Result, token, first string) graph.ListPage {
-	page := graph.ListPage{Edges: make([]edgelist.Edge, len(a.Edges)), Token: token}
-	for i, e := range a.Edges {
-		page.Edges[i] = edgelist.Edge{Peer: e.Peer, Time: e.Time}
-		if a.Props != nil {
-			page.Edges[i].Props = a.Props[i]
-		}
-	}
-	if a.More {
-		if first == "" {
-			first = token
-		}
-		last := page.Edges[len(page.Edges)-1]
-		page.Next = r.graph.Meta().PageToken(q, graph.PageCursor{Time: last.Time, ID: last.Peer, Token: first})
-	}
-	return page
 }
 
 // GetCounters is the cached version of the router's GetCounters. A request bypasses the cache if

@@ -745,8 +745,11 @@ type GetListShapeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The name of an edge type in the schema.
-	Type          string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	// Selects only the edges whose other vertex has this type. The edges of each type are stored
+	// separately. By default, the response describes all of them together.
+	PeerType      string `protobuf:"bytes,4,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -800,6 +803,13 @@ func (x *GetListShapeRequest) GetDirection() Direction {
 		return x.Direction
 	}
 	return Direction_DIRECTION_UNSPECIFIED
+}
+
+func (x *GetListShapeRequest) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
 }
 
 type GetListShapeResponse struct {
@@ -995,11 +1005,12 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\x86\x01\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\xa3\x01\n" +
 	"\x13GetListShapeRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
-	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\"\x94\x01\n" +
+	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x1b\n" +
+	"\tpeer_type\x18\x04 \x01(\tR\bpeerType\"\x94\x01\n" +
 	"\x14GetListShapeResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12%\n" +
 	"\x0eproperty_bytes\x18\x02 \x01(\x04R\rpropertyBytes\x12\x14\n" +

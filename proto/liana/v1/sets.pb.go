@@ -158,7 +158,9 @@ type SetMember struct {
 	// The time of its edge in list A, in microseconds since the Unix epoch. Unset if it is not in A.
 	ATime *int64 `protobuf:"varint,2,opt,name=a_time,json=aTime,proto3,oneof" json:"a_time,omitempty"`
 	// The time of its edge in list B. Unset if it is not in B.
-	BTime         *int64 `protobuf:"varint,3,opt,name=b_time,json=bTime,proto3,oneof" json:"b_time,omitempty"`
+	BTime *int64 `protobuf:"varint,3,opt,name=b_time,json=bTime,proto3,oneof" json:"b_time,omitempty"`
+	// The name of the vertex type.
+	Type          string `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -212,6 +214,13 @@ func (x *SetMember) GetBTime() int64 {
 		return *x.BTime
 	}
 	return 0
+}
+
+func (x *SetMember) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 // Requests the vertices in both A and B, for example the users whom I follow and who liked a note.
@@ -307,14 +316,12 @@ type IntersectResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by their time in the list that ordered_by names, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// The vertex type of the members.
-	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	// The list that was shorter when the first page was read.
-	OrderedBy SetSide `protobuf:"varint,3,opt,name=ordered_by,json=orderedBy,proto3,enum=liana.v1.SetSide" json:"ordered_by,omitempty"`
+	OrderedBy SetSide `protobuf:"varint,2,opt,name=ordered_by,json=orderedBy,proto3,enum=liana.v1.SetSide" json:"ordered_by,omitempty"`
 	// Empty on the last page.
-	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
-	Token         string `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
+	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -356,13 +363,6 @@ func (x *IntersectResponse) GetMembers() []*SetMember {
 	return nil
 }
 
-func (x *IntersectResponse) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
-}
-
 func (x *IntersectResponse) GetOrderedBy() SetSide {
 	if x != nil {
 		return x.OrderedBy
@@ -389,14 +389,15 @@ func (x *IntersectResponse) GetToken() string {
 type IntersectManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
-	// 1 to 1,000 vertices. The fields type, direction and window select the list of each.
+	// 1 to 1,000 vertices. The fields type, direction and window select the list of each. To
+	// restrict the members to one vertex type, set a.peer_type.
 	Vertices []*Vertex `protobuf:"bytes,2,rep,name=vertices,proto3" json:"vertices,omitempty"`
 	// The name of an edge type in the schema.
 	Type      string    `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,4,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	Window    *Window   `protobuf:"bytes,5,opt,name=window,proto3" json:"window,omitempty"`
 	// The maximum number of members per list, 1 to 1,000 (default 3). A response has at most 100,000
-	// members in total.
+	// members and 4 MiB in total.
 	Limit int32 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The maximum number of edges to scan across all lists, 1 to 1,000,000 (default 100,000).
 	MaxEdges      int32        `protobuf:"varint,7,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
@@ -495,10 +496,8 @@ type IntersectManyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per vertex, in request order.
 	Results []*IntersectManyResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// The vertex type of the members.
-	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,13 +537,6 @@ func (x *IntersectManyResponse) GetResults() []*IntersectManyResult {
 		return x.Results
 	}
 	return nil
-}
-
-func (x *IntersectManyResponse) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
 }
 
 func (x *IntersectManyResponse) GetToken() string {
@@ -702,12 +694,10 @@ type DifferenceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by their time in A, newest first.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// The vertex type of the members.
-	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	// Empty on the last page.
-	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
-	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -747,13 +737,6 @@ func (x *DifferenceResponse) GetMembers() []*SetMember {
 		return x.Members
 	}
 	return nil
-}
-
-func (x *DifferenceResponse) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
 }
 
 func (x *DifferenceResponse) GetNextPageToken() string {
@@ -863,12 +846,10 @@ type UnionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by ascending ID.
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// The vertex type of the members.
-	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	// Empty on the last page.
-	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// A consistency token. A read that passes it sees at least the state of this response.
-	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -910,13 +891,6 @@ func (x *UnionResponse) GetMembers() []*SetMember {
 	return nil
 }
 
-func (x *UnionResponse) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
-}
-
 func (x *UnionResponse) GetNextPageToken() string {
 	if x != nil {
 		return x.NextPageToken
@@ -941,11 +915,12 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12(\n" +
 	"\x06window\x18\x04 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x1b\n" +
-	"\tpeer_type\x18\x05 \x01(\tR\bpeerType\"i\n" +
+	"\tpeer_type\x18\x05 \x01(\tR\bpeerType\"}\n" +
 	"\tSetMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\x06a_time\x18\x02 \x01(\x03H\x00R\x05aTime\x88\x01\x01\x12\x1a\n" +
-	"\x06b_time\x18\x03 \x01(\x03H\x01R\x05bTime\x88\x01\x01B\t\n" +
+	"\x06b_time\x18\x03 \x01(\x03H\x01R\x05bTime\x88\x01\x01\x12\x12\n" +
+	"\x04type\x18\x04 \x01(\tR\x04typeB\t\n" +
 	"\a_a_timeB\t\n" +
 	"\a_b_time\"\xe8\x01\n" +
 	"\x10IntersectRequest\x12 \n" +
@@ -955,14 +930,13 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
 	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\xc6\x01\n" +
+	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\xb2\x01\n" +
 	"\x11IntersectResponse\x12-\n" +
-	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\tR\x04type\x120\n" +
+	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x120\n" +
 	"\n" +
-	"ordered_by\x18\x03 \x01(\x0e2\x11.liana.v1.SetSideR\torderedBy\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x05 \x01(\tR\x05token\"\xc3\x02\n" +
+	"ordered_by\x18\x02 \x01(\x0e2\x11.liana.v1.SetSideR\torderedBy\x12&\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\"\xc3\x02\n" +
 	"\x14IntersectManyRequest\x12 \n" +
 	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x12,\n" +
 	"\bvertices\x18\x02 \x03(\v2\x10.liana.v1.VertexR\bvertices\x12\x12\n" +
@@ -971,11 +945,10 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\x06window\x18\x05 \x01(\v2\x10.liana.v1.WindowR\x06window\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\x05R\x05limit\x12\x1b\n" +
 	"\tmax_edges\x18\a \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\b \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"z\n" +
+	"\vconsistency\x18\b \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"f\n" +
 	"\x15IntersectManyResponse\x127\n" +
-	"\aresults\x18\x01 \x03(\v2\x1d.liana.v1.IntersectManyResultR\aresults\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"X\n" +
+	"\aresults\x18\x01 \x03(\v2\x1d.liana.v1.IntersectManyResultR\aresults\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"X\n" +
 	"\x13IntersectManyResult\x12-\n" +
 	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"\xe9\x01\n" +
@@ -986,12 +959,11 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
 	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\x95\x01\n" +
+	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\x81\x01\n" +
 	"\x12DifferenceResponse\x12-\n" +
-	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\tR\x04type\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\"\xe4\x01\n" +
+	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xe4\x01\n" +
 	"\fUnionRequest\x12 \n" +
 	"\x01a\x18\x01 \x01(\v2\x12.liana.v1.EdgeListR\x01a\x12 \n" +
 	"\x01b\x18\x02 \x01(\v2\x12.liana.v1.EdgeListR\x01b\x12\x1b\n" +
@@ -999,12 +971,11 @@ const file_liana_v1_sets_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1b\n" +
 	"\tmax_edges\x18\x05 \x01(\x05R\bmaxEdges\x127\n" +
-	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"\x90\x01\n" +
+	"\vconsistency\x18\x06 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"|\n" +
 	"\rUnionResponse\x12-\n" +
-	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\tR\x04type\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token*1\n" +
+	"\amembers\x18\x01 \x03(\v2\x13.liana.v1.SetMemberR\amembers\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token*1\n" +
 	"\aSetSide\x12\x18\n" +
 	"\x14SET_SIDE_UNSPECIFIED\x10\x00\x12\x05\n" +
 	"\x01A\x10\x01\x12\x05\n" +

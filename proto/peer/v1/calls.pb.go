@@ -1748,6 +1748,7 @@ type ListEdgesRequest struct {
 	PageToken     string                 `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Skip          uint64                 `protobuf:"varint,5,opt,name=skip,proto3" json:"skip,omitempty"`
 	Window        *Window                `protobuf:"bytes,6,opt,name=window,proto3" json:"window,omitempty"`
+	PeerTypes     []uint32               `protobuf:"varint,7,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1824,10 +1825,18 @@ func (x *ListEdgesRequest) GetWindow() *Window {
 	return nil
 }
 
+func (x *ListEdgesRequest) GetPeerTypes() []uint32 {
+	if x != nil {
+		return x.PeerTypes
+	}
+	return nil
+}
+
 type EdgePage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Edges         []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	PeerTypes     []uint32               `protobuf:"varint,3,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1874,6 +1883,13 @@ func (x *EdgePage) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *EdgePage) GetPeerTypes() []uint32 {
+	if x != nil {
+		return x.PeerTypes
+	}
+	return nil
 }
 
 // Key is the sort key of an edge in a list.
@@ -1936,8 +1952,10 @@ type ListRead struct {
 	// If absent, the read has no time limits.
 	Window *Window `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
 	// If absent, the read starts at the beginning of the list.
-	From          *Key   `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
-	Limit         uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	From          *Key     `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
+	Limit         uint32   `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	PeerTypes     []uint32 `protobuf:"varint,6,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
+	FromType      uint32   `protobuf:"varint,7,opt,name=from_type,json=fromType,proto3" json:"from_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2007,6 +2025,20 @@ func (x *ListRead) GetLimit() uint32 {
 	return 0
 }
 
+func (x *ListRead) GetPeerTypes() []uint32 {
+	if x != nil {
+		return x.PeerTypes
+	}
+	return nil
+}
+
+func (x *ListRead) GetFromType() uint32 {
+	if x != nil {
+		return x.FromType
+	}
+	return 0
+}
+
 type ReadListsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reads         []*ListRead            `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"`
@@ -2055,9 +2087,10 @@ type ListRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Peers []uint64               `protobuf:"fixed64,1,rep,packed,name=peers,proto3" json:"peers,omitempty"`
 	// Delta-encoded.
-	Times         []int64 `protobuf:"zigzag64,2,rep,packed,name=times,proto3" json:"times,omitempty"`
-	More          bool    `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
-	Done          bool    `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	Times         []int64  `protobuf:"zigzag64,2,rep,packed,name=times,proto3" json:"times,omitempty"`
+	More          bool     `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	Done          bool     `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	PeerTypes     []uint32 `protobuf:"varint,5,rep,packed,name=peer_types,json=peerTypes,proto3" json:"peer_types,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2118,6 +2151,13 @@ func (x *ListRun) GetDone() bool {
 		return x.Done
 	}
 	return false
+}
+
+func (x *ListRun) GetPeerTypes() []uint32 {
+	if x != nil {
+		return x.PeerTypes
+	}
+	return nil
 }
 
 type FindPeersRequest struct {
@@ -4255,7 +4295,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc4\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xe3\x01\n" +
 	"\x10ListEdgesRequest\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
@@ -4263,26 +4303,35 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x12\n" +
 	"\x04skip\x18\x05 \x01(\x04R\x04skip\x12'\n" +
-	"\x06window\x18\x06 \x01(\v2\x0f.peer.v1.WindowR\x06window\"W\n" +
+	"\x06window\x18\x06 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12\x1d\n" +
+	"\n" +
+	"peer_types\x18\a \x03(\rR\tpeerTypes\"v\n" +
 	"\bEdgePage\x12#\n" +
 	"\x05edges\x18\x01 \x03(\v2\r.peer.v1.EdgeR\x05edges\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\")\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1d\n" +
+	"\n" +
+	"peer_types\x18\x03 \x03(\rR\tpeerTypes\")\n" +
 	"\x03Key\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x04R\x02id\"\xa4\x01\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\"\xe0\x01\n" +
 	"\bListRead\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12'\n" +
 	"\x06window\x18\x03 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12 \n" +
 	"\x04from\x18\x04 \x01(\v2\f.peer.v1.KeyR\x04from\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\rR\x05limit\";\n" +
+	"\x05limit\x18\x05 \x01(\rR\x05limit\x12\x1d\n" +
+	"\n" +
+	"peer_types\x18\x06 \x03(\rR\tpeerTypes\x12\x1b\n" +
+	"\tfrom_type\x18\a \x01(\rR\bfromType\";\n" +
 	"\x10ReadListsRequest\x12'\n" +
-	"\x05reads\x18\x01 \x03(\v2\x11.peer.v1.ListReadR\x05reads\"]\n" +
+	"\x05reads\x18\x01 \x03(\v2\x11.peer.v1.ListReadR\x05reads\"|\n" +
 	"\aListRun\x12\x14\n" +
 	"\x05peers\x18\x01 \x03(\x06R\x05peers\x12\x14\n" +
 	"\x05times\x18\x02 \x03(\x12R\x05times\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x12\n" +
-	"\x04done\x18\x04 \x01(\bR\x04done\"M\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\x12\x1d\n" +
+	"\n" +
+	"peer_types\x18\x05 \x03(\rR\tpeerTypes\"M\n" +
 	"\x10FindPeersRequest\x12#\n" +
 	"\x05lists\x18\x01 \x03(\v2\r.peer.v1.ListR\x05lists\x12\x14\n" +
 	"\x05peers\x18\x02 \x03(\x06R\x05peers\"2\n" +

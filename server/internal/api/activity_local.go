@@ -111,21 +111,39 @@ func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRe
 	if err != nil {
 		return nil, err
 	}
-	l, _, err := decodeList(a.schema.codec(), req)
+	l, err := decodeList(a.schema.codec(), req)
 	if err != nil {
 		return nil, err
 	}
-	shape, err := a.lists.ListShape(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	out := &pb.GetListShapeResponse{Count: shape.Count, PropertyBytes: shape.PropBytes, Pages: uint64(shape.Pages())}
-	for i, name := range []string{"id", "time"} {
-		if t := shape.Trees[i]; shape.Tree {
-			out.Trees = append(out.Trees, &pb.TreeShape{
-				Order: name, Height: uint32(t.Height), Leaves: uint64(t.Leaves), Branches: uint64(t.Branches),
-			})
+	out := new(pb.GetListShapeResponse)
+	for _, key := range l.appendKeys(nil) {
+		shape, err := a.lists.ListShape(ctx, key)
+		if err != nil {
+			return nil, err
 		}
+		addShape(out, shape)
 	}
+	out.Pages = max(out.Pages, 1) // An empty list counts as its head page.
 	return out, nil
+}
+
+// addShape adds the shape of one stored list to a response.
+func addShape(out *pb.GetListShapeResponse, shape edgelist.Shape) {
+	if shape.Count == 0 {
+		return
+	}
+	out.Count += shape.Count
+	out.PropertyBytes += shape.PropBytes
+	out.Pages += uint64(shape.Pages())
+	if !shape.Tree {
+		return
+	}
+	if out.Trees == nil {
+		out.Trees = []*pb.TreeShape{{Order: "id"}, {Order: "time"}}
+	}
+	for i, sum := range out.Trees {
+		sum.Height = max(sum.Height, uint32(shape.Trees[i].Height))
+		sum.Leaves += uint64(shape.Trees[i].Leaves)
+		sum.Branches += uint64(shape.Trees[i].Branches)
+	}
 }

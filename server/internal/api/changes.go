@@ -106,7 +106,9 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 		if err != nil {
 			return f, err
 		}
-		f.EdgeTypes = append(f.EdgeTypes, def.ID)
+		for _, variant := range def.Variants() {
+			f.EdgeTypes = append(f.EdgeTypes, variant.ID)
+		}
 	}
 	for i, name := range req.GetVertexTypes() {
 		t, err := sc.decodeVertexType(elementPath("vertex_types", i), name)

@@ -73,6 +73,9 @@ func (sc schemaCodec) decodeHasEdges(req *pb.HasEdgesRequest) (def *graph.EdgeTy
 	if def, err = sc.decodeEdgeType("type", req.GetType()); err != nil {
 		return nil, nil, nil, err
 	}
+	if def, err = sc.decodeVariant("dst_type", def, req.GetDstType()); err != nil {
+		return nil, nil, nil, err
+	}
 	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
 	if n == 0 || n > graph.MaxBatch {
 		return nil, nil, nil, batchSizeError("dst_ids", n)
@@ -122,18 +125,17 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 	if err != nil {
 		return nil, err
 	}
-	var list graph.ListKey
+	var list edgeList
 	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		list, _, err = decodeList(sc, req)
+		list, err = decodeList(sc, req)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	var counts [1]uint64
-	token, err := s.backend.CountEdges(ctx, opts, []graph.ListKey{list}, decodeWindow(req.GetWindow()), counts[:])
+	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), list)
 	if err != nil {
-		return nil, readFields.rename(err)
+		return nil, err
 	}
 	return &pb.CountEdgesResponse{Count: counts[0], Token: token}, nil
 }
@@ -141,25 +143,19 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 // listRequest is a request that names one list.
 type listRequest interface {
 	GetVertex() *pb.Vertex
-	GetType() string
-	GetDirection() pb.Direction
+	listKindRequest
 }
 
-func decodeList(sc schemaCodec, req listRequest) (graph.ListKey, *graph.EdgeTypeDef, error) {
-	def, err := sc.decodeEdgeType("type", req.GetType())
+func decodeList(sc schemaCodec, req listRequest) (edgeList, error) {
+	kind, err := sc.decodeListKind(req)
 	if err != nil {
-		return graph.ListKey{}, nil, err
-	}
-	dir, err := decodeDirection("direction", req.GetDirection())
-	if err != nil {
-		return graph.ListKey{}, nil, err
+		return edgeList{}, err
 	}
 	v, err := sc.decodeVertex("vertex", req.GetVertex())
 	if err != nil {
-		return graph.ListKey{}, nil, err
+		return edgeList{}, err
 	}
-	list, err := sc.listKey("vertex", v, def, dir)
-	return list, def, err
+	return sc.selectList(v, kind)
 }
 
 func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBatchRequest) (*pb.CountEdgesBatchResponse, error) {
@@ -167,7 +163,7 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	if err != nil {
 		return nil, err
 	}
-	var lists []graph.ListKey
+	var lists []edgeList
 	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
 		switch byID := req.GetVertexType() != "" || len(req.GetVertexIds())+len(req.GetPackedVertexIds()) > 0; {
 		case byID && len(req.GetVertices()) > 0:
@@ -183,29 +179,28 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	if err != nil {
 		return nil, err
 	}
-	counts := make([]uint64, len(lists))
-	token, err := s.backend.CountEdges(ctx, opts, lists, decodeWindow(req.GetWindow()), counts)
+	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), lists...)
 	if err != nil {
-		return nil, readFields.rename(err)
+		return nil, err
 	}
 	return &pb.CountEdgesBatchResponse{Counts: counts, Token: token}, nil
 }
 
-// decodeLists returns a list key for each vertex and kind (edge type and direction), grouped by
+// decodeLists returns a list for each vertex and kind (edge type and direction), grouped by
 // vertex.
-func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]graph.ListKey, error) {
-	defs, dirs, err := decodeKinds(sc, "vertices", len(vertices), kinds)
+func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]edgeList, error) {
+	decoded, err := decodeKinds(sc, "vertices", len(vertices), kinds)
 	if err != nil {
 		return nil, err
 	}
-	lists := make([]graph.ListKey, 0, len(vertices)*len(kinds))
+	lists := make([]edgeList, 0, len(vertices)*len(kinds))
 	for i, pv := range vertices {
 		v, err := sc.decodeVertex("vertex", pv)
 		if err != nil {
 			return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
 		}
 		for j := range kinds {
-			list, err := sc.listKey("vertex", v, defs[j], dirs[j])
+			list, err := sc.selectList(v, decoded[j])
 			if err != nil {
 				return nil, fieldMap{"vertex", elementPath("vertices", i)}.rename(err)
 			}
@@ -218,39 +213,35 @@ func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([
 // decodeKinds returns the edge type and direction of each element of kinds. It also checks the batch size.
 func decodeKinds(
 	sc schemaCodec, field string, vertices int, kinds []*pb.ListKind,
-) ([]*graph.EdgeTypeDef, []graph.Direction, error) {
+) ([]listKind, error) {
 	if len(kinds) == 0 || len(kinds) > graph.MaxBatch {
-		return nil, nil, batchSizeError("lists", len(kinds))
+		return nil, batchSizeError("lists", len(kinds))
 	}
 	if vertices == 0 || vertices*len(kinds) > graph.MaxBatch {
-		return nil, nil, graph.Invalidf(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
+		return nil, graph.Invalidf(field, fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
 			"the batch size of %d vertices x %d lists is out of range", vertices, len(kinds))
 	}
-	defs := make([]*graph.EdgeTypeDef, len(kinds))
-	dirs := make([]graph.Direction, len(kinds))
+	decoded := make([]listKind, len(kinds))
 	for j, k := range kinds {
 		var err error
-		if defs[j], err = sc.decodeEdgeType(elementPath("lists", j)+".type", k.GetType()); err != nil {
-			return nil, nil, err
-		}
-		if dirs[j], err = decodeDirection(elementPath("lists", j)+".direction", k.GetDirection()); err != nil {
-			return nil, nil, err
+		if decoded[j], err = sc.decodeListKind(k); err != nil {
+			return nil, prefixField(elementPath("lists", j), err)
 		}
 	}
-	return defs, dirs, nil
+	return decoded, nil
 }
 
 // decodeListsByID is like decodeLists for vertices of a single type.
-func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) ([]graph.ListKey, error) {
+func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) ([]edgeList, error) {
 	kinds := req.GetLists()
-	defs, dirs, err := decodeKinds(sc, "vertex_ids", max(len(req.GetVertexIds()), len(req.GetPackedVertexIds())), kinds)
+	decoded, err := decodeKinds(sc, "vertex_ids", max(len(req.GetVertexIds()), len(req.GetPackedVertexIds())), kinds)
 	if err != nil {
 		return nil, err
 	}
 	t, err := sc.decodeVertexType("vertex_type", req.GetVertexType())
-	templates := make([]graph.ListKey, len(kinds))
+	templates := make([]edgeList, len(kinds))
 	for j := 0; err == nil && j < len(kinds); j++ {
-		templates[j], err = sc.listKey("vertex", graph.Vertex{Type: t}, defs[j], dirs[j])
+		templates[j], err = sc.selectList(graph.Vertex{Type: t}, decoded[j])
 	}
 	if err != nil {
 		return nil, fieldMap{"vertex.type", "vertex_type"}.rename(err)
@@ -259,7 +250,7 @@ func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) ([]graph.Li
 	if err != nil {
 		return nil, err
 	}
-	lists := make([]graph.ListKey, 0, len(ids)*len(kinds))
+	lists := make([]edgeList, 0, len(ids)*len(kinds))
 	for _, id := range ids {
 		for _, l := range templates {
 			l.Vertex.ID = id
@@ -274,10 +265,9 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	var list graph.ListKey
-	var def *graph.EdgeTypeDef
+	var list edgeList
 	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		list, def, err = decodeList(sc, req)
+		list, err = decodeList(sc, req)
 		return err
 	})
 	if err != nil {
@@ -287,19 +277,19 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	size, err := pageSize(req.GetPageSize(), sc.edgeOverhead(def))
+	size, err := pageSize(req.GetPageSize(), sc.edgeOverhead(list.variants...))
 	if err != nil {
 		return nil, err
 	}
 	page, err := s.backend.ListEdges(ctx, opts, graph.ListQuery{
-		List: list, Order: order, PageSize: size, PageToken: req.GetPageToken(),
+		List: list.ListKey, PeerTypes: list.mergedTypes(), Order: order, PageSize: size, PageToken: req.GetPageToken(),
 		Skip: req.GetSkip(), Window: decodeWindow(req.GetWindow()),
 	})
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
 	enc := s.ids.encoder(sc, len(page.Edges))
-	edges, err := enc.encodePage(req.GetVertex(), def, list.Dir, page.Edges)
+	edges, err := enc.encodePage(req.GetVertex(), list.variants[0], list.Dir, page)
 	if err != nil {
 		return nil, err
 	}
@@ -324,23 +314,34 @@ func pageSize(requested int32, overhead int) (int, error) {
 }
 
 // edgeOverhead returns the maximum encoded size of an edge without properties.
-func (sc schemaCodec) edgeOverhead(def *graph.EdgeTypeDef) int {
+func (sc schemaCodec) edgeOverhead(variants ...*graph.EdgeTypeDef) int {
+	def, dst := variants[0], 0
+	for _, v := range variants {
+		dst = max(dst, sc.maxVertexBytes(v.To))
+	}
 	// The edge's tag and length take 4 bytes. Three names need 2 bytes of framing each, and the
 	// two vertices and their IDs at most 3. The time takes at most 11 bytes.
-	return 4 + 3*2 + 4*3 + 11 + sc.maxIDBytes(def.From) + sc.maxIDBytes(def.To) +
-		len(def.Name) + len(sc.VertexTypeName(def.From)) + len(sc.VertexTypeName(def.To))
+	return 4 + 3*2 + 4*3 + 11 + len(def.Name) + sc.maxVertexBytes(def.From) + dst
+}
+
+// maxVertexBytes returns the maximum length of the type name and ID of a vertex of type t.
+func (sc schemaCodec) maxVertexBytes(t graph.VertexType) int {
+	return len(sc.VertexTypeName(t)) + sc.maxIDBytes(t)
 }
 
 // encodePage converts a page of the owner vertex's edge list to API messages. To save allocations,
 // it allocates the messages in bulk, and all edges point to the same owner message.
 func (enc *encoder) encodePage(
-	owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page []edgelist.Edge,
+	owner *pb.Vertex, def *graph.EdgeTypeDef, dir graph.Direction, page graph.ListPage,
 ) ([]*pb.Edge, error) {
-	peerType := memberType(def, dir)
-	edges := make([]*pb.Edge, len(page))
-	messages := make([]pb.Edge, len(page))
-	peers := make([]pb.Vertex, len(page))
-	for i, e := range page {
+	peerType := def.PeerType(dir)
+	edges := make([]*pb.Edge, len(page.Edges))
+	messages := make([]pb.Edge, len(page.Edges))
+	peers := make([]pb.Vertex, len(page.Edges))
+	for i, e := range page.Edges {
+		if len(page.PeerTypes) > 0 {
+			peerType = page.PeerTypes[i]
+		}
 		props, err := graph.DecodeProps(e.Props)
 		if err != nil {
 			return nil, err

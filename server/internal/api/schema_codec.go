@@ -30,7 +30,9 @@ func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, er
 	}
 	var known []string
 	for _, d := range sc.EdgeTypes() {
-		known = append(known, d.Name)
+		if d == d.Variants()[0] {
+			known = append(known, d.Name)
+		}
 	}
 	return nil, unknownNameError(field, name, "edge type", known)
 }
@@ -55,48 +57,24 @@ func (sc schemaCodec) decodeVertexType(field, name string) (graph.VertexType, er
 	return 0, unknownNameError(field, name, "vertex type", known)
 }
 
-// decodeEndpoint returns the ID of an edge's source or destination, which must have type want.
-func (sc schemaCodec) decodeEndpoint(
-	field, side string, v *pb.Vertex, def *graph.EdgeTypeDef, want graph.VertexType,
-) (uint64, error) {
-	if t, ok := sc.VertexType(v.GetType()); ok && t == want {
-		return sc.decodeVertexID(field, t, v)
-	}
-	allowed := sc.VertexTypeName(want)
-	if v.GetType() == "" {
-		return 0, graph.Invalidf(field+".type", allowed, "is missing")
-	}
-	return 0, graph.Invalidf(field+".type", allowed, "edge type %q does not accept %s type %q", def.Name, side, v.GetType())
-}
-
-// decodeEndpoints returns the type, source ID and destination ID of an edge.
+// decodeEndpoints returns the variant, source ID and destination ID of an edge.
 func (sc schemaCodec) decodeEndpoints(prefix, name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
 	if def, err = sc.decodeEdgeType(prefix+"type", name); err != nil {
 		return nil, 0, 0, err
 	}
-	if s, err = sc.decodeEndpoint(prefix+"src", "source", src, def, def.From); err != nil {
+	if t, ok := sc.VertexType(src.GetType()); !ok || t != def.From {
+		return nil, 0, 0, endpointTypeError(prefix+"src.type", "source", def, src.GetType(), sc.VertexTypeName(def.From))
+	}
+	if s, err = sc.decodeVertexID(prefix+"src", def.From, src); err != nil {
 		return nil, 0, 0, err
 	}
-	d, err = sc.decodeEndpoint(prefix+"dst", "destination", dst, def, def.To)
-	return def, s, d, err
-}
-
-// listKey returns the key of an edge list. It rejects a list that the schema does not allow,
-// because an empty result would hide the client's mistake.
-func (sc schemaCodec) listKey(field string, v graph.Vertex, def *graph.EdgeTypeDef, dir graph.Direction) (graph.ListKey, error) {
-	want, other, adjective, opposite := def.From, def.To, "outgoing", "IN"
-	if dir == graph.In {
-		want, other, adjective, opposite = def.To, def.From, "incoming", "OUT"
+	to, _ := sc.VertexType(dst.GetType())
+	variant, ok := def.Variant(to)
+	if !ok {
+		return nil, 0, 0, endpointTypeError(prefix+"dst.type", "destination", def, dst.GetType(), sc.destinationNames(def))
 	}
-	if v.Type != want {
-		hint := ""
-		if v.Type == other {
-			hint = "; use direction " + opposite
-		}
-		return graph.ListKey{}, graph.Invalidf(field+".type", sc.VertexTypeName(want),
-			"vertex type %q has no %s %q edges%s", sc.VertexTypeName(v.Type), adjective, def.Name, hint)
-	}
-	return graph.ListKey{Vertex: v, Type: def.ID, Dir: dir}, nil
+	d, err = sc.decodeVertexID(prefix+"dst", to, dst)
+	return variant, s, d, err
 }
 
 func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {

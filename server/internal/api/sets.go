@@ -27,8 +27,7 @@ type setRequest interface {
 // setPage is a page of a set operation with its encoded members.
 type setPage struct {
 	query.SetPage
-	members    []*pb.SetMember
-	memberType string
+	members []*pb.SetMember
 }
 
 // combine runs a set operation.
@@ -38,12 +37,11 @@ func (s *graphService) combine(ctx context.Context, op query.SetOp, req setReque
 		return setPage{}, err
 	}
 	q := query.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
-	var t graph.VertexType
 	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		if q.A, t, err = sc.decodeSetSide("a", req.GetA()); err != nil {
+		if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 			return err
 		}
-		q.B, _, err = sc.decodeSetSide("b", req.GetB())
+		q.B, err = sc.decodeSetSide("b", req.GetB())
 		return err
 	})
 	if err != nil {
@@ -54,32 +52,39 @@ func (s *graphService) combine(ctx context.Context, op query.SetOp, req setReque
 		return setPage{}, readFields.rename(err)
 	}
 	enc := s.ids.encoder(sc, len(page.Members))
-	return setPage{page, enc.encodeMembers(t, page.Members), sc.VertexTypeName(t)}, enc.flush(ctx)
+	return setPage{page, enc.encodeMembers(page.Members)}, enc.flush(ctx)
 }
 
-// decodeSetSide returns an operand of a set operation and the vertex type of its members.
-func (sc schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide, graph.VertexType, error) {
-	list, def, err := decodeList(sc, l)
+// decodeSetSide returns an operand of a set operation.
+func (sc schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide, error) {
+	list, err := decodeList(sc, l)
 	if err != nil {
-		return query.SetSide{}, 0, prefixField(field, err)
+		return query.SetSide{}, prefixField(field, err)
 	}
-	return query.SetSide{List: list, Window: decodeWindow(l.GetWindow())}, memberType(def, list.Dir), nil
+	return query.SetSide{List: list.ListKey, PeerType: list.peer, Window: decodeWindow(l.GetWindow())}, nil
 }
 
-// memberType returns the type of the vertices that a list points to.
-func memberType(def *graph.EdgeTypeDef, dir graph.Direction) graph.VertexType {
-	if dir == graph.In {
-		return def.From
+// maxMemberBytes is the part of a 4 MiB message that the members of a set operation may take.
+const maxMemberBytes = 4<<20 - 64<<10
+
+// fittingMembers returns how many of the first members are certain to fit in size bytes.
+func (sc schemaCodec) fittingMembers(ms []query.SetMember, size int) int {
+	for i, m := range ms {
+		// The member, its ID and its type need 8 bytes of framing, and each time takes at most 11 bytes.
+		if size -= 8 + 2*11 + sc.maxVertexBytes(m.Type); size < 0 {
+			return i
+		}
 	}
-	return def.To
+	return len(ms)
 }
 
-func (enc *encoder) encodeMembers(t graph.VertexType, ms []query.SetMember) []*pb.SetMember {
+func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
 	out := make([]*pb.SetMember, len(ms))
 	messages, times := make([]pb.SetMember, len(ms)), make([]int64, 0, 2*len(ms))
 	for i, x := range ms {
 		m := &messages[i]
-		enc.setID(&m.Id, graph.Vertex{Type: t, ID: x.ID})
+		m.Type = enc.VertexTypeName(x.Type)
+		enc.setID(&m.Id, graph.Vertex{Type: x.Type, ID: x.ID})
 		if x.InA {
 			times = append(times, x.TimeA)
 			m.ATime = &times[len(times)-1]
@@ -103,7 +108,7 @@ func (s *graphService) Intersect(ctx context.Context, req *pb.IntersectRequest) 
 		by = pb.SetSide_B
 	}
 	return &pb.IntersectResponse{
-		Members: page.members, Type: page.memberType, OrderedBy: by, NextPageToken: page.Next, Token: page.Token,
+		Members: page.members, OrderedBy: by, NextPageToken: page.Next, Token: page.Token,
 	}, nil
 }
 
@@ -113,7 +118,7 @@ func (s *graphService) Difference(ctx context.Context, req *pb.DifferenceRequest
 		return nil, err
 	}
 	return &pb.DifferenceResponse{
-		Members: page.members, Type: page.memberType, NextPageToken: page.Next, Token: page.Token,
+		Members: page.members, NextPageToken: page.Next, Token: page.Token,
 	}, nil
 }
 
@@ -123,7 +128,7 @@ func (s *graphService) Union(ctx context.Context, req *pb.UnionRequest) (*pb.Uni
 		return nil, err
 	}
 	return &pb.UnionResponse{
-		Members: page.members, Type: page.memberType, NextPageToken: page.Next, Token: page.Token,
+		Members: page.members, NextPageToken: page.Next, Token: page.Token,
 	}, nil
 }
 
@@ -133,9 +138,8 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 		return nil, err
 	}
 	var q query.ManyQuery
-	var t graph.VertexType
 	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		q, t, err = sc.decodeIntersectMany(req)
+		q, err = sc.decodeIntersectMany(req)
 		return err
 	})
 	if err != nil {
@@ -145,22 +149,26 @@ func (s *graphService) IntersectMany(ctx context.Context, req *pb.IntersectManyR
 	if err != nil {
 		return nil, fieldMap{"token", "consistency.token", "b", "vertices"}.rename(err)
 	}
-	resp := &pb.IntersectManyResponse{Type: sc.VertexTypeName(t), Token: token}
+	resp := &pb.IntersectManyResponse{Token: token}
 	enc := s.ids.encoder(sc, len(results))
 	for _, r := range results {
-		resp.Results = append(resp.Results, &pb.IntersectManyResult{Members: enc.encodeMembers(t, r.Members), More: r.More})
+		n := sc.fittingMembers(r.Members, maxMemberBytes/len(results))
+		resp.Results = append(resp.Results, &pb.IntersectManyResult{Members: enc.encodeMembers(r.Members[:n]), More: r.More || n < len(r.Members)})
 	}
 	return resp, enc.flush(ctx)
 }
 
-func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query.ManyQuery, memberType graph.VertexType, err error) {
+func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query.ManyQuery, err error) {
 	q = query.ManyQuery{Window: decodeWindow(req.GetWindow()), Limit: int(req.GetLimit()), MaxEdges: int(req.GetMaxEdges())}
-	if q.A, memberType, err = sc.decodeSetSide("a", req.GetA()); err != nil {
-		return q, 0, err
+	if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
+		return q, err
 	}
 	if k := len(req.GetVertices()); k == 0 || k > query.MaxManyLists {
-		return q, 0, graph.Invalidf("vertices", "1 to 1000", "has %d vertices", k)
+		return q, graph.Invalidf("vertices", "1 to 1000", "has %d vertices", k)
 	}
-	q.Lists, err = decodeLists(sc, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
-	return q, memberType, fieldMap{"lists[0].type", "type", "lists[0].direction", "direction"}.rename(err)
+	lists, err := decodeLists(sc, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
+	for i := range lists {
+		q.Lists = append(q.Lists, lists[i].ListKey)
+	}
+	return q, fieldMap{"lists[0].type", "type", "lists[0].direction", "direction"}.rename(err)
 }

@@ -66,15 +66,11 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 		return q, graph.Invalidf("steps", "1 to 16", "has %d steps", k)
 	}
 	for i, st := range req.GetSteps() {
-		step := query.Step{Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}
-		def, err := sc.decodeEdgeType(elementPath("steps", i)+".type", st.GetType())
+		kind, err := sc.decodeListKind(st)
 		if err != nil {
-			return q, err
+			return q, prefixField(elementPath("steps", i), err)
 		}
-		step.Type = def.ID
-		if step.Dir, err = decodeDirection(elementPath("steps", i)+".direction", st.GetDirection()); err != nil {
-			return q, err
-		}
+		step := query.Step{Type: kind.def.ID, Dir: kind.dir, PeerType: kind.peer, Window: decodeWindow(st.GetWindow()), Limit: int(st.GetLimit())}
 		if step.Order, err = decodeOrder(st.GetOrder()); err != nil {
 			return q, prefixField(elementPath("steps", i), err)
 		}

@@ -234,6 +234,9 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation, requestID string) ([]
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
 		def, err := sc.decodeEdgeType("type", m.GetType())
+		if err == nil {
+			def, err = sc.decodeVariant("dst_type", def, m.GetDstType())
+		}
 		if err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}

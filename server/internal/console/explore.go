@@ -132,7 +132,7 @@ func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 	}
 	kind, _ := schema.VertexType(p.Vertex.GetType())
 	for _, def := range schema.EdgeTypes() {
-		if def.From == kind {
+		if def.From == kind && def == def.Variants()[0] {
 			add(def, pb.Direction_OUT)
 		}
 		if def.To == kind && !def.Symmetric {

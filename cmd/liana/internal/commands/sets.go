@@ -38,7 +38,6 @@ func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 type setPage interface {
 	proto.Message
 	GetMembers() []*lianav1.SetMember
-	GetType() string
 	GetNextPageToken() string
 }
 
@@ -160,7 +159,7 @@ func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *cli
 	err = env.Out.Message(page, func(w io.Writer) {
 		fmt.Fprintln(w, "VERTEX\tTIME A\tTIME B")
 		for _, m := range page.GetMembers() {
-			fmt.Fprintf(w, "%s\n", formatMemberRow(page.GetType(), m))
+			fmt.Fprintf(w, "%s\n", formatMemberRow(m))
 		}
 	})
 	if next := page.GetNextPageToken(); err == nil && next != "" && !env.Out.JSON {
@@ -169,14 +168,14 @@ func printSetPage[Req proto.Message, Resp setPage](ctx context.Context, env *cli
 	return err
 }
 
-func formatMemberRow(typeName string, m *lianav1.SetMember) string {
+func formatMemberRow(m *lianav1.SetMember) string {
 	at := func(micros *int64) string {
 		if micros == nil {
 			return "-"
 		}
 		return cli.FormatTime(*micros)
 	}
-	return typeName + ":" + m.GetId() + "\t" + at(m.ATime) + "\t" + at(m.BTime)
+	return m.GetType() + ":" + cli.Escape(m.GetId()) + "\t" + at(m.ATime) + "\t" + at(m.BTime)
 }
 
 func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []string) error {
@@ -216,7 +215,7 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 		fmt.Fprintln(w, "LIST\tVERTEX\tTIME A\tTIME B")
 		for i, r := range resp.GetResults() {
 			for _, m := range r.GetMembers() {
-				fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(req.Vertices[i]), formatMemberRow(resp.GetType(), m))
+				fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(req.Vertices[i]), formatMemberRow(m))
 			}
 			if r.GetMore() {
 				fmt.Fprintf(w, "%s\tmore\t\t\n", cli.FormatVertex(req.Vertices[i]))

@@ -28,22 +28,22 @@ func (f *fakeServer) Traverse(r *lianav1.TraverseRequest, stream grpc.ServerStre
 
 func (f *fakeServer) Intersect(_ context.Context, r *lianav1.IntersectRequest) (*lianav1.IntersectResponse, error) {
 	f.record("intersect", r)
-	return &lianav1.IntersectResponse{Members: []*lianav1.SetMember{{Id: "8", ATime: proto.Int64(1e6)}}, Type: "user", NextPageToken: "n", Token: "t"}, nil
+	return &lianav1.IntersectResponse{Members: []*lianav1.SetMember{{Type: "user", Id: "8", ATime: proto.Int64(1e6)}}, NextPageToken: "n", Token: "t"}, nil
 }
 
 func (f *fakeServer) IntersectMany(_ context.Context, r *lianav1.IntersectManyRequest) (*lianav1.IntersectManyResponse, error) {
 	f.record("intersect", r)
-	return &lianav1.IntersectManyResponse{Type: "user", Results: []*lianav1.IntersectManyResult{{}, {Members: []*lianav1.SetMember{{Id: "8"}}, More: true}}}, nil
+	return &lianav1.IntersectManyResponse{Results: []*lianav1.IntersectManyResult{{}, {Members: []*lianav1.SetMember{{Type: "user", Id: "8"}}, More: true}}}, nil
 }
 
 func (f *fakeServer) Difference(_ context.Context, r *lianav1.DifferenceRequest) (*lianav1.DifferenceResponse, error) {
 	f.record("difference", r)
-	return &lianav1.DifferenceResponse{Type: "user"}, nil
+	return &lianav1.DifferenceResponse{}, nil
 }
 
 func (f *fakeServer) Union(_ context.Context, r *lianav1.UnionRequest) (*lianav1.UnionResponse, error) {
 	f.record("union", r)
-	return &lianav1.UnionResponse{Type: "user"}, nil
+	return &lianav1.UnionResponse{}, nil
 }
 
 func TestQueryCommandsBuildRequests(t *testing.T) {

@@ -1,0 +1,126 @@
+package edgelist
+
+import "cmp"
+
+// Part is an input of Merge. Tag identifies the list and must be unique among the inputs.
+type Part struct {
+	List *List
+	Tag  uint16
+}
+
+// MergeIterator iterates over several lists as if they were one. The tag of a list is the last
+// component of the sort key of its edges, so the order is total even if lists have equal keys.
+type MergeIterator struct {
+	current mergeInput   // the input that holds the current edge
+	waiting []mergeInput // the other inputs, each positioned at an edge that was not returned yet
+	err     error
+}
+
+type mergeInput struct {
+	*Iterator
+	tag uint16
+}
+
+// Merge returns an iterator positioned before the first edge that q selects from the lists. fromTag
+// is the tag that belongs to q.From. For k nonempty lists, q.Skip costs O(k² log q.Skip) seeks. If
+// only one list has edges, the cost is that of List.Iter.
+func Merge(parts []Part, q Query, fromTag uint16) MergeIterator {
+	var m MergeIterator
+	for _, p := range parts {
+		if p.List.Count() == 0 {
+			continue
+		}
+		if m.current.Iterator != nil {
+			m.waiting = append(m.waiting, m.current)
+		}
+		q.includeFrom = p.Tag != fromTag && (p.Tag < fromTag) == q.Descending
+		m.current = mergeInput{p.List.Iter(q), p.Tag}
+	}
+	if len(m.waiting) == 0 {
+		return m
+	}
+	if q.Skip > 0 && !m.distributeSkip(append(m.waiting, m.current), q.Skip) {
+		return MergeIterator{current: mergeInput{tag: m.current.tag}, err: m.err}
+	}
+	inputs := m.waiting
+	m.waiting = inputs[:0]
+	for _, in := range inputs {
+		if m.advance(in) {
+			m.waiting = append(m.waiting, in)
+		}
+	}
+	return m
+}
+
+// distributeSkip divides skip among inputs that have not started. It returns false if the inputs
+// have fewer than skip edges, or on an error.
+//
+// Each round looks step edges ahead in all k inputs and selects the earliest of these edges. At most
+// k × (step - 1) edges precede it, which is less than skip, so its input can skip step edges.
+func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
+	for _, in := range inputs {
+		in.q.Skip = 0
+	}
+	for skip > 0 {
+		step := (skip-1)/uint64(len(inputs)) + 1
+		var earliest mergeInput
+		var selected *Iterator
+		for _, in := range inputs {
+			q := in.q
+			q.Skip, q.OmitProps = q.Skip+step-1, true
+			probe := mergeInput{in.list.Iter(q), in.tag}
+			if m.advance(probe) && (selected == nil || probe.before(earliest)) {
+				earliest, selected = probe, in.Iterator
+			}
+		}
+		if selected == nil || m.err != nil {
+			return false
+		}
+		selected.q.Skip += step
+		skip -= step
+	}
+	return true
+}
+
+// before reports whether the edge of a precedes that of b in the order of iteration.
+func (a mergeInput) before(b mergeInput) bool {
+	c := a.q.Order.compare(Key{Time: a.edge.Time, ID: a.edge.Peer}, Key{Time: b.edge.Time, ID: b.edge.Peer})
+	return (cmp.Or(c, cmp.Compare(a.tag, b.tag)) > 0) == a.q.Descending
+}
+
+// advance moves an input to its next edge. An input that fails becomes the current one.
+func (m *MergeIterator) advance(in mergeInput) bool {
+	ok := in.Next()
+	if in.err != nil {
+		m.current, m.err = in, in.err
+	}
+	return ok
+}
+
+// Next advances to the next edge. It returns false at the end or on an error.
+func (m *MergeIterator) Next() bool {
+	if m.current.Iterator == nil {
+		return false
+	}
+	if !m.advance(m.current) {
+		if m.err != nil || len(m.waiting) == 0 {
+			return false
+		}
+		m.current, m.waiting = m.waiting[0], m.waiting[1:]
+	}
+	for i, in := range m.waiting {
+		if in.before(m.current) {
+			m.current, m.waiting[i] = in, m.current
+		}
+	}
+	return true
+}
+
+// Edge returns the current edge. The caller must not modify its properties.
+func (m *MergeIterator) Edge() Edge { return m.current.edge }
+
+// Tag identifies the list of the current edge or, after an error, the list that caused it.
+func (m *MergeIterator) Tag() uint16 { return m.current.tag }
+
+// Err returns the error that stopped the iteration, if any.
+func (m *MergeIterator) Err() error { return m.err }

@@ -1,0 +1,165 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+)
+
+// position is an edge of a list that may hold several vertex types.
+type position struct {
+	peer graph.Vertex
+	time int64
+}
+
+// positionAt returns edge i of a run that was read with the given peer types.
+func positionAt(run *graph.ListRun, types []graph.VertexType, i int) position {
+	t := types[0]
+	if len(types) > 1 {
+		t = run.PeerTypes[i]
+	}
+	return position{peer: graph.Vertex{Type: t, ID: run.Peers[i]}, time: run.Times[i]}
+}
+
+// comparePeers implements the order graph.IDAscending.
+func comparePeers(a, b graph.Vertex) int {
+	return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Type, b.Type))
+}
+
+// operand is a validated edge list, restricted to a time window and to some of its variants.
+type operand struct {
+	list   graph.ListKey
+	window graph.Window
+	types  []graph.VertexType // the peer types of the variants
+}
+
+// read returns a request for the edges after from, which is nil for the start of the list.
+func (o *operand) read(order graph.Order, from *position, limit int) graph.ListRead {
+	r := graph.ListRead{List: o.list, PeerTypes: o.types, Order: order, Window: o.window, Limit: limit}
+	if from != nil {
+		r.From, r.FromType = &edgelist.Key{Time: from.time, ID: from.peer.ID}, from.peer.Type
+	}
+	return r
+}
+
+func (o *operand) appendEdges(edges []position, run *graph.ListRun) []position {
+	edges = slices.Grow(edges, len(run.Peers))
+	for i := range run.Peers {
+		edges = append(edges, positionAt(run, o.types, i))
+	}
+	return edges
+}
+
+// sharedTypes returns the peer types that o has in common with at least one of others.
+func (o *operand) sharedTypes(others ...operand) []graph.VertexType {
+	return slices.DeleteFunc(slices.Clone(o.types), func(t graph.VertexType) bool {
+		return !slices.ContainsFunc(others, func(other operand) bool { return slices.Contains(other.types, t) })
+	})
+}
+
+// operandReader reads operands and collects the consistency tokens of the reads.
+type operandReader struct {
+	schema *graph.Schema
+	lister Lister
+	ro     graph.ReadOptions
+	tokens []string
+}
+
+// variant returns the list of o for one of o.types.
+func (r *operandReader) variant(o *operand, t graph.VertexType) graph.ListKey {
+	l, _ := r.schema.VariantList(o.list, t) // The operand was validated with this schema.
+	return l
+}
+
+// count returns the sizes of operands that have the same window.
+func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint64, error) {
+	var lists []graph.ListKey
+	var owners []int
+	for i := range operands {
+		for _, t := range operands[i].types {
+			lists, owners = append(lists, r.variant(&operands[i], t)), append(owners, i)
+		}
+	}
+	sums := make([]uint64, len(operands))
+	for chunk := range slices.Chunk(lists, graph.MaxBatch) {
+		counts := make([]uint64, len(chunk))
+		token, err := r.lister.CountEdges(ctx, r.ro, chunk, operands[0].window, counts)
+		if err != nil {
+			return nil, err
+		}
+		for i, n := range counts {
+			sums[owners[i]] += n
+		}
+		r.tokens, owners = append(r.tokens, token), owners[len(chunk):]
+	}
+	return sums, nil
+}
+
+// scan returns up to limit edges after from, newest first, and whether more follow.
+func (r *operandReader) scan(ctx context.Context, o *operand, from *position, limit int) ([]position, bool, error) {
+	var runs [1]graph.ListRun
+	token, err := r.lister.ReadLists(ctx, r.ro, []graph.ListRead{o.read(graph.NewestFirst, from, limit)}, runs[:])
+	if err != nil {
+		return nil, false, err
+	}
+	r.tokens = append(r.tokens, token)
+	return o.appendEdges(nil, &runs[0]), runs[0].More, nil
+}
+
+// find looks up the peers of edges, which have the given types. For each operand, it returns the
+// edge times of the peers that the operand contains.
+func (r *operandReader) find(
+	ctx context.Context, edges []position, types []graph.VertexType, operands ...operand,
+) ([]map[graph.Vertex]int64, error) {
+	times := make([]map[graph.Vertex]int64, len(operands))
+	for _, t := range types {
+		var lists []graph.ListKey
+		var owners []int
+		for i := range operands {
+			if slices.Contains(operands[i].types, t) {
+				lists, owners = append(lists, r.variant(&operands[i], t)), append(owners, i)
+			}
+		}
+		if len(lists) == 0 {
+			continue
+		}
+		for ids := range slices.Chunk(sortedIDs(edges, t), min(graph.MaxRunEdges, graph.MaxLookups/len(lists))) {
+			found := make([]graph.FoundPeers, len(lists))
+			token, err := r.lister.FindPeers(ctx, r.ro, lists, ids, found)
+			if err != nil {
+				return nil, err
+			}
+			r.tokens = append(r.tokens, token)
+			for j, i := range owners {
+				if times[i] == nil {
+					times[i] = make(map[graph.Vertex]int64, len(found[j].Indexes))
+				}
+				for k, at := range found[j].Indexes {
+					if time := found[j].Times[k]; inWindow(operands[i].window, time) {
+						times[i][graph.Vertex{Type: t, ID: ids[at]}] = time
+					}
+				}
+			}
+		}
+	}
+	return times, nil
+}
+
+// sortedIDs returns the distinct IDs of the peers of type t in ascending order.
+func sortedIDs(edges []position, t graph.VertexType) []uint64 {
+	ids := make([]uint64, 0, len(edges))
+	for _, e := range edges {
+		if e.peer.Type == t {
+			ids = append(ids, e.peer.ID)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+func inWindow(w graph.Window, t int64) bool {
+	return t >= w.Since && (t < w.Until || w.Until == graph.AllTime().Until)
+}

@@ -1,0 +1,93 @@
+package graph
+
+import (
+	"slices"
+	"strings"
+)
+
+// PeerType returns the type of the vertices in the variant's lists of the given direction.
+func (d *EdgeTypeDef) PeerType(dir Direction) VertexType {
+	if dir == In {
+		return d.From
+	}
+	return d.To
+}
+
+// Select returns the variants of d in which a vertex of type owner has a list of direction dir. If
+// peer is not 0, the list must hold vertices of that type. The caller must not modify the result.
+func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, peer VertexType) []*EdgeTypeDef {
+	from, to := owner, peer
+	if dir == In {
+		from, to = peer, owner
+	}
+	all := d.Variants()
+	if from != 0 && from != d.From {
+		return nil
+	}
+	if to == 0 {
+		return all
+	}
+	for i, v := range all {
+		if v.To == to {
+			return all[i : i+1 : i+1]
+		}
+	}
+	return nil
+}
+
+// HasVariant reports whether t is the ID of one of the variants of d.
+func (d *EdgeTypeDef) HasVariant(t EdgeType) bool {
+	return slices.ContainsFunc(d.Variants(), func(v *EdgeTypeDef) bool { return v.ID == t })
+}
+
+// PeerTypes returns the peer type of each variant in the given direction.
+func PeerTypes(variants []*EdgeTypeDef, dir Direction) []VertexType {
+	out := make([]VertexType, len(variants))
+	for i, v := range variants {
+		out[i] = v.PeerType(dir)
+	}
+	return out
+}
+
+// VariantList returns the variant of list l that holds vertices of type peer.
+func (s *Schema) VariantList(l ListKey, peer VertexType) (ListKey, error) {
+	if def, ok := s.EdgeTypeByID(l.Type); ok {
+		if variants := def.Select(l.Vertex.Type, l.Dir, peer); len(variants) == 1 {
+			l.Type = variants[0].ID
+			return l, nil
+		}
+	}
+	return l, Invalidf("peer_type", "a vertex type that the edge type leads to",
+		"edge type %d does not lead to vertex type %s", l.Type, s.VertexTypeName(peer))
+}
+
+// SelectVariants is like def.Select, but returns an error for the field vertex.type or peer_type if
+// there is no such list. An empty result would hide the client's mistake.
+func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Direction, peer VertexType) ([]*EdgeTypeDef, error) {
+	if variants := def.Select(owner, dir, peer); len(variants) > 0 {
+		return variants, nil
+	}
+	adjective, opposite := "outgoing", In
+	if dir == In {
+		adjective, opposite = "incoming", Out
+	}
+	if all := def.Select(owner, dir, 0); len(all) > 0 {
+		return nil, Invalidf("peer_type", s.VertexTypeNames(PeerTypes(all, dir)),
+			"%s %q edges do not lead to vertex type %q", adjective, def.Name, s.VertexTypeName(peer))
+	}
+	hint := ""
+	if len(def.Select(owner, opposite, 0)) > 0 {
+		hint = "; use direction " + strings.ToUpper(opposite.String())
+	}
+	return nil, Invalidf("vertex.type", s.VertexTypeNames(slices.Compact(PeerTypes(def.Variants(), opposite))),
+		"vertex type %q has no %s %q edges%s", s.VertexTypeName(owner), adjective, def.Name, hint)
+}
+
+// VertexTypeNames returns the names of the types, separated by commas.
+func (s *Schema) VertexTypeNames(types []VertexType) string {
+	names := make([]string, len(types))
+	for i, t := range types {
+		names[i] = s.VertexTypeName(t)
+	}
+	return strings.Join(names, ", ")
+}
