@@ -115,7 +115,7 @@ var layers = []layer{
 	{"cache/rediscache", []string{"cache", "graph"}},
 	{"proto/liana/v1", nil},
 	{"proto/peer/v1", []string{"proto/liana/v1"}},
-	{"graph/client", []string{"proto/liana/v1"}},
+	{"graph/client", []string{"graph/consistency", "proto/liana/v1"}},
 	{"server/auth", nil},
 	{"server/freeport", nil},
 	{"server/internal/connlimit", nil},

@@ -14,8 +14,7 @@
 // Temporary failures are retried with exponential backoff and jitter until the context's deadline,
 // for at most 5 minutes. Edge writes and increments get a request ID, so they are applied once and
 // a retry returns the original result. The ID contains the time, so the client's clock must be
-// within a few minutes of the servers' clocks. If the server has no room for an ID, the write is
-// sent without one.
+// within a few minutes of the servers' clocks.
 //
 // A write that is not safe to repeat, such as [Client.SetCounter], is retried only if it certainly
 // had no effect. If a write fails and any attempt may have been applied, the error matches

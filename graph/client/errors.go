@@ -22,7 +22,8 @@ var (
 	ErrInvalid = errors.New("invalid argument")
 	// ErrNotFound means that an edge does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrQuotaExceeded means that the Quota of a write is used up.
+	// ErrQuotaExceeded means that the Quota of a write is used up. Error.Metadata has its "limit",
+	// and "reset_at" in Unix microseconds.
 	ErrQuotaExceeded = errors.New("quota exceeded")
 	// ErrListFull means that an edge list has reached its limit, such as max_out_degree.
 	ErrListFull = errors.New("the edge list is full")
@@ -44,7 +45,6 @@ const (
 	reasonUnknown        = "OUTCOME_UNKNOWN"
 	reasonPending        = "INVERSE_PENDING"
 	reasonConnectionLost = "CONNECTION_LOST"
-	reasonDedupeFull     = "DEDUPE_FULL"
 )
 
 // Error describes a failed call or batch item. It also works with the gRPC status package.
@@ -99,7 +99,7 @@ func (e *Error) Is(target error) bool {
 	case ErrQuotaExceeded:
 		return e.Reason == "QUOTA_EXCEEDED"
 	case ErrListFull:
-		return e.Reason == "LIST_FULL"
+		return e.Reason == "LIST_FULL" || e.Reason == "DEGREE_LIMIT_EXCEEDED"
 	case ErrVertexInactive:
 		return e.Reason == "VERTEX_HIDDEN" || e.Reason == "VERTEX_DELETING"
 	case ErrUnauthorized:

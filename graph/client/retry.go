@@ -73,7 +73,7 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 		w.hasID = req.ProtoReflect().Has(c.requestID)
 		if !w.hasID && !c.conn.cfg.DisableRequestIDs {
 			w.req.ProtoReflect().Set(c.requestID, protoreflect.ValueOfString(newRequestID()))
-			w.hasID, w.automaticID = true, true
+			w.hasID = true
 		}
 	}
 	switch req := w.req.(type) {
@@ -89,9 +89,6 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 			return nil
 		}
 		state.record(err, sent)
-		if err.Reason == reasonDedupeFull && state.progress == notApplied && w.dropID() {
-			continue
-		}
 		if !w.canRetry(state) || !w.wait(ctx, err) {
 			return state.result()
 		}
@@ -101,19 +98,8 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 // writeCall is a call that changes data.
 type writeCall struct {
 	*call
-	req                proto.Message
-	hasID, automaticID bool
-}
-
-// dropID removes an automatic request ID and reports whether there was one. The server stores a
-// limited number of IDs per slot, which must not limit the write rate of a popular counter.
-func (w *writeCall) dropID() bool {
-	if !w.automaticID || w.conn.cfg.DisableRetries {
-		return false
-	}
-	w.req.ProtoReflect().Clear(w.requestID)
-	w.hasID, w.automaticID = false, false
-	return true
+	req   proto.Message
+	hasID bool
 }
 
 // canRetry reports whether repeating a write is safe and may improve its result.

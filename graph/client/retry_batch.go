@@ -37,11 +37,6 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 		if len(retry) == 0 {
 			break
 		}
-		needsID := func(i int) bool { return states[i].progress != notApplied || states[i].last.Reason != reasonDedupeFull }
-		if !slices.ContainsFunc(retry, needsID) && w.dropID() {
-			indexes = retry
-			continue
-		}
 		// The server identifies an item by the request ID and its index. A batch with an ID must
 		// therefore be repeated in full or not at all.
 		if w.hasID && reorders || !w.wait(ctx, states[retry[0]].last) {

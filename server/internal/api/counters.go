@@ -85,6 +85,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 			v := rpcerr.Report(ctx, s.log, r.Err)
 			resp.Results[i].Limit, resp.Results[i].ResetAt = v.Limit, v.ResetAt
 			resp.Results[i].ErrorReason, resp.Results[i].ErrorMessage = v.Reason, v.Message
+			resp.Results[i].Retryable = v.Retryable()
 		}
 	}
 	return resp, nil

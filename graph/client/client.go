@@ -1,0 +1,159 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/graph/consistency"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Client reads and writes edges and counters. It is safe for concurrent use. Its reads may be up to
+// a second old by default. Use a [Session] or [Client.Linearizable] for stronger guarantees.
+type Client struct {
+	conn         *Conn
+	graph        pb.GraphClient
+	counters     pb.CountersClient
+	session      *Session // nil outside a session
+	linearizable bool
+}
+
+// New returns a client. It connects on first use, so it fails only if cfg is invalid.
+func New(cfg Config) (*Client, error) {
+	conn, err := Dial(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{conn: conn, graph: pb.NewGraphClient(conn), counters: pb.NewCountersClient(conn)}, nil
+}
+
+// Close closes the connection, which all sessions of the client share. On a Session it does nothing.
+func (c *Client) Close() error {
+	if c.session != nil {
+		return nil
+	}
+	return c.conn.Close()
+}
+
+// Conn returns the connection, for use with generated stubs. Its calls belong to no session.
+func (c *Client) Conn() *Conn { return c.conn }
+
+// Linearizable returns a view of c whose reads include every write that was acknowledged before
+// they started. These reads bypass the cache.
+func (c *Client) Linearizable() *Client {
+	view := *c
+	view.linearizable = true
+	return &view
+}
+
+// Session is a Client whose reads include all of its earlier writes, on any node. It is cheap to
+// create and safe for concurrent use. If a backup is restored, the session continues with the
+// restored data.
+type Session struct {
+	*Client
+	tracker consistency.Tracker
+
+	mu     sync.Mutex  // guards header
+	header http.Header // if non-nil, receives the cookie
+	secure bool
+}
+
+// Session continues the session that token was saved from. If token is empty or malformed, it
+// starts a new session, so that a damaged cookie cannot lock a user out.
+func (c *Client) Session(token string) *Session {
+	view := *c
+	view.session = &Session{Client: &view}
+	_ = view.session.tracker.Update(0, token)
+	return view.session
+}
+
+// Token returns the state of the session as URL-safe text of less than 1 KiB. It is not a secret.
+// Save it after each write.
+func (s *Session) Token() string {
+	token, _ := s.tracker.Token()
+	return token
+}
+
+// CookieName is the name of the cookie that HTTPSession uses.
+const CookieName = "liana_session"
+
+// HTTPSession continues the session in the cookie of r, and updates the cookie in w after each
+// write. Finish the writes before you use w. If a browser sends several writing requests at once,
+// it keeps the cookie of the last response, which may not cover the others.
+func (c *Client) HTTPSession(w http.ResponseWriter, r *http.Request) *Session {
+	var token string
+	if cookie, err := r.Cookie(CookieName); err == nil {
+		token = cookie.Value
+	}
+	s := c.Session(token)
+	s.header, s.secure = w.Header(), r.TLS != nil
+	return s
+}
+
+// saveCookie is not called for reads, because the response to a slow read would replace the cookie
+// of a later write.
+func (s *Session) saveCookie() {
+	if s.header == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	cookie := http.Cookie{Name: CookieName, Value: s.Token(), Path: "/", HttpOnly: true, Secure: s.secure, SameSite: http.SameSiteLaxMode}
+	others := slices.DeleteFunc(s.header["Set-Cookie"], func(line string) bool { return strings.HasPrefix(line, CookieName+"=") })
+	s.header["Set-Cookie"] = append(others, cookie.String())
+}
+
+// response is a message that has a consistency token.
+type response interface{ GetToken() string }
+
+// rpc is a method of a generated stub.
+type rpc[Req any, Resp response] func(context.Context, Req, ...grpc.CallOption) (Resp, error)
+
+// read calls a method with the consistency of c, which it stores in the given field of req.
+func read[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field **pb.Consistency) (Resp, error) {
+	if c.linearizable {
+		*field = &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
+	}
+	if c.session == nil {
+		return call(ctx, req)
+	}
+	for discarded := ""; ; {
+		token, version := c.session.tracker.Token()
+		*field = &pb.Consistency{Level: (*field).GetLevel(), Token: token}
+		resp, err := call(ctx, req)
+		if err == nil {
+			return resp, c.session.tracker.Update(version, resp.GetToken())
+		}
+		if token == "" || token == discarded || !errors.Is(err, ErrOldTimeline) {
+			return resp, err
+		}
+		c.session.tracker.Discard(version)
+		discarded = token
+	}
+}
+
+// write calls a method with the token of c's session, which it stores in the given field of req.
+func write[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field *string) (Resp, error) {
+	if c.session == nil {
+		return call(ctx, req)
+	}
+	var version consistency.Version
+	*field, version = c.session.tracker.Token()
+	resp, err := call(ctx, req)
+	token := resp.GetToken()
+	if e, ok := errors.AsType[*Error](err); ok {
+		token = e.Metadata["token"] // set for ErrInversePending
+	}
+	// A token that the client cannot parse must not turn an applied write into a failure. The next
+	// read reports the problem.
+	if token != "" && c.session.tracker.Update(version, token) == nil {
+		c.session.saveCookie()
+	}
+	return resp, err
+}

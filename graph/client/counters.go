@@ -1,0 +1,139 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Counter identifies a counter by either Vertex and Metric, or a free-form Key.
+type Counter struct {
+	Vertex Vertex
+	Metric string
+	Key    string
+}
+
+func (c Counter) proto() *pb.CounterRef {
+	return &pb.CounterRef{Vertex: c.Vertex.proto(), Metric: c.Metric, Key: c.Key}
+}
+
+// Increment is one write in a batch.
+type Increment struct {
+	Counter Counter
+	Delta   int64
+	// Min and Max, if non-nil, leave the counter unchanged if the sum would be out of bounds.
+	Min, Max *int64
+	// ExpireAt, if set, applies only if the counter has no expiration time yet.
+	ExpireAt time.Time
+	Quota    Quota
+}
+
+func (in Increment) proto() *pb.Increment {
+	return &pb.Increment{
+		Counter: in.Counter.proto(), Delta: in.Delta, Min: in.Min, Max: in.Max, ExpireAt: toMicros(in.ExpireAt), Quota: in.Quota.proto(),
+	}
+}
+
+// IncrResult is the result of an increment.
+type IncrResult struct {
+	Value int64
+	// Changed is false if the sum would have exceeded a bound of the increment or the schema.
+	Changed bool
+}
+
+// Incr adds delta to a counter. Use IncrBatch for bounds and expiration times.
+func (c *Client) Incr(ctx context.Context, counter Counter, delta int64, opts ...WriteOption) (IncrResult, error) {
+	o, err := applyOptions(opts, optionCount, optionForward)
+	if err != nil {
+		return IncrResult{}, err
+	}
+	req := &pb.IncrByRequest{Increment: Increment{Counter: counter, Delta: delta, Quota: o.quota}.proto(), RequestId: o.requestID}
+	resp, err := write(ctx, c, c.counters.IncrBy, req, &req.Token)
+	return IncrResult{resp.GetValue(), resp.GetChanged()}, err
+}
+
+// IncrBatch applies up to 10,000 increments and returns one result for each. The batch is not
+// atomic: if individual increments fail, the error is a [*BatchError].
+func (c *Client) IncrBatch(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
+	o, err := applyOptions(opts, optionCount, optionForward, optionQuota)
+	if err != nil || len(increments) == 0 {
+		return nil, err
+	}
+	req := &pb.IncrByBatchRequest{Increments: convert(increments, Increment.proto), RequestId: o.requestID}
+	resp, err := write(ctx, c, c.counters.IncrByBatch, req, &req.Token)
+	if err != nil {
+		return nil, err
+	}
+	results := convert(resp.Results, func(r *pb.IncrementResult) IncrResult { return IncrResult{r.Value, r.Changed} })
+	return results, batchError(convert(resp.Results, incrementError))
+}
+
+func incrementError(r *pb.IncrementResult) *Error {
+	if r.ErrorReason == "" {
+		return nil
+	}
+	return itemError(r.ErrorReason, r.ErrorMessage, r.Retryable)
+}
+
+// CounterValue is the state of a counter.
+type CounterValue struct {
+	Value    int64
+	Exists   bool
+	ExpireAt time.Time // zero if the counter does not expire
+}
+
+// GetCounter returns the value of a counter, which is 0 if it does not exist.
+func (c *Client) GetCounter(ctx context.Context, counter Counter) (int64, error) {
+	values, err := c.GetCounters(ctx, []Counter{counter})
+	if err != nil {
+		return 0, err
+	}
+	return values[0].Value, nil
+}
+
+// GetCounters returns the states of up to 10,000 counters, in the same order.
+func (c *Client) GetCounters(ctx context.Context, counters []Counter) ([]CounterValue, error) {
+	if len(counters) == 0 {
+		return nil, nil
+	}
+	req := &pb.BatchGetCountersRequest{Counters: convert(counters, Counter.proto)}
+	resp, err := read(ctx, c, c.counters.BatchGet, req, &req.Consistency)
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Counters) != len(counters) {
+		return nil, errMalformed
+	}
+	return convert(resp.Counters, func(v *pb.Counter) CounterValue { return CounterValue{v.Value, v.Exists, fromMicros(v.ExpireAt)} }), nil
+}
+
+// Metrics returns all metrics of a vertex by name.
+func (c *Client) Metrics(ctx context.Context, v Vertex) (map[string]int64, error) {
+	req := &pb.GetCounterRequest{Counter: Counter{Vertex: v}.proto()}
+	resp, err := read(ctx, c, c.counters.Get, req, &req.Consistency)
+	if err != nil {
+		return nil, err
+	}
+	metrics := map[string]int64{}
+	for _, m := range resp.Counters {
+		metrics[m.GetCounter().GetMetric()] = m.Value
+	}
+	return metrics, nil
+}
+
+// SetCounter sets the value of a counter and its expiration time, which is zero for none. It is not
+// retried after an unknown outcome, because a second attempt could erase concurrent increments.
+func (c *Client) SetCounter(ctx context.Context, counter Counter, value int64, expireAt time.Time) error {
+	req := &pb.SetCounterRequest{Counter: counter.proto(), Value: value, ExpireAt: toMicros(expireAt)}
+	_, err := write(ctx, c, c.counters.Set, req, &req.Token)
+	return err
+}
+
+// DeleteCounter deletes a counter and reports whether it existed. Like SetCounter, it is not
+// retried after an unknown outcome.
+func (c *Client) DeleteCounter(ctx context.Context, counter Counter) (bool, error) {
+	req := &pb.DeleteCounterRequest{Counter: counter.proto()}
+	resp, err := write(ctx, c, c.counters.Delete, req, &req.Token)
+	return resp.GetChanged(), err
+}

@@ -1,0 +1,177 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// GetEdge returns e with its stored time and properties, or fails with ErrNotFound.
+func (c *Client) GetEdge(ctx context.Context, e Edge) (Edge, error) {
+	req := &pb.GetEdgeRequest{Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto()}
+	resp, err := read(ctx, c, c.graph.GetEdge, req, &req.Consistency)
+	return fromEdge(resp.GetEdge()), err
+}
+
+// HasEdge reports whether an edge exists.
+func (c *Client) HasEdge(ctx context.Context, e Edge) (bool, error) {
+	req := &pb.HasEdgeRequest{Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto()}
+	resp, err := read(ctx, c, c.graph.HasEdge, req, &req.Consistency)
+	return resp.GetExists(), err
+}
+
+// HasEdges reports for each of up to 10,000 edges whether it exists. The edges must have the same
+// edge type and vertex types.
+func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
+	if len(edges) == 0 {
+		return nil, nil
+	}
+	req := &pb.HasEdgesRequest{Type: edges[0].Type, DstType: edges[0].Dst.Type}
+	for i, e := range edges {
+		if e.Type != req.Type || e.Dst.Type != req.DstType || e.Src.Type != edges[0].Src.Type {
+			return nil, fmt.Errorf("liana: %w: edges[%d] must have the same types as edges[0]; use GetVertices to mix types", ErrInvalid, i)
+		}
+		req.SrcIds, req.DstIds = append(req.SrcIds, e.Src.ID), append(req.DstIds, e.Dst.ID)
+	}
+	resp, err := read(ctx, c, c.graph.HasEdges, req, &req.Consistency)
+	return resp.GetExists(), err
+}
+
+// Count returns the exact number of edges in a list.
+func (c *Client) Count(ctx context.Context, list List) (int64, error) {
+	l := list.proto()
+	req := &pb.CountEdgesRequest{Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, PeerType: l.PeerType}
+	resp, err := read(ctx, c, c.graph.CountEdges, req, &req.Consistency)
+	return int64(resp.GetCount()), err
+}
+
+// CountMany is Count for each of up to 10,000 vertices in place of list.Vertex.
+func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([]int64, error) {
+	if len(vertices) == 0 {
+		return nil, nil
+	}
+	req := &pb.CountEdgesBatchRequest{
+		Vertices: convert(vertices, Vertex.proto), Window: window(list.Since, list.Until),
+		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.PeerType}.proto()},
+	}
+	resp, err := read(ctx, c, c.graph.CountEdgesBatch, req, &req.Consistency)
+	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
+}
+
+// Page selects a page of a list. The zero value selects the newest 100 edges.
+type Page struct {
+	Order Order
+	// Size is the maximum number of edges, up to 10,000.
+	Size int
+	// Token continues after an earlier page of the same list.
+	Token string
+	// Skip is the number of edges before the first page. It cannot be combined with Token.
+	Skip uint64
+}
+
+// ListEdges returns one page of a list and the token of the next, which is empty at the end.
+func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []Edge, next string, err error) {
+	l := list.proto()
+	req := &pb.ListEdgesRequest{
+		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, PeerType: l.PeerType,
+		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip,
+	}
+	resp, err := read(ctx, c, c.graph.ListEdges, req, &req.Consistency)
+	return convert(resp.GetEdges(), fromEdge), resp.GetNextPageToken(), err
+}
+
+// Edges iterates over a list and fetches pages as needed. An error ends the iteration.
+func (c *Client) Edges(ctx context.Context, list List, order Order) iter.Seq2[Edge, error] {
+	return paginate(func(token string, size int32) ([]Edge, string, error) {
+		return c.ListEdges(ctx, list, Page{Order: order, Size: int(size), Token: token})
+	})
+}
+
+// paginate iterates over the items of all pages. The first page is small, because many loops end early.
+func paginate[T any](fetch func(token string, size int32) (items []T, next string, err error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		items, next, err := fetch("", 100)
+		for ; err == nil; items, next, err = fetch(next, 1000) {
+			for _, item := range items {
+				if !yield(item, nil) {
+					return
+				}
+			}
+			if next == "" {
+				return
+			}
+		}
+		var zero T
+		yield(zero, err)
+	}
+}
+
+// ListKind selects the same list of many vertices. Its fields are those of List.
+type ListKind struct {
+	Type     string
+	Incoming bool
+	PeerType string
+}
+
+// Out selects the outgoing edges of a type.
+func Out(edgeType string) ListKind { return ListKind{Type: edgeType} }
+
+// In selects the incoming edges of a type.
+func In(edgeType string) ListKind { return ListKind{Type: edgeType, Incoming: true} }
+
+func (k ListKind) proto() *pb.ListKind {
+	return &pb.ListKind{Type: k.Type, Direction: direction(k.Incoming), PeerType: k.PeerType}
+}
+
+// VertexQuery selects the data that GetVertices returns for each vertex.
+type VertexQuery struct {
+	Counts  []ListKind
+	Metrics []string
+	// ViewerEdges lists the edge types to look up from Viewer to the vertex.
+	Viewer      Vertex
+	ViewerEdges []string
+	// EdgeDetails also returns the time and properties of the viewer's edges.
+	EdgeDetails bool
+}
+
+// VertexData holds the data of one vertex. Each slice is parallel to the VertexQuery field of the
+// same name.
+type VertexData struct {
+	Vertex      Vertex
+	Counts      []int64
+	Metrics     []int64
+	ViewerEdges []ViewerEdge
+}
+
+// ViewerEdge describes an edge from the viewer to a vertex.
+type ViewerEdge struct {
+	Exists     bool
+	Time       time.Time
+	Properties map[string]string
+}
+
+// GetVertices returns the data for a feed page of up to 1,000 vertices in one call.
+func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
+	req := &pb.GetVerticesRequest{
+		Vertices: convert(vertices, Vertex.proto), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,
+		Viewer: q.Viewer.proto(), ViewerEdges: q.ViewerEdges, EdgeDetails: q.EdgeDetails,
+	}
+	resp, err := read(ctx, c, c.graph.GetVertices, req, &req.Consistency)
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Results) != len(vertices) {
+		return nil, errMalformed
+	}
+	data := make([]VertexData, len(vertices))
+	for i, r := range resp.Results {
+		data[i] = VertexData{
+			Vertex: vertices[i], Counts: convert(r.Counts, func(n uint64) int64 { return int64(n) }), Metrics: r.Metrics,
+			ViewerEdges: convert(r.ViewerEdges, func(e *pb.ViewerEdge) ViewerEdge { return ViewerEdge{e.Exists, fromMicros(e.Time), e.Properties} }),
+		}
+	}
+	return data, nil
+}

@@ -1,0 +1,147 @@
+package client
+
+import (
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Vertex identifies an entity such as a user or a note.
+type Vertex struct {
+	Type string
+	// ID is a decimal integer, or up to 256 bytes of UTF-8 if the type has `ids: string`.
+	ID string
+}
+
+// V returns the vertex with the given type and ID.
+func V(vertexType, id string) Vertex { return Vertex{vertexType, id} }
+
+// String returns the vertex in the form "user:42".
+func (v Vertex) String() string { return v.Type + ":" + v.ID }
+
+// Out returns the list of the edges that start at v, such as the likes of a user.
+func (v Vertex) Out(edgeType string) List { return List{Vertex: v, Type: edgeType} }
+
+// In returns the list of the edges that end at v, such as the likes of a note.
+func (v Vertex) In(edgeType string) List { return List{Vertex: v, Type: edgeType, Incoming: true} }
+
+// Metric returns a counter of v that the schema declares.
+func (v Vertex) Metric(name string) Counter { return Counter{Vertex: v, Metric: name} }
+
+func (v Vertex) proto() *pb.Vertex {
+	if v == (Vertex{}) {
+		return nil
+	}
+	return &pb.Vertex{Type: v.Type, Id: v.ID}
+}
+
+func fromVertex(v *pb.Vertex) Vertex { return Vertex{v.GetType(), v.GetId()} }
+
+// Edge is a directed edge. Src, Type and Dst identify it.
+type Edge struct {
+	Src  Vertex
+	Type string
+	Dst  Vertex
+	// Time has microsecond precision. In a write, the zero value selects the server's time.
+	Time time.Time
+	// Properties holds at most 1 KiB.
+	Properties map[string]string
+}
+
+// E returns the edge of the given type from src to dst.
+func E(src Vertex, edgeType string, dst Vertex) Edge { return Edge{Src: src, Type: edgeType, Dst: dst} }
+
+func (e Edge) proto() *pb.Edge {
+	return &pb.Edge{Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Time: toMicros(e.Time), Properties: e.Properties}
+}
+
+func fromEdge(e *pb.Edge) Edge {
+	return Edge{fromVertex(e.GetSrc()), e.GetType(), fromVertex(e.GetDst()), fromMicros(e.GetTime()), e.GetProperties()}
+}
+
+// List selects edges of one vertex. [Vertex.Out] and [Vertex.In] return complete lists.
+type List struct {
+	Vertex Vertex
+	// Type is the name of an edge type, or its inverse name.
+	Type     string
+	Incoming bool
+	// PeerType, if set, selects the edges whose other vertex has this type.
+	PeerType string
+	// Since and Until, if set, select the edges with Since <= Time < Until.
+	Since, Until time.Time
+}
+
+func (l List) proto() *pb.EdgeList {
+	return &pb.EdgeList{
+		Vertex: l.Vertex.proto(), Type: l.Type, Direction: direction(l.Incoming), PeerType: l.PeerType, Window: window(l.Since, l.Until),
+	}
+}
+
+// Order sorts edges by their time or by the ID of the other vertex. The default is NewestFirst.
+type Order int32
+
+// These are the orders of a list.
+const (
+	NewestFirst  = Order(pb.Order_NEWEST_FIRST)
+	OldestFirst  = Order(pb.Order_OLDEST_FIRST)
+	IDAscending  = Order(pb.Order_ID_ASCENDING)
+	IDDescending = Order(pb.Order_ID_DESCENDING)
+)
+
+// Quota limits how often a write takes effect. A new edge costs 1 from a quota of its source, and
+// an increment costs its delta from a quota of its counter. The zero value means no quota.
+type Quota struct {
+	// Name distinguishes the quotas of one source vertex or counter.
+	Name  string
+	Limit int64
+	// Period is truncated to seconds. Periods are aligned to the Unix epoch, so a quota for 24 hours
+	// resets at midnight in the time zone that is UTCOffset east of UTC.
+	Period, UTCOffset time.Duration
+}
+
+func (q Quota) proto() *pb.Quota {
+	if q == (Quota{}) {
+		return nil
+	}
+	return &pb.Quota{
+		Name: q.Name, Limit: q.Limit, PeriodSeconds: int64(q.Period / time.Second), UtcOffsetSeconds: int32(q.UTCOffset / time.Second),
+	}
+}
+
+func direction(incoming bool) pb.Direction {
+	if incoming {
+		return pb.Direction_IN
+	}
+	return pb.Direction_DIRECTION_UNSPECIFIED
+}
+
+func window(since, until time.Time) *pb.Window {
+	if since.IsZero() && until.IsZero() {
+		return nil
+	}
+	w := new(pb.Window)
+	if !since.IsZero() {
+		w.Since = new(since.UnixMicro())
+	}
+	if !until.IsZero() {
+		w.Until = new(until.UnixMicro())
+	}
+	return w
+}
+
+func toMicros(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMicro()
+}
+
+func fromMicros(micros int64) time.Time {
+	if micros == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(micros).UTC()
+}
+
+// toInt32 saturates, so that the server rejects a limit that is out of range.
+func toInt32(n int) int32 { return int32(min(max(n, -1<<31), 1<<31-1)) }

@@ -1,0 +1,96 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// ChangeKind is the kind of a Change.
+type ChangeKind int32
+
+// These are the kinds of changes.
+const (
+	EdgeAdded      = ChangeKind(pb.ChangeKind_EDGE_ADDED)
+	EdgeDeleted    = ChangeKind(pb.ChangeKind_EDGE_DELETED)
+	EdgeUpdated    = ChangeKind(pb.ChangeKind_EDGE_UPDATED)
+	CounterChanged = ChangeKind(pb.ChangeKind_COUNTER_CHANGED)
+)
+
+func (k ChangeKind) String() string { return pb.ChangeKind(k).String() }
+
+// WatchQuery selects changes. A change must match every filter that is set. The zero value selects
+// all changes from now on.
+type WatchQuery struct {
+	// ResumeToken continues after an earlier ChangeBatch.
+	ResumeToken string
+	// FromOldest starts at the oldest retained change if ResumeToken is empty.
+	FromOldest  bool
+	Kinds       []ChangeKind
+	EdgeTypes   []string
+	VertexTypes []string
+	Vertex      Vertex
+}
+
+// Change is a committed change of an edge or a counter.
+type Change struct {
+	Kind ChangeKind
+	// Edge is the edge after the change, and OldTime its previous time for EdgeUpdated.
+	Edge    Edge
+	OldTime time.Time
+	// These fields describe the new state of a counter.
+	Counter          Counter
+	Value            int64
+	Deleted, Expires bool
+	// Slot is the hash slot of the source vertex or counter. Position increases within a slot.
+	Slot     uint32
+	Position uint64
+}
+
+func fromChange(c *pb.Change) Change {
+	return Change{
+		Kind: ChangeKind(c.Kind), Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime),
+		Counter: Counter{fromVertex(c.Counter.GetVertex()), c.Counter.GetMetric(), c.Counter.GetKey()},
+		Value:   c.Value, Deleted: c.Deleted, Expires: c.Expires, Slot: c.Slot, Position: c.Position,
+	}
+}
+
+// ChangeBatch is a part of a change stream.
+type ChangeBatch struct {
+	// Changes is empty in the first batch and in periodic heartbeats.
+	Changes []Change
+	// ResumeToken is safe to store once Changes has been processed.
+	ResumeToken string
+}
+
+// Watch iterates over committed changes. Delivery is at least once, and changes with the same source
+// vertex arrive in order. Once started, it resumes after node failures without a time limit. It ends
+// with an error if ctx is done or resuming is impossible, as for ErrChangesTrimmed and ErrOldTimeline.
+func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch, error] {
+	req := &pb.WatchRequest{
+		ResumeToken: q.ResumeToken, EdgeTypes: q.EdgeTypes, VertexTypes: q.VertexTypes, Vertex: q.Vertex.proto(),
+		Kinds: convert(q.Kinds, func(k ChangeKind) pb.ChangeKind { return pb.ChangeKind(k) }),
+	}
+	if q.FromOldest && q.ResumeToken == "" {
+		req.Start = pb.WatchStart_OLDEST
+	}
+	return func(yield func(ChangeBatch, error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		token := q.ResumeToken
+		stream, err := pb.NewChangesClient(c.conn).Watch(ctx, req)
+		for err == nil {
+			var resp *pb.WatchResponse
+			if resp, err = stream.Recv(); err == nil {
+				token = cmp.Or(resp.ResumeToken, token)
+				if !yield(ChangeBatch{convert(resp.Changes, fromChange), token}, nil) {
+					return
+				}
+			}
+		}
+		yield(ChangeBatch{ResumeToken: token}, err)
+	}
+}
