@@ -173,6 +173,7 @@ var layers = []layer{
 	{"docs/examples/go", []string{"proto/liana/v1"}},
 	{"cmd/arch", nil},
 	{"server/node/...", []string{"..."}},
+	{"server/lianatest", []string{"server/node"}},
 	{"cmd/lianad/...", []string{"..."}},
 	{"cmd/liana/...", []string{"..."}},
 	{"cmd/lianabench/...", []string{"..."}},
