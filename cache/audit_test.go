@@ -28,9 +28,9 @@ func (s *auditStorage) Load(_ context.Context, reqs []Request, got []Entry) erro
 	return nil
 }
 
-func (s *auditStorage) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
+func (s *auditStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	for _, slot := range slots {
-		emit(slot, Position{1, s.last.Load()})
+		emit(slot, Position{1, s.last.Load()}, 0)
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func runAudit(t *testing.T, cached Entry, at uint64, s *auditStorage, last uint6
 		s.last.Store(last)
 		cached.At = Position{1, at}
 		poller := NewPoller(time.Second)
-		poller.record(3, time.Now(), Position{1, 5})
+		poller.record(3, time.Now(), Position{1, 5}, 0)
 		a := NewAuditor(&fixedSource{cached}, s, poller)
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()

@@ -180,7 +180,7 @@ func TestPollerUsesOldestPollWithinBound(t *testing.T) {
 			t.Error("cache is usable before the first poll")
 		}
 		for i := range uint64(20) {
-			p.record(5, time.Now(), Position{1, 100 + i})
+			p.record(5, time.Now(), Position{1, 100 + i}, 0)
 			time.Sleep(250 * time.Millisecond)
 			at, ok := requiredPosition(p, 5)
 			if want := 100 + max(i, 3) - 3; !ok || at.Number != want {
@@ -199,8 +199,8 @@ func TestPollerHandlesReorderedResponses(t *testing.T) {
 		p := NewPoller(time.Second)
 		early := time.Now()
 		time.Sleep(600 * time.Millisecond)
-		p.record(5, time.Now(), Position{1, 20})
-		p.record(5, early, Position{1, 10})
+		p.record(5, time.Now(), Position{1, 20}, 0)
+		p.record(5, early, Position{1, 10}, 0)
 		if at, _ := requiredPosition(p, 5); at.Number != 10 {
 			t.Errorf("got position %d, want 10 from the oldest poll", at.Number)
 		}
@@ -211,8 +211,8 @@ func TestPollerHandlesReorderedResponses(t *testing.T) {
 		// After a restore, responses from the old timeline are ignored even if they arrive late.
 		late := time.Now()
 		time.Sleep(time.Millisecond)
-		p.record(5, time.Now(), Position{2, 3})
-		p.record(5, late, Position{1, 30})
+		p.record(5, time.Now(), Position{2, 3}, 0)
+		p.record(5, late, Position{1, 30}, 0)
 		if at, _ := requiredPosition(p, 5); at != (Position{2, 3}) {
 			t.Errorf("got %+v after a restore, want position 3 on timeline 2", at)
 		}
@@ -224,10 +224,10 @@ type countingLeaders struct {
 	poller atomic.Int64
 }
 
-func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
+func (l *countingLeaders) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	n := l.poller.Add(1)
 	for _, s := range slots {
-		emit(s, Position{1, uint64(n)})
+		emit(s, Position{1, uint64(n)}, 0)
 	}
 	return nil
 }
@@ -359,9 +359,9 @@ func TestTokenMinPosition(t *testing.T) {
 // partialLeaders responds for slot 1 and hangs for all other slots.
 type partialLeaders struct{ calls atomic.Int64 }
 
-func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
+func (l *partialLeaders) Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error {
 	l.calls.Add(1)
-	emit(1, Position{1, uint64(time.Now().UnixMilli())})
+	emit(1, Position{1, uint64(time.Now().UnixMilli())}, 0)
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -16,6 +16,7 @@ const maxPollHistory = 8
 type poll struct {
 	sent monoTime
 	at   Position
+	head uint64 // see PollFunc
 }
 
 // monoTime is the monotonic time since the Poller was created, plus 1 ns so that zero can mean
@@ -54,7 +55,7 @@ func NewPoller(bound time.Duration) *Poller {
 }
 
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
-func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Position) {
+func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Position, head uint64) {
 	sent := p.toMono(sentAt)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -77,7 +78,7 @@ func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Position) {
 		s.n, i = s.n-1, i-1
 	}
 	copy(s.history[i+1:s.n+1], s.history[i:s.n])
-	s.history[i] = poll{sent, at}
+	s.history[i] = poll{sent, at, head}
 	s.n++
 }
 
@@ -104,6 +105,9 @@ func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 		s := p.slot(qs[i].Slot)
 		polled := p.isActive(s, now) // Check first: minPosition marks the slot as active.
 		at, ok := s.minPosition(now, monoTime(p.bound))
+		if floor := states[i].floor; ok && floor > 0 {
+			at, ok = s.positionAtFloor(floor)
+		}
 		states[i].min, states[i].bypass = at, !ok
 		allPolled = allPolled && (ok || polled)
 	}
@@ -131,6 +135,17 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 		return Position{}, false
 	}
 	return s.history[0].at, true
+}
+
+// positionAtFloor is like minPosition, but considers only the polls that found the shard at or past a
+// token's floor. Requiring the floor itself would reject the valid entries of slots that rarely change.
+func (s *slotPolls) positionAtFloor(floor uint64) (Position, bool) {
+	for _, p := range s.history[:s.n] {
+		if p.head >= floor {
+			return p.at, true
+		}
+	}
+	return Position{}, false
 }
 
 // maxStaleness returns an upper bound on the staleness of an entry at the given position. The bound
@@ -185,7 +200,7 @@ func (p *Poller) PollOnce(ctx context.Context, leaders Leaders) error {
 	ctx, cancel := context.WithTimeout(ctx, p.bound)
 	defer cancel()
 	sent := time.Now()
-	return leaders.Poll(ctx, slots, func(s graph.Slot, at Position) { p.record(s, sent, at) })
+	return leaders.Poll(ctx, slots, func(s graph.Slot, at Position, head uint64) { p.record(s, sent, at, head) })
 }
 
 // Run polls until ctx is done and passes errors to onError. A slow poll does not delay the next

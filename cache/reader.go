@@ -89,6 +89,7 @@ func (b *batch) release() {
 
 type queryState struct {
 	min        Position // oldest position at which a cache entry may serve the query
+	floor      uint64   // the token's floor for the query's slot
 	hash       uint64   // hash of the chunk key, for HasEdge with dense IDs
 	request    int      // index into reqs, or -1
 	chunkFirst bool     // look up the list's Chunk before its Window
@@ -99,8 +100,13 @@ type queryState struct {
 // setMinPositions sets each query's minimum position to the later of the polled position and the
 // token's position.
 func (b *batch) setMinPositions() {
-	b.r.poller.setMinPositions(b.qs, b.states)
 	t, bypassed := &b.opt.Token, uint64(0)
+	if len(t.Floors) > 0 {
+		for i := range b.states {
+			b.states[i].floor = t.Floor(b.qs[i].Slot)
+		}
+	}
+	b.r.poller.setMinPositions(b.qs, b.states)
 	for i := range b.states {
 		state := &b.states[i]
 		seen, ok := tokenMinPosition(t, b.qs[i].Slot)

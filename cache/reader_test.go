@@ -102,9 +102,9 @@ func (l *listStorage) Read(_ context.Context, _ Options, qs []Query, _ []Result)
 	return graph.Token{}, nil
 }
 
-func (l *listStorage) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error {
+func (l *listStorage) Poll(_ context.Context, slots []graph.Slot, emit PollFunc) error {
 	for _, s := range slots {
-		emit(s, Position{1, 1})
+		emit(s, Position{1, 1}, 0)
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (leaderlessStorage) Load(context.Context, []Request, []Entry) error {
 func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), Position{1, 1})
+	poller.record(0, time.Now(), Position{1, 1}, 0)
 	_, err := NewReader(l, l, poller).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5, Dense: true}}, make([]Result, 1))
 	if err != nil || l.requests[0] != 1 {
 		t.Errorf("got %d storage reads, error %v; want 1, nil", l.requests[0], err)
@@ -142,7 +142,7 @@ func (h partialSource) Load(ctx context.Context, reqs []Request, got []Entry) er
 func TestReadUsesPartialLoad(t *testing.T) {
 	l := &listStorage{edges: 5, requests: map[Kind]int{}}
 	poller := NewPoller(time.Hour)
-	poller.record(0, time.Now(), Position{1, 1})
+	poller.record(0, time.Now(), Position{1, 1}, 0)
 	var qs []Query
 	for id := range uint64(10) {
 		qs = append(qs, Query{Kind: HasEdge, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: id}}, Peer: 2})
@@ -172,7 +172,7 @@ func TestLongListsPreferChunks(t *testing.T) {
 			l := &listStorage{edges: c.edges, chunks: c.chunks, requests: map[Kind]int{}}
 			poller := NewPoller(time.Hour)
 			r := NewReader(l, l, poller)
-			poller.record(0, time.Now(), Position{1, 1})
+			poller.record(0, time.Now(), Position{1, 1}, 0)
 			for range 1000 {
 				q := Query{Kind: HasEdge, Peer: 5, Dense: true}
 				if _, err := r.Read(t.Context(), Options{}, []Query{q}, make([]Result, 1)); err != nil {

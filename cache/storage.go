@@ -44,12 +44,16 @@ const (
 	MaxWindows = 128
 )
 
+// PollFunc receives the polled position of a slot. head is a position of the slot's shard such that
+// the slot has no change after at and at or before head.
+type PollFunc func(slot graph.Slot, at Position, head uint64)
+
 // Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {
 	// Poll calls emit, possibly concurrently, with a position at or after each slot's last change.
 	// It must be linearizable: the positions include every write acknowledged before the call.
 	// Slots whose leader does not respond in time are omitted.
-	Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, Position)) error
+	Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error
 }
 
 // Options specifies the consistency of a read. Linearizable reads must not use the cache.

@@ -16,7 +16,7 @@ const warmBatch = MaxWindows
 func Positions(ctx context.Context, leaders Leaders, slots []graph.Slot) (map[graph.Slot]Position, error) {
 	var mu sync.Mutex
 	at := make(map[graph.Slot]Position, len(slots))
-	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Position) {
+	err := leaders.Poll(ctx, slots, func(s graph.Slot, p Position, _ uint64) {
 		mu.Lock()
 		defer mu.Unlock()
 		at[s] = p

@@ -6,12 +6,11 @@ import "github.com/lianadb/liana/graph/consistency"
 // tokens. It remembers the latest change sequence number (position) that a connection has seen for
 // each slot. Unlike a Token, it has room for every slot. It is not safe for concurrent use.
 type Session struct {
-	timeline    uint64
-	sparse      map[Slot]uint64
-	dense       *[NumSlots]uint64 // replaces the sparse map once that holds denseThreshold slots
-	pending     []PendingInverse
-	overflow    bool
-	undelivered bool
+	timeline uint64
+	sparse   map[Slot]uint64
+	dense    *[NumSlots]uint64 // replaces the sparse map once that holds denseThreshold slots
+	// rest holds all requirements other than exact positions. Its Timeline and Seen are unused.
+	rest Token
 }
 
 // NewSession returns an empty session. timeline is the cluster history ID from Metadata.Timeline.
@@ -43,7 +42,7 @@ func (s *Session) ObserveEdit(c *CounterRef, r *EditResult) {
 	}
 	s.advance(r.Timeline)
 	if r.Pos == 0 {
-		s.overflow = s.overflow || r.Changed
+		s.rest.Overflow = s.rest.Overflow || r.Changed
 		return
 	}
 	s.observe(c.Slot(), r.Pos)
@@ -98,19 +97,15 @@ func (s *Session) Join(text string) error {
 		return ErrOldTimeline
 	}
 	s.ObserveRead(text)
-	s.overflow = s.overflow || t.Overflow
-	s.undelivered = s.undelivered || t.Undelivered
-	merged := Token{Pending: s.pending, Overflow: s.overflow}
-	for _, p := range t.Pending {
-		merged.AddPending(p)
-	}
-	s.pending, s.overflow = merged.Pending, merged.Overflow
+	t.Timeline, t.Seen = 0, nil
+	s.rest.Merge(t)
 	return nil
 }
 
 // Token returns a token that covers everything the session has seen.
 func (s *Session) Token() string {
-	t := Token{Timeline: s.timeline, Overflow: s.overflow, Undelivered: s.undelivered, Pending: s.pending}
+	t := s.rest
+	t.Timeline = s.timeline
 	for slot := Slot(0); slot < NumSlots && !t.Overflow; slot++ { // An overflowed token needs no more positions.
 		if pos := s.position(slot); pos > 0 {
 			t.Observe(slot, pos)
@@ -121,17 +116,17 @@ func (s *Session) Token() string {
 
 // TokenFor returns the token needed to read the given counters, or "" if none is needed.
 func (s *Session) TokenFor(refs []CounterRef) string {
-	if s.dense == nil && len(s.sparse) == 0 && !s.overflow {
+	if s.dense == nil && len(s.sparse) == 0 && s.rest.IsEmpty() {
 		return ""
 	}
-	t := Token{Timeline: s.timeline, Overflow: s.overflow}
+	t := Token{Timeline: s.timeline, Overflow: s.rest.Overflow, Floors: s.rest.Floors}
 	for i := range refs {
 		slot := refs[i].Slot()
 		if pos := s.position(slot); pos > 0 {
 			t.Observe(slot, pos)
 		}
 	}
-	if len(t.Seen) == 0 && !t.Overflow {
+	if t.IsEmpty() {
 		return ""
 	}
 	return t.Encode()

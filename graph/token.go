@@ -51,3 +51,6 @@ func MergeTokens(timeline uint64, texts []string) (string, error) {
 	}
 	return out.Encode(), nil
 }
+
+// ShardHead identifies the state of a shard: its timeline and the position of its last change.
+type ShardHead struct{ Timeline, Pos uint64 }

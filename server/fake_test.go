@@ -64,7 +64,11 @@ func (f *fakeBackend) hook(set func(*fakeBackend)) {
 
 func (f *fakeBackend) token() string {
 	f.calls++
-	return "token-" + strconv.Itoa(f.calls)
+	return (&graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Pos: uint64(f.calls)}}}).Encode()
+}
+
+func (f *fakeBackend) ExtendToken(_ context.Context, session, result *graph.Token, _ bool) {
+	session.Merge(result)
 }
 
 func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.Wait) ([]graph.MutationResult, string, error) {

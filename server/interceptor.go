@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -35,6 +36,7 @@ type interceptor struct {
 	authenticator *auth.Authenticator
 	methods       methodTable
 	audit         *auditLog
+	services      *api.Services
 	// serving is set once a backend is attached. Until then, calls do not reach their handlers.
 	serving atomic.Bool
 
@@ -132,7 +134,7 @@ func (c *interceptor) unary(
 	}
 	ctx, cancel := context.WithDeadline(ctx, handlerDeadline(ctx, start, c.limits.RequestTimeout))
 	defer cancel()
-	return handle(ctx, req)
+	return c.services.Invoke(ctx, req, handle)
 }
 
 // maxResponseMargin limits the part of a client's timeout that is reserved for sending the response.

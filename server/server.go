@@ -93,6 +93,7 @@ func bind(cfg Config, certs *auth.Certificates, c *interceptor, reg *prometheus.
 		grpcListener: grpcListener, httpListener: httpListener,
 		ready: make(chan struct{}), failed: make(chan error, 3), started: time.Now(),
 	}
+	s.interceptor.services = &s.services
 	s.inproc = inproc.New(s.interceptor.unary, s.interceptor.stream, rpcerr.Classify(rpcerr.ErrStopping).Status())
 	s.services.Register(s.inproc)
 	gateway, err := s.newGateway()

@@ -207,9 +207,12 @@ func (m *Model) Calls() (loads, reads int) {
 }
 
 // Poll implements cache.Leaders.
-func (m *Model) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
+func (m *Model) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	for _, s := range slots {
-		emit(s, m.Last(s))
+		m.mu.Lock()
+		head := m.owner(s).counter
+		m.mu.Unlock()
+		emit(s, m.Last(s), head)
 	}
 	return nil
 }

@@ -391,11 +391,11 @@ func (w *scenario) reads(f func()) int {
 // outdatedLeaders reports position 0 for every slot.
 type outdatedLeaders struct{ m *cachetest.Model }
 
-func (l outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
+func (l outdatedLeaders) Poll(_ context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	for _, s := range slots {
 		at := l.m.Last(s)
 		at.Number = 0
-		emit(s, at)
+		emit(s, at, 0)
 	}
 	return nil
 }

@@ -296,7 +296,7 @@ func (st *simStorage) Read(ctx context.Context, opt cache.Options, qs []cache.Qu
 	return tok, err
 }
 
-func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
+func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
 	at := make([]cache.Position, len(slots))
 	err := st.s.call(ctx, st.name+" poll", func() {
 		m := st.s.m
@@ -314,7 +314,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit func(gr
 		return err
 	}
 	for i, slot := range slots {
-		emit(slot, at[i])
+		emit(slot, at[i], at[i].Number)
 	}
 	return nil
 }

@@ -47,7 +47,15 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 // leader of the slot's shard. Positions are comparable only within a timeline, an ID that changes
 // when a backup is restored. LastChanges calls emit concurrently as responses arrive, so an
 // unavailable shard does not delay the others.
-func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64)) error {
+func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit PositionFunc) error {
+	return r.lastChanges(ctx, graph.ReadOptions{Level: graph.Linearizable}, slots, emit)
+}
+
+// PositionFunc receives the position of a slot's last change, and a head of the slot's shard. The
+// slot has no change after pos and at or before the head.
+type PositionFunc func(s graph.Slot, head graph.ShardHead, pos uint64)
+
+func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []graph.Slot, emit PositionFunc) error {
 	byShard := map[uint32][]graph.Slot{}
 	for _, s := range slots {
 		id := r.meta.ShardOf(s)
@@ -58,7 +66,7 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(
 	var wg sync.WaitGroup
 	for id, part := range byShard { // any order: the requests are independent
 		wg.Go(func() {
-			if err := r.lastChangesOf(ctx, id, part, emit); err != nil {
+			if err := r.lastChangesOf(ctx, ro, id, part, emit); err != nil {
 				mu.Lock()
 				errs = append(errs, err)
 				mu.Unlock()
@@ -71,17 +79,19 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit func(
 
 // lastChangesOf implements LastChanges for one shard. If a split has moved any slot, it regroups them by shard.
 func (r *Router) lastChangesOf(
-	ctx context.Context, id uint32, slots []graph.Slot, emit func(s graph.Slot, timeline, pos uint64),
+	ctx context.Context, ro graph.ReadOptions, id uint32, slots []graph.Slot, emit PositionFunc,
 ) error {
 	retries := newRetrier(r.cfg.Timeout)
 	for {
-		node := r.chooseNode(id, retries.attempt, kindLeaderRead)
+		node := r.chooseNode(id, retries.attempt, readKind(ro))
 		positions := make([]uint64, len(slots))
-		timeline, err := r.lastChangesAt(ctx, node, id, slots, positions)
-		r.observeResponse(id, node, err)
+		head, err := r.lastChangesAt(ctx, node, ro, id, slots, positions)
+		if err != nil || ro.Level == graph.Linearizable { // Otherwise a follower may have responded.
+			r.observeResponse(id, node, err)
+		}
 		if err == nil {
 			for i, s := range slots {
-				emit(s, timeline, positions[i])
+				emit(s, head, positions[i])
 			}
 			return nil
 		}
@@ -90,27 +100,27 @@ func (r *Router) lastChangesOf(
 		}
 		for _, s := range slots {
 			if r.meta.ShardOf(s) != id {
-				return r.LastChanges(ctx, slots, emit)
+				return r.lastChanges(ctx, ro, slots, emit)
 			}
 		}
 	}
 }
 
 func (r *Router) lastChangesAt(
-	ctx context.Context, node string, id uint32, slots []graph.Slot, positions []uint64,
-) (timeline uint64, err error) {
+	ctx context.Context, node string, ro graph.ReadOptions, id uint32, slots []graph.Slot, positions []uint64,
+) (head graph.ShardHead, err error) {
 	s, err := r.service(node)
 	if err != nil {
-		return 0, err
+		return head, err
 	}
 	err = runAttempt(ctx, kindLeaderRead, func(ctx context.Context) (err error) {
-		timeline, err = s.LastChanges(ctx, id, slots, positions)
+		head, err = s.LastChanges(ctx, ro, id, slots, positions)
 		return err
 	})
 	if err == nil {
-		r.meta.ObserveTimeline(timeline)
+		r.meta.ObserveTimeline(head.Timeline)
 	}
-	return timeline, err
+	return head, err
 }
 
 // Watch streams the committed changes of all shards to emit. See [watch.Hub.Watch].

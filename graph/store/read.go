@@ -79,7 +79,8 @@ type readTxn struct {
 	awaitAllInverses bool
 
 	views       []*view.View
-	releasedErr error // validation errors of views that were released early
+	confirmed   []uint32 // shards whose leadership reachFloor has confirmed
+	releasedErr error    // validation errors of views that were released early
 	observed    graph.Token
 }
 
@@ -168,7 +169,12 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	if err := rep.Views.WaitReadable(ctx, slot); err != nil {
 		return nil, err
 	}
+	floor, err := tx.reachFloor(ctx, rep, slot)
+	if err != nil {
+		return nil, r.replicas.WithLeaderHint(id, err)
+	}
 	v, required := tx.heldView(id), tx.requiredFreshness(id, slot)
+	required.Pos = max(required.Pos, floor)
 	if v == nil {
 		if err := r.checkLevel(ctx, rep, tx.level); err != nil {
 			return nil, r.replicas.WithLeaderHint(id, err)
@@ -192,6 +198,27 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 		tx.views = append(tx.views, v)
 	}
 	return v, nil
+}
+
+// reachFloor returns a position that the replica has reached and that satisfies the tokens' floors
+// for slot. The shard may never reach a floor, so a replica that is behind one does not wait. It
+// must confirm that it is the leader instead.
+func (tx *readTxn) reachFloor(ctx context.Context, rep *replica.Replica, slot graph.Slot) (floor uint64, err error) {
+	for _, t := range tx.tokens {
+		floor = max(floor, t.Floor(slot))
+	}
+	if floor == 0 || tx.level == graph.Linearizable || slices.Contains(tx.confirmed, rep.ID) {
+		return 0, nil
+	}
+	if v := rep.Views.Peek(); v != nil && v.Position >= floor {
+		return floor, nil
+	}
+	if err := rep.ReadIndex(ctx); err != nil {
+		return 0, err
+	}
+	tx.confirmed = append(tx.confirmed, rep.ID)
+	tx.releaseView(rep.ID) // It may predate the confirmation.
+	return 0, nil
 }
 
 func (tx *readTxn) heldView(id uint32) *view.View {

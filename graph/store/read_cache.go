@@ -35,34 +35,32 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 }
 
 // LastChanges sets positions[i] to an upper bound on the sequence number of the last change to
-// slots[i]. This node must lead shard id. The read is linearizable, so it reflects all previously
-// acknowledged writes. The returned timeline is an ID that changes when a backup is restored.
-func (r *Reader) LastChanges(ctx context.Context, id uint32, slots []graph.Slot, positions []uint64) (timeline uint64, err error) {
-	rep, err := r.replicas.Lookup(id)
+// slots[i], as seen by a read of shard id with the given options. The positions include all changes
+// up to the returned head.
+func (r *Reader) LastChanges(
+	ctx context.Context, opts graph.ReadOptions, id uint32, slots []graph.Slot, positions []uint64,
+) (head graph.ShardHead, err error) {
+	tx, err := r.newReadTxn(opts, "")
 	if err != nil {
-		return 0, err
+		return head, err
 	}
-	for _, slot := range slots {
-		if slot >= graph.NumSlots {
-			return 0, graph.Invalidf("slots", fmt.Sprintf("0 to %d", graph.NumSlots-1), "slot %d is out of range", slot)
-		}
-		if err := rep.Views.WaitReadable(ctx, slot); err != nil {
-			return 0, err
-		}
-	}
-	if err := rep.ReadIndex(ctx); err != nil {
-		return 0, r.replicas.WithLeaderHint(id, err)
-	}
-	v, err := rep.Views.Acquire()
-	if err != nil {
-		return 0, fmt.Errorf("shard %d: %w", id, err)
-	}
-	defer v.Release()
+	defer tx.close()
 	for i, slot := range slots {
-		if !v.Serves(slot) {
-			return 0, r.errNotServed(v, slot)
+		if slot >= graph.NumSlots {
+			return head, graph.Invalidf("slots", fmt.Sprintf("0 to %d", graph.NumSlots-1), "slot %d is out of range", slot)
 		}
-		positions[i] = rep.Views.LastChange(slot)
+		v, err := tx.shardView(ctx, id, slot)
+		if err != nil {
+			return head, err
+		}
+		if !v.Serves(slot) {
+			return head, r.errNotServed(v, slot)
+		}
+		if i == 0 {
+			head = graph.ShardHead{Timeline: v.Timeline, Pos: v.Position}
+		}
+		positions[i] = v.Publisher().LastChange(slot)
 	}
-	return v.Timeline, nil
+	_, err = tx.finish()
+	return head, err
 }

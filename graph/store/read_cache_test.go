@@ -159,7 +159,7 @@ func lastChanges(t *testing.T, r *router.Router, slots ...graph.Slot) map[graph.
 		timeline, pos uint64
 	}
 	emitted := make(chan slotResult, len(slots))
-	graphtest.Must(t, r.LastChanges(context.Background(), slots, func(s graph.Slot, timeline, pos uint64) { emitted <- slotResult{s, timeline, pos} }))
+	graphtest.Must(t, r.LastChanges(context.Background(), slots, func(s graph.Slot, head graph.ShardHead, pos uint64) { emitted <- slotResult{s, head.Timeline, pos} }))
 	close(emitted)
 	got := map[graph.Slot]uint64{}
 	for s := range emitted {
@@ -183,7 +183,7 @@ func TestLastChangesWithUnreachableShard(t *testing.T) {
 		slots = append(slots, s)
 	}
 	var emitted atomic.Int64
-	err := pair.Routers[0].LastChanges(ctx, slots, func(graph.Slot, uint64, uint64) {
+	err := pair.Routers[0].LastChanges(ctx, slots, func(graph.Slot, graph.ShardHead, uint64) {
 		if emitted.Add(1) == graph.NumSlots/2 { // All reachable shards have responded.
 			cancel()
 		}
@@ -204,7 +204,7 @@ func TestLastChangesAfterARecovery(t *testing.T) {
 	old := lastChange(node, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
 	slots, at := []graph.Slot{0, graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.NumSlots - 1}, make([]uint64, 3)
 	recoverShard(node, 0)
-	_, err := node.Store.LastChanges(context.Background(), 0, slots, at)
+	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 0, slots, at)
 	graphtest.Must(t, err)
 	for i, pos := range at {
 		if pos < codec.RecoveryGap {
@@ -226,12 +226,12 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 		}
 	}
 	at := make([]uint64, 1)
-	_, err := node.Store.LastChanges(context.Background(), 0, []graph.Slot{3000}, at)
+	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 0, []graph.Slot{3000}, at)
 	var moved *graph.MovedError
 	if !errors.As(err, &moved) || len(moved.Owners) != 2 {
 		t.Errorf("got %v, want a MovedError with two owners", err)
 	}
-	_, err = node.Store.LastChanges(context.Background(), 1, []graph.Slot{3000}, at)
+	_, err = node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable}, 1, []graph.Slot{3000}, at)
 	graphtest.Must(t, err)
 	b, err := node.Store.ChangeBounds(1)
 	graphtest.Must(t, err)

@@ -98,11 +98,11 @@ func (l link) IncrPart(ctx context.Context, ins []graph.Increment, ordinals []ui
 	return res, token, callErr
 }
 
-func (l link) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (uint64, error) {
+func (l link) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
 	if err := l.pair.failure(); err != nil {
-		return 0, err
+		return graph.ShardHead{}, err
 	}
-	return l.Service.LastChanges(ctx, shard, slots, at)
+	return l.Service.LastChanges(ctx, ro, shard, slots, at)
 }
 
 // Deliver implements Remote.

@@ -30,8 +30,8 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_LastChanges:
 		r := body.LastChanges
 		positions := make([]uint64, len(r.GetSlots()))
-		timeline, err := local.LastChanges(ctx, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
-		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{Timeline: timeline, Positions: positions}}, err
+		head, err := local.LastChanges(ctx, readOptionsFromProto(req.GetOptions()), r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
+		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{Timeline: head.Timeline, Head: head.Pos, Positions: positions}}, err
 	case *peerv1.Request_GetVertexStates:
 		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
 		if len(types) != len(ids) {
@@ -82,16 +82,16 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 }
 
 // LastChanges implements router.Service.
-func (c *Client) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (timeline uint64, err error) {
+func (c *Client) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
 	req := &peerv1.LastChangesRequest{Shard: shard, Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) })}
 	res, err := c.callUnbatched(ctx, false,
-		&peerv1.Request{Class: peerv1.Request_CONTROL, Body: &peerv1.Request_LastChanges{LastChanges: req}})
+		&peerv1.Request{Class: peerv1.Request_CONTROL, Options: readOptionsToProto(ro), Body: &peerv1.Request_LastChanges{LastChanges: req}})
 	if err != nil {
-		return 0, err
+		return graph.ShardHead{}, err
 	}
 	last := res.GetLastChanges()
 	copy(at, last.GetPositions())
-	return last.GetTimeline(), c.checkLen(len(last.GetPositions()), len(slots))
+	return graph.ShardHead{Timeline: last.GetTimeline(), Pos: last.GetHead()}, c.checkLen(len(last.GetPositions()), len(slots))
 }
 
 // VertexStates implements router.Service.

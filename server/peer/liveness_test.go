@@ -45,7 +45,10 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 		"delivery":       func() error { _, err := c.Deliver(ctx, 1, []byte{1}); return err },
 		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*maxBatchedRequestBytes)); return err },
 		"read":           func() error { _, err := lookupOne(ctx, c); return err },
-		"cache poll":     func() error { _, err := c.LastChanges(ctx, 1, make([]graph.Slot, 2), make([]uint64, 2)); return err },
+		"cache poll": func() error {
+			_, err := c.LastChanges(ctx, graph.ReadOptions{}, 1, make([]graph.Slot, 2), make([]uint64, 2))
+			return err
+		},
 		"vertex states": func() error {
 			_, err := c.VertexStates(ctx, make([]graph.Vertex, 2), make([]graph.VertexState, 2))
 			return err

@@ -124,9 +124,9 @@ func (e *fakeNode) DeleteCounter(ctx context.Context, c graph.CounterRef) (bool,
 	return true, "token", e.record(ctx, []any{c})
 }
 
-func (e *fakeNode) LastChanges(ctx context.Context, shard uint32, slots []graph.Slot, at []uint64) (uint64, error) {
+func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
 	copy(at, []uint64{5, 1 << 60})
-	return 77, e.record(ctx, []any{shard, slots})
+	return graph.ShardHead{Timeline: 77, Pos: 9}, e.record(ctx, []any{ro, shard, slots})
 }
 
 // testFills returns a cache fill of each kind, followed by a zero Fill, which means that no data was returned.
@@ -369,9 +369,9 @@ func TestCallsRoundTrip(t *testing.T) {
 		}}}},
 		{"LastChanges", func() ([]any, error) {
 			at := make([]uint64, 2)
-			timeline, err := c.LastChanges(ctx, 3, []graph.Slot{0, 4095}, at)
-			return []any{timeline, at}, err
-		}, []any{uint32(3), []graph.Slot{0, 4095}}, []any{uint64(77), []uint64{5, 1 << 60}}},
+			head, err := c.LastChanges(ctx, ro, 3, []graph.Slot{0, 4095}, at)
+			return []any{head, at}, err
+		}, []any{ro, uint32(3), []graph.Slot{0, 4095}}, []any{graph.ShardHead{Timeline: 77, Pos: 9}, []uint64{5, 1 << 60}}},
 		{"VertexJob", func() ([]any, error) {
 			job, err := c.VertexJob(ctx, graph.VertexHide, vertex)
 			return []any{job}, err

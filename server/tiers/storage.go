@@ -23,9 +23,9 @@ var _ cache.Storage = (*Storage)(nil)
 func NewStorage(router *router.Router, g *store.Store) *Storage { return &Storage{router, g} }
 
 // Poll implements cache.Leaders.
-func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit func(graph.Slot, cache.Position)) error {
-	return s.router.LastChanges(ctx, slots, func(slot graph.Slot, timeline, pos uint64) {
-		emit(slot, cache.Position{Timeline: timeline, Number: pos})
+func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
+	return s.router.LastChanges(ctx, slots, func(slot graph.Slot, head graph.ShardHead, pos uint64) {
+		emit(slot, cache.Position{Timeline: head.Timeline, Number: pos}, head.Pos)
 	})
 }
 

@@ -21,22 +21,10 @@ func parseTokens(texts ...string) (merged graph.Token, ok bool) {
 		case merged.Timeline != t.Timeline:
 			return merged, false
 		default:
-			mergeToken(&merged, t)
+			merged.Merge(t)
 		}
 	}
 	return merged, true
-}
-
-func mergeToken(dst, src *graph.Token) {
-	dst.Timeline = src.Timeline
-	dst.Overflow = dst.Overflow || src.Overflow
-	dst.Undelivered = dst.Undelivered || src.Undelivered
-	for _, s := range src.Seen {
-		dst.Observe(s.Slot, s.Pos)
-	}
-	for _, p := range src.Pending {
-		dst.AddPending(p)
-	}
 }
 
 // mergeResponseToken merges a token returned by storage into dst. It drops dst's pending inverse
@@ -45,7 +33,7 @@ func mergeResponseToken(dst, response *graph.Token) {
 	for _, s := range response.Seen {
 		dst.Pending = slices.DeleteFunc(dst.Pending, func(p graph.PendingInverse) bool { return p.Dst == s.Slot })
 	}
-	mergeToken(dst, response)
+	dst.Merge(response)
 }
 
 // encodeToken encodes t, or returns "" for the zero token.

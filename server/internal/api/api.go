@@ -35,6 +35,7 @@ type DataBackend interface {
 }
 
 type graphBackend interface {
+	tokenExtender
 	edgeWriter
 	edgeReader
 	lookupReader

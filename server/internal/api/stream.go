@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -64,6 +65,9 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 			}
 		}
 	})
+	// A client sends batches before it has the earlier responses, so the stream accumulates their
+	// tokens. Compaction could wait for other shards, and is left to the session's next unary call.
+	var token graph.Token
 	for {
 		select {
 		case <-s.streams.Stopping:
@@ -74,19 +78,23 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 		if errors.Is(r.err, io.EOF) {
 			return nil
 		}
-		if err := s.handleReceived(stream, r); err != nil {
+		if err := s.handleReceived(stream, r, &token); err != nil {
 			s.streams.Limiter.PaceRejection(stream.Context(), err, nil, r.size)
 			return err
 		}
 	}
 }
 
-func (s *graphService) handleReceived(stream mutationStream, r receivedBatch) error {
+func (s *graphService) handleReceived(stream mutationStream, r receivedBatch, token *graph.Token) error {
 	defer s.streams.Limiter.ReleaseBytes(r.size)
 	if r.err != nil {
 		return r.err
 	}
 	req := r.req
+	session, err := parseSession(req)
+	if err != nil {
+		return withSequence(req, err)
+	}
 	ctx, cancel := context.WithTimeout(stream.Context(), s.streams.BatchTimeout)
 	defer cancel()
 	start := time.Now()
@@ -95,8 +103,10 @@ func (s *graphService) handleReceived(stream mutationStream, r receivedBatch) er
 	if err != nil {
 		return withSequence(req, err)
 	}
+	token.Merge(session.token)
+	token.Merge(resultToken(token, a.token))
 	return stream.Send(&pb.StreamMutationsResponse{
-		Sequence: req.GetSequence(), Outcomes: a.outcomes, Errors: a.errors, Token: a.token,
+		Sequence: req.GetSequence(), Outcomes: a.outcomes, Errors: a.errors, Token: token.Encode(),
 	})
 }
 

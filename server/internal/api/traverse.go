@@ -26,6 +26,10 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return err
 	}
+	session, err := parseSession(req)
+	if err != nil {
+		return err
+	}
 	ctx := stream.Context()
 	var q query.TraverseQuery
 	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
@@ -53,6 +57,7 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return readFields.rename(err)
 	}
+	end.Token = session.extend(ctx, s.backend, end.Token)
 	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end)})
 }
 
