@@ -86,7 +86,7 @@ func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.W
 	}
 	if hook != nil {
 		res, err := hook(ctx, ms)
-		return res, "token-hook", err
+		return res, hookToken().Encode(), err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -389,4 +389,9 @@ func (fakeCluster) Check(context.Context, bool, func(check.Progress)) (check.Rep
 func (fakeCluster) EditKeys(_ context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
 	_, err := edit(nil)
 	return err
+}
+
+// hookToken returns the token of a write that onMutate has handled.
+func hookToken() *graph.Token {
+	return &graph.Token{Timeline: 1, Pending: []graph.PendingInverse{{Src: 1, Pos: 2, Dst: 3}}}
 }

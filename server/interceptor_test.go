@@ -207,7 +207,13 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	})
 	_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1)})
 	info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", "")
-	if info.Metadata["changed"] != "true" || info.Metadata["token"] != "token-hook" {
+	if info.Metadata["changed"] != "true" || info.Metadata["token"] != hookToken().Encode() {
+		t.Errorf("unexpected error metadata: %v", info.Metadata)
+	}
+	session := graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 5, Pos: 6}}}
+	_, err = r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1), Token: session.Encode()})
+	session.Pending = hookToken().Pending
+	if info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", ""); info.Metadata["token"] != session.Encode() {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	resp, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "2"}}})

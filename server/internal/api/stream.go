@@ -103,7 +103,10 @@ func (s *graphService) handleReceived(stream mutationStream, r receivedBatch, to
 	if err != nil {
 		return withSequence(req, err)
 	}
-	token.Merge(session.token)
+	if session.token != nil {
+		session.token.Merge(token) // In this order, a token from another cluster cannot replace the stream's.
+		*token = *session.token
+	}
 	token.Merge(resultToken(token, a.token))
 	return stream.Send(&pb.StreamMutationsResponse{
 		Sequence: req.GetSequence(), Outcomes: a.outcomes, Errors: a.errors, Token: token.Encode(),

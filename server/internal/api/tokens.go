@@ -25,17 +25,21 @@ func (s *Services) Invoke(ctx context.Context, req any, handle grpc.UnaryHandler
 		return nil, err
 	}
 	resp, err := handle(ctx, req)
-	switch {
-	case session.token == nil:
-	case err == nil:
-		m := resp.(proto.Message).ProtoReflect()
-		if field := m.Descriptor().Fields().ByName("token"); field != nil {
-			m.Set(field, protoreflect.ValueOfString(session.extend(ctx, s.graph.backend, m.Get(field).String())))
-		}
-	default: // An INVERSE_PENDING error carries a token.
+	if err != nil { // An INVERSE_PENDING error carries a token.
 		rpcerr.UpdateMetadata(err, "token", func(token string) string { return session.extend(ctx, s.graph.backend, token) })
+	} else if r, ok := resp.(tokenMessage); ok {
+		if token := session.extend(ctx, s.graph.backend, r.GetToken()); token != r.GetToken() {
+			m := r.ProtoReflect()
+			m.Set(m.Descriptor().Fields().ByName("token"), protoreflect.ValueOfString(token))
+		}
 	}
 	return resp, err
+}
+
+// tokenMessage is a write request or a response with a consistency token.
+type tokenMessage interface {
+	proto.Message
+	GetToken() string
 }
 
 // session holds the consistency token of a request, or nil if there is none.
@@ -50,7 +54,7 @@ func parseSession(req any) (s session, err error) {
 		if s.token, err = graph.ParseToken(req.GetConsistency().GetToken()); err != nil {
 			err = prefixField("consistency", err)
 		}
-	case interface{ GetToken() string }:
+	case tokenMessage:
 		s.write = true
 		s.token, err = graph.ParseToken(req.GetToken())
 	}
@@ -60,6 +64,13 @@ func parseSession(req any) (s session, err error) {
 // extend returns the token for a response, given the token that the backend returned.
 func (s session) extend(ctx context.Context, backend tokenExtender, result string) string {
 	if s.token == nil {
+		// Like ExtendToken, omit the positions of a large read, which would make the next read
+		// linearizable. A short token has too few positions to overflow and is not worth parsing.
+		if !s.write && len(result) > 4*graph.MaxTokenSlots {
+			if t, err := graph.ParseToken(result); err == nil && t.Overflow {
+				return (&graph.Token{Timeline: t.Timeline}).Encode()
+			}
+		}
 		return result
 	}
 	backend.ExtendToken(ctx, s.token, resultToken(s.token, result), s.write)
