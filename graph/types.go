@@ -23,11 +23,8 @@ type Vertex struct {
 
 func (v Vertex) String() string { return fmt.Sprintf("%d:%d", v.Type, v.ID) }
 
-// The range of vertex IDs. The lowest and highest uint64 values are reserved.
-const (
-	MinID = 1
-	MaxID = math.MaxUint64 - 1
-)
+// MaxID is the highest vertex ID. IDs start at 0, and the highest uint64 value is reserved.
+const MaxID = math.MaxUint64 - 1
 
 // EdgeName identifies an edge by the endpoints of its forward edge.
 type EdgeName struct {

@@ -8,11 +8,11 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-const idLimit = "1 to 18446744073709551614"
+const idLimit = "0 to 18446744073709551614"
 
-// ValidateID checks that a vertex ID is in [MinID, MaxID].
+// ValidateID checks that a vertex ID is in [0, MaxID].
 func ValidateID(field string, id uint64) error {
-	if id < MinID || id > MaxID {
+	if id > MaxID {
 		return Invalidf(field, idLimit, "id %d is out of range", id)
 	}
 	return nil
@@ -263,12 +263,12 @@ func ValidatePairs(srcs, dsts []uint64) error {
 		return Invalidf("src_ids", "one id, or as many as dst_ids", "got %d ids for %d destinations", len(srcs), len(dsts))
 	}
 	for i, id := range srcs {
-		if id < MinID || id > MaxID {
+		if id > MaxID {
 			return ValidateID(fmt.Sprintf("src_ids[%d]", i), id)
 		}
 	}
 	for i, id := range dsts {
-		if id < MinID || id > MaxID {
+		if id > MaxID {
 			return ValidateID(fmt.Sprintf("dst_ids[%d]", i), id)
 		}
 	}

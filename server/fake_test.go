@@ -363,8 +363,8 @@ func (f *fakeBackend) ListShape(_ context.Context, l graph.ListKey) (edgelist.Sh
 var errInjected = errors.New("injected: /var/lib/liana/secret")
 
 func checkID(field string, id uint64) error {
-	if id < graph.MinID || id > graph.MaxID {
-		return &graph.InvalidError{Field: field, Limit: "1 to 2^64-2", Msg: "out of range"}
+	if id > graph.MaxID {
+		return &graph.InvalidError{Field: field, Limit: "0 to 2^64-2", Msg: "out of range"}
 	}
 	return nil
 }

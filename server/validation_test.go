@@ -57,7 +57,7 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 	}
 	_, noEdge := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{})
 	_, badWait := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2), Wait: 7})
-	_, badDelete := r.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: user(0), Type: "like", Dst: note(1)})
+	_, badDelete := r.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: user(graph.MaxID + 1), Type: "like", Dst: note(1)})
 	_, badHas := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(math.MaxUint64)})
 	_, fresh := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Level: pb.ReadLevel_AT_LEAST_AS_FRESH}})
 	_, level := r.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1), Consistency: &pb.Consistency{Level: 9}})
@@ -80,12 +80,12 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"src of the wrong type", edge(func(e *pb.Edge) { e.Src = note(1) }), "edge.src.type"},
 		{"unknown dst type", edge(func(e *pb.Edge) { e.Dst.Type = "nope" }), "edge.dst.type"},
 		{"no dst", edge(func(e *pb.Edge) { e.Dst = nil }), "edge.dst.type"},
-		{"id 0", edge(func(e *pb.Edge) { e.Src.Id = "0" }), "edge.src.id"},
+		{"reserved id", edge(func(e *pb.Edge) { e.Src.Id = "18446744073709551615" }), "edge.src.id"},
 		{"id 2^64-1", edge(func(e *pb.Edge) { e.Dst.Id = pb.FormatID(math.MaxUint64) }), "edge.dst.id"},
 		{"time before 1970", edge(func(e *pb.Edge) { e.Time = -1 }), "edge.time"},
 		{"properties", edge(func(e *pb.Edge) { e.Properties = map[string]string{"k": strings.Repeat("v", 1024)} }), "edge.properties"},
 		{"wait", badWait, "wait"},
-		{"delete, id 0", badDelete, "src.id"},
+		{"delete, reserved id", badDelete, "src.id"},
 		{"has, id 2^64-1", badHas, "dst.id"},
 		{"fresh without token", fresh, "consistency.token"},
 		{"unknown level", level, "consistency.level"},
@@ -94,7 +94,7 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"large batch", batch(make([]*pb.Mutation, graph.MaxBatch+1)...), "mutations"},
 		{"batch, no op", batch(good, &pb.Mutation{Type: "like", SrcId: "1", DstId: "2"}), "mutations[1].op"},
 		{"batch, unknown type", batch(good, good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "x"}), "mutations[2].type"},
-		{"batch, id 0", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: "2"}), "mutations[1].src_id"},
+		{"batch, missing id", batch(good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", DstId: "2"}), "mutations[1].src_id"},
 		{"batch, properties", batch(&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", Properties: map[string]string{"": "x"}}), "mutations[0].properties"},
 		{"delete with a time", batch(good, &pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Time: 5}), "mutations[1].time"},
 		{"delete with properties", batch(&pb.Mutation{Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"}}), "mutations[0].properties"},
@@ -102,7 +102,7 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"no src_ids", has(nil, []uint64{1}), "src_ids"},
 		{"mismatched src_ids", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},
 		{"many dst_ids", has([]uint64{1}, make([]uint64, graph.MaxBatch+1)), "dst_ids"},
-		{"dst_ids, id 0", has([]uint64{1}, []uint64{1, 0}), "dst_ids[1]"},
+		{"dst_ids, reserved id", has([]uint64{1}, []uint64{1, graph.MaxID + 1}), "dst_ids[1]"},
 		{"page_size -1", list(func(r *pb.ListEdgesRequest) { r.PageSize = -1 }), "page_size"},
 		{"page_size 2^31-1", list(func(r *pb.ListEdgesRequest) { r.PageSize = math.MaxInt32 }), "page_size"},
 		{"page_token", list(func(r *pb.ListEdgesRequest) { r.PageToken = "\x01\x02" }), "page_token"},
@@ -120,8 +120,8 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"ids without a type", countsOf(&pb.CountEdgesBatchRequest{VertexIds: []string{"1"}}), "vertex_type"},
 		{"a type without ids", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user"}), "vertex_ids"},
 		{"ids of another type", countsOf(&pb.CountEdgesBatchRequest{VertexType: "note", VertexIds: []string{"1"}}), "vertex_type"},
-		{"an id of 0", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user", VertexIds: []string{"1", "0"}}), "vertex_ids[1]"},
-		{"vertex with id 0", counts([]*pb.Vertex{user(1), user(0)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices[1].id"},
+		{"a reserved id", countsOf(&pb.CountEdgesBatchRequest{VertexType: "user", VertexIds: []string{"1", "18446744073709551615"}}), "vertex_ids[1]"},
+		{"vertex with reserved id", counts([]*pb.Vertex{user(1), user(graph.MaxID + 1)}, &pb.ListKind{Type: "like"}, &pb.ListKind{Type: "follow"}), "vertices[1].id"},
 		{"no counter", incr(nil), "increment.counter"},
 		{"key and vertex", incr(&pb.CounterRef{Key: "k", Vertex: note(1), Metric: "views"}), "increment.counter"},
 		{"unknown metric", incr(&pb.CounterRef{Vertex: note(1), Metric: "x"}), "increment.counter.metric"},

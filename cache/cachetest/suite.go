@@ -345,7 +345,7 @@ func testRandom(t *testing.T, w *harness) {
 			if r.IntN(4) == 0 {
 				l.Dir = graph.In
 			}
-			peer := r.Uint64N(12) + 1
+			peer := r.Uint64N(12)
 			switch r.IntN(8) {
 			case 0, 1, 2:
 				w.write(Add(l, peer, r.Int64N(9)))
@@ -362,7 +362,7 @@ func testRandom(t *testing.T, w *harness) {
 			q.Page.Skip = r.Uint64N(3)
 			old := count(l)
 			old.Page.Since, old.Page.Until = r.Int64N(9), r.Int64N(9)
-			w.read(has(l, peer), has(l, r.Uint64N(12)+1), count(l), q, old, value(l.Vertex, 1))
+			w.read(has(l, peer), has(l, r.Uint64N(12)), count(l), q, old, value(l.Vertex, 1))
 		}
 	}
 }

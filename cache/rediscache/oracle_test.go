@@ -72,9 +72,9 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 	for ctx.Err() == nil {
 		l, peer := cachetest.Like(r.Uint64N(200)), r.Uint64N(40_000)+1
 		if o.fewKeys {
-			l, peer = cachetest.Like(r.Uint64N(20)), r.Uint64N(20)+1
+			l, peer = cachetest.Like(r.Uint64N(20)), r.Uint64N(20)
 		} else if r.IntN(3) > 0 {
-			l, peer = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)+1
+			l, peer = cachetest.Like(r.Uint64N(4)), r.Uint64N(8)
 		}
 		if r.IntN(10) == 0 {
 			applied := o.m.Apply([]cache.Change{cachetest.Add(l, peer, r.Int64N(50)), cachetest.Remove(l, peer), set(l.Vertex, 1, cache.Field(r.IntN(100)))}[r.IntN(3)])

@@ -245,7 +245,7 @@ func TestCheckDuringWrites(t *testing.T) {
 			for !stop.Load() {
 				batch := make([]graph.Mutation, 20)
 				for i := range batch {
-					batch[i] = graph.Mutation{Op: graph.Op(1 + rng.Intn(3)), Type: like, Src: uint64(1 + rng.Intn(200)), Dst: uint64(1 + rng.Intn(20))}
+					batch[i] = graph.Mutation{Op: graph.Op(1 + rng.Intn(3)), Type: like, Src: uint64(rng.Intn(200)), Dst: uint64(rng.Intn(20))}
 					if rng.Intn(20) == 0 {
 						batch[i].Type = published
 					}

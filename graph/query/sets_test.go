@@ -54,11 +54,11 @@ func randomSide(g *storetest.RandomGraph, op query.SetOp) query.SetSide {
 	s := query.SetSide{Window: graph.AllTime()}
 	switch g.Rand.Intn(3) {
 	case 0:
-		s.List = graph.ListKey{Vertex: g.Vertex("user", 1+uint64(g.Rand.Intn(42))), Type: g.Follow, Dir: graph.Out}
+		s.List = graph.ListKey{Vertex: g.Vertex("user", uint64(g.Rand.Intn(42))), Type: g.Follow, Dir: graph.Out}
 	case 1:
-		s.List = graph.ListKey{Vertex: g.Vertex("user", 1+uint64(g.Rand.Intn(5))), Type: g.Follow, Dir: graph.In}
+		s.List = graph.ListKey{Vertex: g.Vertex("user", uint64(g.Rand.Intn(5))), Type: g.Follow, Dir: graph.In}
 	default:
-		s.List = graph.ListKey{Vertex: g.Vertex("note", 1+uint64(g.Rand.Intn(5))), Type: g.Like, Dir: graph.In}
+		s.List = graph.ListKey{Vertex: g.Vertex("note", uint64(g.Rand.Intn(5))), Type: g.Like, Dir: graph.In}
 	}
 	if op != query.Union && g.Rand.Intn(3) == 0 {
 		s.Window.Until = int64(g.Rand.Intn(3000))
@@ -119,7 +119,7 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 			q.Window.Since = int64(g.Rand.Intn(2000))
 		}
 		for range 1 + g.Rand.Intn(20) {
-			q.Lists = append(q.Lists, graph.ListKey{Vertex: g.Vertex("note", 1+uint64(g.Rand.Intn(60))), Type: g.Like, Dir: graph.In})
+			q.Lists = append(q.Lists, graph.ListKey{Vertex: g.Vertex("note", uint64(g.Rand.Intn(60))), Type: g.Like, Dir: graph.In})
 		}
 		got, _, err := g.Routers[i%2].IntersectMany(context.Background(), linearizable, q)
 		graphtest.Must(t, err)

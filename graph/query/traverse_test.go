@@ -80,7 +80,7 @@ func TestTraverseMatchesModel(t *testing.T) {
 	g := storetest.NewRandomGraph(t, 1500, 11)
 	totalTruncated := 0
 	for i := range 60 {
-		q := query.TraverseQuery{Start: g.Vertex("user", 1+uint64(g.Rand.Intn(45))), Steps: randomSteps(g)}
+		q := query.TraverseQuery{Start: g.Vertex("user", uint64(g.Rand.Intn(45))), Steps: randomSteps(g)}
 		q.Depth = len(q.Steps)
 		if len(q.Steps) == 1 {
 			q.Depth += g.Rand.Intn(4)

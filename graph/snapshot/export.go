@@ -31,7 +31,7 @@ type ExportedEdge struct {
 // ExportCursor marks where the export of a shard resumes. The zero value is the beginning.
 type ExportCursor struct {
 	Row  []byte // key of the last row read
-	Peer uint64 // last exported peer if Row is an unfinished list, and 0 otherwise
+	Peer uint64 // last exported peer plus 1 if Row is an unfinished list, and 0 otherwise
 }
 
 // Slot returns the slot that the export has reached.
@@ -136,8 +136,8 @@ func (x *exporter) run(from ExportCursor) error {
 	return x.rows.Error()
 }
 
-// readList exports the edges of a list whose peer is greater than after.
-func (x *exporter) readList(l graph.ListKey, after uint64) error {
+// readList exports the edges of a list whose peer is at least first.
+func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	def, ok := x.snapshot.schema.EdgeTypeByID(l.Type)
 	if !ok {
 		return kv.Corruptionf("list %v has an unknown edge type", l)
@@ -155,8 +155,8 @@ func (x *exporter) readList(l graph.ListKey, after uint64) error {
 		return fmt.Errorf("list %v: %w", l, err)
 	}
 	query := edgelist.Query{Order: edgelist.ByID}
-	if after > 0 {
-		query.From = &edgelist.Key{ID: after}
+	if first > 0 {
+		query.From = &edgelist.Key{ID: first - 1}
 	}
 	it := list.Iter(query)
 	for it.Next() {
@@ -168,7 +168,7 @@ func (x *exporter) readList(l graph.ListKey, after uint64) error {
 			Type: l.Type, Src: l.Vertex.ID, Dst: e.Peer, Time: e.Time, Props: bytes.Clone(e.Props),
 		})
 		if x.size += 32 + len(e.Props); x.full() {
-			x.out.Next.Peer = e.Peer
+			x.out.Next.Peer = e.Peer + 1
 			return nil
 		}
 	}

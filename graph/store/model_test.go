@@ -82,7 +82,7 @@ func compareReads(t *testing.T, node *storetest.Node, m graphtest.Model, rng *ra
 	for range 6 {
 		l := graph.ListKey{Type: types[rng.Intn(len(types))], Dir: graph.Direction(rng.Intn(2))}
 		def, _ := node.Store.Meta().Schema().EdgeTypeByID(l.Type)
-		l.Vertex = graph.Vertex{Type: def.From, ID: uint64(1 + rng.Intn(30))}
+		l.Vertex = graph.Vertex{Type: def.From, ID: uint64(rng.Intn(30))}
 		if l.Dir == graph.In {
 			l.Vertex.Type = def.To
 		}
@@ -99,7 +99,7 @@ func compareReads(t *testing.T, node *storetest.Node, m graphtest.Model, rng *ra
 			t.Fatalf("count %v in %v: %d, want %d", l, win, got, len(inside))
 		}
 		compareListings(t, node, l, want, inside, win, rng)
-		src, dst := uint64(1+rng.Intn(30)), uint64(1+rng.Intn(12))
+		src, dst := uint64(rng.Intn(30)), uint64(rng.Intn(12))
 		if _, ok := m[graphtest.EdgeKey{Type: l.Type, Src: src, Dst: dst}]; ok != node.Has(l.Type, src, dst) {
 			t.Fatalf("has %d %d %d: want %v", l.Type, src, dst, ok)
 		}
@@ -139,7 +139,7 @@ func compareDerived(t *testing.T, node *storetest.Node, m graphtest.Model) {
 	waitForDeliveries(t, node)
 	user, _ := node.Store.Meta().Schema().VertexType("user")
 	metric, _ := node.Store.Meta().Schema().Metric(user, "likes_received")
-	for id := uint64(1); id <= 30; id++ {
+	for id := range uint64(31) {
 		var want int64
 		for k := range m {
 			if k.Type != node.EdgeType("published") || k.Src != id {

@@ -267,7 +267,7 @@ func TestInvalidListQueriesAreRejected(t *testing.T) {
 		"unknown order":        func(q *graph.ListQuery) { q.Order = 9 },
 		"unknown type":         func(q *graph.ListQuery) { q.List.Type = 99 },
 		"wrong vertex type":    func(q *graph.ListQuery) { q.List.Vertex.Type = 2 },
-		"id 0":                 func(q *graph.ListQuery) { q.List.Vertex.ID = 0 },
+		"reserved id":          func(q *graph.ListQuery) { q.List.Vertex.ID = graph.MaxID + 1 },
 		"id 2^64-1":            func(q *graph.ListQuery) { q.List.Vertex.ID = math.MaxUint64 },
 	}
 	for name, change := range bad {

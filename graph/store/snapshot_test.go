@@ -159,3 +159,17 @@ func TestExportIsPointInTime(t *testing.T) {
 	stop()
 	graphtest.Must(t, <-done)
 }
+
+// Every list starts with a large edge to peer 0, so the export must resume right after that peer.
+func TestExportResumesAfterPeerZero(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	long := mustPropsOf(t, map[string]string{"text": strings.Repeat("x", 900)})
+	var ms []graph.Mutation
+	for src := range uint64(1200) {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Props: long}, graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: 1})
+	}
+	node.Mutate(ms...)
+	if got := len(exportAll(node, 1, snapshot.ExportQuery{}).Edges); got != len(ms) {
+		t.Errorf("exported %d edges, want %d", got, len(ms))
+	}
+}

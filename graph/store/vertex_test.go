@@ -121,7 +121,7 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 	var ms []graph.Mutation
 	rng := rand.New(rand.NewSource(4))
 	for range 3000 {
-		mu := graph.Mutation{Op: graph.OpAdd, Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: 1 + uint64(rng.Intn(60)), Dst: 1 + uint64(rng.Intn(60)), Time: 1 + int64(rng.Intn(9))}
+		mu := graph.Mutation{Op: graph.OpAdd, Type: []graph.EdgeType{1, 3, 4}[rng.Intn(3)], Src: uint64(rng.Intn(60)), Dst: uint64(rng.Intn(60)), Time: 1 + int64(rng.Intn(9))}
 		mu.Props, _ = graph.EncodeProps(map[string]string{"k": fmt.Sprint(rng.Intn(5))})
 		all.Apply(mu)
 		ms = append(ms, mu)
@@ -159,7 +159,7 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 			delete(all, k)
 		}
 	}
-	for id := uint64(1); id <= 60; id++ {
+	for id := range uint64(61) {
 		for _, l := range []graph.ListKey{
 			{Vertex: graph.Vertex{Type: 1, ID: id}, Type: 1, Dir: graph.Out}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.Out}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 4, Dir: graph.Out},
 			{Vertex: graph.Vertex{Type: 2, ID: id}, Type: 1, Dir: graph.In}, {Vertex: graph.Vertex{Type: 1, ID: id}, Type: 3, Dir: graph.In}, {Vertex: graph.Vertex{Type: 2, ID: id}, Type: 4, Dir: graph.In},

@@ -44,9 +44,9 @@ func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 		ms := make([]graph.Mutation, min(mutations, 500))
 		for i := range ms {
 			m := graphtest.RandomMutation(g.Rand, []graph.EdgeType{g.Like, g.Follow})
-			m.Src, m.Dst = 1+uint64(g.Rand.Intn(40)), 1+uint64(g.Rand.Intn(60))
+			m.Src, m.Dst = uint64(g.Rand.Intn(40)), uint64(g.Rand.Intn(60))
 			if g.Rand.Intn(3) == 0 {
-				m.Dst = 1 + uint64(g.Rand.Intn(3)) // A few vertices are popular.
+				m.Dst = uint64(g.Rand.Intn(3)) // A few vertices are popular.
 			}
 			g.Model.Apply(m)
 			ms[i] = m

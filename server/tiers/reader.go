@@ -55,7 +55,7 @@ func (r *Reader) options(ro graph.ReadOptions, page string, numQueries int) (opt
 	return opt, ok
 }
 
-func validID(id uint64) bool { return id >= graph.MinID && id <= graph.MaxID }
+func validID(id uint64) bool { return id <= graph.MaxID }
 
 // HasEdges is the cached version of the router's HasEdges.
 func (r *Reader) HasEdges(ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error) {

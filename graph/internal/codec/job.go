@@ -31,7 +31,7 @@ const markVersion = 1
 func (m *Mark) Encode() []byte {
 	b := wire.AppendBool([]byte{markVersion, byte(m.State)}, m.Scanned)
 	b = appendUvarints(b, m.Job, uint64(m.StartTime), m.Total, m.Done, m.LastRequest)
-	return appendUvarints(b, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Peer)
+	return appendUvarints(b, uint64(m.Cursor.Type), uint64(m.Cursor.Dir), m.Cursor.Next)
 }
 
 // DecodeMark decodes a row written by Mark.Encode.
@@ -57,7 +57,7 @@ func (m *Mark) Running() bool { return m.State != graph.VertexHidden }
 // HasNotReached reports whether the job has yet to process the edge to peer in list l.
 func (m *Mark) HasNotReached(l graph.ListKey, peer uint64) bool {
 	in := m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir
-	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Peer < peer)
+	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Next <= peer)
 }
 
 // RunningJob pairs a vertex with the progress of its unfinished delete, hide or unhide job.
@@ -66,11 +66,11 @@ type RunningJob struct {
 	Mark
 }
 
-// JobCursor identifies the last edge that a job has processed.
+// JobCursor identifies where a job continues its scan.
 type JobCursor struct {
 	Type graph.EdgeType
 	Dir  graph.Direction
-	Peer uint64
+	Next uint64 // lowest peer ID that has not been processed
 }
 
 // HasNotPassed reports whether the cursor is before or inside list l.
@@ -117,7 +117,7 @@ type JobStep struct {
 // Encode returns the command encoded for the Raft log.
 func (c JobStep) Encode() []byte {
 	b := appendVertex([]byte{CmdJobStep}, c.Vertex)
-	return appendUvarints(b, c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Peer, c.Edges)
+	return appendUvarints(b, c.Job, uint64(c.From.Type), uint64(c.From.Dir), c.From.Next, c.Edges)
 }
 
 // DecodeJobStep decodes the body of a CmdJobStep.

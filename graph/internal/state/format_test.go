@@ -84,7 +84,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd backfill", codec.BackfillStep{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, From: codec.BeforeSlot(3), To: codec.AfterSlot(700)}.Encode())
 	line("backfills", codec.BackfillCursors{{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, UpTo: codec.PrefixOf(note)}, {DerivedName: codec.DerivedName{Vertex: 3, Metric: 4}, UpTo: codec.VertexPrefix{}}}.Encode())
 	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
-	line("cmd step", codec.JobStep{Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Peer: 1 << 40}, Edges: 128}.Encode())
+	line("cmd step", codec.JobStep{Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128}.Encode())
 	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
 	line("cmd stream end", codec.EncodeStreamEnd(4095))
 	line("key mark", codec.MarkKey(nil, note))
@@ -160,7 +160,7 @@ func repairRecords() []codec.Record {
 }
 
 func sampleMark() *codec.Mark {
-	return &codec.Mark{State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80, Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Peer: 9}, Scanned: true}
+	return &codec.Mark{State: graph.VertexHiding, Job: 77, StartTime: 1_700_000_000_000_000, Total: 5, Done: 4, LastRequest: 80, Cursor: codec.JobCursor{Type: 3, Dir: graph.In, Next: 9}, Scanned: true}
 }
 
 func hiddenRecords() []codec.Record {

@@ -119,7 +119,7 @@ func (jr *jobRunner) applyStep(body []byte) error {
 		if mark.Cursor.Type != l.Type || mark.Cursor.Dir != l.Dir {
 			mark.Cursor = codec.JobCursor{Type: l.Type, Dir: l.Dir}
 		}
-		peers, err := jr.peersAfter(l, mark.Cursor.Peer, remaining)
+		peers, err := jr.peersFrom(l, mark.Cursor.Next, remaining)
 		if err != nil {
 			return err
 		}
@@ -127,7 +127,7 @@ func (jr *jobRunner) applyStep(body []byte) error {
 			if err := jr.processEdge(l, peer, mark.State); err != nil {
 				return fmt.Errorf("list %v, peer %d: %w", l, peer, err)
 			}
-			mark.Cursor.Peer = peer
+			mark.Cursor.Next = peer + 1
 			mark.Done++
 		}
 		if remaining -= len(peers); remaining == 0 {
@@ -140,15 +140,15 @@ func (jr *jobRunner) applyStep(body []byte) error {
 	return nil
 }
 
-// peersAfter returns up to limit peers of a list that are greater than after, in ascending order.
-func (jr *jobRunner) peersAfter(key graph.ListKey, after uint64, limit int) (peers []uint64, err error) {
+// peersFrom returns up to limit peers of a list that are at least first, in ascending order.
+func (jr *jobRunner) peersFrom(key graph.ListKey, first uint64, limit int) (peers []uint64, err error) {
 	l, err := jr.lists.open(key)
 	if err != nil {
 		return nil, err
 	}
 	q := edgelist.Query{Order: edgelist.ByID}
-	if after > 0 {
-		q.From = &edgelist.Key{ID: after}
+	if first > 0 {
+		q.From = &edgelist.Key{ID: first - 1}
 	}
 	it := l.w.Iter(q)
 	for len(peers) < limit && it.Next() {

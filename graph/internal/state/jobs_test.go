@@ -225,7 +225,7 @@ func (s *jobCluster) finishAndVerify() {
 	visible := s.visibleEdges()
 	for _, et := range []graph.EdgeType{1, 2, 3, 4, graphtest.FriendType} {
 		def, _ := graphtest.WithFriends().EdgeTypeByID(et)
-		for id := uint64(1); id <= 30; id++ {
+		for id := range uint64(31) {
 			for _, l := range []graph.ListKey{def.ForwardList(id), def.InverseList(id)} {
 				list, err := s.view(l).List(l)
 				graphtest.Must(s.t, err)
@@ -310,7 +310,7 @@ func (s *jobCluster) randomStep(rng *rand.Rand) {
 	case n < 20:
 		s.stepJob(s.randomMachine(rng), rng.Intn(3), uint64(1+rng.Intn(4)), rng.Intn(2) == 0)
 	case n == 20:
-		v := graph.Vertex{Type: 1, ID: uint64(1 + rng.Intn(6))}
+		v := graph.Vertex{Type: 1, ID: uint64(rng.Intn(6))}
 		if rng.Intn(2) == 0 {
 			v.Type = 2
 		}
@@ -324,7 +324,7 @@ func (s *jobCluster) randomStep(rng *rand.Rand) {
 	case n == 22 && rng.Intn(3) == 0 && len(s.machines) < 6:
 		m := s.randomMachine(rng)
 		if m.Applied().Descriptor.First < m.Applied().Descriptor.Last {
-			at := max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(1 + rng.Intn(6))})))
+			at := max(m.Applied().Descriptor.First+1, min(m.Applied().Descriptor.Last, graph.SlotOf(graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(6))})))
 			s.apply(m, false, codec.Split{Child: uint32(len(s.machines)), At: at}.Encode())
 		}
 	case n == 23 && rng.Intn(20) == 0:
@@ -612,7 +612,7 @@ func TestJobStepsAreIdempotent(t *testing.T) {
 	for range 3 {
 		s.apply(m, true, step.Encode(), other.Encode())
 	}
-	if got := m.Marks()[note]; got.Done != 2 || got.Cursor.Peer != 2 {
+	if got := m.Marks()[note]; got.Done != 2 || got.Cursor.Next != 3 {
 		t.Errorf("mark after applying a two-edge step three times = %+v, want two edges done", got)
 	}
 	isolated := graph.Vertex{Type: 2, ID: 8}

@@ -161,7 +161,7 @@ func (r *reopenTest) runSteps(n int) {
 // randomCommand returns a command for m, or nil if the kind it drew is not applicable now.
 func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	rng, s, view := r.rng, r.running, m.Views().Peek()
-	vertex := graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(1 + rng.Intn(12))}
+	vertex := graph.Vertex{Type: graph.VertexType(1 + rng.Intn(2)), ID: uint64(rng.Intn(12))}
 	ref := graph.CounterRef{Key: fmt.Sprint("key", rng.Intn(4))}
 	if rng.Intn(2) == 0 {
 		ref = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: vertex.ID}, Metric: 1}
@@ -207,11 +207,11 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	case 14:
 		return codec.EncodeStreamEnd(graph.SlotOf(vertex))
 	case 15:
-		return codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(1 + rng.Intn(12))}})
+		return codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: vertex.ID, Dst: uint64(rng.Intn(12))}})
 	case 16:
 		return (&codec.Adjustment{ID: fmt.Sprint(rng.Intn(9)), Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: vertex.ID}, Metric: 1}, Delta: 1}).Encode()
 	case 17:
-		return codec.EncodeCheckpoint(1 + uint64(rng.Intn(9)))
+		return codec.EncodeCheckpoint(uint64(rng.Intn(9)))
 	case 18:
 		return codec.EncodeClearList(graphtest.LikesOfNote(vertex.ID))
 	case 19:

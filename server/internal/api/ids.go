@@ -41,7 +41,7 @@ func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (u
 	if err == nil {
 		return id, graph.ValidateID(field, id)
 	}
-	limit := pb.FormatID(graph.MinID) + " to " + pb.FormatID(graph.MaxID)
+	limit := "0 to " + pb.FormatID(graph.MaxID)
 	if text == "" {
 		return 0, graph.Invalidf(field, limit, "is missing")
 	}

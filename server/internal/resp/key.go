@@ -42,11 +42,11 @@ func (p *planner) parseKey(b []byte) (key, string) {
 
 func parseVertex(s *graph.Schema, b []byte) (graph.Vertex, bool) {
 	i := bytes.LastIndexByte(b, ':')
-	if i < 1 || i+1 == len(b) || b[i+1] == '0' {
+	if i < 1 || i+1 == len(b) || b[i+1] == '0' && i+2 < len(b) {
 		return graph.Vertex{}, false
 	}
 	id, ok := parseUint(b[i+1:])
-	if !ok || id < graph.MinID || id > graph.MaxID {
+	if !ok || id > graph.MaxID {
 		return graph.Vertex{}, false
 	}
 	t, ok := s.VertexType(string(b[:i]))
