@@ -3630,7 +3630,7 @@ func (x *Backfill) GetDone() float64 {
 	return 0
 }
 
-// LastChangesRequest is a linearizable read of the last change position of each slot.
+// LastChangesRequest reads the last change position of each slot.
 type LastChangesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -3684,9 +3684,11 @@ func (x *LastChangesRequest) GetSlots() []uint32 {
 }
 
 type LastChangesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Timeline      uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
-	Positions     []uint64               `protobuf:"varint,2,rep,packed,name=positions,proto3" json:"positions,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Timeline  uint64                 `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Positions []uint64               `protobuf:"varint,2,rep,packed,name=positions,proto3" json:"positions,omitempty"`
+	// The positions include all changes of the shard up to this position.
+	Head          uint64 `protobuf:"varint,3,opt,name=head,proto3" json:"head,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3733,6 +3735,13 @@ func (x *LastChangesResponse) GetPositions() []uint64 {
 		return x.Positions
 	}
 	return nil
+}
+
+func (x *LastChangesResponse) GetHead() uint64 {
+	if x != nil {
+		return x.Head
+	}
+	return 0
 }
 
 type ReadFillsRequest struct {
@@ -4447,10 +4456,11 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04done\x18\x03 \x01(\x01R\x04done\"@\n" +
 	"\x12LastChangesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05slots\x18\x02 \x03(\rR\x05slots\"O\n" +
+	"\x05slots\x18\x02 \x03(\rR\x05slots\"c\n" +
 	"\x13LastChangesResponse\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12\x1c\n" +
-	"\tpositions\x18\x02 \x03(\x04R\tpositions\">\n" +
+	"\tpositions\x18\x02 \x03(\x04R\tpositions\x12\x12\n" +
+	"\x04head\x18\x03 \x01(\x04R\x04head\">\n" +
 	"\x10ReadFillsRequest\x12*\n" +
 	"\x05fills\x18\x01 \x03(\v2\x14.peer.v1.FillRequestR\x05fills\"\x80\x02\n" +
 	"\vFillRequest\x12\x12\n" +

@@ -1,0 +1,117 @@
+package consistency
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+func roundTrip(t *testing.T, token *Token) *Token {
+	t.Helper()
+	text := token.Encode()
+	parsed, err := Parse(text)
+	if err != nil || len(text) >= 1024 {
+		t.Fatalf("token of %d bytes: %v", len(text), err)
+	}
+	return parsed
+}
+
+// Merging and encoding may make a token stricter, but never weaker or too long.
+func TestMergeKeepsEveryRequirement(t *testing.T) {
+	for seed := range uint64(40) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		var want [numSlots]uint64
+		var pending []PendingInverse
+		merged := &Token{}
+		for range seed * 8 {
+			next := Token{Timeline: 7}
+			slot, pos := Slot(rng.IntN(numSlots)), rng.Uint64()>>(seed%4*16)
+			switch rng.IntN(16) {
+			case 0:
+				next.Observe(slot, pos)
+				want[slot] = max(want[slot], pos)
+			case 1:
+				next.AddPending(PendingInverse{rng.Uint32(), pos, slot})
+				pending = append(pending, next.Pending...)
+			default:
+				last := min(slot+Slot(rng.IntN(40)), numSlots-1)
+				next.RaiseFloor(slot, last, pos)
+				for s := slot; s <= last; s++ {
+					want[s] = max(want[s], pos)
+				}
+			}
+			merged.Merge(&next)
+			merged = roundTrip(t, merged)
+		}
+		if merged.Overflow || !slices.Equal(merged.Pending, pending) {
+			t.Fatalf("seed %d: got %+v, want no overflow and pending edges %v", seed, merged, pending)
+		}
+		for s := range Slot(numSlots) {
+			exact := seed < 4 // These tokens are too small to be coarsened.
+			if got := max(merged.Position(s), merged.Floor(s)); got < want[s] || exact && got != want[s] {
+				t.Fatalf("seed %d: slot %d requires position %d, want %d", seed, s, got, want[s])
+			}
+		}
+	}
+}
+
+func TestLargestTokenFitsInCookie(t *testing.T) {
+	token := &Token{Timeline: 7, Undelivered: true}
+	for s := Slot(numSlots - MaxSlots); s < numSlots; s++ {
+		token.Observe(s, math.MaxUint64)
+		token.AddPending(PendingInverse{math.MaxUint32, math.MaxUint64, s})
+	}
+	for s := range Slot(numSlots) {
+		token.Floors = append(token.Floors, Floor{s, math.MaxUint64 - uint64(s)})
+	}
+	if got := roundTrip(t, token); !got.Overflow || !got.Undelivered || got.Timeline != 7 {
+		t.Errorf("got %+v, want an overflowed token with undelivered edges", got)
+	}
+}
+
+func TestParseRejectsInvalidFloors(t *testing.T) {
+	for _, floors := range [][]Floor{{{5, 1}, {5, 2}}, {{5, 1}, {4, 2}}, {{4000, 1}, {numSlots, 2}}} {
+		if _, err := Parse((&Token{Floors: floors}).Encode()); err == nil {
+			t.Errorf("floors %v were accepted", floors)
+		}
+	}
+}
+
+func TestTracker(t *testing.T) {
+	token := func(timeline uint64, slots ...Slot) string {
+		token := Token{Timeline: timeline}
+		for _, s := range slots {
+			token.Observe(s, 1)
+		}
+		return token.Encode()
+	}
+	var tracker Tracker
+	update := func(step string, sent Version, received, want string) Version {
+		t.Helper()
+		err := tracker.Update(sent, received)
+		got, version := tracker.Token()
+		if err != nil || got != want {
+			t.Fatalf("%s: got %q, %v; want %q", step, got, err, want)
+		}
+		return version
+	}
+	overflowed := (&Token{Timeline: 7, Overflow: true}).Encode()
+	first := update("cookie", 0, overflowed, overflowed)
+	second := update("compacted response", first, token(7, 1), token(7, 1))
+	update("concurrent response", first, token(7, 2), token(7, 1, 2))
+	update("response that covers only the older token", second, token(7, 3), token(7, 2, 3))
+	slots := []Slot{2, 3}
+	for s := range Slot(maxParts + 5) {
+		slots = append(slots, 10+s)
+		update("many concurrent responses", first, token(7, 10+s), token(7, slots...))
+	}
+	restored := token(NextTimeline(7), 4)
+	update("response after a restore", first, restored, restored)
+	tracker.Discard(second)
+	tracker.Discard(update("late response from before the restore", first, token(7, 5), restored))
+	update("response without a token", 0, "", "")
+	if err := tracker.Update(0, "bad"); err == nil {
+		t.Error("a malformed token was accepted")
+	}
+}

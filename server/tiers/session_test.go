@@ -1,0 +1,175 @@
+package tiers
+
+import (
+	"context"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/storetest"
+)
+
+// stalestTier is a cache tier that serves an entry for as long as the protocol allows.
+type stalestTier struct {
+	next    cache.Source
+	entries map[cache.Key]cache.Entry
+}
+
+func (s stalestTier) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
+	for i, req := range reqs {
+		if e, ok := s.entries[req.Key]; ok && e.At.Covers(req.Min) {
+			got[i] = e
+		} else if err := s.next.Load(ctx, reqs[i:i+1], got[i:i+1]); err != nil {
+			return err
+		}
+		s.entries[req.Key] = got[i]
+	}
+	return nil
+}
+
+// cachedSession is a user who alternates between two nodes. The caches of the nodes never expire, so
+// only the token can make a write visible.
+type cachedSession struct {
+	*testing.T
+	readers [2]*Reader
+	polls   [2]func()
+	calls   int
+	token   string
+	liked   [150]bool
+	views   [150]int64
+}
+
+func newCachedSession(t *testing.T) *cachedSession {
+	s, pair := &cachedSession{T: t}, storetest.NewPair(t)
+	for i, router := range pair.Routers {
+		g, poller := pair.Nodes[i].Store, cache.NewPoller(time.Hour)
+		storage := NewStorage(router, g)
+		s.readers[i] = NewReader(router, g, cache.NewReader(storage, stalestTier{storage, map[cache.Key]cache.Entry{}}, poller))
+		s.polls[i] = func() { must(t, poller.PollOnce(t.Context(), storage)) }
+	}
+	for range 4 { // Fill both caches.
+		s.checkFeed()
+		s.poll()
+	}
+	return s
+}
+
+func (s *cachedSession) poll() {
+	for _, poll := range s.polls {
+		poll()
+	}
+}
+
+func (s *cachedSession) call(write bool, do func(*Reader, graph.ReadOptions) (string, error)) {
+	s.calls++
+	r := s.readers[s.calls%2]
+	text, err := do(r, graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.token})
+	must(s.T, err)
+	if s.token == "" && !write {
+		return
+	}
+	session, _ := parseTokens(s.token)
+	result, _ := parseTokens(text)
+	r.ExtendToken(s.Context(), &session, &result, write)
+	s.token = session.Encode()
+}
+
+func viewsOf(note int) graph.CounterRef {
+	return graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: uint64(note)}, Metric: 1}
+}
+
+func (s *cachedSession) toggle(wait graph.Wait, notes ...int) {
+	ms := make([]graph.Mutation, len(notes))
+	for i, note := range notes {
+		ms[i] = graph.Mutation{Op: graph.OpDelete, Type: 1, Dst: uint64(note)}
+		if s.liked[note] = !s.liked[note]; s.liked[note] {
+			ms[i].Op = graph.OpAdd
+		}
+	}
+	s.call(true, func(r *Reader, _ graph.ReadOptions) (string, error) {
+		_, token, err := r.Mutate(s.Context(), ms, wait)
+		return token, err
+	})
+}
+
+func (s *cachedSession) view(note int) {
+	s.views[note]++
+	s.call(true, func(r *Reader, _ graph.ReadOptions) (string, error) {
+		_, token, err := r.IncrBy(s.Context(), []graph.Increment{{Counter: viewsOf(note), Delta: 1}}, "")
+		return token, err
+	})
+}
+
+func (s *cachedSession) checkFeed() {
+	s.Helper()
+	n := len(s.liked)
+	notes, lists, refs := make([]uint64, n), make([]graph.ListKey, n), make([]graph.CounterRef, n)
+	for i := range n {
+		notes[i], lists[i], refs[i] = uint64(i), graph.ListKey{Vertex: viewsOf(i).Vertex, Type: 1, Dir: graph.In}, viewsOf(i)
+	}
+	liked, counts := make([]bool, n), make([]uint64, n)
+	var views []graph.CounterValue
+	s.call(false, func(r *Reader, ro graph.ReadOptions) (string, error) {
+		return r.HasEdges(s.Context(), ro, 1, []uint64{0}, notes, liked)
+	})
+	s.call(false, func(r *Reader, ro graph.ReadOptions) (string, error) {
+		return r.CountEdges(s.Context(), ro, lists, graph.AllTime(), counts)
+	})
+	s.call(false, func(r *Reader, ro graph.ReadOptions) (token string, err error) {
+		views, token, err = r.GetCounters(s.Context(), ro, refs)
+		return token, err
+	})
+	for i := range n {
+		if liked[i] != s.liked[i] || (counts[i] == 1) != s.liked[i] || views[i].Value != s.views[i] {
+			s.Fatalf("call %d, note %d: got liked=%t, %d likes and %d views; want liked=%t and %d views",
+				s.calls, i, liked[i], counts[i], views[i].Value, s.liked[i], s.views[i])
+		}
+	}
+}
+
+func TestLikeRemainsVisibleAfterViewCount(t *testing.T) {
+	s := newCachedSession(t)
+	s.toggle(graph.WaitBoth, 7)
+	s.view(7)
+	s.checkFeed()
+
+	// Without the token of the like, the cache returns the old state.
+	s.toggle(graph.WaitBoth, 8)
+	s.token = ""
+	s.view(8)
+	liked := make([]bool, 1)
+	_, err := s.readers[0].HasEdges(t.Context(), graph.ReadOptions{Token: s.token}, 1, []uint64{0}, []uint64{8}, liked)
+	if err != nil || liked[0] {
+		t.Errorf("with only the token of the view count: got %v, %v; want a stale result", liked, err)
+	}
+}
+
+func TestLongSessionReturnsToCache(t *testing.T) {
+	s, rng := newCachedSession(t), rand.New(rand.NewPCG(1, 2))
+	misses := func() (n uint64) {
+		for _, r := range s.readers {
+			n += r.cache.Stats().StorageReads.Load() + r.cache.Stats().Linearizable.Load()
+		}
+		return n
+	}
+	for round := range 8 {
+		wait := []graph.Wait{graph.WaitBoth, graph.WaitForward}[round%2]
+		for range 50 {
+			s.toggle(wait, rng.IntN(len(s.liked)))
+			s.view(rng.IntN(len(s.liked)))
+		}
+		if round%4 >= 2 { // This batch overflows the token.
+			s.toggle(wait, rng.Perm(len(s.liked))...)
+		}
+		s.checkFeed()
+		eventually(t, "the cache serves the whole feed", func() bool {
+			s.poll()
+			before := misses()
+			s.checkFeed()
+			s.checkFeed()
+			return misses() == before
+		})
+	}
+}
