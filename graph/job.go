@@ -51,10 +51,17 @@ type Backfill struct {
 	Done   float64 // fraction of the shard's slots already backfilled, in [0, 1)
 }
 
-// ShardJobs lists the running vertex jobs and backfills of a shard.
+// PurgeProgress is a shard's progress in deleting the rows of dropped types.
+type PurgeProgress struct {
+	Version uint64  // the shard has no rows of the types that were dropped up to this schema version
+	Done    float64 // fraction of the shard's slots from which later drops have been deleted
+}
+
+// ShardJobs lists the background jobs of a shard.
 type ShardJobs struct {
 	Shard        uint32
 	SlotFraction float64 // fraction of all slots that the shard owns
 	Vertices     []VertexJob
 	Backfills    []Backfill
+	Purge        PurgeProgress
 }

@@ -8,11 +8,15 @@ import (
 
 // Schema declares vertex types, edge types, metrics and derived counters. It is immutable.
 type Schema struct {
-	Version  uint64
+	Version uint64
+	// Replaces marks the schema of a backup that replaces the cluster's when the restore takes effect.
+	Replaces bool
+
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef
 	derived  []*Derived
-	retired  []retiredName
+	retired  []retiredName // oldest first
+	dropped  map[typeKey]bool
 	source   schemaDoc // the document as it was written, before IDs were assigned
 
 	vertexByName  map[string]*VertexTypeDef
@@ -59,7 +63,8 @@ type EdgeTypeDef struct {
 	// MaxOutDegree limits the edges of one source, summed over all variants. Zero means no limit.
 	MaxOutDegree uint64
 
-	variants []*EdgeTypeDef
+	variants        []*EdgeTypeDef
+	droppedVariants []EdgeType // set in the first variant only
 }
 
 // Variants returns all variants of the edge type, including d, in declared order. The caller must

@@ -12,6 +12,7 @@ import (
 // JSON.
 type schemaDoc struct {
 	Version  uint64        `yaml:"version,omitempty" json:"version,omitempty"`
+	Replaces bool          `yaml:"-" json:"replaces,omitempty"`
 	Retired  []retiredName `yaml:"-" json:"retired,omitempty"`
 	Vertices []vertexDoc   `yaml:"vertices" json:"vertices"`
 	Edges    []edgeDoc     `yaml:"edges" json:"edges"`
@@ -112,14 +113,9 @@ func DecodeSchema(b []byte) (*Schema, error) {
 }
 
 func (s *Schema) doc() schemaDoc {
-	doc := schemaDoc{Version: s.Version, Retired: s.retired}
+	doc := schemaDoc{Version: s.Version, Replaces: s.Replaces, Retired: s.retired}
 	for _, v := range s.vertices {
-		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID)}
-		if v.Dense {
-			vd.IDs = "dense"
-		} else if v.StringIDs {
-			vd.IDs = "string"
-		}
+		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID), IDs: v.idKind()}
 		for _, m := range v.Metrics {
 			vd.Metrics = append(vd.Metrics, s.metricDoc(v, m))
 		}
@@ -152,4 +148,15 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 		}
 	}
 	return md
+}
+
+// idKind returns the value of the "ids" key, or "" for the default.
+func (d *VertexTypeDef) idKind() string {
+	switch {
+	case d.Dense:
+		return "dense"
+	case d.StringIDs:
+		return "string"
+	}
+	return ""
 }

@@ -18,15 +18,6 @@ const (
 	kindMetric = "metric"
 )
 
-// retiredName records a name that an ID had before it was renamed or dropped. The ID is never
-// assigned again, so rows, cache entries and log records of a dropped type cannot reappear.
-type retiredName struct {
-	namespace
-	ID   uint32     `json:"id"`
-	Name string     `json:"name"`
-	To   VertexType `json:"to,omitempty"` // the destination type of an edge type
-}
-
 // idSpace matches the declarations of one namespace with those of the current schema, and assigns
 // IDs to new ones.
 type idSpace struct {
@@ -45,7 +36,7 @@ func (s *Schema) newIDSpace(ns namespace, limit uint32) *idSpace {
 		former: map[uint32][]string{}, taken: map[uint32]bool{}, matched: map[string]bool{},
 	}
 	for _, r := range s.retired {
-		if r.namespace == ns {
+		if r.namespace == ns && r.ID != 0 {
 			sp.former[r.ID] = append(sp.former[r.ID], r.Name)
 		}
 	}

@@ -1,7 +1,6 @@
 package graph
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -23,7 +22,7 @@ var ErrSchema = errors.New("schema")
 
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
-		Version: max(doc.Version, 1), retired: doc.Retired, source: doc,
+		Version: max(doc.Version, 1), Replaces: doc.Replaces, source: doc,
 		edgeByInverse: map[string]*EdgeTypeDef{},
 		vertexByName:  map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
 		edgeByName: map[string]*EdgeTypeDef{}, edgeByID: map[EdgeType]*EdgeTypeDef{},
@@ -49,6 +48,7 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 			}
 		}
 	}
+	s.setRetired(doc.Retired)
 	sort.Slice(s.vertices, func(i, j int) bool { return s.vertices[i].ID < s.vertices[j].ID })
 	sort.Slice(s.edges, func(i, j int) bool { return s.edges[i].ID < s.edges[j].ID })
 	return s, nil
@@ -226,56 +226,6 @@ func validateNameAndID(path, name string, id uint32) error {
 	}
 	if id == 0 || id > MaxTypeID {
 		return fmt.Errorf("%w: %s.id: %d is out of range (allowed: 1 to %d)", ErrSchema, path, id, MaxTypeID)
-	}
-	return nil
-}
-
-// Successor returns the schema that results from applying next to s. If both have the same
-// declarations, it returns s. Otherwise it returns a copy of next with version s.Version+1. It
-// fails if next is not a compatible extension of s (see Extends).
-func (s *Schema) Successor(next *Schema) (*Schema, error) {
-	candidate, err := s.resolve(next.source)
-	if err != nil {
-		return nil, err
-	}
-	candidate.Version = s.Version
-	if bytes.Equal(candidate.Encode(), s.Encode()) {
-		return s, nil
-	}
-	if err := candidate.Extends(s); err != nil {
-		return nil, err
-	}
-	candidate.Version++
-	return candidate, nil
-}
-
-// Extends returns an error unless s keeps every type and metric of old with its name, ID and
-// meaning.
-func (s *Schema) Extends(old *Schema) error {
-	for _, v := range old.vertices {
-		n, ok := s.vertexByID[v.ID]
-		if !ok || n.Name != v.Name {
-			return fmt.Errorf("%w: vertex type %s (id %d) cannot be removed and must keep its name and id", ErrSchema, v.Name, v.ID)
-		}
-		for _, m := range v.Metrics {
-			nm, ok := s.MetricByID(v.ID, m.ID)
-			if !ok || nm.Name != m.Name || nm.Derived != m.Derived {
-				return fmt.Errorf("%w: metric %s of %s (id %d) cannot be removed, renamed, renumbered or switched between stored and derived", ErrSchema, m.Name, v.Name, m.ID)
-			}
-		}
-	}
-	for _, e := range old.edges {
-		n, ok := s.edgeByID[e.ID]
-		if !ok || n.Name != e.Name || n.From != e.From || n.To != e.To || n.Symmetric != e.Symmetric {
-			return fmt.Errorf("%w: edge type %s (id %d) cannot be removed and must keep its name, id, endpoint types and symmetry",
-				ErrSchema, e.Name, e.ID)
-		}
-	}
-	for _, d := range old.derived {
-		if !slices.ContainsFunc(s.derived, func(n *Derived) bool { return *n == *d }) {
-			m, _ := old.MetricByID(d.Vertex, d.Metric)
-			return fmt.Errorf(`%w: derived metric %s must keep its "sum" and "over"; add a new metric instead`, ErrSchema, m.Name)
-		}
 	}
 	return nil
 }

@@ -35,9 +35,11 @@ func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, peer VertexType) [
 	return nil
 }
 
-// HasVariant reports whether t is the ID of one of the variants of d.
-func (d *EdgeTypeDef) HasVariant(t EdgeType) bool {
-	return slices.ContainsFunc(d.Variants(), func(v *EdgeTypeDef) bool { return v.ID == t })
+// HasVariant reports whether id is or was a variant of the edge type. A filter that names the edge type
+// by one variant therefore keeps working after that destination type is dropped.
+func (d *EdgeTypeDef) HasVariant(id EdgeType) bool {
+	return slices.ContainsFunc(d.variants, func(v *EdgeTypeDef) bool { return v.ID == id }) ||
+		slices.Contains(d.variants[0].droppedVariants, id)
 }
 
 // PeerTypes returns the peer type of each variant in the given direction.

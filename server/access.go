@@ -94,21 +94,30 @@ func isForwarded(headers map[string][]string) bool {
 
 // authorizeRequest applies the checks that repeat for every request message: revocation, the rate
 // limit and edge type restrictions.
-func authorizeRequest(caller *auth.Caller, req any) error {
+func (c *interceptor) authorizeRequest(caller *auth.Caller, req any) error {
 	if caller == nil {
 		return nil
 	}
 	if err := caller.AdmitRequest(); err != nil || !caller.HasTypeRestriction() {
 		return err
 	}
+	if !c.serving.Load() {
+		return rpcerr.ErrNotReady
+	}
+	schema := c.schema()
 	if m, ok := req.(interface{ GetMetrics() []string }); ok && len(m.GetMetrics()) > 0 {
-		return caller.CheckEdgeTypes(nil) // Metrics are forbidden even if the request also reads allowed edges.
+		return caller.CheckEdgeTypes(nil, schema.CurrentEdgeName) // Metrics are forbidden even if the request also reads allowed edges.
 	}
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {
 		types = appendEdgeTypes(m.ProtoReflect(), nil)
 	}
-	return caller.CheckEdgeTypes(types)
+	for i, name := range types {
+		if def, ok := schema.EdgeTypeByInverse(name); ok {
+			types[i] = def.Name
+		}
+	}
+	return caller.CheckEdgeTypes(types, schema.CurrentEdgeName)
 }
 
 // appendEdgeTypes appends the edge type names in m and its nested messages.
@@ -150,7 +159,8 @@ func isEdgeType(f protoreflect.FieldDescriptor) bool {
 // stream is open.
 type authorizedStream struct {
 	grpc.ServerStream
-	caller *auth.Caller
+	interceptor *interceptor
+	caller      *auth.Caller
 	// If audited is set, firstRequest is kept for the audit record, which is written when the
 	// stream ends.
 	audited      bool
@@ -164,7 +174,7 @@ func (s *authorizedStream) RecvMsg(m any) error {
 	if s.audited && s.firstRequest == nil {
 		s.firstRequest = m
 	}
-	return authorizeRequest(s.caller, m)
+	return s.interceptor.authorizeRequest(s.caller, m)
 }
 
 func (s *authorizedStream) SendMsg(m any) error {

@@ -26,6 +26,8 @@ func (f *fakeBackend) VertexJob(ctx context.Context, _ graph.VertexOp, v graph.V
 	return graph.VertexJob{Vertex: v}, f.read(ctx, graph.ReadOptions{})
 }
 
+func (f *fakeBackend) MayLoseData(context.Context, *graph.Schema) (bool, error) { return true, nil }
+
 func (f *fakeBackend) Jobs(ctx context.Context) ([]graph.ShardJobs, error) {
 	return nil, f.read(ctx, graph.ReadOptions{})
 }

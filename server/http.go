@@ -125,7 +125,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 			err = caller.CheckRole(role)
 		}
 		if err == nil {
-			err = authorizeRequest(caller, nil)
+			err = s.interceptor.authorizeRequest(caller, nil)
 		}
 		if err == nil {
 			next.ServeHTTP(w, r)

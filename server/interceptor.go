@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/server/auth"
@@ -39,6 +40,7 @@ type interceptor struct {
 	services      *api.Services
 	// serving is set once a backend is attached. Until then, calls do not reach their handlers.
 	serving atomic.Bool
+	schema  func() *graph.Schema // set before serving
 
 	inFlight      atomic.Int64
 	streams       atomic.Int64 // open streams of Liana's services
@@ -127,7 +129,7 @@ func (c *interceptor) unary(
 	}
 	caller, err = c.authorize(ctx, info.FullMethod)
 	if err == nil {
-		err = authorizeRequest(caller, req)
+		err = c.authorizeRequest(caller, req)
 	}
 	if err != nil {
 		return nil, err
@@ -184,7 +186,7 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	// The requests of a client stream are not audited, because the goroutines that read them may
 	// outlive the handler.
 	in := &authorizedStream{
-		ServerStream: ss, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin,
+		ServerStream: ss, interceptor: c, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin,
 	}
 	open, limit := c.streamCounter(info.FullMethod)
 	open.Add(1)

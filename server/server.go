@@ -208,6 +208,7 @@ func (s *Server) Attach(a Attachment) {
 		Recorder: s.recorder, ActivityPeers: a.ActivityPeers,
 		Keys: c.authenticator.Keys, Metrics: c.metrics, Log: s.log,
 	})
+	c.schema = a.Backend.Schema
 	c.serving.Store(true)
 	s.attached.Store(&a)
 }

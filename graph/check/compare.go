@@ -61,6 +61,9 @@ func (c *Comparison) CheckEdges(ctx context.Context) error {
 			c.Report.Skipped++ // The response may be truncated.
 		}
 		for _, e := range entries {
+			if c.Schema.EdgeTypeDropped(e.Type) {
+				continue // The shard has not applied the drop yet.
+			}
 			if _, ok := index[e.EdgeName]; !ok {
 				at, err := locate(c.Schema, e.EdgeName)
 				if err != nil {

@@ -170,7 +170,9 @@ func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (diff de
 			return nil, false, nil // A shard was split, and its child is not in c.Shards.
 		}
 	}
-	maps.DeleteFunc(diff, func(_ derivedKey, p DerivedPart) bool { return p.Value == p.Sum })
+	maps.DeleteFunc(diff, func(_ derivedKey, p DerivedPart) bool {
+		return p.Value == p.Sum || c.Schema.MetricDropped(p.Owner.Type, p.Metric)
+	})
 	return diff, true, nil
 }
 
@@ -209,7 +211,7 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 			return nil
 		}
 		err := forEachOutboxRecord(v, to, cursor, func(rec *codec.Record) {
-			if rec.Kind == codec.RecDerived {
+			if rec.Kind == codec.RecDerived && !v.Schema.MetricDropped(rec.List.Vertex.Type, rec.Metric) {
 				add(DerivedPart{Owner: rec.List.Vertex, Metric: rec.Metric, Sum: -rec.Value})
 			}
 		})

@@ -75,7 +75,7 @@ type EntryState struct {
 	// Before and After hold the sequence number of the last change to the entry's slot, sampled
 	// before and after the edge was read. If they are equal, the slot did not change in between.
 	Before, After uint64
-	// Moved reports that the shard does not serve the entry's slot.
+	// Moved reports that the shard does not serve the entry's slot, or that the edge type was dropped.
 	Moved bool
 }
 
@@ -124,6 +124,9 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	locations := make([]location, len(entries))
 	var latest uint64
 	for i, e := range entries {
+		if obs.Entries[i].Moved = schema.EdgeTypeDropped(e.Type); obs.Entries[i].Moved {
+			continue
+		}
 		both, err := locate(schema, e.EdgeName)
 		if err != nil {
 			return nil, err
@@ -145,7 +148,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	obs.Sent, obs.Received = streamPositions(streams)
 	for i, at := range locations {
 		entry, slot := &obs.Entries[i], graph.SlotOf(at.list.Vertex)
-		if entry.Moved = v.Schema == nil || !v.Serves(slot); entry.Moved {
+		if entry.Moved = entry.Moved || v.Schema == nil || v.Schema.EdgeTypeDropped(at.list.Type) || !v.Serves(slot); entry.Moved {
 			continue
 		}
 		if err := entry.read(v, seed, entries[i].EdgeName, at); err != nil {

@@ -213,7 +213,7 @@ func (s *scan) findMismatches(ctx context.Context, confirm confirmFunc) error {
 // compareEntry compares the forward and inverse copies of edge e. It returns nil if there is no new mismatch.
 func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) (*suspect, error) {
 	entry, bucket, paired := newEntry(s.edges.seed, def, l, e)
-	if !paired || s.edges.sums[bucket] == 0 {
+	if !paired || s.edges.sums[bucket] == 0 || s.views.schema.EdgeTypeDropped(l.Type) {
 		return nil, nil
 	}
 	at, err := locate(s.views.schema, entry.EdgeName)

@@ -80,6 +80,9 @@ func (c *totalsCheck) finish() {
 			continue
 		}
 		for _, t := range slices.Sorted(maps.Keys(f.deltas)) {
+			if c.schema.EdgeTypeDropped(t) {
+				continue // Lineage.Base still counts its edges.
+			}
 			c.report.Faultf("shard %d and the shards split from it: %s", f.lineage.Root, describeTotals(c.schema, t, f.deltas[t]))
 		}
 	}

@@ -29,7 +29,7 @@ func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
 	if len(edges) == 0 {
 		return nil, nil
 	}
-	req := &pb.HasEdgesRequest{Type: edges[0].Type, DstType: edges[0].Dst.Type}
+	req := &pb.HasEdgesRequest{Type: edges[0].Type, SrcType: edges[0].Src.Type, DstType: edges[0].Dst.Type}
 	for i, e := range edges {
 		if e.Type != req.Type || e.Dst.Type != req.DstType || e.Src.Type != edges[0].Src.Type {
 			return nil, fmt.Errorf("liana: %w: edges[%d] must have the same types as edges[0]; use GetVertices to mix types", ErrInvalid, i)

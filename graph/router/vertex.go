@@ -39,7 +39,9 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 			return nil, err
 		}
 		jobs.SlotFraction = c.Fraction()
-		if len(jobs.Vertices)+len(jobs.Backfills) > 0 {
+		schema := r.meta.Schema()
+		jobs.Vertices = slices.DeleteFunc(jobs.Vertices, func(j graph.VertexJob) bool { return schema.VertexTypeDropped(j.Vertex.Type) })
+		if len(jobs.Vertices)+len(jobs.Backfills)+len(schema.DroppedSince(jobs.Purge.Version)) > 0 {
 			all = append(all, jobs)
 		}
 	}
@@ -187,4 +189,18 @@ func (r *Router) vertexStates(
 		}
 	}
 	return resolved, err
+}
+
+// MayLoseData reports whether changing the schema to next might delete data in any shard.
+func (r *Router) MayLoseData(ctx context.Context, next *graph.Schema) (mayLose bool, err error) {
+	for _, shard := range r.meta.Owners() {
+		err = r.routeOne(ctx, shard.First, kindLeaderRead, func(ctx context.Context, s Service) error {
+			mayLose, err = s.ShardMayLoseData(ctx, shard, next)
+			return err
+		})
+		if mayLose || err != nil {
+			return true, err
+		}
+	}
+	return false, nil
 }

@@ -95,6 +95,9 @@ type exporter struct {
 func (x *exporter) full() bool { return x.size >= maxPageBytes }
 
 func (x *exporter) selects(t graph.EdgeType) bool {
+	if x.snapshot.schema.EdgeTypeDropped(t) {
+		return false
+	}
 	if x.q.Edges == 0 || x.q.Edges == t {
 		return true
 	}
@@ -196,7 +199,7 @@ func (x *exporter) readCounters(key []byte) error {
 	}
 	for field := range uint16(row.Fields()) {
 		c := row.Get(field, x.snapshot.logTime)
-		if !c.Exists {
+		if !c.Exists || x.snapshot.schema.MetricDropped(ref.Vertex.Type, graph.Metric(field+1)) {
 			continue
 		}
 		if ref.Key == "" {

@@ -26,6 +26,8 @@ const (
 	maxJobBacklogBytes   = 256 << 10 // jobs pause if an outbox backlog to or from their shard exceeds this
 	backfillSumsPerStep  = 128       // maximum vertices whose edge counts one backfill step sends
 	backfillScansPerStep = 2048      // maximum vertices that one backfill step scans
+	purgeKeysPerStep     = 128       // maximum lists and rows that one purge step deletes
+	purgeScansPerStep    = 8192      // maximum rows that one purge step scans
 
 	// A query to other shards blocks all jobs on the node. After a query fails, the worker
 	// therefore sends no more for queryBackoffFactor times the duration of the failed query.
@@ -90,7 +92,7 @@ func (w *jobWorker) run(ctx context.Context) {
 	}
 }
 
-// step advances one backfill and one vertex job of a shard. It returns the number of edges to charge
+// step advances the purge, one backfill and one vertex job of a shard. It returns the number of edges to charge
 // to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {
@@ -101,17 +103,18 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		return 0, false // The replica is closed.
 	}
 	defer v.Release()
+	edges = w.purge(ctx, r, v)
 	if len(v.Backfills)+len(v.Jobs) == 0 {
-		return 0, false
+		return edges, false
 	}
 	if w.isBacklogged(r) {
-		return 0, true
+		return edges, true
 	}
 	backfill, ok, err := v.NextBackfill(backfillSumsPerStep, backfillScansPerStep)
 	if err != nil {
 		w.log.Error("failed to backfill a derived counter", "shard", r.ID, "error", err)
 	} else if ok && applyStep(ctx, r, backfill.Encode()) {
-		edges = backfillSumsPerStep
+		edges += backfillSumsPerStep
 	}
 	if len(v.Jobs) == 0 {
 		return edges, ok
@@ -124,6 +127,20 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		}
 	}
 	return edges, true
+}
+
+// purge deletes some rows of dropped types. It returns the number of edges to charge to the rate limit.
+func (w *jobWorker) purge(ctx context.Context, r *replica.Replica, v *view.View) int {
+	if v.Purge == nil || v.Restoring {
+		return 0
+	}
+	step, err := v.NextPurge(min(purgeKeysPerStep, max(1, w.edgesPerSecond/minStepsPerSecond)), purgeScansPerStep)
+	if err != nil {
+		w.log.Error("failed to delete the data of dropped types", "shard", r.ID, "error", err)
+	} else if applyStep(ctx, r, step.Encode()) {
+		return max(1, len(step.Keys))
+	}
+	return 0
 }
 
 // applyStep proposes a step and reports whether it was applied. The next pass retries after a failure.

@@ -123,8 +123,32 @@ func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error
 	for _, job := range v.Jobs {
 		out.Vertices = append(out.Vertices, job.Describe(job.Vertex))
 	}
-	out.Backfills = v.BackfillProgress()
+	out.Backfills, out.Purge = v.BackfillProgress(), v.PurgeProgress()
 	return out, nil
+}
+
+// maxDataProbeRows limits the rows that ShardMayLoseData visits.
+const maxDataProbeRows = 100_000
+
+// ShardMayLoseData reports whether changing the schema to next might delete data of a shard that this
+// node leads. It returns true if the shard no longer has the given slots or is too large to search.
+func (r *Reader) ShardMayLoseData(ctx context.Context, shard graph.ShardDescriptor, next *graph.Schema) (bool, error) {
+	rep, err := r.replicas.Lookup(shard.Shard)
+	if err != nil {
+		return true, err
+	}
+	if err := rep.ReadIndex(ctx); err != nil {
+		return true, r.replicas.WithLeaderHint(shard.Shard, err)
+	}
+	v, err := rep.AcquireFlushed()
+	if err != nil {
+		return true, err
+	}
+	defer v.Release()
+	if v.Schema == nil || !v.Serves(shard.First) || !v.Serves(shard.Last) {
+		return true, nil
+	}
+	return v.MayLoseData(next, maxDataProbeRows)
 }
 
 // localView acquires a possibly stale view of the vertex's shard. It returns nil if there is none.

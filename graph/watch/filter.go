@@ -17,7 +17,7 @@ type Filter struct {
 
 // matches reports whether c is a change of a forward edge or counter that passes the filter.
 func (f *Filter) matches(s *graph.Schema, c *graph.Change) bool {
-	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired {
+	if c.Kind == graph.SlotsMoved || c.Kind == graph.ListRepaired || s.ChangeDropped(c) {
 		return false
 	}
 	if len(f.Kinds) > 0 && !slices.Contains(f.Kinds, c.Kind) {

@@ -240,7 +240,8 @@ func testKeyRestrictions(t *testing.T) {
 	if c.CheckRole(Read) != nil || c.CheckRole(Write) != nil || !errors.Is(c.CheckRole(Admin), ErrForbidden) {
 		t.Error("the role is not enforced")
 	}
-	if c.CheckEdgeTypes([]string{"like", "like"}) != nil || !errors.Is(c.CheckEdgeTypes([]string{"like", "follow"}), ErrForbidden) || !errors.Is(c.CheckEdgeTypes(nil), ErrForbidden) {
+	same := func(name string, _ uint64) string { return name }
+	if c.CheckEdgeTypes([]string{"like", "like"}, same) != nil || !errors.Is(c.CheckEdgeTypes([]string{"like", "follow"}, same), ErrForbidden) || !errors.Is(c.CheckEdgeTypes(nil, same), ErrForbidden) {
 		t.Error("the edge type restriction is not enforced")
 	}
 	rejected := 0

@@ -195,13 +195,14 @@ func (c *Caller) HasTypeRestriction() bool { return len(c.key.Types) > 0 }
 
 // CheckEdgeTypes returns ErrForbidden unless a restricted caller may access all the given edge
 // types. An empty list stands for a request that is not specific to edge types, which is forbidden.
-func (c *Caller) CheckEdgeTypes(types []string) error {
+func (c *Caller) CheckEdgeTypes(types []string, rename RenameFunc) error {
+	allowed := c.key.CurrentTypes(rename)
 	if len(types) == 0 {
-		return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request accesses other data", ErrForbidden, c, strings.Join(c.key.Types, ", "))
+		return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request accesses other data", ErrForbidden, c, strings.Join(allowed, ", "))
 	}
 	for _, t := range types {
-		if !slices.Contains(c.key.Types, t) {
-			return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request uses %.64q", ErrForbidden, c, strings.Join(c.key.Types, ", "), t)
+		if !slices.Contains(allowed, t) {
+			return fmt.Errorf("%w: key %s is limited to the edge types %s, but the request uses %.64q", ErrForbidden, c, strings.Join(allowed, ", "), t)
 		}
 	}
 	return nil

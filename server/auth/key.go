@@ -36,6 +36,24 @@ type Key struct {
 	// Hash is the SHA-256 of the secret. Secrets have 128 random bits and cannot be guessed, so a
 	// slow password hash is unnecessary.
 	Hash []byte `json:"hash"`
+	// SchemaVersion is the version of the schema to which the names in Types refer.
+	SchemaVersion uint64 `json:"schema_version,omitempty"`
+}
+
+// A RenameFunc returns the present name of the edge type that had the given name in a version of the
+// schema, or "" if the type was dropped.
+type RenameFunc func(name string, schemaVersion uint64) string
+
+// CurrentTypes returns the present names of k.Types. The name of a dropped type gets a suffix, so
+// that it does not match a new type with the same name.
+func (k Key) CurrentTypes(rename RenameFunc) []string {
+	names := make([]string, len(k.Types))
+	for i, t := range k.Types {
+		if names[i] = rename(t, k.SchemaVersion); names[i] == "" {
+			names[i] = t + " (dropped)"
+		}
+	}
+	return names
 }
 
 // A secret has the form liana_<key ID>_<26 letters and digits>. The prefix lets secret scanners

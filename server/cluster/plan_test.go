@@ -249,23 +249,32 @@ func TestWatchMapEndsWithoutLeaderContact(t *testing.T) {
 	})
 }
 
-func TestPutSchemaWaitsForInitialMap(t *testing.T) {
+type defaultSchemaShards struct{ Shards }
+
+func (defaultSchemaShards) Schema() *graph.Schema { return graph.DefaultSchema() }
+
+func TestEditSchemaWaitsForInitialMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, schema := &schemaManager{catalog: &catalogClient{maps: catalog.NewMapCache(nil)}}, graph.DefaultSchema()
+		m, schema := &schemaManager{shards: defaultSchemaShards{}, catalog: &catalogClient{maps: catalog.NewMapCache(nil)}}, graph.DefaultSchema()
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, _, err := m.PutSchema(short, schema); !errors.Is(err, context.DeadlineExceeded) {
+		var now *graph.Schema
+		keep := func(s *graph.Schema) (*graph.Schema, error) {
+			now = s
+			return s, nil
+		}
+		if err := m.EditSchema(short, keep); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("before initialization: got %v, want a deadline error", err)
 		}
 		time.AfterFunc(time.Minute, func() {
 			first := testMap(t, 3)
-			first.Schema = []byte(schema.YAML())
+			first.Schema = schema.Encode()
 			if err := m.catalog.maps.Apply(first.Since(0)); err != nil {
 				t.Error(err)
 			}
 		})
-		if now, changed, err := m.PutSchema(t.Context(), schema); err != nil || changed || now == nil {
-			t.Errorf("after initialization: got %v, %v, %v; want the unchanged schema", now, changed, err)
+		if err := m.EditSchema(t.Context(), keep); err != nil || now == nil {
+			t.Errorf("after initialization: got %v, %v; want the unchanged schema", now, err)
 		}
 	})
 }

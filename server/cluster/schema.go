@@ -19,35 +19,44 @@ type schemaManager struct {
 	log     *slog.Logger
 }
 
-const schemaRetryDelay = time.Second
+const (
+	schemaRetryDelay   = time.Second
+	schemaPollInterval = 200 * time.Millisecond
+)
 
-// PutSchema applies a schema that extends the current one. It returns the resulting schema and
-// whether it changed. In a new cluster it waits for the initial map.
-func (m *schemaManager) PutSchema(ctx context.Context, next *graph.Schema) (current *graph.Schema, changed bool, err error) {
+// EditSchema implements backend.Cluster. In a new cluster it waits for the initial map.
+func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema) (*graph.Schema, error)) error {
 	if err := m.catalog.waitForInitialMap(ctx); err != nil {
-		return nil, false, err
+		return err
 	}
-	err = m.catalog.retryIfStale(ctx, func() (err error) {
+	return m.catalog.retryIfStale(ctx, func() error {
 		mp := m.catalog.maps.Map()
-		if current, err = schemaOf(mp); err != nil {
+		current, err := schemaOf(mp)
+		if err != nil {
 			return err
 		}
-		updated, err := current.Successor(next)
-		if err != nil || updated == current {
+		if local := m.shards.Schema(); local.Version > current.Version {
+			current = local
+		}
+		next, err := edit(current)
+		if err != nil || next == current {
 			return err
 		}
-		if err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(updated.YAML())}); err != nil {
+		text := next.Encode()
+		if len(text) > catalog.MaxSchema {
+			return fmt.Errorf("%w: takes %d bytes, including the record of renames and drops (allowed: at most %d)",
+				graph.ErrSchema, len(text), catalog.MaxSchema)
+		}
+		if err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: text}); err != nil {
 			return err
 		}
-		m.shards.ObserveSchema(updated)
-		current, changed = updated, true
+		m.shards.ObserveSchema(next)
 		return nil
 	})
-	return current, changed, err
 }
 
 func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
-	s, err := graph.ParseSchema(mp.Schema)
+	s, err := graph.DecodeSchema(mp.Schema)
 	if err != nil {
 		// Use %v, not %w: a wrapped schema error would be reported to the client as an invalid
 		// request.
@@ -56,52 +65,58 @@ func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
 	return s, nil
 }
 
-// run passes each new schema in the map to the local shards.
+// run passes each new schema in the map to the local shards. It updates the map if the shards have a
+// newer schema, which happens after a restore or a recovery of the catalog.
 func (m *schemaManager) run(ctx context.Context) {
-	var applied uint64
-	m.catalog.subscribe(ctx, func(mp *catalog.Map) {
-		if mp.SettingsVersion <= applied {
-			return
+	var settingsVersion uint64
+	var inMap *graph.Schema
+	for ctx.Err() == nil {
+		mp := m.catalog.maps.Map()
+		if mp.SettingsVersion > settingsVersion {
+			settingsVersion = mp.SettingsVersion
+			var err error
+			if inMap, err = schemaOf(mp); err != nil {
+				m.log.Error("failed to load the cluster's schema", "error", err)
+			} else {
+				m.shards.ObserveSchema(inMap)
+			}
 		}
-		applied = mp.SettingsVersion
-		if s, err := schemaOf(mp); err != nil {
-			m.log.Error("failed to load the cluster's schema", "error", err)
-		} else {
-			m.adopt(ctx, mp, s)
+		delay := schemaPollInterval
+		if local := m.shards.Schema(); inMap != nil && local.Version > inMap.Version {
+			err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: local.Encode()})
+			if err != nil && !errors.Is(err, catalog.ErrStale) && ctx.Err() == nil {
+				m.log.Warn("failed to update the catalog with the shards' newer schema", "error", err)
+				delay = schemaRetryDelay
+			}
 		}
-	})
-}
-
-// adopt passes the catalog's schema to the shards. If the shards have a newer one, it updates the
-// catalog.
-func (m *schemaManager) adopt(ctx context.Context, mp *catalog.Map, s *graph.Schema) {
-	m.shards.ObserveSchema(s)
-	local := m.shards.Schema()
-	if local.Version <= s.Version {
-		return
-	}
-	if err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: []byte(local.YAML())}); err != nil {
-		m.log.Warn("failed to update the catalog with the shards' newer schema", "error", err)
+		select {
+		case <-ctx.Done():
+		case <-m.catalog.maps.NewerThan(mp.Version):
+		case <-time.After(delay):
+		}
 	}
 }
 
 // applyConfigured applies the schema from the node's configuration, retrying transient errors.
-func (m *schemaManager) applyConfigured(ctx context.Context, s *graph.Schema) {
-	for ctx.Err() == nil {
-		current, changed, err := m.PutSchema(ctx, s)
+func (m *schemaManager) applyConfigured(ctx context.Context, file *graph.Schema) {
+	for ; ctx.Err() == nil; sleep(ctx, schemaRetryDelay) {
+		var before, after *graph.Schema
+		err := m.EditSchema(ctx, func(current *graph.Schema) (_ *graph.Schema, err error) {
+			before = current
+			after, err = current.SuccessorAtStartup(file)
+			return after, err
+		})
 		switch {
-		case errors.Is(err, graph.ErrSchema) && current != nil && current.Extends(s) == nil:
-			m.log.Info("ignoring the configured schema because the cluster has a newer one", "current_version", current.Version)
-			return
-		case err == nil && changed:
-			m.log.Info("applied the configured schema", "version", current.Version)
-			return
-		case err == nil:
-			return
+		case errors.Is(err, graph.ErrSchemaOutdated):
+			m.log.Info("ignoring the configured schema because the cluster has a newer one; use `liana schema put` to drop types",
+				"current_version", before.Version)
 		case errors.Is(err, graph.ErrSchema):
 			m.log.Error("the configured schema was rejected", "error", err)
-			return
+		case err != nil:
+			continue
+		case after != before:
+			m.log.Info("applied the configured schema", "version", after.Version, "changes", after.Diff(before))
 		}
-		sleep(ctx, schemaRetryDelay)
+		return
 	}
 }

@@ -56,7 +56,7 @@ func initialMap(id datadir.Identity, self catalog.RegisterNode, replication int,
 	localReplica := func() []catalog.Replica { return []catalog.Replica{{Node: self.ID}} }
 	m := &catalog.Map{
 		Version: 1, ClusterID: id.ClusterID, Timeline: id.Timeline, PageKey: id.TokenKey,
-		Level: self.Level, SettingsVersion: 1, Replication: max(1, replication), Schema: []byte(schema.YAML()),
+		Level: self.Level, SettingsVersion: 1, Replication: max(1, replication), Schema: schema.Encode(),
 		Bootstrapping: replication > 1,
 		Nodes: []catalog.Node{{
 			ID: self.ID, PeerAddr: self.PeerAddr, GRPCAddr: self.GRPCAddr, Gateway: self.Gateway, Storage: self.Storage,

@@ -131,7 +131,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	id, cfg, clusterMap := n.dir.Identity(), n.cfg.Storage, n.discovery.maps.Map()
 	initialSchema := schema
 	if clusterMap.Version > 0 {
-		if initialSchema, err = graph.ParseSchema(clusterMap.Schema); err != nil {
+		if initialSchema, err = graph.DecodeSchema(clusterMap.Schema); err != nil {
 			return err
 		}
 	}
@@ -150,13 +150,12 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
 		Writable: n.member.Bootstrapped,
 	})
-	if schema == nil {
+	// Fail at startup if the catalog would reject the configured schema. A node with peers may have
+	// missed schema changes, so it cannot decide that yet and logs a rejection later.
+	if schema == nil || len(clusterMap.Nodes) > 1 {
 		return nil
 	}
-	// Fail at startup if the catalog would reject the configured schema. An outdated schema file is
-	// accepted if the cluster's current schema extends it.
-	current := n.graph.Meta().Schema()
-	if _, err := current.Successor(schema); err != nil && current.Extends(schema) != nil {
+	if _, err := n.graph.Meta().Schema().SuccessorAtStartup(schema); !errors.Is(err, graph.ErrSchemaOutdated) {
 		return err
 	}
 	return nil

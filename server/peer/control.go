@@ -44,10 +44,17 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		allActive, err := local.VertexStates(ctx, vs, states)
 		encoded := mapSlice(states, func(s graph.VertexState) byte { return byte(s) })
 		return &peerv1.Response{VertexStates: &peerv1.GetVertexStatesResponse{States: encoded, AllActiveShards: allActive}}, err
+	case *peerv1.Request_MayLoseData:
+		next, err := graph.DecodeSchema(body.MayLoseData.GetSchema())
+		if err != nil {
+			return nil, err
+		}
+		mayLose, err := local.ShardMayLoseData(ctx, descriptorFromProto(body.MayLoseData.GetShard()), next)
+		return &peerv1.Response{LosesNoData: !mayLose}, err
 	case *peerv1.Request_GetShardJobs:
 		jobs, err := local.ShardJobs(ctx, body.GetShardJobs.GetShard())
 		return &peerv1.Response{ShardJobs: &peerv1.GetShardJobsResponse{
-			Vertices: mapSlice(jobs.Vertices, vertexJobToProto),
+			Vertices: mapSlice(jobs.Vertices, vertexJobToProto), PurgedVersion: jobs.Purge.Version, PurgeDone: jobs.Purge.Done,
 			Backfills: mapSlice(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
 				return &peerv1.Backfill{VertexType: uint32(b.Vertex), Metric: uint32(b.Metric), Done: b.Done}
 			}),
@@ -114,6 +121,13 @@ func (c *Client) VertexStates(ctx context.Context, vs []graph.Vertex, states []g
 	return result.GetAllActiveShards(), nil
 }
 
+// ShardMayLoseData implements router.Service.
+func (c *Client) ShardMayLoseData(ctx context.Context, shard graph.ShardDescriptor, next *graph.Schema) (bool, error) {
+	req := &peerv1.MayLoseDataRequest{Shard: descriptorToProto(shard), Schema: next.Encode()}
+	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_MayLoseData{MayLoseData: req}})
+	return !res.GetLosesNoData(), err
+}
+
 // ShardJobs implements router.Service.
 func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
 	req := &peerv1.GetShardJobsRequest{Shard: shard}
@@ -124,6 +138,7 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 	jobs := res.GetShardJobs()
 	return graph.ShardJobs{
 		Shard: shard, Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
+		Purge: graph.PurgeProgress{Version: jobs.GetPurgedVersion(), Done: jobs.GetPurgeDone()},
 		Backfills: mapSlice(jobs.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
 			return graph.Backfill{Vertex: graph.VertexType(b.GetVertexType()), Metric: graph.Metric(b.GetMetric()), Done: b.GetDone()}
 		}),

@@ -159,6 +159,10 @@ func (e *fakeNode) VertexStates(ctx context.Context, vs []graph.Vertex, states [
 	return []uint32{7, 0}, e.record(ctx, []any{vs})
 }
 
+func (e *fakeNode) ShardMayLoseData(context.Context, graph.ShardDescriptor, *graph.Schema) (bool, error) {
+	return true, nil
+}
+
 func (e *fakeNode) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error) {
 	return graph.ShardJobs{
 		Shard: shard, Vertices: []graph.VertexJob{{Vertex: graph.Vertex{Type: 1, ID: 2}, State: graph.VertexDeleting}},

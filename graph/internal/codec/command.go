@@ -35,6 +35,7 @@ const (
 	CmdJobStep       byte = 0x32 // vertex | job | edge type | direction | peer | edges
 	CmdJobEnd        byte = 0x33 // vertex | job
 	CmdStreamEnd     byte = 0x34 // slot
+	CmdPurge         byte = 0x35 // job | "from" | "to" | n | n × "key"
 	CmdRestore       byte = 0x38 // see RestoreCommand
 	CmdRepairInverse byte = 0x40 // n | n × (edge type | src | dst)
 	CmdAdjust        byte = 0x41 // "ID" | counter | ±delta | edge type | 4 × ±totals delta

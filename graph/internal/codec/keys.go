@@ -30,6 +30,7 @@ const (
 	LocalRecoveries  = 'r' // number of recoveries from a lost quorum
 	LocalRetention   = 'h' // LogRetention
 	LocalBackfills   = 'k' // BackfillCursors
+	LocalPurge       = 'g' // Purge
 	LocalRestore     = 'x' // state of the current or last restore
 	LocalStaged      = 'z' // + data key: a row staged for a restore
 	LocalTree        = 'b' // + list head key: marks an In list that is in tree form
@@ -41,7 +42,7 @@ const (
 
 // LocalFamilies lists all families of shard-local rows.
 var LocalFamilies = []byte{
-	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries,
+	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalPurge,
 	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
 }
 

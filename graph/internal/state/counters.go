@@ -197,6 +197,9 @@ func (cs *counterSet) applyExpire() error {
 
 // addDerived adds to a derived counter of this shard.
 func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
+	if cs.meta.schema.MetricDropped(c.Vertex.Type, c.Metric) {
+		return nil // The delta was computed before the drop.
+	}
 	if _, err := cs.state.ApplyDerived(codec.CounterRowRef(&c), delta); err != nil {
 		return fmt.Errorf("derived counter %v metric %d: %w", c.Vertex, c.Metric, err)
 	}

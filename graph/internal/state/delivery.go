@@ -62,6 +62,9 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 }
 
 func (m *Machine) applyRecord(rec *codec.Record) error {
+	if m.meta.schema.EdgeTypeDropped(rec.List.Type) {
+		return nil // The sender wrote the record before it learned of the drop.
+	}
 	switch rec.Kind {
 	case codec.RecAdd, codec.RecDelete, codec.RecUpdate, codec.RecHide, codec.RecShow, codec.RecDeleteHidden, codec.RecSync:
 		return m.edges.applyInverse(rec)

@@ -134,8 +134,11 @@ func (dc *derivedCounters) setBackfills(b codec.BackfillCursors) {
 
 // startBackfills starts a backfill for each derived counter that is not in the old schema. It skips a
 // counter if the shard has no incoming edges of one of the two edge types that define the counter.
+// It cancels the backfills of dropped counters.
 func (dc *derivedCounters) startBackfills(old *graph.Schema) {
-	next := slices.Clone(dc.backfills)
+	next := slices.DeleteFunc(slices.Clone(dc.backfills), func(c codec.BackfillCursor) bool {
+		return dc.meta.schema.MetricDropped(c.Vertex, c.Metric)
+	})
 	for _, d := range dc.meta.schema.DerivedAddedSince(old) {
 		if dc.meta.own != nil && dc.lists.mayHave(d.Over, graph.In) && dc.lists.mayHave(d.Sum, graph.In) {
 			next = append(next, codec.BackfillCursor{DerivedName: codec.DerivedNameOf(d)})

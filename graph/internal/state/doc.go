@@ -18,6 +18,7 @@
 //	markSet          vertices that are hidden or have a running job
 //	counterSet       counters, quotas and request IDs
 //	derivedCounters  updates and backfills of derived counters
+//	purger           deletion of the rows of dropped types
 //	edgeWriter       rules for forward, inverse and hidden edges
 //	jobRunner        rules for jobs that delete, hide or unhide a vertex
 //

@@ -60,6 +60,7 @@ type Machine struct {
 	derived  *derivedCounters
 	edges    *edgeWriter
 	jobs     *jobRunner
+	purge    *purger
 
 	entry          entryState
 	batch          batchState
@@ -119,10 +120,11 @@ func (m *Machine) load(clock counter.Clock) error {
 	m.jobs = &jobRunner{
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, edges: m.edges,
 	}
+	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
 	if found, err := m.log.load(); err != nil || !found {
 		return err
 	}
-	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load()); err != nil {
+	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load(), m.purge.load()); err != nil {
 		return err
 	}
 	return m.openSlots()
@@ -220,6 +222,8 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 		return nil, m.counters.applyExpire()
 	case codec.CmdBackfill:
 		return nil, m.derived.applyBackfill(body)
+	case codec.CmdPurge:
+		return nil, m.purge.applyStep(body)
 	case codec.CmdMark:
 		return m.jobs.applyMark(body)
 	case codec.CmdJobStep:
@@ -259,6 +263,8 @@ func (m *Machine) applyInit(body []byte) error {
 	if old != nil {
 		m.meta.setSchema(schema)
 		m.derived.startBackfills(old)
+		m.purge.start(old.Version)
+		m.restore.schemaChanged(schema)
 		return nil
 	}
 	owners := graph.InitialOwners(shards)
@@ -314,7 +320,7 @@ func (m *Machine) WriteBatch(b kv.Batch) error {
 	// last because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
 		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.log.write, m.streams.write,
-		m.derived.write, m.meta.write, m.writeChild,
+		m.derived.write, m.purge.write, m.meta.write, m.writeChild,
 	} {
 		if err := write(b); err != nil {
 			return m.views.Fail(fmt.Errorf("shard %d: write batch: %w", m.cfg.ID, err))

@@ -88,7 +88,7 @@ func (m *Machine) newView() *view.View {
 		Schema: m.meta.schema, Owners: m.meta.owners, Descriptor: m.meta.own,
 		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
-		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills,
+		Totals: slices.Clone(m.lists.totals), Backfills: m.derived.backfills, Purge: m.purge.running,
 		MarkCount: len(m.marks.byVertex), Jobs: m.marks.runningJobs(),
 		NextExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
 	}

@@ -30,7 +30,7 @@ func (m *Machine) applyCheckpoint(body []byte) (res codec.DeliverResult, err err
 // applyAdjust corrects a derived counter or the totals of an edge type.
 func (m *Machine) applyAdjust(body []byte) error {
 	a, err := codec.DecodeAdjustment(body)
-	if err != nil || m.restore.closed() {
+	if err != nil || m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) {
 		return err
 	}
 	if c := a.Counter; c != (graph.CounterRef{}) {
@@ -62,7 +62,7 @@ func (m *Machine) applyAdjust(body []byte) error {
 // the repair adds them back.
 func (ew *edgeWriter) applyClearList(body []byte) error {
 	key, err := codec.DecodeClearList(body)
-	if err != nil || !ew.meta.serves(graph.SlotOf(key.Vertex)) {
+	if err != nil || !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) {
 		return err
 	}
 	l, err := ew.lists.openEmpty(key)

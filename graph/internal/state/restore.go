@@ -105,6 +105,7 @@ func (m *Machine) deleteOldData() {
 	m.streams.discard()
 	m.lists.totals = nil
 	m.derived.setBackfills(nil)
+	m.purge.set(nil)
 	// Continue numbering changes above the highest sequence number of both the old data and the
 	// backup. No number is then reused, and the versions of restored lists keep increasing.
 	m.log.restartAt(max(m.log.pos, r.position)+1, m.meta.clock.Now)
@@ -146,7 +147,11 @@ func (m *Machine) startNewTimeline() error {
 	if err != nil {
 		return kv.Corruptionf("decoding the backup's schema: %w", err)
 	}
+	if backupSchema.Replaces {
+		m.meta.setSchema(backupSchema)
+	}
 	m.derived.startBackfills(backupSchema)
+	m.purge.start(0) // The backup may contain rows of any dropped type.
 	m.restore.finishSwitch()
 	m.log.timeline = consistency.NextTimeline(m.log.timeline)
 	m.log.restartAt(m.log.pos, m.meta.clock.Now)
@@ -171,7 +176,8 @@ func (m *Machine) reload() error {
 // from serving. These commands have no result, and their proposers retry them.
 func ignoredDuringRestore(kind byte) bool {
 	switch kind {
-	case codec.CmdInit, codec.CmdTrim, codec.CmdExpire, codec.CmdSetOwners, codec.CmdBackfill, codec.CmdJobStep, codec.CmdJobEnd:
+	case codec.CmdInit, codec.CmdTrim, codec.CmdExpire, codec.CmdSetOwners, codec.CmdBackfill, codec.CmdPurge,
+		codec.CmdJobStep, codec.CmdJobEnd:
 		return true
 	}
 	return false

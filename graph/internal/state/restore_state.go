@@ -79,13 +79,26 @@ func (r *restoreState) begin(cmd *codec.RestoreCommand, current *graph.Schema) (
 	}
 	// If the schema arrived after the data, its derived counters would be backfilled on top of their
 	// restored values.
-	if err := current.Extends(schema); err != nil {
+	if err := current.Extends(schema); err != nil && !schema.Replaces {
 		return "the shard does not have the backup's schema yet: " + err.Error()
+	}
+	if schema.Replaces && schema.Version <= current.Version {
+		return "the schema has changed since the restore was planned"
 	}
 	r.abort()
 	r.setPhase(graph.RestoreStaging)
 	r.id, r.parts, r.position, r.schema, r.cursor = cmd.ID, 0, cmd.Position, bytes.Clone(cmd.Schema), nil
 	return ""
+}
+
+// schemaChanged aborts a restore that would replace the current schema without raising its version.
+func (r *restoreState) schemaChanged(current *graph.Schema) {
+	if r.phase == graph.RestoreNone {
+		return
+	}
+	if s, err := graph.DecodeSchema(r.schema); err == nil && s.Replaces && s.Version <= current.Version {
+		r.abort()
+	}
 }
 
 // stage stores one part of the backup next to the live data. It returns the reason if it rejects it.

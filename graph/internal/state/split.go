@@ -65,7 +65,7 @@ func (m *Machine) split(s codec.Split) {
 	child := &childShard{rows: rows, firstSlot: s.At}
 	child.components = append(child.components,
 		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{rows: rows, totals: totals},
-		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows))
+		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
 	m.batch.child, m.batch.lostSlots = child, true
 	m.entry.effects = statemachine.Effects{Write: true, Split: true, Child: s.Child}
 }

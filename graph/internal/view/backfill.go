@@ -47,7 +47,13 @@ func (v *View) BackfillProgress() []graph.Backfill {
 	var out []graph.Backfill
 	for _, f := range v.Backfills {
 		done := max(0, float64(f.UpTo.Slot())-float64(v.Descriptor.First))
-		out = append(out, graph.Backfill{Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1)})
+		b := graph.Backfill{Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1)}
+		// A metric has one cursor for each destination type. Report the slowest.
+		if n := len(out) - 1; n >= 0 && out[n].Vertex == b.Vertex && out[n].Metric == b.Metric {
+			out[n].Done = min(out[n].Done, b.Done)
+		} else {
+			out = append(out, b)
+		}
 	}
 	return out
 }

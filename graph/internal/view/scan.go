@@ -22,7 +22,8 @@ type StoredRow struct {
 	Value []byte            // for counters
 }
 
-// Scan calls fn for each list and each other data row of the shard, in key order.
+// Scan calls fn for each list and each other data row of the shard, in key order. It skips the
+// lists of dropped edge types.
 func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 	it, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
 	if err != nil {
@@ -37,7 +38,9 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 		switch {
 		case codec.IsListKey(row.Key):
 			row.Kind = codec.FamilyList
-			ok = row.ConsumeList(it)
+			if ok = row.ConsumeList(it); v.Schema.EdgeTypeDropped(row.List.Type) {
+				continue
+			}
 		case codec.IsCounterKey(row.Key):
 			row.Kind = codec.FamilyCounter
 			row.Owner = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(row.Key[2:])), ID: 0}

@@ -43,6 +43,7 @@ type View struct {
 	Origin    *graph.SplitOrigin
 	// Backfills lists the derived counters that are still incomplete.
 	Backfills codec.BackfillCursors
+	Purge     *codec.Purge // non-nil while the shard may have rows of dropped types
 	// MarkCount is the number of vertices that are hidden or have a running job.
 	MarkCount int
 	Jobs      []codec.RunningJob
@@ -86,6 +87,9 @@ func (v *View) Validate() error {
 
 // List opens an edge list. It is valid until the view is released.
 func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
+	if v.Schema.EdgeTypeDropped(l.Type) {
+		return nil, graph.Invalidf("type", "an edge type of the schema", "the edge type has been dropped")
+	}
 	p := v.publisher
 	list, err := edgelist.Open(&pageSource{key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})
 	if err != nil {

@@ -114,7 +114,13 @@ func (x *GetSchemaResponse) GetVersion() uint64 {
 type PutSchemaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The complete new schema, in the format that GetSchema returns.
-	Yaml          string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
+	Yaml string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
+	// Validate the schema and report the changes without applying them.
+	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Allow dropping types and metrics that may have data.
+	Confirm bool `protobuf:"varint,3,opt,name=confirm,proto3" json:"confirm,omitempty"`
+	// If not 0, reject the change unless the current schema has this version.
+	IfVersion     uint64 `protobuf:"varint,4,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,14 +162,39 @@ func (x *PutSchemaRequest) GetYaml() string {
 	return ""
 }
 
+func (x *PutSchemaRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *PutSchemaRequest) GetConfirm() bool {
+	if x != nil {
+		return x.Confirm
+	}
+	return false
+}
+
+func (x *PutSchemaRequest) GetIfVersion() uint64 {
+	if x != nil {
+		return x.IfVersion
+	}
+	return 0
+}
+
 type PutSchemaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The version of the schema after the call.
 	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// False if the cluster already had this schema.
-	Changed       bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
+	// One line of text for each of the first 5,000 differences from the previous schema.
+	Changes []string `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
+	// After a dry run, the reason why the change needs confirm. It is empty if there is none.
+	ConfirmationReason string `protobuf:"bytes,4,opt,name=confirmation_reason,json=confirmationReason,proto3" json:"confirmation_reason,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *PutSchemaResponse) Reset() {
@@ -208,6 +239,20 @@ func (x *PutSchemaResponse) GetChanged() bool {
 		return x.Changed
 	}
 	return false
+}
+
+func (x *PutSchemaResponse) GetChanges() []string {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *PutSchemaResponse) GetConfirmationReason() string {
+	if x != nil {
+		return x.ConfirmationReason
+	}
+	return ""
 }
 
 type CheckRequest struct {
@@ -970,12 +1015,18 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x10GetSchemaRequest\"A\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"&\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"x\n" +
 	"\x10PutSchemaRequest\x12\x12\n" +
-	"\x04yaml\x18\x01 \x01(\tR\x04yaml\"G\n" +
+	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
+	"\aconfirm\x18\x03 \x01(\bR\aconfirm\x12\x1d\n" +
+	"\n" +
+	"if_version\x18\x04 \x01(\x04R\tifVersion\"\x92\x01\n" +
 	"\x11PutSchemaResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x18\n" +
-	"\achanged\x18\x02 \x01(\bR\achanged\"@\n" +
+	"\achanged\x18\x02 \x01(\bR\achanged\x12\x18\n" +
+	"\achanges\x18\x03 \x03(\tR\achanges\x12/\n" +
+	"\x13confirmation_reason\x18\x04 \x01(\tR\x12confirmationReason\"@\n" +
 	"\fCheckRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\bR\acluster\x12\x16\n" +
 	"\x06repair\x18\x02 \x01(\bR\x06repair\"\x9f\x02\n" +
@@ -1034,11 +1085,12 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done2\xcd\x04\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done2\xe2\x04\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/schema\x12N\n" +
-	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12D\n" +
+	"/v1/schema\x12c\n" +
+	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\x1d\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
+	"/v1/schema\x12D\n" +
 	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
 	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12`\n" +

@@ -38,8 +38,10 @@ type AdminClient interface {
 	GetSchema(ctx context.Context, in *GetSchemaRequest, opts ...grpc.CallOption) (*GetSchemaResponse, error)
 	// Applies a schema to the cluster.
 	//
-	// The schema may only extend the current one. Otherwise the call fails with INVALID_SCHEMA. The
-	// change is committed when the call returns. Running nodes adopt it within a second.
+	// Types and metrics that the new schema omits are dropped. If that may lose data and confirm is
+	// not set, the call fails with CONFIRMATION_REQUIRED. An invalid or conflicting change fails with
+	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
+	// second.
 	PutSchema(ctx context.Context, in *PutSchemaRequest, opts ...grpc.CallOption) (*PutSchemaResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.
@@ -160,8 +162,10 @@ type AdminServer interface {
 	GetSchema(context.Context, *GetSchemaRequest) (*GetSchemaResponse, error)
 	// Applies a schema to the cluster.
 	//
-	// The schema may only extend the current one. Otherwise the call fails with INVALID_SCHEMA. The
-	// change is committed when the call returns. Running nodes adopt it within a second.
+	// Types and metrics that the new schema omits are dropped. If that may lose data and confirm is
+	// not set, the call fails with CONFIRMATION_REQUIRED. An invalid or conflicting change fails with
+	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
+	// second.
 	PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.

@@ -1437,7 +1437,10 @@ type HasEdgesRequest struct {
 	// A more efficient alternative to src_ids for integer IDs. Do not set both.
 	PackedSrcIds []uint64 `protobuf:"fixed64,6,rep,packed,name=packed_src_ids,json=packedSrcIds,proto3" json:"packed_src_ids,omitempty"`
 	// A more efficient alternative to dst_ids for integer IDs. Do not set both.
-	PackedDstIds  []uint64 `protobuf:"fixed64,7,rep,packed,name=packed_dst_ids,json=packedDstIds,proto3" json:"packed_dst_ids,omitempty"`
+	PackedDstIds []uint64 `protobuf:"fixed64,7,rep,packed,name=packed_dst_ids,json=packedDstIds,proto3" json:"packed_dst_ids,omitempty"`
+	// The vertex type of the source. If type is an inverse name, this field selects from the `to` list
+	// instead of dst_type.
+	SrcType       string `protobuf:"bytes,8,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1519,6 +1522,13 @@ func (x *HasEdgesRequest) GetPackedDstIds() []uint64 {
 		return x.PackedDstIds
 	}
 	return nil
+}
+
+func (x *HasEdgesRequest) GetSrcType() string {
+	if x != nil {
+		return x.SrcType
+	}
+	return ""
 }
 
 type HasEdgesResponse struct {
@@ -2623,7 +2633,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"?\n" +
 	"\x0fHasEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xf7\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x92\x02\n" +
 	"\x0fHasEdgesRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x17\n" +
 	"\asrc_ids\x18\x02 \x03(\tR\x06srcIds\x12\x17\n" +
@@ -2631,7 +2641,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x19\n" +
 	"\bdst_type\x18\x05 \x01(\tR\adstType\x12$\n" +
 	"\x0epacked_src_ids\x18\x06 \x03(\x06R\fpackedSrcIds\x12$\n" +
-	"\x0epacked_dst_ids\x18\a \x03(\x06R\fpackedDstIds\"@\n" +
+	"\x0epacked_dst_ids\x18\a \x03(\x06R\fpackedDstIds\x12\x19\n" +
+	"\bsrc_type\x18\b \x01(\tR\asrcType\"@\n" +
 	"\x10HasEdgesResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x03(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\xa5\x01\n" +

@@ -378,7 +378,9 @@ type ListJobsResponse struct {
 	// At most 10,000 running vertex jobs. A vertex that is completely hidden has no running job.
 	Vertices []*VertexJob `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
 	// The running backfills, with their progress across all shards.
-	Backfills     []*Backfill `protobuf:"bytes,2,rep,name=backfills,proto3" json:"backfills,omitempty"`
+	Backfills []*Backfill `protobuf:"bytes,2,rep,name=backfills,proto3" json:"backfills,omitempty"`
+	// Set while the data of dropped types is being deleted.
+	Drop          *DropJob `protobuf:"bytes,3,opt,name=drop,proto3" json:"drop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -427,6 +429,68 @@ func (x *ListJobsResponse) GetBackfills() []*Backfill {
 	return nil
 }
 
+func (x *ListJobsResponse) GetDrop() *DropJob {
+	if x != nil {
+		return x.Drop
+	}
+	return nil
+}
+
+// The progress of freeing the space of dropped types and metrics. Their data is already unreadable.
+type DropJob struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Descriptions of the first 100, such as "edge type like (to note)".
+	Dropped []string `protobuf:"bytes,1,rep,name=dropped,proto3" json:"dropped,omitempty"`
+	// The progress as a fraction from 0 to 1.
+	Done          float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DropJob) Reset() {
+	*x = DropJob{}
+	mi := &file_liana_v1_vertex_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DropJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DropJob) ProtoMessage() {}
+
+func (x *DropJob) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_vertex_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DropJob.ProtoReflect.Descriptor instead.
+func (*DropJob) Descriptor() ([]byte, []int) {
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *DropJob) GetDropped() []string {
+	if x != nil {
+		return x.Dropped
+	}
+	return nil
+}
+
+func (x *DropJob) GetDone() float64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
 var File_liana_v1_vertex_proto protoreflect.FileDescriptor
 
 const file_liana_v1_vertex_proto_rawDesc = "" +
@@ -447,10 +511,14 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"?\n" +
 	"\x13GetVertexJobRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x11\n" +
-	"\x0fListJobsRequest\"u\n" +
+	"\x0fListJobsRequest\"\x9c\x01\n" +
 	"\x10ListJobsResponse\x12/\n" +
 	"\bvertices\x18\x01 \x03(\v2\x13.liana.v1.VertexJobR\bvertices\x120\n" +
-	"\tbackfills\x18\x02 \x03(\v2\x12.liana.v1.BackfillR\tbackfills*\x8f\x01\n" +
+	"\tbackfills\x18\x02 \x03(\v2\x12.liana.v1.BackfillR\tbackfills\x12%\n" +
+	"\x04drop\x18\x03 \x01(\v2\x11.liana.v1.DropJobR\x04drop\"7\n" +
+	"\aDropJob\x12\x18\n" +
+	"\adropped\x18\x01 \x03(\tR\adropped\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\x01R\x04done*\x8f\x01\n" +
 	"\vVertexState\x12\x1c\n" +
 	"\x18VERTEX_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rVERTEX_ACTIVE\x10\x01\x12\x13\n" +
@@ -473,7 +541,7 @@ func file_liana_v1_vertex_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_vertex_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_vertex_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_liana_v1_vertex_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_liana_v1_vertex_proto_goTypes = []any{
 	(VertexState)(0),             // 0: liana.v1.VertexState
 	(*VertexJob)(nil),            // 1: liana.v1.VertexJob
@@ -483,23 +551,25 @@ var file_liana_v1_vertex_proto_goTypes = []any{
 	(*GetVertexJobRequest)(nil),  // 5: liana.v1.GetVertexJobRequest
 	(*ListJobsRequest)(nil),      // 6: liana.v1.ListJobsRequest
 	(*ListJobsResponse)(nil),     // 7: liana.v1.ListJobsResponse
-	(*Vertex)(nil),               // 8: liana.v1.Vertex
-	(*Backfill)(nil),             // 9: liana.v1.Backfill
+	(*DropJob)(nil),              // 8: liana.v1.DropJob
+	(*Vertex)(nil),               // 9: liana.v1.Vertex
+	(*Backfill)(nil),             // 10: liana.v1.Backfill
 }
 var file_liana_v1_vertex_proto_depIdxs = []int32{
-	8, // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
-	0, // 1: liana.v1.VertexJob.state:type_name -> liana.v1.VertexState
-	8, // 2: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
-	8, // 3: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
-	8, // 4: liana.v1.RestoreVertexRequest.vertex:type_name -> liana.v1.Vertex
-	8, // 5: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
-	1, // 6: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
-	9, // 7: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	9,  // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
+	0,  // 1: liana.v1.VertexJob.state:type_name -> liana.v1.VertexState
+	9,  // 2: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
+	9,  // 3: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
+	9,  // 4: liana.v1.RestoreVertexRequest.vertex:type_name -> liana.v1.Vertex
+	9,  // 5: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
+	1,  // 6: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
+	10, // 7: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
+	8,  // 8: liana.v1.ListJobsResponse.drop:type_name -> liana.v1.DropJob
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_vertex_proto_init() }
@@ -515,7 +585,7 @@ func file_liana_v1_vertex_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_vertex_proto_rawDesc), len(file_liana_v1_vertex_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

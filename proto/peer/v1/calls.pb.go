@@ -212,6 +212,7 @@ type Request struct {
 	//	*Request_LastChanges
 	//	*Request_GetVertexStates
 	//	*Request_GetShardJobs
+	//	*Request_MayLoseData
 	Body          isRequest_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -451,6 +452,15 @@ func (x *Request) GetGetShardJobs() *GetShardJobsRequest {
 	return nil
 }
 
+func (x *Request) GetMayLoseData() *MayLoseDataRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_MayLoseData); ok {
+			return x.MayLoseData
+		}
+	}
+	return nil
+}
+
 type isRequest_Body interface {
 	isRequest_Body()
 }
@@ -530,6 +540,10 @@ type Request_GetShardJobs struct {
 	GetShardJobs *GetShardJobsRequest `protobuf:"bytes,24,opt,name=get_shard_jobs,json=getShardJobs,proto3,oneof"`
 }
 
+type Request_MayLoseData struct {
+	MayLoseData *MayLoseDataRequest `protobuf:"bytes,70,opt,name=may_lose_data,json=mayLoseData,proto3,oneof"`
+}
+
 func (*Request_HasEdges) isRequest_Body() {}
 
 func (*Request_Lookup) isRequest_Body() {}
@@ -566,6 +580,8 @@ func (*Request_GetVertexStates) isRequest_Body() {}
 
 func (*Request_GetShardJobs) isRequest_Body() {}
 
+func (*Request_MayLoseData) isRequest_Body() {}
+
 // Response holds either an error or the result field for the request's type. Repeated results are
 // in the order of the request's items.
 type Response struct {
@@ -591,6 +607,7 @@ type Response struct {
 	LastChanges   *LastChangesResponse     `protobuf:"bytes,19,opt,name=last_changes,json=lastChanges,proto3" json:"last_changes,omitempty"`
 	VertexStates  *GetVertexStatesResponse `protobuf:"bytes,20,opt,name=vertex_states,json=vertexStates,proto3" json:"vertex_states,omitempty"`
 	ShardJobs     *GetShardJobsResponse    `protobuf:"bytes,21,opt,name=shard_jobs,json=shardJobs,proto3" json:"shard_jobs,omitempty"`
+	LosesNoData   bool                     `protobuf:"varint,70,opt,name=loses_no_data,json=losesNoData,proto3" json:"loses_no_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -763,6 +780,13 @@ func (x *Response) GetShardJobs() *GetShardJobsResponse {
 		return x.ShardJobs
 	}
 	return nil
+}
+
+func (x *Response) GetLosesNoData() bool {
+	if x != nil {
+		return x.LosesNoData
+	}
+	return false
 }
 
 // Error describes a failed request or a failed item of a request.
@@ -3519,9 +3543,12 @@ func (x *GetShardJobsRequest) GetShard() uint32 {
 }
 
 type GetShardJobsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertices      []*VertexJob           `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
-	Backfills     []*Backfill            `protobuf:"bytes,2,rep,name=backfills,proto3" json:"backfills,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Vertices  []*VertexJob           `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	Backfills []*Backfill            `protobuf:"bytes,2,rep,name=backfills,proto3" json:"backfills,omitempty"`
+	// See graph.PurgeProgress.
+	PurgedVersion uint64  `protobuf:"varint,3,opt,name=purged_version,json=purgedVersion,proto3" json:"purged_version,omitempty"`
+	PurgeDone     float64 `protobuf:"fixed64,4,opt,name=purge_done,json=purgeDone,proto3" json:"purge_done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3570,6 +3597,73 @@ func (x *GetShardJobsResponse) GetBackfills() []*Backfill {
 	return nil
 }
 
+func (x *GetShardJobsResponse) GetPurgedVersion() uint64 {
+	if x != nil {
+		return x.PurgedVersion
+	}
+	return 0
+}
+
+func (x *GetShardJobsResponse) GetPurgeDone() float64 {
+	if x != nil {
+		return x.PurgeDone
+	}
+	return 0
+}
+
+// MayLoseDataRequest checks whether a schema would drop data of a shard.
+type MayLoseDataRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         *ShardDescriptor       `protobuf:"bytes,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Schema        []byte                 `protobuf:"bytes,2,opt,name=schema,proto3" json:"schema,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MayLoseDataRequest) Reset() {
+	*x = MayLoseDataRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MayLoseDataRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MayLoseDataRequest) ProtoMessage() {}
+
+func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
+func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+func (x *MayLoseDataRequest) GetSchema() []byte {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
 type Backfill struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
@@ -3581,7 +3675,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3687,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3700,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3641,7 +3735,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +3747,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +3760,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -3695,7 +3789,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3707,7 +3801,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3720,7 +3814,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -3753,7 +3847,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3859,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3872,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -3807,7 +3901,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3819,7 +3913,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3832,7 +3926,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -3926,7 +4020,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3938,7 +4032,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4045,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4029,7 +4123,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4041,7 +4135,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4054,7 +4148,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4096,7 +4190,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4108,7 +4202,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4121,7 +4215,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4155,8 +4249,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\bcanceled\x18\x02 \x03(\x04R\bcanceled\"Z\n" +
 	"\rBatchResponse\x12/\n" +
 	"\tresponses\x18\x01 \x03(\v2\x11.peer.v1.ResponseR\tresponses\x12\x18\n" +
-	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xea\n" +
-	"\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xad\v\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12%\n" +
@@ -4187,13 +4280,14 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"changeRows\x12@\n" +
 	"\flast_changes\x18\x16 \x01(\v2\x1b.peer.v1.LastChangesRequestH\x00R\vlastChanges\x12M\n" +
 	"\x11get_vertex_states\x18\x17 \x01(\v2\x1f.peer.v1.GetVertexStatesRequestH\x00R\x0fgetVertexStates\x12D\n" +
-	"\x0eget_shard_jobs\x18\x18 \x01(\v2\x1c.peer.v1.GetShardJobsRequestH\x00R\fgetShardJobs\":\n" +
+	"\x0eget_shard_jobs\x18\x18 \x01(\v2\x1c.peer.v1.GetShardJobsRequestH\x00R\fgetShardJobs\x12A\n" +
+	"\rmay_lose_data\x18F \x01(\v2\x1b.peer.v1.MayLoseDataRequestH\x00R\vmayLoseData\":\n" +
 	"\x05Class\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xdd\x06\n" +
+	"\x04body\"\x81\a\n" +
 	"\bResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x05error\x18\x02 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x14\n" +
@@ -4219,7 +4313,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\flast_changes\x18\x13 \x01(\v2\x1c.peer.v1.LastChangesResponseR\vlastChanges\x12E\n" +
 	"\rvertex_states\x18\x14 \x01(\v2 .peer.v1.GetVertexStatesResponseR\fvertexStates\x12<\n" +
 	"\n" +
-	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\"\xf5\x01\n" +
+	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\x12\"\n" +
+	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\"\xf5\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -4445,10 +4540,16 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06states\x18\x01 \x01(\fR\x06states\x12*\n" +
 	"\x11all_active_shards\x18\x02 \x03(\rR\x0fallActiveShards\"+\n" +
 	"\x13GetShardJobsRequest\x12\x14\n" +
-	"\x05shard\x18\x01 \x01(\rR\x05shard\"w\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xbd\x01\n" +
 	"\x14GetShardJobsResponse\x12.\n" +
 	"\bvertices\x18\x01 \x03(\v2\x12.peer.v1.VertexJobR\bvertices\x12/\n" +
-	"\tbackfills\x18\x02 \x03(\v2\x11.peer.v1.BackfillR\tbackfills\"W\n" +
+	"\tbackfills\x18\x02 \x03(\v2\x11.peer.v1.BackfillR\tbackfills\x12%\n" +
+	"\x0epurged_version\x18\x03 \x01(\x04R\rpurgedVersion\x12\x1d\n" +
+	"\n" +
+	"purge_done\x18\x04 \x01(\x01R\tpurgeDone\"\\\n" +
+	"\x12MayLoseDataRequest\x12.\n" +
+	"\x05shard\x18\x01 \x01(\v2\x18.peer.v1.ShardDescriptorR\x05shard\x12\x16\n" +
+	"\x06schema\x18\x02 \x01(\fR\x06schema\"W\n" +
 	"\bBackfill\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x16\n" +
@@ -4514,7 +4615,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*BatchRequest)(nil),            // 1: peer.v1.BatchRequest
@@ -4564,15 +4665,16 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*GetVertexStatesResponse)(nil), // 45: peer.v1.GetVertexStatesResponse
 	(*GetShardJobsRequest)(nil),     // 46: peer.v1.GetShardJobsRequest
 	(*GetShardJobsResponse)(nil),    // 47: peer.v1.GetShardJobsResponse
-	(*Backfill)(nil),                // 48: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 49: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 50: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 51: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 52: peer.v1.FillRequest
-	(*Fill)(nil),                    // 53: peer.v1.Fill
-	(*Metric)(nil),                  // 54: peer.v1.Metric
-	(*Length)(nil),                  // 55: peer.v1.Length
-	nil,                             // 56: peer.v1.LookupResponse.PropertiesEntry
+	(*MayLoseDataRequest)(nil),      // 48: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 49: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 50: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 51: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 52: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 53: peer.v1.FillRequest
+	(*Fill)(nil),                    // 54: peer.v1.Fill
+	(*Metric)(nil),                  // 55: peer.v1.Metric
+	(*Length)(nil),                  // 56: peer.v1.Length
+	nil,                             // 57: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	3,  // 0: peer.v1.BatchRequest.requests:type_name -> peer.v1.Request
@@ -4585,7 +4687,7 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	23, // 7: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
 	25, // 8: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
 	34, // 9: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
-	51, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	52, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	11, // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
 	41, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
 	32, // 13: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
@@ -4594,66 +4696,68 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	38, // 16: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
 	42, // 17: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
 	27, // 18: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	49, // 19: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	50, // 19: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
 	44, // 20: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
 	46, // 21: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	5,  // 22: peer.v1.Response.error:type_name -> peer.v1.Error
-	18, // 23: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	20, // 24: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	24, // 25: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	26, // 26: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	35, // 27: peer.v1.Response.values:type_name -> peer.v1.CounterValue
-	53, // 28: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	12, // 29: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	33, // 30: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	40, // 31: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	43, // 32: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	28, // 33: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	50, // 34: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	45, // 35: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	47, // 36: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	8,  // 37: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	6,  // 38: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	7,  // 39: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	10, // 40: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	5,  // 41: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	16, // 42: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	56, // 43: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	15, // 44: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	16, // 45: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	14, // 46: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	15, // 47: peer.v1.ListRead.list:type_name -> peer.v1.List
-	16, // 48: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	21, // 49: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	22, // 50: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	15, // 51: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	8,  // 52: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	29, // 53: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	30, // 54: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	7,  // 55: peer.v1.Increment.quota:type_name -> peer.v1.Quota
-	31, // 56: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	5,  // 57: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	30, // 58: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	30, // 59: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	30, // 60: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	39, // 61: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	30, // 62: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	35, // 63: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	5,  // 64: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	43, // 65: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	48, // 66: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	52, // 67: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	54, // 68: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	55, // 69: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 70: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
-	3,  // 71: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 72: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
-	4,  // 73: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	72, // [72:74] is the sub-list for method output_type
-	70, // [70:72] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	48, // 22: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	5,  // 23: peer.v1.Response.error:type_name -> peer.v1.Error
+	18, // 24: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	20, // 25: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	24, // 26: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	26, // 27: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	35, // 28: peer.v1.Response.values:type_name -> peer.v1.CounterValue
+	54, // 29: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	12, // 30: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	33, // 31: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	40, // 32: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	43, // 33: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	28, // 34: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	51, // 35: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	45, // 36: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	47, // 37: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	8,  // 38: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	6,  // 39: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	7,  // 40: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	10, // 41: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	5,  // 42: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	16, // 43: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	57, // 44: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	15, // 45: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	16, // 46: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	14, // 47: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	15, // 48: peer.v1.ListRead.list:type_name -> peer.v1.List
+	16, // 49: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	21, // 50: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	22, // 51: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	15, // 52: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	8,  // 53: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	29, // 54: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	30, // 55: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	7,  // 56: peer.v1.Increment.quota:type_name -> peer.v1.Quota
+	31, // 57: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	5,  // 58: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	30, // 59: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
+	30, // 60: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	30, // 61: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	39, // 62: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	30, // 63: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	35, // 64: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	5,  // 65: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	43, // 66: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	49, // 67: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	8,  // 68: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	53, // 69: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	55, // 70: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	56, // 71: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 72: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
+	3,  // 73: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 74: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
+	4,  // 75: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	74, // [74:76] is the sub-list for method output_type
+	72, // [72:74] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4680,6 +4784,7 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_LastChanges)(nil),
 		(*Request_GetVertexStates)(nil),
 		(*Request_GetShardJobs)(nil),
+		(*Request_MayLoseData)(nil),
 	}
 	file_peer_v1_calls_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
@@ -4688,7 +4793,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -29,6 +29,7 @@ type adminService struct {
 	schema  schemaFunc
 	ids     idCodec
 	backend replicaInspector
+	drops   dropInspector
 	node    Node
 	cluster backend.Cluster
 	backup  backend.Backup
@@ -38,23 +39,6 @@ type adminService struct {
 
 // maxScans allows an export to run concurrently with a check.
 const maxScans = 2
-
-func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
-	schema := s.schema()
-	return &pb.GetSchemaResponse{Yaml: schema.YAML(), Version: schema.Version}, nil
-}
-
-func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) (*pb.PutSchemaResponse, error) {
-	next, err := graph.ParseSchema([]byte(req.GetYaml()))
-	if err != nil {
-		return nil, err
-	}
-	current, changed, err := s.cluster.PutSchema(ctx, next)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.PutSchemaResponse{Version: current.Version, Changed: changed}, nil
-}
 
 func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
 	_, polled := s.cluster.Overview(ctx)

@@ -32,6 +32,7 @@ type DataBackend interface {
 	graphBackend
 	counterStore
 	changeWatcher
+	dropInspector
 }
 
 type graphBackend interface {
@@ -118,7 +119,7 @@ func (s *Services) Attach(d Dependencies) {
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
 	s.admin = adminService{
 		schema: schema, ids: ids, backend: d.Local, node: d.Node, cluster: d.Cluster, backup: d.Backup,
-		scans: make(chan struct{}, maxScans),
+		drops: d.Data, scans: make(chan struct{}, maxScans),
 	}
 	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
 	s.cache = cacheService{schema: schema, ids: ids, cache: d.Cache}

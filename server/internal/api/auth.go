@@ -26,14 +26,18 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if err != nil {
 		return nil, graph.Invalidf("role", "read, write or admin", "unknown role %.64q", req.GetRole())
 	}
+	sc := s.schema.codec()
 	for i, t := range req.GetEdgeTypes() {
-		if _, err := s.schema.codec().decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
+		if _, err := sc.decodeEdgeType(fmt.Sprintf("edge_types[%d]", i), t); err != nil {
 			return nil, err
 		}
 	}
 	key, secret := auth.GenerateKey(auth.Key{
 		Name: req.GetName(), Role: role, Types: req.GetEdgeTypes(), Rate: req.GetRate(), Created: time.Now().Unix(),
 	})
+	if len(key.Types) > 0 {
+		key.SchemaVersion = sc.Version
+	}
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
 		if !auth.ValidID(key.ID) {
@@ -60,12 +64,12 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return &pb.CreateKeyResponse{Key: encodeKey(key), Secret: secret}, nil
+	return &pb.CreateKeyResponse{Key: sc.encodeKey(key), Secret: secret}, nil
 }
 
-func encodeKey(k auth.Key) *pb.ApiKey {
+func (sc schemaCodec) encodeKey(k auth.Key) *pb.ApiKey {
 	return &pb.ApiKey{
-		Id: k.ID, Name: k.Name, Role: k.Role.String(), EdgeTypes: k.Types, Rate: k.Rate,
+		Id: k.ID, Name: k.Name, Role: k.Role.String(), EdgeTypes: k.CurrentTypes(sc.CurrentEdgeName), Rate: k.Rate,
 		Created: time.Unix(k.Created, 0).UnixMicro(),
 	}
 }
@@ -73,7 +77,7 @@ func encodeKey(k auth.Key) *pb.ApiKey {
 func (s *authService) ListKeys(context.Context, *pb.ListKeysRequest) (*pb.ListKeysResponse, error) {
 	out := &pb.ListKeysResponse{}
 	for _, k := range s.keys() {
-		out.Keys = append(out.Keys, encodeKey(k))
+		out.Keys = append(out.Keys, s.schema.codec().encodeKey(k))
 	}
 	return out, nil
 }

@@ -102,7 +102,7 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 		f.Kinds = append(f.Kinds, graph.ChangeKind(k))
 	}
 	for i, name := range req.GetEdgeTypes() {
-		def, err := sc.decodeEdgeType(elementPath("edge_types", i), name)
+		def, _, err := sc.decodeDirectedType(elementPath("edge_types", i), name, graph.Out)
 		if err != nil {
 			return f, err
 		}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"unicode/utf8"
 
 	"google.golang.org/grpc"
@@ -18,7 +19,7 @@ const exportMessageRows = 1000
 func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse]) error {
 	var q snapshot.ExportQuery
 	if req.GetType() != "" {
-		def, err := s.schema.codec().decodeEdgeType("type", req.GetType())
+		def, _, err := s.schema.codec().decodeDirectedType("type", req.GetType(), graph.Out)
 		if err != nil {
 			return err
 		}
@@ -42,7 +43,7 @@ func (s *adminService) ExportCounters(
 }
 
 // export calls visit with each page of a snapshot. It reads the schema again for each page, because
-// the snapshot may contain types that were added after the call started.
+// the snapshot may contain types that were added or dropped after the call started.
 func (s *adminService) export(
 	stream grpc.ServerStream, q snapshot.ExportQuery, visit func(schemaCodec, snapshot.ExportPage, float64) error,
 ) error {
@@ -52,7 +53,12 @@ func (s *adminService) export(
 	}
 	defer end()
 	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
-		return visit(s.schema.codec(), part, done)
+		sc := s.schema.codec()
+		part.Edges = slices.DeleteFunc(part.Edges, func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
+		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
+			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
+		})
+		return visit(sc, part, done)
 	})
 }
 

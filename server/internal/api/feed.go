@@ -137,15 +137,6 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 	return nil
 }
 
-// decodeDirectedType resolves an edge type name. An inverse name reverses the direction.
-func (p *feedPlan) decodeDirectedType(name string, dir graph.Direction) (*graph.EdgeTypeDef, graph.Direction, error) {
-	if def, ok := p.sc.EdgeTypeByInverse(name); ok {
-		return def, graph.In - dir, nil
-	}
-	def, err := p.sc.decodeEdgeType("type", name)
-	return def, dir, err
-}
-
 // listTypes returns the vertex types of the owner and of the peers of an edge list.
 func listTypes(def *graph.EdgeTypeDef, dir graph.Direction) (owner, peer graph.VertexType) {
 	if dir == graph.In {
@@ -155,7 +146,7 @@ func listTypes(def *graph.EdgeTypeDef, dir graph.Direction) (owner, peer graph.V
 }
 
 func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, kind graph.LookupKind) error {
-	def, dir, err := p.decodeDirectedType(name, graph.Out)
+	def, dir, err := p.sc.decodeDirectedType("type", name, graph.Out)
 	if err != nil {
 		return err
 	}
@@ -226,7 +217,7 @@ func (p *feedPlan) addCount(column int, kind *pb.ListKind) error {
 	if err != nil {
 		return err
 	}
-	def, dir, err := p.decodeDirectedType(kind.GetType(), requested)
+	def, dir, err := p.sc.decodeDirectedType("type", kind.GetType(), requested)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func (s *graphService) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb
 	var def *graph.EdgeTypeDef
 	var src, dst uint64
 	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		def, src, dst, err = sc.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+		def, src, dst, err = sc.decodeEdgeRead(req)
 		return err
 	})
 	if err != nil {
@@ -70,12 +70,11 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (*
 }
 
 func (sc schemaCodec) decodeHasEdges(req *pb.HasEdgesRequest) (def *graph.EdgeTypeDef, srcs, dsts []uint64, err error) {
-	if def, err = sc.decodeEdgeType("type", req.GetType()); err != nil {
+	def, dir, err := sc.decodeHasEdgesType(req)
+	if err != nil {
 		return nil, nil, nil, err
 	}
-	if def, err = sc.decodeVariant("dst_type", def, req.GetDstType()); err != nil {
-		return nil, nil, nil, err
-	}
+	srcType, dstType := listTypes(def, dir)
 	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
 	if n == 0 || n > graph.MaxBatch {
 		return nil, nil, nil, batchSizeError("dst_ids", n)
@@ -83,10 +82,13 @@ func (sc schemaCodec) decodeHasEdges(req *pb.HasEdgesRequest) (def *graph.EdgeTy
 	if k := max(len(req.GetSrcIds()), len(req.GetPackedSrcIds())); k != 1 && k != n {
 		return nil, nil, nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "has %d IDs", k)
 	}
-	if srcs, err = sc.decodeIDs("src_ids", def.From, req.GetSrcIds(), req.GetPackedSrcIds()); err != nil {
+	if srcs, err = sc.decodeIDs("src_ids", srcType, req.GetSrcIds(), req.GetPackedSrcIds()); err != nil {
 		return nil, nil, nil, err
 	}
-	dsts, err = sc.decodeIDs("dst_ids", def.To, req.GetDstIds(), req.GetPackedDstIds())
+	dsts, err = sc.decodeIDs("dst_ids", dstType, req.GetDstIds(), req.GetPackedDstIds())
+	if err == nil && dir == graph.In {
+		srcs, dsts = reverseEdges(srcs, dsts)
+	}
 	return def, srcs, dsts, err
 }
 
@@ -98,7 +100,7 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb
 	var def *graph.EdgeTypeDef
 	var src, dst uint64
 	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
-		def, src, dst, err = sc.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+		def, src, dst, err = sc.decodeEdgeRead(req)
 		return err
 	})
 	if err != nil {
@@ -112,12 +114,11 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	return &pb.GetEdgeResponse{
-		Edge: &pb.Edge{
-			Src: req.GetSrc(), Type: req.GetType(), Dst: req.GetDst(), Time: e.Time, Properties: props,
-		},
-		Token: token,
-	}, nil
+	edge := &pb.Edge{Src: req.GetSrc(), Type: def.Name, Dst: req.GetDst(), Time: e.Time, Properties: props}
+	if req.GetType() != def.Name { // The request used the inverse name.
+		edge.Src, edge.Dst = edge.Dst, edge.Src
+	}
+	return &pb.GetEdgeResponse{Edge: edge, Token: token}, nil
 }
 
 func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest) (*pb.CountEdgesResponse, error) {

@@ -28,6 +28,9 @@ func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, er
 	if ok {
 		return def, nil
 	}
+	if def, ok := sc.EdgeTypeByInverse(name); ok {
+		return nil, graph.Invalidf(field, def.Name, "%q is an inverse name, which only reads accept; use %q, which has the opposite direction", name, def.Name)
+	}
 	var known []string
 	for _, d := range sc.EdgeTypes() {
 		if d == d.Variants()[0] {

@@ -48,10 +48,10 @@ type listKindRequest interface {
 }
 
 func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error) {
-	if k.def, err = sc.decodeEdgeType("type", req.GetType()); err != nil {
+	if k.dir, err = decodeDirection("direction", req.GetDirection()); err != nil {
 		return k, err
 	}
-	if k.dir, err = decodeDirection("direction", req.GetDirection()); err != nil {
+	if k.def, k.dir, err = sc.decodeDirectedType("type", req.GetType(), k.dir); err != nil {
 		return k, err
 	}
 	if name := req.GetPeerType(); name != "" {

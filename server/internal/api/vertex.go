@@ -55,7 +55,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 		return nil, err
 	}
 	sc := s.schema.codec()
-	resp := &pb.ListJobsResponse{}
+	resp := &pb.ListJobsResponse{Drop: sc.encodeDropJob(all)}
 	remaining := map[graph.Backfill]float64{} // fraction of all slots that each backfill has left
 	for _, shard := range all {
 		for _, j := range shard.Vertices[:min(len(shard.Vertices), maxListedJobs-len(resp.Vertices))] {

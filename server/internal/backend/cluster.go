@@ -37,8 +37,9 @@ type Cluster interface {
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
 	// ScrubStats returns the results of the background checks that this node has run.
 	ScrubStats() ScrubStats
-	// PutSchema applies a schema that extends the current one and returns the resulting schema.
-	PutSchema(ctx context.Context, next *graph.Schema) (current *graph.Schema, changed bool, err error)
+	// EditSchema replaces the schema with the result of edit, unless edit fails or returns its
+	// argument. It calls edit again after a concurrent update.
+	EditSchema(ctx context.Context, edit func(current *graph.Schema) (*graph.Schema, error)) error
 	// EditKeys replaces the API keys with the result of edit. It calls edit again after a
 	// concurrent update. If edit fails, nothing is changed.
 	EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error

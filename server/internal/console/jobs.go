@@ -13,6 +13,7 @@ import (
 type jobsPage struct {
 	Vertices  []jobRow
 	Backfills []*pb.Backfill
+	Drop      *pb.DropJob
 	Shards    []*pb.ClusterShard // shards that are moving or splitting
 }
 
@@ -36,7 +37,7 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	p := jobsPage{Backfills: jobs.GetBackfills()}
+	p := jobsPage{Backfills: jobs.GetBackfills(), Drop: jobs.GetDrop()}
 	for _, j := range jobs.GetVertices() {
 		p.Vertices = append(p.Vertices, jobRow{j, exploreLink(j.GetVertex())})
 	}

@@ -83,6 +83,7 @@ var rules = []rule{
 	{target: graph.ErrRequestIDReused, Code: codes.FailedPrecondition, Reason: "REQUEST_ID_REUSED", fullText: true},
 	{target: graph.ErrIDTooOld, Code: codes.FailedPrecondition, Reason: "REQUEST_ID_TOO_OLD", fullText: true},
 	{target: graph.ErrOldTimeline, Code: codes.FailedPrecondition, Reason: "OLD_TIMELINE", fullText: true},
+	{target: graph.ErrUnconfirmed, Code: codes.FailedPrecondition, Reason: "CONFIRMATION_REQUIRED", fullText: true},
 	{target: graph.ErrSchema, Code: codes.InvalidArgument, Reason: "INVALID_SCHEMA", fullText: true},
 	// ResourceExhausted would make proxies retry a used-up quota, and dashboards count it as overload.
 	{target: graph.ErrQuotaExceeded, Code: codes.FailedPrecondition, Reason: "QUOTA_EXCEEDED", fullText: true},

@@ -51,6 +51,8 @@ var expectedErrors = map[string]struct {
 	"graph.ErrSnapshotExpired":     {graph.ErrSnapshotExpired, codes.FailedPrecondition, "BACKUP_SNAPSHOT_EXPIRED", false},
 	"graph.ErrRestore":             {graph.ErrRestore, codes.FailedPrecondition, "RESTORE_REJECTED", false},
 	"graph.ErrSplitRejected":       {graph.ErrSplitRejected, codes.FailedPrecondition, "SPLIT_REJECTED", false},
+	"graph.ErrUnconfirmed":         {graph.ErrUnconfirmed, codes.FailedPrecondition, "CONFIRMATION_REQUIRED", false},
+	"graph.ErrSchemaOutdated":      {graph.ErrSchemaOutdated, codes.InvalidArgument, "INVALID_SCHEMA", false},
 	"graph.ErrSchema":              {graph.ErrSchema, codes.InvalidArgument, "INVALID_SCHEMA", false},
 	"edgelist.ErrCorrupt":          {edgelist.ErrCorrupt, codes.DataLoss, "CORRUPTION", false},
 	"edgelist.ErrPropsTooLarge":    {edgelist.ErrPropsTooLarge, codes.InvalidArgument, "INVALID_FIELD", false},

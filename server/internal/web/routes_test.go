@@ -23,7 +23,6 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 var grpcOnly = map[protoreflect.FullName]string{
 	"liana.v1.Graph.StreamMutations": "bidirectional stream; HTTP clients use MutateEdges",
 
-	"liana.v1.Admin.PutSchema":        "changes the cluster; operators use the CLI",
 	"liana.v1.Admin.Check":            "reads all data; operators use the CLI",
 	"liana.v1.Cluster.DrainNode":      "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.ActivateNode":   "changes the cluster; operators use the CLI",

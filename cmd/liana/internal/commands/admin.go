@@ -30,32 +30,58 @@ func newSchemaCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	put := &cobra.Command{
+	return newGroup("schema", "Show and change the schema", show, newSchemaPutCommand(env))
+}
+
+func newSchemaPutCommand(env *cli.Env) *cobra.Command {
+	req := new(lianav1.PutSchemaRequest)
+	cmd := &cobra.Command{
 		Use:   "put FILE",
 		Short: "Apply a schema to the cluster",
-		Long: `Apply a schema to the cluster. The new schema can only add to the current one, so start
-from the output of "liana schema show". If FILE is "-", the schema is read from standard input.`,
-		Example: "  liana schema show > schema.yaml\n  liana schema put schema.yaml",
-		Args:    cobra.ExactArgs(1),
+		Long: `Apply a schema to the cluster and print what has changed. Start from the output of
+"liana schema show". If FILE is "-", the schema is read from standard input.
+
+Types and metrics that FILE omits are dropped, which needs --yes if they may have data.
+To rename one and keep its data, change its name and add "renamed_from: OLD_NAME".`,
+		Example: `  liana schema show > schema.yaml
+  liana schema put schema.yaml --dry-run
+  liana schema put schema.yaml
+  liana schema put schema.yaml --yes --if-version 3`,
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			text, err := readFileOrStdin(cmd.InOrStdin(), args[0])
 			if err != nil {
 				return err
 			}
-			resp, err := env.Admin().PutSchema(cmd.Context(), &lianav1.PutSchemaRequest{Yaml: string(text)})
+			req.Yaml = string(text)
+			resp, err := env.Admin().PutSchema(cmd.Context(), req)
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) {
-				if !resp.GetChanged() {
-					fmt.Fprintf(w, "schema unchanged (version %d)\n", resp.GetVersion())
-					return
-				}
-				fmt.Fprintf(w, "schema version %d applied\n", resp.GetVersion())
-			})
+			return env.Out.Message(resp, func(w io.Writer) { printSchemaChange(w, resp, req.GetDryRun()) })
 		},
 	}
-	return newGroup("schema", "Show and extend the schema", show, put)
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "print the changes without applying them")
+	cmd.Flags().BoolVar(&req.Confirm, "yes", false, "confirm that the data of dropped types and metrics will be deleted")
+	cmd.Flags().Uint64Var(&req.IfVersion, "if-version", 0, "fail unless the current schema has this version")
+	return cmd
+}
+
+func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool) {
+	for _, line := range resp.GetChanges() {
+		fmt.Fprintln(w, line)
+	}
+	if reason := resp.GetConfirmationReason(); reason != "" {
+		fmt.Fprintln(w, "this change needs --yes: "+reason)
+	}
+	switch {
+	case !resp.GetChanged():
+		fmt.Fprintf(w, "schema unchanged (version %d)\n", resp.GetVersion())
+	case dryRun:
+		fmt.Fprintf(w, "dry run: the schema is still version %d\n", resp.GetVersion())
+	default:
+		fmt.Fprintf(w, "schema version %d applied\n", resp.GetVersion())
+	}
 }
 
 func readFileOrStdin(stdin io.Reader, path string) ([]byte, error) {

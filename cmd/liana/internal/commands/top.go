@@ -131,13 +131,16 @@ func (t topSnapshot) printMethods(w io.Writer) {
 }
 
 func (t topSnapshot) printJobs(w io.Writer) {
-	if len(t.Jobs.Msg.GetVertices())+len(t.Jobs.Msg.GetBackfills()) == 0 {
+	if len(t.Jobs.Msg.GetVertices())+len(t.Jobs.Msg.GetBackfills()) == 0 && t.Jobs.Msg.GetDrop() == nil {
 		return
 	}
 	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE")
 	for _, j := range t.Jobs.Msg.GetVertices() {
 		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
 		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), j.GetTotal())
+	}
+	for _, name := range t.Jobs.Msg.GetDrop().GetDropped() {
+		fmt.Fprintf(w, "dropping\t%s\t%.0f%%\n", name, 100*t.Jobs.Msg.GetDrop().GetDone())
 	}
 	for _, b := range t.Jobs.Msg.GetBackfills() {
 		fmt.Fprintf(w, "backfilling\t%s %s\t%.0f%%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())

@@ -125,6 +125,9 @@ func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
 	for _, j := range resp.GetVertices() {
 		printVertexJob(w, j)
 	}
+	for _, name := range resp.GetDrop().GetDropped() {
+		fmt.Fprintf(w, "%s\tdropping\t\t%.0f%%\n", name, 100*resp.GetDrop().GetDone())
+	}
 	for _, b := range resp.GetBackfills() {
 		fmt.Fprintf(w, "%s %s\tbackfilling\t\t%.0f%%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
 	}

@@ -34,7 +34,7 @@ type Cluster interface {
 // Admin is the part of backend.Cluster that a restore needs.
 type Admin interface {
 	Bootstrapped() error
-	PutSchema(ctx context.Context, next *graph.Schema) (*graph.Schema, bool, error)
+	EditSchema(ctx context.Context, edit func(*graph.Schema) (*graph.Schema, error)) error
 }
 
 // Coordinator implements backend.Backup.

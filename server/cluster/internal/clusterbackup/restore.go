@@ -23,8 +23,7 @@ type Restorer interface {
 	DropRestore(ctx context.Context, id uint64) error
 }
 
-// BeginRestore starts a restore. If the backup's schema has types that the cluster lacks, it
-// applies that schema first.
+// BeginRestore starts a restore. See graph.Schema.PlanRestore for its effect on the schema.
 func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {
 	if err := c.admin.Bootstrapped(); err != nil {
 		return nil, err
@@ -44,14 +43,19 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	if err := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
 		return nil, err
 	}
-	if c.shards.Schema().Extends(backupSchema) != nil {
-		if _, _, err := c.admin.PutSchema(ctx, backupSchema); err != nil {
-			return nil, fmt.Errorf("%w: the backup's schema is incompatible with the cluster's: %w", graph.ErrRestore, err)
+	var withRows *graph.Schema
+	err = c.admin.EditSchema(ctx, func(current *graph.Schema) (before *graph.Schema, err error) {
+		if before, withRows = current.PlanRestore(backupSchema); len(withRows.Encode()) > catalog.MaxSchema {
+			err = fmt.Errorf("%w: the combined schemas exceed %d bytes; restore into a new cluster", graph.ErrRestore, catalog.MaxSchema)
 		}
+		return before, err
+	})
+	if err != nil {
+		return nil, err
 	}
 	for start := time.Now(); ; sleep(ctx, restoreRetryDelay) {
 		id := rand.Uint64() // Each attempt needs a new restore ID, because a rejected one cannot be reused.
-		shards, err := c.shards.BeginRestore(ctx, id, req.GetPosition(), req.GetSchema())
+		shards, err := c.shards.BeginRestore(ctx, id, req.GetPosition(), withRows.Encode())
 		if err == nil {
 			return &pb.BeginRestoreResponse{Restore: id, Shards: restoreShardsToProto(shards)}, nil
 		}

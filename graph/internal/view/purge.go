@@ -1,0 +1,114 @@
+package view
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// NextPurge plans the next step of v.Purge, which must not be nil. The step visits at most
+// maxScanned rows and deletes at most maxKeys.
+func (v *View) NextPurge(maxKeys, maxScanned int) (step codec.PurgeStep, err error) {
+	step = codec.PurgeStep{Job: v.Purge.Job, From: v.Purge.Next}
+	step.Keys, step.To, err = v.findDropped(drops{after: v.Schema}, step.From, maxKeys, maxScanned)
+	return step, err
+}
+
+// PurgeProgress returns the progress of deleting the rows of dropped types.
+func (v *View) PurgeProgress() (p graph.PurgeProgress) {
+	if v.Purge == nil {
+		if v.Schema != nil {
+			p.Version = v.Schema.Version
+		}
+		return p
+	}
+	if own, next := v.Descriptor, v.Purge.Next; len(next) >= 2 {
+		done := (float64(binary.BigEndian.Uint16(next)) - float64(own.First)) / (float64(own.Last-own.First) + 1)
+		p.Done = min(max(done, 0), 1)
+	}
+	p.Version = v.Purge.Since
+	return p
+}
+
+// MayLoseData reports whether changing the schema to next might delete data of this shard. It returns
+// true if it cannot decide after visiting maxScanned rows. The view must have no unwritten counters.
+func (v *View) MayLoseData(next *graph.Schema, maxScanned int) (bool, error) {
+	d := drops{before: v.Schema, after: next}
+	// The totals are only upper bounds after a split, so they can rule edges out but not confirm them.
+	if next.DroppedOnlyEdgesSince(v.Schema.Version) &&
+		!slices.ContainsFunc(v.Totals, func(t codec.Total) bool { return d.edgeType(t.Type) && t.Edges != [4]uint64{} }) {
+		return false, nil
+	}
+	keys, reached, err := v.findDropped(d, nil, 1, maxScanned)
+	return len(keys) > 0 || !bytes.Equal(reached, codec.DataSpan(v.Descriptor).Upper), err
+}
+
+// findDropped returns the keys of dropped rows starting at from, and the key at which to continue.
+func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys [][]byte, next []byte, err error) {
+	span := codec.DataSpan(v.Descriptor)
+	it, err := v.Snapshot.NewIter(span)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer it.Close()
+	for ok := it.SeekGE(from); ok; maxScanned-- {
+		key := it.Key()
+		if len(keys) == maxKeys || maxScanned == 0 {
+			return keys, bytes.Clone(key), nil
+		}
+		if l, page, isList := codec.ParseListKey(key); isList && len(page) > 0 {
+			ok = it.SeekGE(codec.ListSpan(l).Upper)
+			continue
+		}
+		if binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe { // The rest of the slot has no types.
+			ok = it.SeekGE(binary.BigEndian.AppendUint16(nil, binary.BigEndian.Uint16(key)+1))
+			continue
+		}
+		dropped, err := d.row(it)
+		if err != nil {
+			return nil, nil, err
+		}
+		if dropped {
+			keys = append(keys, bytes.Clone(key))
+		}
+		ok = it.Next()
+	}
+	return keys, span.Upper, it.Error()
+}
+
+// drops selects the types that one schema has dropped and an earlier one, which may be nil, has not.
+type drops struct{ before, after *graph.Schema }
+
+func (d drops) edgeType(t graph.EdgeType) bool {
+	return d.after.EdgeTypeDropped(t) && !d.before.EdgeTypeDropped(t)
+}
+
+// row reports whether the iterator's row holds dropped data.
+func (d drops) row(it kv.Iterator) (bool, error) {
+	if l, _, isList := codec.ParseListKey(it.Key()); isList {
+		return d.edgeType(l.Type), nil
+	}
+	owner, ok := codec.VertexOfKey(it.Key())
+	if !ok || !codec.IsCounterKey(it.Key()) {
+		return d.after.VertexTypeDropped(owner.Type) && !d.before.VertexTypeDropped(owner.Type), nil
+	}
+	value, err := it.Value()
+	if err != nil {
+		return false, err
+	}
+	row, err := counter.ParseRow(value)
+	if err != nil {
+		return false, err
+	}
+	for field := range uint16(row.Fields()) {
+		if m := graph.Metric(field + 1); row.Get(field, 0).Exists && d.after.MetricDropped(owner.Type, m) && !d.before.MetricDropped(owner.Type, m) {
+			return true, nil
+		}
+	}
+	return false, nil
+}

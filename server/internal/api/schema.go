@@ -1,0 +1,110 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+type dropInspector interface {
+	// MayLoseData reports whether changing the schema to next might delete data.
+	MayLoseData(ctx context.Context, next *graph.Schema) (bool, error)
+}
+
+func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
+	schema := s.schema()
+	return &pb.GetSchemaResponse{Yaml: schema.YAML(), Version: schema.Version}, nil
+}
+
+// maxListedChanges keeps a PutSchemaResponse below gRPC's 4 MiB limit even with the longest names.
+const maxListedChanges = 5000
+
+func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) (*pb.PutSchemaResponse, error) {
+	file, err := graph.ParseSchema([]byte(req.GetYaml()))
+	if err != nil {
+		return nil, err
+	}
+	var resp *pb.PutSchemaResponse
+	var firstVersion uint64
+	err = s.cluster.EditSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
+		if resp == nil {
+			firstVersion = current.Version
+		}
+		next, err := current.Successor(file)
+		switch want := req.GetIfVersion(); {
+		case err != nil:
+			return nil, err
+		case want != 0 && want != current.Version && next != current:
+			return nil, fmt.Errorf("%w: if_version: the cluster has version %d, not %d; review the change again with a dry run",
+				graph.ErrSchema, current.Version, want)
+		case current.Version != firstVersion && next.RenamesOrDrops(current):
+			return nil, fmt.Errorf("%w: another change created version %d during this call; review the change again with a dry run",
+				graph.ErrSchema, current.Version)
+		}
+		resp = &pb.PutSchemaResponse{Version: next.Version, Changed: next != current, Changes: abbreviate(next.Diff(current), maxListedChanges)}
+		if req.GetDryRun() || !req.GetConfirm() {
+			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)
+		}
+		if req.GetDryRun() {
+			resp.Version = current.Version
+			return current, nil
+		}
+		if resp.ConfirmationReason != "" {
+			return nil, fmt.Errorf("%w: %s; set confirm (--yes) to apply it", graph.ErrUnconfirmed, resp.ConfirmationReason)
+		}
+		return next, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// confirmationReason returns why a change needs confirmation, or "" if it does not.
+func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema) string {
+	const maxNames = 3
+	dropped := next.DroppedSince(current.Version)
+	if len(dropped) == 0 {
+		return ""
+	}
+	reason := "it drops " + strings.Join(abbreviate(dropped, maxNames), ", ")
+	switch mayLose, err := s.drops.MayLoseData(ctx, next); {
+	case err != nil:
+		return reason + ", and not all shards could be searched for data"
+	case mayLose:
+		return reason + ", and data may be lost"
+	case next.ChangesDefaultDestination(current):
+		return reason + ", which changes a default destination type"
+	}
+	return ""
+}
+
+func abbreviate(items []string, limit int) []string {
+	if len(items) <= limit {
+		return items
+	}
+	return append(items[:limit:limit], fmt.Sprintf("%d more", len(items)-limit))
+}
+
+// encodeDropJob returns nil if all shards have deleted the rows of all dropped types.
+func (sc schemaCodec) encodeDropJob(shards []graph.ShardJobs) *pb.DropJob {
+	const maxNames = 100
+	var names []string
+	done := 1.0
+	for _, shard := range shards {
+		pending := sc.DroppedSince(shard.Purge.Version)
+		if len(pending) > 0 {
+			done -= (1 - shard.Purge.Done) * shard.SlotFraction
+		}
+		if len(pending) > len(names) {
+			names = pending
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return &pb.DropJob{Dropped: abbreviate(names, maxNames), Done: max(done, 0)}
+}
