@@ -42,6 +42,15 @@ func (l *List) Count() uint64 {
 	return uint64(l.head.live)
 }
 
+// CountFromHead returns the number of edges of the list that has the given head page, without
+// opening the list. A nil page is an empty list. If the page is not a head page, ok is false.
+func CountFromHead(head *Page) (n uint64, ok bool) {
+	if head == nil {
+		return 0, true
+	}
+	return (&List{head: head}).Count(), head.kind == kindPacked || head.kind == kindTree
+}
+
 // Version returns the value last passed to Writer.SetVersion.
 func (l *List) Version() uint64 {
 	if t := l.head.tree; t != nil {

@@ -36,6 +36,19 @@ func (r *Reader) NewReadTxn(opts graph.ReadOptions, firstPage string) (*readTxn,
 	return r.newReadTxn(opts, firstPage)
 }
 
+// CountEdges is a shorthand for a Lookup of counts.
+func (r *Reader) CountEdges(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error) {
+	qs, results := make([]graph.Lookup, len(lists)), make([]graph.LookupResult, len(lists))
+	for i, l := range lists {
+		qs[i] = graph.Lookup{Kind: graph.LookupCount, List: l}
+	}
+	token, err := r.Lookup(ctx, opts, qs, w, results)
+	for i := range results {
+		counts[i] = uint64(results[i].Value)
+	}
+	return token, err
+}
+
 // MutateWithoutAdmission applies forward edges even if the write barrier is held.
 func (w *Writer) MutateWithoutAdmission(ctx context.Context, mutations []graph.Mutation) {
 	p := w.newPendingWrite(w.meta.Schema(), mutations, graph.WaitForward)

@@ -65,26 +65,6 @@ func (tx *readTxn) hasEdges(ctx context.Context, def *graph.EdgeTypeDef, srcs, d
 	return tx.finish()
 }
 
-// CountEdges sets counts[i] to the number of edges of lists[i] within a time window.
-func (r *Reader) CountEdges(
-	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, window graph.Window, counts []uint64,
-) (string, error) {
-	if err := graph.ValidateBatchSize("lists", len(lists)); err != nil {
-		return "", err
-	}
-	if err := graph.ValidateWindow(window); err != nil {
-		return "", err
-	}
-	return r.forEachList(ctx, opts, lists, func(i int, list *edgelist.List) (err error) {
-		if window.IsAll() {
-			counts[i] = list.Count()
-			return nil
-		}
-		counts[i], err = list.CountWindow(window.Since, window.Until)
-		return err
-	})
-}
-
 // ListEdges returns one page of a list, limited to q.PageSize edges and about graph.MaxPageBytes.
 func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	from, err := r.meta.PageStart(&q)

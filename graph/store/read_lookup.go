@@ -21,39 +21,61 @@ func (r *Reader) Lookup(
 		return "", err
 	}
 	defer tx.close()
-	schema := r.meta.Schema()
-	var list *edgelist.List // the list of the previous lookup, if any
+	b := lookupBatch{tx: tx, schema: r.meta.Schema(), window: window}
 	for i := range qs {
-		q := &qs[i]
-		if q.Kind == graph.LookupMetric {
-			list = nil // Reading a counter may release the list's view.
-			if results[i], err = tx.lookupMetric(ctx, schema, q); err != nil {
-				return "", err
-			}
-			continue
-		}
-		if list == nil || q.List != qs[i-1].List {
-			key, err := schema.Resolve(q.List)
-			if err != nil {
-				return "", err
-			}
-			if list, err = tx.openList(ctx, key); err != nil {
-				return "", err
-			}
-		}
-		if results[i], err = lookupInList(list, q, window); err != nil {
-			return "", tx.listError(err, q.List)
+		if results[i], err = b.read(ctx, &qs[i]); err != nil {
+			return "", err
 		}
 	}
 	return tx.finish()
 }
 
-func (tx *readTxn) lookupMetric(ctx context.Context, schema *graph.Schema, q *graph.Lookup) (graph.LookupResult, error) {
-	ref := graph.CounterRef{Vertex: q.List.Vertex, Metric: q.Metric}
-	if err := graph.ValidateCounter(schema, "", &ref, false); err != nil { // An empty field path does not allocate.
-		return graph.LookupResult{}, graph.ValidateCounter(schema, "counter", &ref, false)
+// lookupBatch holds the state of one Lookup call.
+type lookupBatch struct {
+	tx     *readTxn
+	schema *graph.Schema
+	window graph.Window
+	// list is the list that the previous lookup opened, or nil. It cannot be kept any longer,
+	// because reading another slot may release its view.
+	list *edgelist.List
+	key  graph.ListKey
+}
+
+func (b *lookupBatch) read(ctx context.Context, q *graph.Lookup) (graph.LookupResult, error) {
+	if q.Kind == graph.LookupMetric {
+		b.list = nil
+		return b.readMetric(ctx, graph.CounterRef{Vertex: q.List.Vertex, Metric: q.Metric})
 	}
-	c, err := tx.readCounter(ctx, ref)
+	if b.list == nil || b.key != q.List {
+		b.list, b.key = nil, q.List
+		key, err := b.schema.Resolve(q.List)
+		if err != nil {
+			return graph.LookupResult{}, err
+		}
+		v, err := b.tx.slotView(ctx, graph.SlotOf(key.Vertex))
+		if err != nil {
+			return graph.LookupResult{}, err
+		}
+		if q.Kind == graph.LookupCount && b.window.IsAll() {
+			n, err := v.Count(key)
+			return graph.LookupResult{Value: int64(n)}, err
+		}
+		if b.list, err = v.List(key); err != nil {
+			return graph.LookupResult{}, err
+		}
+	}
+	result, err := lookupInList(b.list, q, b.window)
+	if err != nil {
+		return result, b.tx.listError(err, q.List)
+	}
+	return result, nil
+}
+
+func (b *lookupBatch) readMetric(ctx context.Context, ref graph.CounterRef) (graph.LookupResult, error) {
+	if graph.ValidateCounter(b.schema, "", &ref, false) != nil { // Build the field path only on failure.
+		return graph.LookupResult{}, graph.ValidateCounter(b.schema, "counter", &ref, false)
+	}
+	c, err := b.tx.readCounter(ctx, ref)
 	return graph.LookupResult{Found: c.Exists, Value: c.Value, Time: c.ExpireAt}, err
 }
 

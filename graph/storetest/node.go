@@ -272,10 +272,10 @@ func (n *Node) Has(t graph.EdgeType, src, dst uint64) bool {
 // Count returns the number of edges of a list in a time window.
 func (n *Node) Count(l graph.ListKey, win graph.Window) uint64 {
 	n.T.Helper()
-	var out [1]uint64
-	_, err := n.Store.CountEdges(context.Background(), graph.ReadOptions{}, []graph.ListKey{l}, win, out[:])
+	var out [1]graph.LookupResult
+	_, err := n.Store.Lookup(context.Background(), graph.ReadOptions{}, []graph.Lookup{{Kind: graph.LookupCount, List: l}}, win, out[:])
 	graphtest.Must(n.T, err)
-	return out[0]
+	return uint64(out[0].Value)
 }
 
 // List reads all pages of a query.

@@ -99,6 +99,21 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	return list, nil
 }
 
+// Count returns the length of a list. Unlike List, it does not allocate if the head page is cached.
+func (v *View) Count(l graph.ListKey) (uint64, error) {
+	if head, known := v.publisher.cache.Get(pagecache.MakeKey(&l, edgelist.PageID{}), v.generation); known {
+		if n, ok := edgelist.CountFromHead(head); ok {
+			v.publisher.activity.longest.observe(l, n)
+			return n, nil
+		}
+	}
+	list, err := v.List(l)
+	if err != nil {
+		return 0, err
+	}
+	return list.Count(), nil
+}
+
 // ListError annotates an error from reading list l and records corruption as a fault. If the view
 // is no longer valid, missing rows are expected, and it returns the error of Validate instead.
 func (v *View) ListError(err error, l graph.ListKey) error {
