@@ -171,6 +171,7 @@ var layers = []layer{
 		"server/internal/tracing", "server/internal/web",
 	}},
 	{"docs/examples/go", []string{"proto/liana/v1"}},
+	{"docs/examples/likes", []string{"graph/client"}},
 	{"cmd/arch", nil},
 	{"server/node/...", []string{"..."}},
 	{"server/lianatest", []string{"server/node"}},

@@ -180,7 +180,7 @@ func TestHopOverShortListsTakesOneRound(t *testing.T) {
 			}
 		}
 		w.MutateAll(ms)
-		lister := &countingLister{Lister: w.Store}
+		lister := &countingLister{Lister: w.Router()}
 		q := query.TraverseQuery{
 			Start: graph.Vertex{Type: user, ID: c.start},
 			Steps: []query.Step{{Type: follow, Window: graph.AllTime()}, {Type: like, Window: graph.AllTime()}},

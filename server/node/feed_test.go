@@ -1,0 +1,355 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+const feedSchema = `
+vertices:
+  - {name: user}
+  - {name: note, metrics: [{name: shares}, {name: views}]}
+  - {name: comment, ids: string, metrics: [{name: views}]}
+edges:
+  - {name: like, from: user, to: [note, comment], inverse: liked_by}
+  - {name: favorite, from: user, to: note}
+  - {name: friend, from: user, to: user, symmetric: true}
+`
+
+// feedNode is a node with gRPC clients.
+type feedNode struct {
+	*node.Node
+	pb.GraphClient
+	counters pb.CountersClient
+}
+
+func startFeedNode(t *testing.T, configure func(*node.Config)) feedNode {
+	cfg := testConfig(t)
+	configure(&cfg)
+	if cfg.Cluster.Join == "" {
+		cfg.Shards, cfg.Schema = 4, testenv.WriteFile(t, "schema.yaml", feedSchema)
+	}
+	n := startNode(t, cfg)
+	conn, err := grpc.NewClient(n.Info().GRPCAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	if _, err := n.WaitJoined(testContext(t)); err != nil {
+		t.Fatal(err)
+	}
+	return feedNode{n, pb.NewGraphClient(conn), pb.NewCountersClient(conn)}
+}
+
+// untilSuccess repeats call while nodes start, leaders move or caches fill.
+func untilSuccess(t *testing.T, call func() error) {
+	t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for err := call(); err != nil; err = call() {
+		if time.Now().After(deadline) || status.Code(err) == codes.InvalidArgument {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func feedVertex(name string) *pb.Vertex {
+	vertexType, id, _ := strings.Cut(name, ":")
+	return &pb.Vertex{Type: vertexType, Id: id}
+}
+
+// feedModel stores each edge under every name by which it can be read.
+type feedModel struct {
+	edges   map[[3]string]*pb.Edge // by source, type and destination
+	metrics map[[2]string]int64    // by vertex and name
+	token   string
+	rng     *rand.Rand
+}
+
+func newFeedModel() *feedModel {
+	return &feedModel{edges: map[[3]string]*pb.Edge{}, metrics: map[[2]string]int64{}, rng: rand.New(rand.NewPCG(1, 2))}
+}
+
+// pick returns one of the first n vertices of one of the types.
+func (m *feedModel) pick(n int, types ...string) string {
+	return fmt.Sprint(types[m.rng.IntN(len(types))], ":", m.rng.IntN(n))
+}
+
+// write toggles a random edge and sets a random metric.
+func (m *feedModel) write(t *testing.T, n feedNode) {
+	src := m.pick(4, "user")
+	keys := [][3]string{{src, "favorite", m.pick(3, "note")}}
+	if dst := m.pick(3, "note", "comment", "user"); !strings.HasPrefix(dst, "user") && m.rng.IntN(4) > 0 {
+		keys = [][3]string{{src, "like", dst}, {dst, "liked_by", src}}
+	} else if strings.HasPrefix(dst, "user") && dst != src {
+		keys = [][3]string{{src, "friend", dst}, {dst, "friend", src}}
+	}
+	e := &pb.Edge{Src: feedVertex(src), Type: keys[0][1], Dst: feedVertex(keys[0][2]), Time: 1 + m.rng.Int64N(1e9)}
+	if src == "user:2" { // The cache can serve the edge details of the other users.
+		e.Properties = map[string]string{"p": fmt.Sprint(e.Time)}
+	}
+	_, exists := m.edges[keys[0]]
+	var resp interface{ GetToken() string }
+	untilSuccess(t, func() (err error) {
+		if exists {
+			resp, err = n.DeleteEdge(t.Context(), &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Token: m.token})
+		} else {
+			resp, err = n.AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: e, Token: m.token})
+		}
+		return err
+	})
+	m.token = resp.GetToken()
+	for _, key := range keys {
+		if m.edges[key] = e; exists {
+			delete(m.edges, key)
+		}
+	}
+	v, value := m.pick(3, "note", "comment"), m.rng.Int64N(100)-20
+	untilSuccess(t, func() (err error) {
+		resp, err = n.counters.Set(t.Context(), &pb.SetCounterRequest{
+			Counter: &pb.CounterRef{Vertex: feedVertex(v), Metric: "views"}, Value: value, Token: m.token,
+		})
+		return err
+	})
+	m.metrics[[2]string{v, "views"}], m.token = value, resp.GetToken()
+}
+
+// request returns a random request with mixed types, duplicates and unknown vertices.
+func (m *feedModel) request() *pb.GetVerticesRequest {
+	req := &pb.GetVerticesRequest{
+		Vertices: []*pb.Vertex{feedVertex("user:1")}, Viewer: feedVertex(m.pick(5, "user")),
+		Counts: []*pb.ListKind{
+			{Type: "like", Direction: pb.Direction_IN}, {Type: "like"}, {Type: "like", PeerType: "comment"}, {Type: "liked_by"},
+			{Type: "liked_by", Direction: pb.Direction_IN}, {Type: "favorite", Direction: pb.Direction_IN},
+			{Type: "friend"}, {Type: "friend", Direction: pb.Direction_IN},
+		},
+		Metrics: []string{"views", "shares"}, ViewerEdges: []string{"like", "friend", "favorite", "like"}, EdgeDetails: m.rng.IntN(2) == 0,
+		Consistency: &pb.Consistency{Level: pb.ReadLevel(m.rng.IntN(4)), Token: m.token},
+	}
+	if m.rng.IntN(4) == 0 {
+		req.Viewer, req.ViewerEdges = feedVertex(m.pick(4, "note", "comment")), []string{"liked_by"}
+	}
+	for range m.rng.IntN(20) {
+		req.Vertices = append(req.Vertices, feedVertex(m.pick(5, "user", "note", "comment")))
+	}
+	return req
+}
+
+// check sends req and compares the response with the model.
+func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) {
+	t.Helper()
+	var resp *pb.GetVerticesResponse
+	untilSuccess(t, func() (err error) { resp, err = n.GetVertices(t.Context(), req); return err })
+	if len(resp.Results) != len(req.Vertices) {
+		t.Fatalf("got %d results, want %d", len(resp.Results), len(req.Vertices))
+	}
+	for i, v := range req.Vertices {
+		name, want := v.Type+":"+v.Id, &pb.VertexResult{Counts: make([]uint64, len(req.Counts))}
+		for j, kind := range req.Counts {
+			for key := range m.edges {
+				if kind.Direction == pb.Direction_IN {
+					key[0], key[2] = key[2], key[0]
+				}
+				if key[0] == name && key[1] == kind.Type && strings.HasPrefix(key[2], kind.PeerType) {
+					want.Counts[j]++
+				}
+			}
+		}
+		for _, metric := range req.Metrics {
+			want.Metrics = append(want.Metrics, m.metrics[[2]string{name, metric}])
+		}
+		for _, edgeType := range req.ViewerEdges {
+			e, exists := m.edges[[3]string{req.Viewer.Type + ":" + req.Viewer.Id, edgeType, name}]
+			if !req.EdgeDetails {
+				e = nil
+			}
+			want.ViewerEdges = append(want.ViewerEdges, &pb.ViewerEdge{Exists: exists, Time: e.GetTime(), Properties: e.GetProperties()})
+		}
+		if !proto.Equal(resp.Results[i], want) {
+			t.Fatalf("%s, viewer %v, %v:\n got %v\nwant %v", name, req.Viewer, req.Consistency, resp.Results[i], want)
+		}
+	}
+}
+
+// feedPage returns a typical request for n vertices.
+func feedPage(vertexType string, n int) *pb.GetVerticesRequest {
+	req := &pb.GetVerticesRequest{
+		Counts:  []*pb.ListKind{{Type: "liked_by"}, {Type: "favorite", Direction: pb.Direction_IN}},
+		Metrics: []string{"views"}, Viewer: feedVertex("user:1"), ViewerEdges: []string{"like", "favorite"},
+	}
+	for i := range n {
+		req.Vertices = append(req.Vertices, &pb.Vertex{Type: vertexType, Id: strconv.Itoa(i)})
+	}
+	return req
+}
+
+func TestGetVerticesOnOneNode(t *testing.T) {
+	n, m := startFeedNode(t, func(*node.Config) {}), newFeedModel()
+	for range 60 {
+		m.write(t, n)
+		m.check(t, n, m.request())
+	}
+	m.check(t, n, &pb.GetVerticesRequest{})
+	m.check(t, n, feedPage("note", 0))
+	m.check(t, n, feedPage("comment", 1000)) // The favorite columns apply to no vertex.
+
+	type request = pb.GetVerticesRequest
+	for want, change := range map[string]func(*request){
+		"vertices: has 1001":  func(r *request) { r.Vertices = append(r.Vertices, r.Viewer) },
+		"11000 values":        func(r *request) { r.Metrics = slices.Repeat(r.Metrics, 7) },
+		"metrics: has 101":    func(r *request) { r.Vertices, r.Metrics = nil, slices.Repeat(r.Metrics, 101) },
+		"vertices[3].id":      func(r *request) { r.Vertices[3].Id = "" },
+		"vertices[4].type":    func(r *request) { r.Vertices[4].Type = "x" },
+		"counts[1].type":      func(r *request) { r.Counts[1].Type = "x" },
+		"counts[1].direction": func(r *request) { r.Counts[1].Direction = 0 },
+		"counts[0].peer_type": func(r *request) { r.Counts[0].PeerType = "note" },
+		"metrics[0]":          func(r *request) { r.Metrics[0] = "x" },
+		"viewer_edges[1]":     func(r *request) { r.ViewerEdges[1] = "x" },
+		"viewer.type: is":     func(r *request) { r.Viewer = nil },
+		"viewer.type: vertex": func(r *request) { r.Viewer.Type = "note" },
+		"consistency.token":   func(r *request) { r.Vertices, r.Consistency = nil, &pb.Consistency{Token: "x"} },
+		"12000 values": func(r *request) {
+			r.Vertices, r.Counts = feedPage("user", 1000).Vertices, slices.Repeat([]*pb.ListKind{{Type: "like"}}, 6)
+		},
+	} {
+		req := feedPage("note", 1000)
+		change(req)
+		if _, err := n.GetVertices(t.Context(), req); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an InvalidArgument error with %q", err, want)
+		}
+	}
+}
+
+// tripCounter counts a node's round trips by address. On a Redis connection, each write that follows
+// a read is one. Peer connections also carry background traffic, so a request is recognized by its
+// consistency token.
+type tripCounter struct {
+	redis string
+	mu    sync.Mutex
+	token []byte
+	trips map[string]int
+}
+
+func (c *tripCounter) dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return &countedConn{Conn: conn, counter: c, addr: addr}, nil
+}
+
+// reset starts a new count and returns the previous one.
+func (c *tripCounter) reset(token string) (trips map[string]int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	trips, c.trips, c.token = c.trips, map[string]int{}, []byte(token)
+	return trips
+}
+
+type countedConn struct {
+	net.Conn
+	counter *tripCounter
+	addr    string
+	writing bool
+}
+
+func (c *countedConn) Read(b []byte) (int, error) {
+	c.counter.mu.Lock()
+	c.writing = false
+	c.counter.mu.Unlock()
+	return c.Conn.Read(b)
+}
+
+func (c *countedConn) Write(b []byte) (int, error) {
+	c.counter.mu.Lock()
+	switch token := c.counter.token; {
+	case len(token) == 0:
+	case c.addr == c.counter.redis && !c.writing:
+		c.counter.trips[c.addr]++
+	case bytes.Contains(b, token):
+		c.counter.trips[c.addr] += bytes.Count(b, token)
+	}
+	c.writing = true
+	c.counter.mu.Unlock()
+	return c.Conn.Write(b)
+}
+
+func TestGetVerticesInACluster(t *testing.T) {
+	port := strconv.Itoa(freeport.Port())
+	redis := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
+	if err := redis.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = redis.Wait() })
+	counter := &tripCounter{redis: "127.0.0.1:" + port}
+	nodes := []feedNode{startFeedNode(t, func(c *node.Config) { c.Cluster.Replication, c.Redis.Addrs = 3, counter.redis })}
+	for range 2 {
+		nodes = append(nodes, startFeedNode(t, func(c *node.Config) { c.Cluster.Join, c.Redis.Addrs = nodes[0].Info().PeerAddr, counter.redis }))
+	}
+	gateway := func(redis string) feedNode {
+		return startFeedNode(t, func(c *node.Config) {
+			c.Cluster.Join, c.Cluster.Roles, c.Host.Dial = nodes[0].Info().PeerAddr, node.RoleGateway, counter.dial
+			c.Redis.Addrs, c.Cache.MemoryBytes, c.Cache.RedisTimeout = redis, 0, 250*time.Millisecond
+		})
+	}
+	uncached, cached, m := gateway(""), gateway(counter.redis), newFeedModel()
+	nodes = append(nodes, uncached, cached)
+	for i := range 40 {
+		m.write(t, nodes[i%len(nodes)])
+		for _, n := range nodes {
+			m.check(t, n, m.request())
+		}
+	}
+
+	onlyRedis := func(trips map[string]int) bool { return maps.Equal(trips, map[string]int{counter.redis: 1}) }
+	onePerNode := func(trips map[string]int) bool {
+		return len(trips) > 0 && trips[counter.redis] == 0 && slices.Max(slices.Collect(maps.Values(trips))) == 1
+	}
+	for _, size := range []int{20, 1000} {
+		for _, test := range []struct {
+			node    feedNode
+			level   pb.ReadLevel
+			details bool
+			ok      func(map[string]int) bool
+		}{
+			{uncached, pb.ReadLevel_MINIMIZE_LATENCY, false, onePerNode},
+			{uncached, pb.ReadLevel_AT_LEAST_AS_FRESH, true, onePerNode},
+			{cached, pb.ReadLevel_LINEARIZABLE, true, onePerNode},
+			{cached, pb.ReadLevel_MINIMIZE_LATENCY, false, onlyRedis},
+			{cached, pb.ReadLevel_AT_LEAST_AS_FRESH, true, onlyRedis},
+		} {
+			req := feedPage("note", size)
+			req.EdgeDetails, req.Consistency = test.details, &pb.Consistency{Level: test.level, Token: m.token}
+			untilSuccess(t, func() error { // The first calls find the leaders and fill the cache.
+				counter.reset(m.token)
+				m.check(t, test.node, req)
+				if trips := counter.reset(""); !test.ok(trips) {
+					return fmt.Errorf("%d vertices, %v: unexpected round trips: %v (Redis is %s)", size, test.level, trips, counter.redis)
+				}
+				return nil
+			})
+		}
+	}
+}
