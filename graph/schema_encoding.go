@@ -59,7 +59,7 @@ vertices:
     metrics: [{name: views}, {name: replies}, {name: shares}]
   - name: comment
 edges:
-  - {name: like, from: user, to: note, inverse: liked_by}
+  - {name: like, from: user, to: [note, comment], inverse: liked_by}
   - {name: favorite, from: user, to: note, inverse: favorited_by}
   - {name: follow, from: user, to: user, inverse: followed_by}
   - {name: published, from: user, to: note, inverse: published_by}

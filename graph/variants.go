@@ -93,3 +93,12 @@ func (s *Schema) VertexTypeNames(types []VertexType) string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// VariantLabel returns the name of the destination type if it is needed to distinguish l from the
+// other lists of its vertex with the same edge type name. Otherwise it returns "".
+func (s *Schema) VariantLabel(l ListKey) string {
+	if def, ok := s.EdgeTypeByID(l.Type); ok && !l.IsInverse() && len(def.Variants()) > 1 {
+		return s.VertexTypeName(def.To)
+	}
+	return ""
+}

@@ -107,6 +107,9 @@ func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 		return cache.Entry{Row: o.storedRow(k.Vertex, len(e.Row.Fields()))}
 	}
 	def, _ := o.schema.EdgeTypeByID(k.Type)
+	if k.Dir == graph.Out && o.schema.VertexTypeName(def.To) == "comment" { // The workload never likes a comment.
+		return cache.Entry{Window: new(cache.Window)}
+	}
 	s := objectKey{o.schema.VertexTypeName(k.Vertex.Type), k.Vertex.ID, def.Name, pb.Direction_OUT}
 	if k.Dir == graph.In {
 		s.dir = pb.Direction_IN
@@ -153,7 +156,8 @@ func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 			if in {
 				l.Dir, dir = graph.In, pb.Direction_IN
 			}
-			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir, Consistency: linearizable})
+			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir,
+				PeerType: o.schema.VertexTypeName(def.PeerType(l.Dir)), Consistency: linearizable})
 			if err != nil || resp.GetCount() > math.MaxInt32 {
 				o.t.Fatal(resp, err)
 			}

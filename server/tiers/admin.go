@@ -136,7 +136,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 				k.Direction = pb.Direction_IN
 			}
 			if def, ok := s.EdgeTypeByID(h.Key.Type); ok {
-				k.Type = def.Name
+				k.Type, k.PeerType = def.Name, s.VariantLabel(h.Key.List())
 			}
 		}
 		if h.Key.Kind == cache.KindChunk {

@@ -46,7 +46,7 @@ func ExtendedSchema(version uint64, friends, favorites bool) (*graph.Schema, err
 	text := string(graph.DefaultSchema().Encode())
 	text = strings.Replace(text, `"version":1`, fmt.Sprintf(`"version":%d`, version), 1)
 	if friends {
-		text = strings.TrimSuffix(text, "]}") + `,{"name":"friend","id":5,"from":"user","to":"user","symmetric":true}]}`
+		text = strings.TrimSuffix(text, "]}") + `,{"name":"friend","id":6,"from":"user","to":"user","symmetric":true}]}`
 	}
 	if favorites {
 		const last = `"over":"published"}}`
@@ -66,7 +66,7 @@ func WithFriends() *graph.Schema {
 }
 
 // FriendType is the ID of the edge type that WithFriends adds.
-const FriendType graph.EdgeType = 5
+const FriendType graph.EdgeType = 6
 
 // DistantPair returns the IDs of a user in shard 0 and a note in shard 1 of a two-shard cluster.
 func DistantPair() (user, note uint64) {

@@ -676,9 +676,11 @@ type LongList struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The name of an edge type in the schema.
-	Type          string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	Direction     Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	Count         uint64    `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	Type      string    `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,3,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	Count     uint64    `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	// The destination type of an outgoing list, if the edge type has several. Each is stored separately.
+	PeerType      string `protobuf:"bytes,5,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +741,13 @@ func (x *LongList) GetCount() uint64 {
 		return x.Count
 	}
 	return 0
+}
+
+func (x *LongList) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
 }
 
 type GetListShapeRequest struct {
@@ -1000,12 +1009,13 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"l\n" +
 	"\x13ListLongestResponse\x12(\n" +
 	"\x05lists\x18\x01 \x03(\v2\x12.liana.v1.LongListR\x05lists\x12+\n" +
-	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\x91\x01\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xae\x01\n" +
 	"\bLongList\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\xa3\x01\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\x12\x1b\n" +
+	"\tpeer_type\x18\x05 \x01(\tR\bpeerType\"\xa3\x01\n" +
 	"\x13GetListShapeRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +

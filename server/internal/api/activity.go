@@ -76,13 +76,14 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 		vertexType string
 		id         string
 		edgeType   string
+		peerType   string
 		direction  pb.Direction
 	}
 	longest := map[key]*pb.LongList{} // Several replicas report the same list.
 	unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
 		func(r *pb.ListLongestResponse) {
 			for _, l := range r.GetLists() {
-				k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetDirection()}
+				k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetPeerType(), l.GetDirection()}
 				if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
 					longest[k] = l
 				}
@@ -94,7 +95,8 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	out := &pb.ListLongestResponse{UnreachableNodes: unreachable}
 	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *pb.LongList) int {
 		return cmp.Or(cmp.Compare(b.GetCount(), a.GetCount()), cmp.Compare(a.GetVertex().GetId(), b.GetVertex().GetId()),
-			cmp.Compare(a.GetType(), b.GetType()), cmp.Compare(a.GetDirection(), b.GetDirection()))
+			cmp.Compare(a.GetType(), b.GetType()), cmp.Compare(a.GetDirection(), b.GetDirection()),
+			cmp.Compare(a.GetPeerType(), b.GetPeerType()))
 	})
 	out.Lists = out.Lists[:min(len(out.Lists), int(cmp.Or(req.GetLimit(), defaultLongest)))]
 	return out, nil

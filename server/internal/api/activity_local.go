@@ -93,7 +93,7 @@ func (s *localActivity) ListLongest(_ context.Context, req *pb.ListLongestReques
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
 			Vertex: &pb.Vertex{Type: schema.VertexTypeName(l.List.Vertex.Type), Id: pb.FormatID(l.List.Vertex.ID)},
-			Type:   def.Name, Direction: encodeDirection(l.List.Dir), Count: l.Count,
+			Type:   def.Name, Direction: encodeDirection(l.List.Dir), PeerType: schema.VariantLabel(l.List), Count: l.Count,
 		})
 	}
 	return out, nil

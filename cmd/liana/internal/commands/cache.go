@@ -50,8 +50,17 @@ func printHotKeys(w io.Writer, resp *lianav1.ListHotKeysResponse) {
 	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
+// formatStoredList returns a description such as "like in" or "like out to comment".
+func formatStoredList(edgeType string, dir lianav1.Direction, peerType string) string {
+	text := edgeType + " " + strings.ToLower(dir.String())
+	if peerType != "" {
+		text += " to " + peerType
+	}
+	return text
+}
+
 func formatHotKey(k *lianav1.HotKey) string {
-	list := k.GetType() + " " + strings.ToLower(k.GetDirection().String())
+	list := formatStoredList(k.GetType(), k.GetDirection(), k.GetPeerType())
 	switch k.GetKind() {
 	case "window":
 		return "window of " + list

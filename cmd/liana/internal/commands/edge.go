@@ -177,11 +177,12 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	flags := new(readFlags)
 	var in bool
-	var since, until string
+	var since, until, peerType string
 	cmd := &cobra.Command{
 		Use:   "count VERTEX TYPE",
 		Short: "Count the edges of a vertex, optionally within a time range",
 		Example: `  liana edge count note:7 like --in
+  liana edge count user:42 like --peer-type comment
   liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -189,7 +190,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			request := &lianav1.CountEdgesRequest{Vertex: vertex, Type: args[1], Direction: direction(in)}
+			request := &lianav1.CountEdgesRequest{Vertex: vertex, Type: args[1], Direction: direction(in), PeerType: peerType}
 			if request.Window, err = cli.ParseWindow(since, until, time.Now()); err != nil {
 				return err
 			}
@@ -205,6 +206,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	}
 	flags.register(cmd)
 	addDirectionFlag(cmd, &in)
+	addPeerTypeFlag(cmd, &peerType)
 	addWindowFlags(cmd, &since, &until)
 	return cmd
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -30,9 +31,6 @@ func parseHasQuery(args []string) (*hasQuery, error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(m.dsts) > 0 && dst.Type != m.dsts[0].Type {
-			return nil, cli.Usagef("DST: want vertices of one type, got %s and %s", m.dsts[0].Type, dst.Type)
-		}
 		m.dsts = append(m.dsts, dst)
 	}
 	return m, nil
@@ -44,7 +42,7 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 		Use:   "has SRC TYPE DST [DST...]",
 		Short: "Check whether edges exist",
 		Example: `  liana edge has user:42 like note:7
-  liana edge has user:42 like note:7 note:8 note:9 -o json`,
+  liana edge has user:42 like note:7 note:8 comment:9 -o json`,
 		Args: cobra.MinimumNArgs(3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, err := parseHasQuery(args)
@@ -62,7 +60,7 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 }
 
 // printHasEdges prints whether each edge exists. It always calls HasEdge first, because HasEdges
-// takes only IDs and so cannot detect wrong vertex types.
+// takes only source IDs and so cannot detect a wrong source type.
 func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	one, err := env.Graph().HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
@@ -72,16 +70,15 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	if len(m.dsts) == 1 {
 		return env.Out.Message(one, func(w io.Writer) { fmt.Fprintln(w, yesNo(one.GetExists())) })
 	}
-	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcIds: []string{m.src.Id}, Consistency: m.consistency}
+	many := &lianav1.HasEdgesResponse{Exists: make([]bool, len(m.dsts))}
+	var types []string
 	for _, dst := range m.dsts {
-		request.DstIds = append(request.DstIds, dst.Id)
-	}
-	many, err := env.Graph().HasEdges(ctx, request)
-	if err != nil {
-		return err
-	}
-	if len(many.GetExists()) != len(m.dsts) {
-		return fmt.Errorf("the server returned %d results for %d vertices", len(many.GetExists()), len(m.dsts))
+		if !slices.Contains(types, dst.Type) {
+			types = append(types, dst.Type)
+			if err := m.readType(ctx, env, dst.Type, many); err != nil {
+				return err
+			}
+		}
 	}
 	return env.Out.Message(many, func(w io.Writer) {
 		fmt.Fprintln(w, "DST\tEXISTS")
@@ -89,4 +86,31 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 			fmt.Fprintf(w, "%s\t%s\n", cli.FormatVertex(m.dsts[i]), yesNo(exists))
 		}
 	})
+}
+
+// readType fills in the results for the destinations of one type. It passes on the token of the
+// previous type, so that the last token covers all results.
+func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, out *lianav1.HasEdgesResponse) error {
+	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcIds: []string{m.src.Id}, DstType: dstType, Consistency: m.consistency}
+	if out.Token != "" {
+		request.Consistency = &lianav1.Consistency{Level: m.consistency.GetLevel(), Token: out.Token}
+	}
+	var indexes []int
+	for i, dst := range m.dsts {
+		if dst.Type == dstType {
+			indexes, request.DstIds = append(indexes, i), append(request.DstIds, dst.Id)
+		}
+	}
+	resp, err := env.Graph().HasEdges(ctx, request)
+	if err != nil {
+		return err
+	}
+	if len(resp.GetExists()) != len(indexes) {
+		return fmt.Errorf("the server returned %d results for %d vertices", len(resp.GetExists()), len(indexes))
+	}
+	for j, i := range indexes {
+		out.Exists[i] = resp.GetExists()[j]
+	}
+	out.Token = resp.GetToken()
+	return nil
 }

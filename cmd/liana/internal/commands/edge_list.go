@@ -25,12 +25,13 @@ type listFlags struct {
 	in, oldest, byID, descending, all bool
 	limit                             int64
 	skip                              uint64
-	since, until, pageToken           string
+	since, until, pageToken, peerType string
 }
 
 func (f *listFlags) register(cmd *cobra.Command) {
 	f.readFlags.register(cmd)
 	addDirectionFlag(cmd, &f.in)
+	addPeerTypeFlag(cmd, &f.peerType)
 	addWindowFlags(cmd, &f.since, &f.until)
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
 	cmd.Flags().BoolVar(&f.byID, "by-id", false, "sort by the ID of the vertex at the other end of each edge instead of by time")
@@ -60,7 +61,7 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 	}
 	request := &lianav1.ListEdgesRequest{
 		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
-		Skip: f.skip, PageToken: f.pageToken,
+		Skip: f.skip, PageToken: f.pageToken, PeerType: f.peerType,
 	}
 	if request.Window, err = cli.ParseWindow(f.since, f.until, time.Now()); err != nil {
 		return nil, err
@@ -89,6 +90,7 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 		Short: "List the edges of a vertex, newest first",
 		Example: `  liana edge list note:7 like --in --limit 10
   liana edge list user:42 like --oldest --since -30d
+  liana edge list user:42 like --peer-type comment
   liana edge list note:7 like --in --all -o json`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {

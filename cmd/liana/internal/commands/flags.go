@@ -55,6 +55,10 @@ func addDirectionFlag(cmd *cobra.Command, in *bool) {
 	cmd.Flags().BoolVar(in, "in", false, "use incoming edges (default: outgoing)")
 }
 
+func addPeerTypeFlag(cmd *cobra.Command, peerType *string) {
+	cmd.Flags().StringVar(peerType, "peer-type", "", "only edges whose other vertex has this type, such as comment (default: all types)")
+}
+
 func addWindowFlags(cmd *cobra.Command, since, until *string) {
 	cmd.Flags().StringVar(since, "since", "", "only edges at this time or later")
 	cmd.Flags().StringVar(until, "until", "", "only edges before this time")

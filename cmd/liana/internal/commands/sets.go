@@ -19,12 +19,13 @@ import (
 // setFlags are the flags of commands that combine two edge lists.
 type setFlags struct {
 	readFlags
-	since, until, pageToken string
-	limit, maxEdges         int32
+	since, until, pageToken, peerType string
+	limit, maxEdges                   int32
 }
 
 func (f *setFlags) register(cmd *cobra.Command, limit string, window bool) {
 	f.readFlags.register(cmd)
+	addPeerTypeFlag(cmd, &f.peerType)
 	cmd.Flags().Int32Var(&f.limit, "limit", 0, limit)
 	cmd.Flags().Int32Var(&f.maxEdges, "max-edges", 0, "maximum number of edges to scan, up to 1000000 (default 100000)")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
@@ -55,6 +56,7 @@ vertices for the second list, each of their lists is intersected with the first.
 
 ` + edgeListHelp,
 		Example: `  liana intersect user:42 follow note:7 like:in
+  liana intersect user:42 like user:43 like --peer-type comment
   liana intersect user:42 follow note:7 note:8 note:9 like:in --limit 5`,
 		Args: cobra.MinimumNArgs(4),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -144,6 +146,7 @@ func (f *setFlags) parseLists(args []string) (a, b *lianav1.EdgeList, consistenc
 	b, errB := parseEdgeList(args[2], args[3])
 	consistency, err = f.consistency()
 	if err = cmp.Or(errA, errB, err); err == nil {
+		a.PeerType, b.PeerType = f.peerType, f.peerType
 		b.Window, err = cli.ParseWindow(f.since, f.until, time.Now())
 	}
 	return a, b, consistency, err
@@ -188,6 +191,7 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	if req.A, err = parseEdgeList(args[0], args[1]); err != nil {
 		return err
 	}
+	req.A.PeerType = flags.peerType
 	for _, text := range args[2:last] {
 		v, err := cli.ParseVertex("VERTEX", text)
 		if err != nil {

@@ -16,6 +16,7 @@ import (
 
 type traverseFlags struct {
 	readFlags
+	peerTypes              []string
 	oldest                 bool
 	since, until           string
 	depth, limit, maxEdges int32
@@ -30,9 +31,11 @@ func newTraverseCommand(env *cli.Env) *cobra.Command {
 depth and the vertex from which it was reached.
 
 A STEP is TYPE[:in|:out][:LIMIT]. It gives the edge type, the direction (default out) and the
-maximum number of edges to follow per vertex (default 1000). The last step repeats up to --depth.`,
+maximum number of edges to follow per vertex (default 1000). The last step repeats up to --depth.
+If a step reaches several vertex types, the next step continues from those that have its edge type.`,
 		Example: `  liana traverse user:42 follow --depth 2
   liana traverse user:42 follow like:50 --limit 500
+  liana traverse user:42 follow like --peer-type user,comment
   liana traverse user:42 like like:in --since -7d -o json`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -45,6 +48,8 @@ maximum number of edges to follow per vertex (default 1000). The last step repea
 	}
 	flags.register(cmd)
 	addWindowFlags(cmd, &flags.since, &flags.until)
+	cmd.Flags().StringSliceVar(&flags.peerTypes, "peer-type", nil,
+		"the vertex type that each step leads to, separated by commas; an empty element allows all types")
 	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "follow each vertex's oldest edges first (default: newest first)")
 	cmd.Flags().Int32Var(&flags.depth, "depth", 0, "maximum depth, up to 16 (default: the number of steps)")
 	cmd.Flags().Int32Var(&flags.limit, "limit", 0, "maximum number of vertices, up to 100000 (default 10000)")
@@ -62,12 +67,18 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 	if err != nil {
 		return nil, err
 	}
-	for _, text := range args[1:] {
+	if n := len(f.peerTypes); n != 0 && n != len(args[1:]) {
+		return nil, cli.Usagef("--peer-type: want one element per step (%d), got %d", len(args[1:]), n)
+	}
+	for i, text := range args[1:] {
 		step, err := parseStep(text)
 		if err != nil {
 			return nil, err
 		}
 		step.Window = window
+		if len(f.peerTypes) > 0 {
+			step.PeerType = f.peerTypes[i]
+		}
 		if f.oldest {
 			step.Order = lianav1.Order_OLDEST_FIRST
 		}

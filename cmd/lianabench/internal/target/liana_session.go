@@ -178,7 +178,7 @@ func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, 
 func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
 		VertexType: vertexOf(List{In: in}).GetType(), PackedVertexIds: ids,
-		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in)}}, Consistency: s.consistency,
+		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in), PeerType: peerType(in)}}, Consistency: s.consistency,
 	})
 	if err != nil {
 		return err
@@ -197,6 +197,14 @@ func vertexOf(l List) *lianav1.Vertex {
 	return userVertex(l.Vertex)
 }
 
+// peerType restricts the likes of a user to notes, which is all that the other targets store.
+func peerType(in bool) string {
+	if in {
+		return ""
+	}
+	return noteType
+}
+
 func direction(in bool) lianav1.Direction {
 	if in {
 		return lianav1.Direction_IN
@@ -206,7 +214,7 @@ func direction(in bool) lianav1.Direction {
 
 func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
 	r, err := s.graph.ListEdges(ctx, &lianav1.ListEdgesRequest{
-		Vertex: vertexOf(l), Type: likeType, Direction: direction(l.In), Order: lianav1.Order_NEWEST_FIRST,
+		Vertex: vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In), Order: lianav1.Order_NEWEST_FIRST,
 		PageSize: int32(limit), Skip: uint64(skip), Consistency: s.consistency,
 	})
 	if err != nil {
@@ -224,7 +232,7 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 
 func (s *lianaSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
 	r, err := s.graph.CountEdges(ctx, &lianav1.CountEdgesRequest{
-		Vertex: vertexOf(l), Type: likeType, Direction: direction(l.In),
+		Vertex: vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In),
 		Window: &lianav1.Window{Since: &since, Until: &until}, Consistency: s.consistency,
 	})
 	return r.GetCount(), err
