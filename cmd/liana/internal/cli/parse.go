@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"strconv"
 	"strings"
@@ -11,9 +10,6 @@ import (
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
-
-// maxID is the largest valid vertex ID.
-const maxID = math.MaxUint64 - 1
 
 // ParseVertex parses type:id, such as "user:42" or "user:did:plc:abc". The ID is everything after
 // the first colon. The server validates it, because its syntax depends on the schema. Errors refer
@@ -27,18 +23,6 @@ func ParseVertex(name, text string) (*lianav1.Vertex, error) {
 		return nil, Usagef("%s: must be valid UTF-8", name)
 	}
 	return &lianav1.Vertex{Type: vertexType, Id: id}, nil
-}
-
-// ParseID parses a decimal vertex ID. Leading zeros are allowed.
-func ParseID(text string) (uint64, error) {
-	id, err := strconv.ParseUint(text, 10, 64)
-	switch {
-	case errors.Is(err, strconv.ErrSyntax):
-		return 0, fmt.Errorf("id %q is not an unsigned decimal number", text)
-	case err != nil || id > maxID:
-		return 0, fmt.Errorf("id %s is outside 0 to %d, the range of valid vertex IDs", text, uint64(maxID))
-	}
-	return id, nil
 }
 
 // ParseInt parses a signed 64-bit integer. Errors refer to the argument by name.

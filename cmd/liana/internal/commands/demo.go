@@ -66,7 +66,7 @@ generates the same likes.`,
 
 func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoLike) error {
 	// Fail quickly if the server is unreachable or its schema has no "like" edge type.
-	if err := migrate.CheckSchema(ctx, opts.Client, &migrate.Mapping{Type: "like", From: "user", To: "note"}); err != nil {
+	if err := migrate.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
 		return err
 	}
 	result := pickDemoVertices(likes)

@@ -109,7 +109,8 @@ func (s *demoSource) Next(context.Context) (*load.Batch, error) {
 	b := &load.Batch{Rows: uint64(n)}
 	for _, like := range s.likes[s.sent : s.sent+n] {
 		b.Mutations = append(b.Mutations, &lianav1.Mutation{
-			Op: lianav1.MutationOp_ADD, Type: "like", SrcId: lianav1.FormatID(like.user), DstId: lianav1.FormatID(like.note), Time: like.time})
+			Op: lianav1.MutationOp_ADD, Type: "like", DstType: "note",
+			SrcId: lianav1.FormatID(like.user), DstId: lianav1.FormatID(like.note), Time: like.time})
 	}
 	s.sent += n
 	b.Fraction = float64(s.sent) / float64(len(s.likes))

@@ -47,10 +47,10 @@ func newExportEdgesCommand(env *cli.Env) *cobra.Command {
   csv      src,type,dst,time,properties. Vertices are type:id, times are microseconds
            since 1970, and properties are a JSON object.
   jsonl    One Edge message per line.
-  parquet  src_type, src_id, type, dst_type, dst_id, time, properties.
+  parquet  src_type, src_id, type, dst_type, dst_id, time, properties. IDs are strings.
 
-An edge of a symmetric type appears once, with the smaller ID as its source. The edges of
-hidden vertices are not exported; only a backup keeps them.
+An edge of a symmetric type appears once, with the smaller ID as its source if IDs are integers.
+The edges of hidden vertices are not exported; only a backup keeps them.
 ` + exportHelp,
 		Example: `  liana export edges --output edges.csv
   liana export edges --type like --format parquet --output likes.parquet

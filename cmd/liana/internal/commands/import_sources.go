@@ -33,6 +33,10 @@ func newImportFileCommand(env *cli.Env) *cobra.Command {
 		Short: "Import edges from a CSV or other delimited file",
 		Long: `Import edges from a file with one edge per row. If FILE is "-", standard input is read.
 
+String IDs are imported exactly as they are, including spaces and leading zeros. If the rows have
+several destination types, list them in --to and add a dst_type column. If --columns has type but
+not dst_type, the file is read as an export, in which src and dst have the form type:id.
+
 The summary counts each row as created, existing or rejected. Rejected rows are reported with
 their line numbers. With --policy stop, the import exits with code 1 at the first bad row, after
 importing all earlier rows. With --policy skip, it continues and exits with code 3.
@@ -43,7 +47,7 @@ last checkpoint then count as existing. The progress file is deleted when the im
     --columns src,dst,-,time_s --delimiter '::'
   liana import edges likes.csv.gz --type like --from user --to note \
     --columns src,dst,time --header --policy skip --rejects bad.csv
-  liana import edges edges.csv --type like --from user --to note \
+  liana import edges edges.csv --type like --from user --to note,comment \
     --columns src,type,dst,time,properties --header`,
 	}
 	addFileFlags(flags, cmd)
@@ -56,7 +60,10 @@ last checkpoint then count as existing. The progress file is deleted when the im
 func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")
-	cmd.Flags().StringVar(&m.To, "to", "", "destination vertex type, such as note")
+	cmd.Flags().StringVar(&m.To, "to", "",
+		"destination vertex types of the rows, such as note or note,comment; note=1,comment=2 also maps the values of a dst_type column")
+	cmd.Flags().StringVar(&m.To, "dst-type", "", "same as --to")
+	cmd.MarkFlagsMutuallyExclusive("to", "dst-type")
 }
 
 func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
@@ -85,6 +92,7 @@ scanned incrementally, so the import does not block other clients.
 
 Patterns select the keys. In 'likes:{user}=user:like:note', {user} marks the user's ID in the
 key, and the members are note IDs. Use {src} or {dst} if both vertices have the same type.
+A string ID matches any text. If several patterns match a key, the longest pattern is used.
 
 Every key that exists for the whole import is read, even if cluster slots move. A key may be
 read twice; its edges then count as existing. Keys that expire or are deleted before they are
@@ -134,7 +142,7 @@ If the database becomes unavailable, the import retries for two minutes.
 Provide the password in $` + migrate.PasswordEnv + ` or with --password-file, not in the URL.
 
 Dates without a time zone use --time-zone. NULL and invalid dates, such as '0000-00-00', are
-replaced by --no-time, with a warning. IDs can range from 1 to 2^64-2.
+replaced by --no-time, with a warning.
 
 See "liana import edges --help" for the summary, rejected rows and resuming.`,
 		Example: fmt.Sprintf(`  liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \

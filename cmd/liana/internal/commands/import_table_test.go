@@ -37,11 +37,11 @@ func TestImportTableCornerCases(t *testing.T) {
 			args := tableArgs(s, "import", addr, "--columns", "src=user_id,dst=post_id,time=created_at,prop:name=name", "--progress-file", progress, "--policy", "skip")
 			r := liana(args...)
 			r.expect(t, exitPartial,
-				"row 1: src: id 18446744073709551615 is outside 1 to 18446744073709551614",
+				"row 1: src: id 18446744073709551615 is outside 0 to 18446744073709551614",
 				"created_at has no time zone; assuming",
-				"row 10: dst: must not be NULL", "row 11: src: id 0 is outside",
+				"row 10: dst: must not be NULL",
 				"created_at is NULL, zero or invalid; using 1970-01-02T00:00:00Z")
-			if r.stdout != "read 12 = created 8 + existing 1 + rejected 3\n" {
+			if r.stdout != "read 12 = created 9 + existing 1 + rejected 2\n" {
 				t.Errorf("got %s%s", r.stdout, r.stderr)
 			}
 			if strings.Contains(r.stderr+r.stdout, sourcePassword) {

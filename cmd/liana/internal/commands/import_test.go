@@ -111,7 +111,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{"1,1,5,", ""},
 		{"1,2", "the row has 2 fields, want 4"},
 		{"1,3,5,,6", "5 fields"},
-		{"0,4,5,", "src: id 0 is outside 1 to 18446744073709551614"},
+		{",4,5,", "src: the id is empty"},
 		{"1,18446744073709551615,5,", "dst: id 18446744073709551615 is outside"},
 		{"-1,1,5,", `id "-1" is not an unsigned decimal number`},
 		{"x,1,5,", "not an unsigned decimal number"},

@@ -51,12 +51,14 @@ func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
 
 func TestUsageErrors(t *testing.T) {
 	for line, text := range map[string]string{
-		"nonsense":                    "unknown command",
-		"edge":                        "requires a subcommand",
-		"edge nonsense":               "unknown command",
-		"edge add user:1 like":        "accepts 3 arg(s)",
-		"edge add user:1 like note:x": `DST: want type:id, such as user:42, got "note:x"`,
-		"edge add user:0 like note:1": "outside 1 to 18446744073709551614",
+		"nonsense":                   "unknown command",
+		"edge":                       "requires a subcommand",
+		"edge nonsense":              "unknown command",
+		"edge add user:1 like":       "accepts 3 arg(s)",
+		"edge add user:1 like note:": `DST: want type:id, such as user:42, got "note:"`,
+		"edge add user:1 like note:1 --time 1378036800": "1378036800s",
+		"backup prune dir": `"keep" not set`,
+		"import edges f --type like --from user --to a,b":      "require a dst_type column",
 		"edge add user:1 like note:1 --time soon":              "--time: want RFC 3339",
 		"edge add user:1 like note:1 --time 0":                 "must be after 1970",
 		"edge add user:1 like note:1 --time -1":                "must be after 1970",
@@ -103,7 +105,7 @@ func TestUsageErrors(t *testing.T) {
 func TestInvalidUTF8IsUsageError(t *testing.T) {
 	_, addr := startFake(t)
 	for line, field := range map[string]string{
-		"edge add user\xff:1 like note:1":                    "edge.src.type",
+		"edge add user\xff:1 like note:1":                    "SRC",
 		"edge add user:1 like note:1 --prop k=\xff":          "edge.properties",
 		"edge add user:1 like note:1 --prop \xff=v":          "edge.properties",
 		"counter get note:1 views \xff":                      "metrics[1]",

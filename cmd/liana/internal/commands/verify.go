@@ -29,7 +29,7 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 const verifyHelp = `By default, random source edges are looked up in Liana. The edge counts of some of their
 vertices are also compared, which can reveal edges that only Liana has.
 
---full compares every edge. It needs 48 bytes of temporary disk space per edge on each side.
+--full compares every edge. It needs temporary disk space: 32 bytes plus the IDs per edge and side.
 Times are compared if the source has them, and properties if --columns maps them.
 
 Both sides may be written during the comparison. Each difference is rechecked three times, and
@@ -37,12 +37,13 @@ is reported only if it persists.
 
 --repair adds, updates and deletes edges in Liana to match the source. Do not use it if edges
 of the same type also come from another source. Nothing is repaired if more than 10,000 edges
-differ. An edge that is "not found on recheck" is kept: its row was just deleted, or has an ID
+differ. An edge that is "not found on recheck" is kept: its row was just deleted, or has an integer ID
 with leading zeros (007), which cannot be looked up.
 
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
+Only the destination types in --to or in the Redis patterns are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that
 are hidden, or are being hidden, unhidden or deleted, are neither compared nor repaired.
 

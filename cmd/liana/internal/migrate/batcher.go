@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -87,12 +89,14 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		case err == nil && row.counter != nil:
 			row.counter.Number = row.number
 			b.Counters = append(b.Counters, row.counter)
+			size += proto.Size(row.counter.Ref) + 32
 			b.AddWarning(row.warning, 1)
 		case err == nil:
 			b.Mutations = append(b.Mutations, mutation)
 			b.RowNumbers = append(b.RowNumbers, row.number)
 			b.RowTexts = append(b.RowTexts, truncateRow(row.text))
 			b.AddWarning(row.warning, 1)
+			b.AddWarning(row.mapping.vertices.warning(mutation), 1)
 			size += mutationBytes(mutation)
 		case !s.reject(b, row, err):
 			return s.finish(b)
@@ -137,7 +141,7 @@ func truncateRow(text []byte) []byte {
 
 // mutationBytes estimates the size of a mutation on the wire.
 func mutationBytes(m *lianav1.Mutation) int {
-	size := len(m.Type) + 40
+	size := len(m.Type) + len(m.SrcId) + len(m.DstType) + len(m.DstId) + 32
 	for name, value := range m.Properties {
 		size += len(name) + len(value) + 8
 	}

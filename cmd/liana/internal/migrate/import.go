@@ -13,6 +13,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -77,6 +78,8 @@ type sourceInfo struct {
 	// defaultTime is the time given to rows without one, in microseconds, or 0.
 	defaultTime int64
 	mappings    []*Mapping
+	// bind, if non-nil, receives the schema before any row is read.
+	bind func(*graph.Schema)
 	// readCounters fills in the current source values of counters. It is nil if the source has no counters.
 	readCounters func(context.Context, []*load.CounterRow) error
 }
@@ -156,10 +159,8 @@ func newCheckpoint(ctx context.Context, target Target, info sourceInfo) (checkpo
 	if err != nil {
 		return checkpoint{}, err
 	}
-	for _, m := range info.mappings {
-		if err := CheckSchema(ctx, target.Graph, m); err != nil {
-			return checkpoint{}, err
-		}
+	if err := bindSchema(ctx, target, info); err != nil {
+		return checkpoint{}, err
 	}
 	resp, err := target.Counters.Get(ctx, tokenRequest(""))
 	return checkpoint{Source: info.identity, Mapping: string(settings), Cluster: node.GetClusterId(), Token: resp.GetToken()}, err
@@ -172,15 +173,4 @@ func tokenRequest(token string) *lianav1.GetCounterRequest {
 		Counter:     &lianav1.CounterRef{Key: "import"},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE, Token: token},
 	}
-}
-
-// CheckSchema verifies that the server's schema defines m.Type as an edge from m.From to m.To.
-// Mutations contain only vertex IDs, so the server could not detect wrong vertex types later.
-func CheckSchema(ctx context.Context, client lianav1.GraphClient, m *Mapping) error {
-	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
-		Src: &lianav1.Vertex{Type: m.From, Id: "1"}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: "1"}})
-	if err != nil && load.IsRejected(err) {
-		return cli.Annotate(err, fmt.Sprintf("--type %s --from %s --to %s", m.Type, m.From, m.To))
-	}
-	return err
 }

@@ -29,17 +29,19 @@ type columnParser func(m *lianav1.Mutation, field []byte) error
 type Mapping struct {
 	Type      string `json:"type"`
 	From      string `json:"from"`
-	To        string `json:"to"`
+	To        string `json:"to"` // comma-separated TYPE or TYPE=VALUE entries
 	Columns   string `json:"columns"`
 	Delimiter string `json:"delimiter"`
 	Header    bool   `json:"header"`
 
-	columns []columnParser
-	maxTime int64 // latest accepted time, in microseconds
+	vertices  vertexColumns
+	symmetric bool // set by bindSchema
+	columns   []columnParser
+	maxTime   int64 // latest accepted time, in microseconds
 }
 
 // FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.
-const FileColumnRoles = "src, dst, time_s, time_ms, time_us, time, type, properties, prop:NAME or - (ignore)"
+const FileColumnRoles = "src, dst, dst_type, time_s, time_ms, time_us, time, type, properties, prop:NAME or - (ignore)"
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
@@ -65,7 +67,7 @@ func (m *Mapping) compile(now time.Time) error {
 			return cli.Usagef("--columns: %q is given twice", name)
 		}
 		column := m.parserFor(name)
-		if strings.HasPrefix(name, "time") || name == "src" || name == "dst" {
+		if strings.HasPrefix(name, "time") {
 			column = rejectNull(name, column)
 		}
 		if column == nil {
@@ -76,18 +78,16 @@ func (m *Mapping) compile(now time.Time) error {
 	if times > 1 || !slices.Contains(names, "src") || !slices.Contains(names, "dst") {
 		return cli.Usagef("--columns: want src and dst once each, and at most one time column; got %q", m.Columns)
 	}
-	return nil
+	var err error
+	m.vertices, err = newVertexColumns(m.From, m.To, names)
+	return err
 }
 
 // parserFor returns the parser for a column role, or nil if the role is unknown.
 func (m *Mapping) parserFor(name string) columnParser {
 	switch name {
-	case "-":
+	case "-", "src", "dst", "dst_type": // vertexColumns reads the vertices.
 		return func(*lianav1.Mutation, []byte) error { return nil }
-	case "src":
-		return idColumn(name, m.From, func(m *lianav1.Mutation, id uint64) { m.SrcId = lianav1.FormatID(id) })
-	case "dst":
-		return idColumn(name, m.To, func(m *lianav1.Mutation, id uint64) { m.DstId = lianav1.FormatID(id) })
 	case "time_s":
 		return m.timeColumn(name, 1_000_000)
 	case "time_ms":
@@ -117,22 +117,6 @@ func rejectNull(name string, c columnParser) columnParser {
 			return rejectf("%s: must not be NULL", name)
 		}
 		return c(m, field)
-	}
-}
-
-// idColumn parses a vertex ID, either as a number or in the type:id format of exports.
-func idColumn(name, vertexType string, set func(*lianav1.Mutation, uint64)) columnParser {
-	prefix := vertexType + ":"
-	return func(m *lianav1.Mutation, field []byte) error {
-		if len(field) > len(prefix) && string(field[:len(prefix)]) == prefix {
-			field = field[len(prefix):]
-		}
-		id, err := cli.ParseID(string(field))
-		if err != nil {
-			return rejectf("%s: %v", name, err)
-		}
-		set(m, id)
-		return nil
 	}
 }
 
@@ -227,21 +211,20 @@ func setProperty(m *lianav1.Mutation, name, value string) error {
 	return nil
 }
 
-// apply fills mutation from the fields of a row. It sets all valid fields even if it rejects the
-// row, because Verify needs the vertex IDs.
+// apply fills mutation from the fields of a row. It sets the vertices first, because Verify needs
+// them even if the row is rejected.
 func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if len(fields) != len(m.columns) {
 		return rejectf("the row has %d fields, want %d", len(fields), len(m.columns))
 	}
 	mutation.Op, mutation.Type = lianav1.MutationOp_ADD, m.Type
-	var bad error
-	for i, column := range m.columns {
-		if err := column(mutation, fields[i]); err != nil && bad == nil {
-			bad = err
-		}
+	if err := m.vertices.apply(mutation, fields); err != nil {
+		return err
 	}
-	if bad != nil {
-		return bad
+	for i, column := range m.columns {
+		if err := column(mutation, fields[i]); err != nil {
+			return err
+		}
 	}
 	var size int
 	for name, value := range mutation.Properties {

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -78,6 +79,15 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	return err
 }
 
+// bind makes the patterns of vertex types with string IDs match any text instead of only digits.
+func (o *RedisOptions) bind(schema *graph.Schema) {
+	for _, key := range o.keys {
+		if key.vertex != "" {
+			key.AnyText = cli.HasStringIDs(schema, key.vertex)
+		}
+	}
+}
+
 type redisSource struct {
 	client  *rediskeys.Client
 	opts    *RedisOptions
@@ -105,7 +115,7 @@ func (s *redisSource) info() sourceInfo {
 	info := sourceInfo{
 		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
 		settings:    []any{opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime, opts.Expiring},
-		defaultTime: opts.defaultTime, readCounters: s.readCounters,
+		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind,
 	}
 	for _, key := range opts.keys {
 		if key.edges != nil {
@@ -207,11 +217,11 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 	if k.vertex == "" {
 		return out, nil
 	}
-	id, err := cli.ParseID(item.ID)
+	id, err := cli.CanonicalID(item.ID, k.AnyText)
 	if err != nil {
 		return nil, rejectf("%s: %v", item.Key, err)
 	}
-	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: lianav1.FormatID(id)}, Metric: k.metrics[0]}
+	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: id}, Metric: k.metrics[0]}
 	if out.Field != "" {
 		out.Ref.Metric = out.Field
 	}

@@ -16,7 +16,7 @@ type keyMapping struct {
 	edges *Mapping
 	// inbound is set if the ID in the key is the destination and the members are sources.
 	inbound bool
-	// vertex is the vertex type that the counters belong to. It is empty for counters named only by a key.
+	// vertex is the vertex type of the ID in the key. It is empty for counters named only by a key.
 	vertex string
 	// metrics lists the hash fields to import, or the one metric of a string key.
 	metrics []string
@@ -38,15 +38,16 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 	if kind == rediskeys.Hash && len(parts) == 2 {
 		return parseCounterKeys(flag, kind, text)
 	}
-	if at == nil || len(parts) != 3 {
+	if at == nil || len(parts) != 3 || strings.ContainsAny(role, ",=") {
 		return nil, cli.Usagef("%s: %s, got %q", flag, edgePatternUsage, text)
 	}
 	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
 		edges: &Mapping{From: parts[0], Type: parts[1], To: parts[2], Columns: "src,dst,time", Delimiter: ","}}
 	switch id := pattern[at[2]:at[3]]; {
 	case id == "src", id == parts[0] && parts[0] != parts[2]:
+		out.vertex = parts[0]
 	case id == "dst", id == parts[2] && parts[0] != parts[2]:
-		out.inbound = true
+		out.vertex, out.inbound = parts[2], true
 	default:
 		return nil, cli.Usagef("%s: {%s} in %q does not identify the source or the destination; use {src} or {dst}", flag, id, text)
 	}

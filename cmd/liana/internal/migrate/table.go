@@ -38,7 +38,7 @@ func (o *TableOptions) timeColumn() int {
 }
 
 // TableColumnRoles lists the valid roles in TableOptions.Columns, for help and error messages.
-const TableColumnRoles = "src, dst, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
+const TableColumnRoles = "src, dst, dst_type, time (a date, or microseconds), time_s, time_ms, time_us, properties, prop:NAME"
 
 // Compile validates and parses the options. It must be called once, before they are used.
 func (o *TableOptions) Compile(now time.Time) error {

@@ -53,16 +53,16 @@ const (
 	recheckDelay = 500 * time.Millisecond
 )
 
-// comparedType is an edge type to verify, with its mapping from the source.
+// comparedType is an edge type to verify, restricted to one of its destination types.
 type comparedType struct {
-	*Mapping
+	name      string
+	from, to  endpoint
 	symmetric bool
 }
 
-// canonicalID identifies an edge as an export does: a symmetric edge has the smaller ID as its
-// source.
-func (v *verifier) canonicalID(typeIndex, src, dst uint64) edgeID {
-	if v.types[typeIndex].symmetric && src > dst {
+// canonicalID identifies an edge. Both orientations of a symmetric edge have the same result.
+func (v *verifier) canonicalID(typeIndex int, src, dst string) edgeID {
+	if v.types[typeIndex].symmetric && compareIDs(src, dst) > 0 {
 		src, dst = dst, src
 	}
 	return edgeID{typeIndex, src, dst}
@@ -70,11 +70,28 @@ func (v *verifier) canonicalID(typeIndex, src, dst uint64) edgeID {
 
 func (v *verifier) endpoints(id edgeID) []vertexID {
 	m := v.types[id.typeIndex]
-	return []vertexID{{m.From, id.src}, {m.To, id.dst}}
+	return []vertexID{{m.from.name, id.src}, {m.to.name, id.dst}}
 }
 
-func (v *verifier) typeIndex(m *Mapping) int {
-	return slices.IndexFunc(v.types, func(k comparedType) bool { return k.Type == m.Type })
+// typeIndex returns an index into v.types, or -1 if such edges are not compared.
+func (v *verifier) typeIndex(edgeType, dstType string) int {
+	return slices.IndexFunc(v.types, func(t comparedType) bool { return t.name == edgeType && t.to.name == dstType })
+}
+
+// protectInvalidRow keeps a repair from deleting the edge of an invalid row. m holds the fields that
+// could be parsed. If the destination type is not recognized, the row may describe any of them.
+func (v *verifier) protectInvalidRow(r row, m *lianav1.Mutation) {
+	columns := &r.mapping.vertices
+	for _, to := range columns.to {
+		dst, err := columns.parseID("dst", to, r.fields[columns.dst])
+		if err != nil || m.DstType != "" && m.DstType != to.name {
+			continue
+		}
+		id := v.canonicalID(v.typeIndex(m.Type, to.name), m.SrcId, dst)
+		if _, suspect := v.seenInSource[id]; suspect {
+			v.seenInSource[id] = true
+		}
+	}
 }
 
 // readSource passes every valid edge in rows to the callback. It compares any counter rows with Liana.
@@ -106,15 +123,12 @@ func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edg
 		}
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
-		id := v.canonicalID(uint64(v.typeIndex(row.mapping)), lianav1.IntID(m.SrcId), lianav1.IntID(m.DstId))
-		if err != nil || v.types[id.typeIndex].symmetric && id.src == id.dst { // Symmetric types forbid self-loops.
+		if err != nil || row.mapping.symmetric && m.SrcId == m.DstId { // Symmetric types forbid self-loops.
 			v.report.Rejected++
-			if _, suspect := v.seenInSource[id]; suspect {
-				v.seenInSource[id] = true // The row is invalid, but a repair must not delete its edge.
-			}
+			v.protectInvalidRow(row, m)
 			continue
 		}
-		f := edgeRecord{edgeID: id, time: m.Time}
+		f := edgeRecord{edgeID: v.canonicalID(v.typeIndex(m.Type, m.DstType), m.SrcId, m.DstId), time: m.Time}
 		if m.Time == v.defaultTime {
 			f.time = 0
 		}
@@ -153,12 +167,8 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
-	for typeIndex, m := range v.types {
-		_, err := reader.Edges(ctx, m.Type, func(e *lianav1.Edge) error { return stored.add(recordOf(uint64(typeIndex), e)) })
-		if err != nil {
-			return err
-		}
+	if err := v.readStored(ctx, stored); err != nil {
+		return err
 	}
 	b, err := stored.sorted(true)
 	if err != nil {
@@ -170,8 +180,30 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	return v.resolveSuspects(ctx)
 }
 
-func recordOf(typeIndex uint64, e *lianav1.Edge) edgeRecord {
-	return edgeRecord{edgeID: edgeID{typeIndex, lianav1.IntID(e.GetSrc().GetId()), lianav1.IntID(e.GetDst().GetId())}, time: e.GetTime(),
+// readStored adds Liana's edges of the compared types to stored.
+func (v *verifier) readStored(ctx context.Context, stored *edgeSorter) error {
+	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
+	exported := make(map[string]bool)
+	for _, t := range v.types {
+		if exported[t.name] {
+			continue
+		}
+		exported[t.name] = true
+		_, err := reader.Edges(ctx, t.name, func(e *lianav1.Edge) error {
+			if i := v.typeIndex(t.name, e.GetDst().GetType()); i >= 0 {
+				return stored.add(v.recordOf(i, e))
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (v *verifier) recordOf(typeIndex int, e *lianav1.Edge) edgeRecord {
+	return edgeRecord{edgeID: v.canonicalID(typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()), time: e.GetTime(),
 		properties: propertiesHash(e.GetProperties())}
 }
 
@@ -350,7 +382,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
 	source := make(map[edgeID][]*sourceEdge)
 	for typeIndex, m := range v.types {
-		ofType := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.typeIndex != uint64(typeIndex) })
+		ofType := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.typeIndex != typeIndex })
 		if len(ofType) == 0 {
 			continue
 		}
@@ -359,12 +391,14 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 				ofType = append(ofType, edgeID{id.typeIndex, id.dst, id.src})
 			}
 		}
-		rows, err := v.source.lookup(ctx, m.Mapping, ofType)
+		rows, err := v.source.lookup(ctx, m, ofType)
 		if err != nil {
 			return nil, err
 		}
 		err = v.readSource(ctx, rows, func(f edgeRecord, row *lianav1.Mutation) error {
-			source[f.edgeID] = append(source[f.edgeID], &sourceEdge{f, row})
+			if f.typeIndex == typeIndex {
+				source[f.edgeID] = append(source[f.edgeID], &sourceEdge{f, row})
+			}
 			return nil
 		})
 		if err != nil {
@@ -392,7 +426,7 @@ func (v *verifier) chooseRow(rows []*sourceEdge, stored *lianav1.Edge) *sourceEd
 		slices.Reverse(rows)
 	}
 	i := slices.IndexFunc(rows, func(r *sourceEdge) bool { return r.row.SrcId != rows[0].row.SrcId })
-	if i >= 0 && stored != nil && v.differenceKind(rows[i].edgeRecord, recordOf(rows[i].typeIndex, stored)) == "" {
+	if i >= 0 && stored != nil && v.differenceKind(rows[i].edgeRecord, v.recordOf(rows[i].typeIndex, stored)) == "" {
 		return rows[i]
 	}
 	return rows[0]
@@ -413,7 +447,8 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 		// ID may have leading zeros, such as 007, so deleting the edge is not safe.
 		return nil
 	case source == nil:
-		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: v.types[id.typeIndex].Type, SrcId: lianav1.FormatID(id.src), DstId: lianav1.FormatID(id.dst)}
+		t := v.types[id.typeIndex]
+		return &lianav1.Mutation{Op: lianav1.MutationOp_DELETE, Type: t.name, SrcId: id.src, DstType: t.to.name, DstId: id.dst}
 	case stored == nil:
 		return source.row
 	}
@@ -431,7 +466,7 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
 	m := v.types[id.typeIndex]
 	resp, err := load.CallWithRetry(ctx, v.target.Graph.GetEdge, &lianav1.GetEdgeRequest{
-		Src: &lianav1.Vertex{Type: m.From, Id: lianav1.FormatID(id.src)}, Type: m.Type, Dst: &lianav1.Vertex{Type: m.To, Id: lianav1.FormatID(id.dst)},
+		Src: &lianav1.Vertex{Type: m.from.name, Id: id.src}, Type: m.name, Dst: &lianav1.Vertex{Type: m.to.name, Id: id.dst},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if status.Code(err) == codes.NotFound {
 		return nil, nil
@@ -461,7 +496,7 @@ func (v *verifier) describeDifference(id edgeID, source *sourceEdge, stored *lia
 	case source == nil:
 		d.Kind = "extra"
 	default:
-		d.Kind = v.differenceKind(source.edgeRecord, recordOf(id.typeIndex, stored))
+		d.Kind = v.differenceKind(source.edgeRecord, v.recordOf(id.typeIndex, stored))
 	}
 	if d.Kind == "" {
 		return nil
@@ -478,5 +513,5 @@ func formatEdgeTime(micros int64) string {
 
 func (v *verifier) formatEdge(id edgeID) string {
 	m := v.types[id.typeIndex]
-	return fmt.Sprintf("%s:%d %s %s:%d", m.From, id.src, m.Type, m.To, id.dst)
+	return fmt.Sprintf("%s:%s %s %s:%s", m.from.name, cli.Escape(id.src), m.name, m.to.name, cli.Escape(id.dst))
 }

@@ -2,12 +2,10 @@ package migrate
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
-	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -84,9 +82,10 @@ func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOp
 		seenInSource: make(map[edgeID]bool),
 		report:       Report{Full: opts.Full, Differences: []Difference{}},
 	}
-	if err := v.addTypes(ctx, info.mappings); err != nil {
+	if err := bindSchema(ctx, target, info); err != nil {
 		return Report{}, err
 	}
+	v.addTypes(info.mappings)
 	compare := v.compareSamples
 	if opts.Full {
 		compare = v.compareAll
@@ -95,30 +94,16 @@ func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOp
 	return v.report, err
 }
 
-// addTypes validates the edge types in mappings against the server's schema, and records which are symmetric.
-func (v *verifier) addTypes(ctx context.Context, mappings []*Mapping) error {
-	response, err := v.target.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
-	if err != nil {
-		return err
-	}
-	// Fail on schema options that this client does not know. They could change what counts as a difference.
-	schema, err := graph.ParseSchema([]byte(response.GetYaml()))
-	if err != nil {
-		return fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
-	}
+// addTypes adds each combination of an edge type and a destination type that the source declares.
+// Edges to other destination types are neither compared nor repaired.
+func (v *verifier) addTypes(mappings []*Mapping) {
 	for _, m := range mappings {
-		if err := CheckSchema(ctx, v.target.Graph, m); err != nil {
-			return err
-		}
-		def, ok := schema.EdgeType(m.Type)
-		if !ok {
-			return fmt.Errorf("edge type %q was added to the schema while verification was starting; run the command again", m.Type)
-		}
-		if v.typeIndex(m) < 0 {
-			v.types = append(v.types, comparedType{m, def.Symmetric})
+		for _, to := range m.vertices.to {
+			if v.typeIndex(m.Type, to.name) < 0 {
+				v.types = append(v.types, comparedType{name: m.Type, from: m.vertices.from, to: to, symmetric: m.symmetric})
+			}
 		}
 	}
-	return nil
 }
 
 // LiveSource is a Source that supports point lookups, so that it can be verified while it changes.
@@ -126,11 +111,11 @@ type LiveSource interface {
 	Source
 	// sample reads about n random rows.
 	sample(ctx context.Context, n int) (rowReader, error)
-	// lookup reads the current rows, if any, of the given edges.
-	lookup(ctx context.Context, m *Mapping, edges []edgeID) (rowReader, error)
+	// lookup reads the current rows, if any, of the given edges. It may return other rows too.
+	lookup(ctx context.Context, t comparedType, edges []edgeID) (rowReader, error)
 	// count returns the number of edges of a vertex. known is false if counting would be expensive.
-	count(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64) (n uint64, known bool, err error)
+	count(ctx context.Context, t comparedType, d lianav1.Direction, id string) (n uint64, known bool, err error)
 	// neighbors returns the IDs of a vertex's neighbors. It may be called only if count reported a
 	// known result for the same list. It may stop after limit IDs, and may return duplicates.
-	neighbors(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64, limit int) ([]string, error)
+	neighbors(ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int) ([]string, error)
 }

@@ -34,13 +34,17 @@ func planRepair(found []mismatch) *RepairPlan {
 // repair makes Liana agree with the source. Before it changes anything, it saves a copy of every
 // edge that it will delete or overwrite to local files.
 func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
-	var mutations []*lianav1.Mutation
+	var deletes, writes []*lianav1.Mutation
 	replaced := make([][]*lianav1.Edge, len(v.types))
 	for _, d := range mismatches {
 		if d.repair == nil {
 			continue
 		}
-		mutations = append(mutations, d.repair)
+		if d.repair.Op == lianav1.MutationOp_DELETE {
+			deletes = append(deletes, d.repair)
+		} else {
+			writes = append(writes, d.repair)
+		}
 		if d.stored != nil {
 			replaced[d.id.typeIndex] = append(replaced[d.id.typeIndex], d.stored)
 		}
@@ -50,16 +54,17 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 			continue
 		}
 		m := v.types[typeIndex]
-		name, err := saveEdges(v.opts.SaveDir, m.Type, edges)
+		name, err := saveEdges(v.opts.SaveDir, m.name, edges)
 		if err != nil {
 			return fmt.Errorf("repair stopped because the edges to delete or overwrite cannot be saved (choose another --save-dir): %w", err)
 		}
 		v.report.Saved = append(v.report.Saved, name)
 		v.console.Logf("saved %d edges before deleting or overwriting them; to bring them back, run:\n"+
 			"  liana import edges '%s' --addr %s --type %s --from %s --to %s --columns %s --header --duplicates last",
-			len(edges), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr, m.Type, m.From, m.To, export.EdgeColumns)
+			len(edges), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr, m.name, m.from.name, m.to.name, export.EdgeColumns)
 	}
-	for part := range slices.Chunk(mutations, 1000) {
+	// Deletions come first, because they make room in lists that have reached max_out_degree.
+	for part := range slices.Chunk(append(deletes, writes...), 1000) {
 		if _, err := load.CallWithRetry(ctx, v.target.Graph.MutateEdges, &lianav1.MutateEdgesRequest{Mutations: part}); err != nil {
 			return err
 		}

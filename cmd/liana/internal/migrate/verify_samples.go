@@ -47,17 +47,17 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 
 // countedList identifies an edge list whose length is compared.
 type countedList struct {
-	typeIndex uint64
+	typeIndex int
 	direction lianav1.Direction
-	id        uint64
+	id        string
 }
 
 // owner returns the vertex that a list belongs to.
 func (v *verifier) owner(l countedList) vertexID {
 	if l.direction == lianav1.Direction_IN {
-		return vertexID{v.types[l.typeIndex].To, l.id}
+		return vertexID{v.types[l.typeIndex].to.name, l.id}
 	}
-	return vertexID{v.types[l.typeIndex].From, l.id}
+	return vertexID{v.types[l.typeIndex].from.name, l.id}
 }
 
 // compareCounts checks that the endpoints of the given edges have equal edge counts in the source and Liana.
@@ -104,10 +104,10 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 // compareCount compares the length of an edge list in the source and Liana. It returns any difference found.
 func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) (*Difference, error) {
 	m := v.types[l.typeIndex]
-	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: lianav1.FormatID(l.id)}
+	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: l.id}
 	var want uint64
 	for _, d := range m.directions(l.direction) {
-		n, known, err := v.source.count(ctx, m.Mapping, d, l.id)
+		n, known, err := v.source.count(ctx, m, d, l.id)
 		if err != nil || !known {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		v.report.Counts++
 	}
 	resp, err := load.CallWithRetry(ctx, v.target.Graph.CountEdges,
-		&lianav1.CountEdgesRequest{Vertex: vertex, Type: m.Type, Direction: l.direction,
+		&lianav1.CountEdgesRequest{Vertex: vertex, Type: m.name, Direction: l.direction, PeerType: m.peer(l.direction).name,
 			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if err != nil || resp.GetCount() == want {
 		return nil, err
@@ -132,8 +132,16 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		v.report.SkippedCounts++
 		return nil, nil
 	}
-	return &Difference{"count", fmt.Sprintf("%s %s %s", cli.FormatVertex(vertex), m.Type, l.direction),
+	return &Difference{"count", fmt.Sprintf("%s %s %s (%s)", cli.FormatVertex(vertex), m.name, l.direction, m.peer(l.direction).name),
 		strconv.FormatUint(want, 10), strconv.FormatUint(resp.GetCount(), 10)}, nil
+}
+
+// peer returns the type of the neighbors in a list with direction d.
+func (t comparedType) peer(d lianav1.Direction) endpoint {
+	if d == lianav1.Direction_IN {
+		return t.from
+	}
+	return t.to
 }
 
 // directions returns the directions to read from the source to match Liana's edge list in direction d.
@@ -149,18 +157,18 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 	m := v.types[l.typeIndex]
 	var edges []edgeID
 	for _, d := range m.directions(l.direction) {
-		neighbors, err := v.source.neighbors(ctx, m.Mapping, d, l.id, MaxNeighbors)
+		neighbors, err := v.source.neighbors(ctx, m, d, l.id, MaxNeighbors)
 		if err != nil {
 			return nil, err
 		}
-		neighbor := m.parserFor("dst")
-		if d == lianav1.Direction_IN {
-			neighbor = m.parserFor("src")
-		}
 		for _, text := range neighbors {
-			e := &lianav1.Mutation{SrcId: lianav1.FormatID(l.id), DstId: lianav1.FormatID(l.id)}
-			if neighbor(e, []byte(text)) == nil && (!m.symmetric || e.SrcId != e.DstId) {
-				edges = append(edges, v.canonicalID(l.typeIndex, lianav1.IntID(e.SrcId), lianav1.IntID(e.DstId)))
+			peer, err := m.peer(d).parseID(text, false)
+			switch {
+			case err != nil, m.symmetric && peer == l.id:
+			case d == lianav1.Direction_IN:
+				edges = append(edges, v.canonicalID(l.typeIndex, peer, l.id))
+			default:
+				edges = append(edges, v.canonicalID(l.typeIndex, l.id, peer))
 			}
 		}
 	}
@@ -178,10 +186,10 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 	}
 	count := len(edges)
 	for part := range slices.Chunk(edges, lookupBatch) {
-		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].Type,
+		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].name, DstType: v.types[l.typeIndex].to.name,
 			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 		for _, e := range part {
-			request.SrcIds, request.DstIds = append(request.SrcIds, lianav1.FormatID(e.src)), append(request.DstIds, lianav1.FormatID(e.dst))
+			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
 		}
 		response, err := load.CallWithRetry(ctx, v.target.Graph.HasEdges, request)
 		if err != nil {

@@ -8,9 +8,10 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 )
 
-// edgeRecord is the fixed-size form in which edges are sorted and compared.
+// edgeRecord is the form in which edges are sorted and compared.
 type edgeRecord struct {
 	edgeID
 	// time is in microseconds, or 0 if it is unknown.
@@ -22,10 +23,21 @@ type edgeRecord struct {
 }
 
 // edgeID identifies an edge. typeIndex is an index into verifier.types.
-type edgeID struct{ typeIndex, src, dst uint64 }
+type edgeID struct {
+	typeIndex int
+	src, dst  string // see cli.CanonicalID
+}
 
 func (a edgeID) compare(b edgeID) int {
-	return cmp.Or(cmp.Compare(a.typeIndex, b.typeIndex), cmp.Compare(a.src, b.src), cmp.Compare(a.dst, b.dst))
+	return cmp.Or(cmp.Compare(a.typeIndex, b.typeIndex), compareIDs(a.src, b.src), compareIDs(a.dst, b.dst))
+}
+
+// compareIDs orders shorter IDs first, which is the numeric order for integer IDs.
+func compareIDs(a, b string) int {
+	if len(a) != len(b) {
+		return len(a) - len(b)
+	}
+	return strings.Compare(a, b)
 }
 
 func compareRecords(a, b edgeRecord) int {
@@ -33,15 +45,29 @@ func compareRecords(a, b edgeRecord) int {
 }
 
 const (
-	edgeRecordBytes = 48
-	// recordsPerRun is the number of records that are sorted in memory at once (24 MB).
-	recordsPerRun = 500_000
+	// recordHeaderBytes is the size of a record in a run, without the two IDs that follow it:
+	// time [8], properties [8], order [8], typeIndex [4], len(src) [2], len(dst) [2].
+	recordHeaderBytes = 32
+	// runBytes is the encoded size of the records that are sorted in memory at once.
+	runBytes = 24 << 20
 )
+
+func (f edgeRecord) appendTo(b []byte) []byte {
+	le := binary.LittleEndian
+	b = le.AppendUint64(b, uint64(f.time))
+	b = le.AppendUint64(b, f.properties)
+	b = le.AppendUint64(b, f.order)
+	b = le.AppendUint32(b, uint32(f.typeIndex))
+	b = le.AppendUint16(b, uint16(len(f.src)))
+	b = le.AppendUint16(b, uint16(len(f.dst)))
+	return append(append(b, f.src...), f.dst...)
+}
 
 // edgeSorter is an external merge sort. It writes sorted runs to files in dir.
 type edgeSorter struct {
 	dir     string
 	records []edgeRecord
+	bytes   int // encoded size of records
 	files   []*os.File
 	count   uint64
 }
@@ -50,7 +76,7 @@ func (s *edgeSorter) add(f edgeRecord) error {
 	f.order = s.count
 	s.count++
 	s.records = append(s.records, f)
-	if len(s.records) < recordsPerRun {
+	if s.bytes += recordHeaderBytes + len(f.src) + len(f.dst); s.bytes < runBytes {
 		return nil
 	}
 	return s.spill()
@@ -65,16 +91,12 @@ func (s *edgeSorter) spill() error {
 	}
 	s.files = append(s.files, file)
 	w := bufio.NewWriterSize(file, 1<<16)
-	var buf [edgeRecordBytes]byte
 	for _, f := range s.records {
-		for i, n := range []uint64{f.typeIndex, f.src, f.dst, uint64(f.time), f.properties, f.order} {
-			binary.LittleEndian.PutUint64(buf[8*i:], n)
-		}
-		if _, err := w.Write(buf[:]); err != nil {
+		if _, err := w.Write(f.appendTo(w.AvailableBuffer())); err != nil {
 			return fmt.Errorf("sorting edges: %w", err)
 		}
 	}
-	s.records = s.records[:0]
+	s.records, s.bytes = s.records[:0], 0
 	if err := w.Flush(); err != nil {
 		return fmt.Errorf("sorting edges: %w", err)
 	}
@@ -123,14 +145,20 @@ func (s *edgeSorter) sorted(last bool) (*runMerger, error) {
 }
 
 func (r *sortedRun) read() error {
-	var buf [edgeRecordBytes]byte
+	var buf [recordHeaderBytes]byte
 	if _, err := io.ReadFull(r.r, buf[:]); err == io.EOF {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("sorting edges: %w", err)
 	}
-	n := func(i int) uint64 { return binary.LittleEndian.Uint64(buf[8*i:]) }
-	r.next = edgeRecord{edgeID{n(0), n(1), n(2)}, int64(n(3)), n(4), n(5)}
+	le := binary.LittleEndian
+	srcLen, dstLen := int(le.Uint16(buf[28:])), int(le.Uint16(buf[30:]))
+	ids := make([]byte, srcLen+dstLen)
+	if _, err := io.ReadFull(r.r, ids); err != nil {
+		return fmt.Errorf("sorting edges: incomplete record: %v", err) // A wrapped io.EOF would end the merge.
+	}
+	r.next = edgeRecord{edgeID{int(le.Uint32(buf[24:])), string(ids[:srcLen]), string(ids[srcLen:])},
+		int64(le.Uint64(buf[0:])), le.Uint64(buf[8:]), le.Uint64(buf[16:])}
 	return nil
 }
 

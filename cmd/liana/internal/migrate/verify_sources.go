@@ -2,9 +2,6 @@ package migrate
 
 import (
 	"context"
-	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/rediskeys"
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
@@ -14,11 +11,6 @@ import (
 // readerFor returns a rowReader over rows that have already been fetched.
 func (s *tableSource) readerFor(rows []sqltable.Row) rowReader {
 	return &tableRows{table: s.Table, opts: s.opts, timeColumn: s.opts.timeColumn(), page: rows, lastPage: true}
-}
-
-// columnIndex returns the index of the column with the role "src" or "dst".
-func (s *tableSource) columnIndex(role string) int {
-	return slices.IndexFunc(s.opts.Columns, func(c string) bool { return strings.HasPrefix(c, role+"=") })
 }
 
 func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {
@@ -34,37 +26,50 @@ func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {
 	return s.readerFor(all), nil
 }
 
-func (s *tableSource) lookup(ctx context.Context, _ *Mapping, edges []edgeID) (rowReader, error) {
-	var values [][]uint64
+// lookup ignores the destination type, so that it also finds rows with an unrecognized one.
+func (s *tableSource) lookup(ctx context.Context, _ comparedType, edges []edgeID) (rowReader, error) {
+	columns := &s.opts.Mapping.vertices
+	var filters []sqltable.Filter
 	for _, e := range edges {
-		values = append(values, []uint64{e.src, e.dst})
+		filters = append(filters, sqltable.Filter{columns.src: e.src, columns.dst: e.dst})
 	}
-	rows, err := s.Find(ctx, []int{s.columnIndex("src"), s.columnIndex("dst")}, values)
+	rows, err := s.Find(ctx, filters)
 	return s.readerFor(rows), err
 }
 
-// listColumns returns the indexes of the columns that hold a vertex's ID and its neighbors' IDs in direction d.
-func (s *tableSource) listColumns(d lianav1.Direction) (owner, neighbor int) {
+// listRows returns the column that holds a vertex's neighbors in direction d, and a filter for their rows.
+func (s *tableSource) listRows(t comparedType, d lianav1.Direction, id string) (int, sqltable.Filter) {
+	columns := &s.opts.Mapping.vertices
+	owner, neighbor := columns.src, columns.dst
 	if d == lianav1.Direction_IN {
-		return s.columnIndex("dst"), s.columnIndex("src")
+		owner, neighbor = neighbor, owner
 	}
-	return s.columnIndex("src"), s.columnIndex("dst")
+	filter := sqltable.Filter{owner: id}
+	if columns.dstType >= 0 {
+		filter[columns.dstType] = t.to.label
+	}
+	return neighbor, filter
 }
 
-func (s *tableSource) count(ctx context.Context, _ *Mapping, d lianav1.Direction, id uint64) (uint64, bool, error) {
-	owner, neighbor := s.listColumns(d)
-	n, err := s.Count(ctx, neighbor, owner, id)
+func (s *tableSource) count(ctx context.Context, t comparedType, d lianav1.Direction, id string) (uint64, bool, error) {
+	neighbor, filter := s.listRows(t, d, id)
+	n, err := s.Count(ctx, neighbor, filter)
 	return n, true, err
 }
 
-func (s *tableSource) neighbors(ctx context.Context, _ *Mapping, d lianav1.Direction, id uint64, limit int) ([]string, error) {
-	owner, neighbor := s.listColumns(d)
-	return s.Distinct(ctx, neighbor, owner, id, limit)
+func (s *tableSource) neighbors(ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int) ([]string, error) {
+	neighbor, filter := s.listRows(t, d, id)
+	return s.Distinct(ctx, neighbor, filter, limit)
 }
 
 func (s *redisSource) sample(ctx context.Context, n int) (rowReader, error) {
 	items, err := s.client.Sample(ctx, s.patterns(), n)
 	return &redisRows{opts: s.opts, reader: &items}, err
+}
+
+// holds reports whether the keys contain edges of type t.
+func (k *keyMapping) holds(t comparedType) bool {
+	return k.edges != nil && k.edges.Type == t.name && k.edges.To == t.to.name
 }
 
 // key returns the Redis key and member that represent an edge.
@@ -73,13 +78,13 @@ func (k *keyMapping) key(e edgeID) (key, member string) {
 	if k.inbound {
 		id, other = other, id
 	}
-	return k.Prefix + strconv.FormatUint(id, 10) + k.Suffix, strconv.FormatUint(other, 10)
+	return k.Prefix + id + k.Suffix, other
 }
 
-func (s *redisSource) lookup(ctx context.Context, m *Mapping, edges []edgeID) (rowReader, error) {
+func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeID) (rowReader, error) {
 	var queries []rediskeys.Item
 	for i, key := range s.opts.keys {
-		if key.edges == nil || key.edges.Type != m.Type {
+		if !key.holds(t) {
 			continue
 		}
 		for _, e := range edges {
@@ -93,10 +98,10 @@ func (s *redisSource) lookup(ctx context.Context, m *Mapping, edges []edgeID) (r
 }
 
 // listKey returns the Redis key of a vertex's edge list. ok is false unless one non-bitmap key holds it all.
-func (s *redisSource) listKey(m *Mapping, d lianav1.Direction, id uint64) (kind rediskeys.Kind, name string, ok bool) {
+func (s *redisSource) listKey(t comparedType, d lianav1.Direction, id string) (kind rediskeys.Kind, name string, ok bool) {
 	var keys []*keyMapping
 	for _, key := range s.opts.keys {
-		if key.edges != nil && key.edges.Type == m.Type {
+		if key.holds(t) {
 			keys = append(keys, key)
 		}
 	}
@@ -107,8 +112,8 @@ func (s *redisSource) listKey(m *Mapping, d lianav1.Direction, id uint64) (kind 
 	return keys[0].Kind, name, true
 }
 
-func (s *redisSource) count(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64) (uint64, bool, error) {
-	kind, name, ok := s.listKey(m, d, id)
+func (s *redisSource) count(ctx context.Context, t comparedType, d lianav1.Direction, id string) (uint64, bool, error) {
+	kind, name, ok := s.listKey(t, d, id)
 	if !ok {
 		return 0, false, nil
 	}
@@ -116,7 +121,7 @@ func (s *redisSource) count(ctx context.Context, m *Mapping, d lianav1.Direction
 	return n, true, err
 }
 
-func (s *redisSource) neighbors(ctx context.Context, m *Mapping, d lianav1.Direction, id uint64, limit int) ([]string, error) {
-	kind, name, _ := s.listKey(m, d, id)
+func (s *redisSource) neighbors(ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int) ([]string, error) {
+	kind, name, _ := s.listKey(t, d, id)
 	return s.client.Scan(ctx, kind, name, limit)
 }

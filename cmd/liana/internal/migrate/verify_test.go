@@ -2,14 +2,15 @@ package migrate
 
 import (
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 func TestRepairMutation(t *testing.T) {
-	id := edgeID{0, 1, 2}
-	v := &verifier{types: []comparedType{{Mapping: &Mapping{Type: "like"}}}, seenInSource: map[edgeID]bool{}}
+	id := edgeID{0, "1", "2"}
+	v := &verifier{types: []comparedType{{name: "like"}}, seenInSource: map[edgeID]bool{}}
 	row := func() *sourceEdge {
 		return &sourceEdge{edgeRecord{edgeID: id, properties: 1}, &lianav1.Mutation{Op: lianav1.MutationOp_ADD, Time: 9, Properties: map[string]string{"a": "new"}}}
 	}
@@ -36,7 +37,7 @@ func TestEdgeSorter(t *testing.T) {
 		defer s.close()
 		want := map[edgeID]int64{}
 		for i := range 3000 {
-			f := edgeRecord{edgeID: edgeID{rng.Uint64N(2), rng.Uint64N(40), rng.Uint64N(40)}, time: int64(i)}
+			f := edgeRecord{edgeID: edgeID{rng.IntN(2), lianav1.FormatID(rng.Uint64N(40)), strings.Repeat("x", 256-rng.IntN(40))}, time: int64(i)}
 			if _, known := want[f.edgeID]; !known || last {
 				want[f.edgeID] = f.time
 			}

@@ -20,7 +20,7 @@ const (
 
 type vertexID struct {
 	vertexType string
-	id         uint64
+	id         string
 }
 
 // inactiveVertices finds the vertices that are hidden, or are being hidden, unhidden or deleted.
@@ -54,7 +54,7 @@ func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T,
 			states[v] = state
 			workers.Go(func() error {
 				job, err := load.CallWithRetry(ctx, s.client.GetVertexJob,
-					&lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: lianav1.FormatID(v.id)}})
+					&lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
 				*state = job.GetState()
 				return err
 			})

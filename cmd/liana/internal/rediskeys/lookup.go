@@ -37,8 +37,8 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 			case Hash:
 				replies[i] = pipe.HGet(ctx, q.Key, q.Member)
 			default:
-				bit, _ := strconv.ParseInt(q.Member, 10, 64)
-				replies[i] = pipe.GetBit(ctx, q.Key, min(max(bit, 0), maxBit))
+				bit, _ := bitOffset(q.Member)
+				replies[i] = pipe.GetBit(ctx, q.Key, bit)
 			}
 		}
 	})
@@ -56,7 +56,8 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 		case *redis.BoolCmd:
 			exists = exists && a.Val()
 		case *redis.IntCmd:
-			exists = exists && a.Val() == 1
+			_, valid := bitOffset(q.Member)
+			exists = exists && valid && a.Val() == 1
 		case *redis.FloatCmd:
 			q.Value = strconv.FormatFloat(a.Val(), 'f', -1, 64)
 		case *redis.StringCmd:
@@ -70,8 +71,11 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 	return out, nil
 }
 
-// maxBit is the largest bit offset in a Redis string.
-const maxBit = 1<<32 - 1
+// bitOffset returns the offset of a member in a bitmap, and whether a bitmap can hold that member.
+func bitOffset(member string) (int64, bool) {
+	bit, _ := strconv.ParseUint(member, 10, 32)
+	return int64(bit), strconv.FormatUint(bit, 10) == member
+}
 
 // Size returns the number of members of a set, sorted set or hash.
 func (c *Client) Size(ctx context.Context, kind Kind, key string) (uint64, error) {

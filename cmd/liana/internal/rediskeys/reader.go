@@ -221,16 +221,18 @@ func (r *Reader) match(key string) *keyScan {
 	if r.pos.Only != nil && !r.pos.Only.has(slotOf(key)) {
 		return nil
 	}
+	// A string ID can contain any text, so "likes:{id}" also matches the keys of "likes:video:{id}".
+	// The most specific pattern is the one that leaves the shortest ID.
+	var best *keyScan
 	for i := range r.patterns {
-		if id, ok := r.patterns[i].id(key); ok {
-			v := &keyScan{key: key, id: id, pattern: i}
-			if key == r.pos.Key {
-				v.cursor = r.pos.MemberCursor
-			}
-			return v
+		if id, ok := r.patterns[i].id(key); ok && (best == nil || len(id) < len(best.id)) {
+			best = &keyScan{key: key, id: id, pattern: i}
 		}
 	}
-	return nil
+	if best != nil && key == r.pos.Key {
+		best.cursor = r.pos.MemberCursor
+	}
+	return best
 }
 
 // scan reads a page of keys and the node's run_id in one pipeline, so both come from the same Redis process.

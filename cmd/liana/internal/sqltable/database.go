@@ -46,6 +46,11 @@ type dialect interface {
 	toMicros(column, sqlType string) (expression string, zoneless bool)
 	// argument converts a column's text value to a query argument that compares exactly.
 	argument(sqlType string, value []byte) (any, error)
+	// lookupArgument is like argument, but for a test of equality with arbitrary text. It fails if
+	// the column cannot hold the value.
+	lookupArgument(sqlType, value string) (any, error)
+	// bytewise returns an expression for a column that distinguishes case, accents and trailing spaces.
+	bytewise(column, sqlType string) string
 	// uniqueKeysQuery selects (index, column, type, nullable) for the unique indexes of a table,
 	// starting with the primary key.
 	uniqueKeysQuery() string

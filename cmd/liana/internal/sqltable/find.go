@@ -5,50 +5,34 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 )
 
-// Find returns the rows that match any tuple in values. Each tuple has one value for each column
-// index in columns.
-func (t *Table) Find(ctx context.Context, columns []int, values [][]uint64) ([]Row, error) {
-	var alternatives []string
-	var args []any
-	for _, combination := range values {
-		var terms []string
-		var termArgs []any
-		for i, column := range columns {
-			arg, inRange, err := t.integerArgument(column, combination[i])
-			if err != nil {
-				return nil, err
-			}
-			if !inRange {
-				break
-			}
-			termArgs = append(termArgs, arg)
-			terms = append(terms, t.names[column]+" = "+t.db.placeholder(len(args)+len(termArgs)))
-		}
-		if len(terms) == len(columns) {
-			alternatives, args = append(alternatives, "("+strings.Join(terms, " AND ")+")"), append(args, termArgs...)
-		}
+// Filter selects the rows that have all of the given values. Its keys are column indexes.
+type Filter map[int]string
+
+// Find returns the rows that match any of the filters.
+func (t *Table) Find(ctx context.Context, filters []Filter) ([]Row, error) {
+	where, args, err := t.where(filters...)
+	if err != nil || where == "" {
+		return nil, err
 	}
-	if len(alternatives) == 0 {
-		return nil, nil
-	}
-	return t.read(ctx, " WHERE "+strings.Join(alternatives, " OR ")+" ORDER BY "+strings.Join(t.key, ", "), args)
+	return t.read(ctx, " WHERE "+where+" ORDER BY "+strings.Join(t.key, ", "), args)
 }
 
-// Count runs SELECT COUNT(DISTINCT a) WHERE b = value. The parameters distinctColumn and where are
-// the indexes of columns a and b.
-func (t *Table) Count(ctx context.Context, distinctColumn, where int, value uint64) (uint64, error) {
-	arg, inRange, err := t.integerArgument(where, value)
-	if err != nil || !inRange {
+// Count returns the number of distinct values of a column in the rows that match filter.
+func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, error) {
+	where, args, err := t.where(filter)
+	if err != nil || where == "" {
 		return 0, err
 	}
-	text, err := t.db.queryValue(ctx, fmt.Sprintf("SELECT COUNT(DISTINCT %s) FROM %s WHERE %s = %s",
-		t.names[distinctColumn], t.qualifiedName(), t.names[where], t.db.placeholder(1)), arg)
+	text, err := t.db.queryValue(ctx, fmt.Sprintf("SELECT COUNT(DISTINCT %s) FROM %s WHERE %s",
+		t.db.bytewise(t.names[column], t.types[column]), t.qualifiedName(), where), args...)
 	if err != nil {
 		return 0, fmt.Errorf("counting rows in table %s: %w", t.name, err)
 	}
@@ -56,31 +40,49 @@ func (t *Table) Count(ctx context.Context, distinctColumn, where int, value uint
 }
 
 // Distinct is like Count, but returns up to limit of the distinct values themselves, as text.
-func (t *Table) Distinct(ctx context.Context, distinctColumn, where int, value uint64, limit int) ([]string, error) {
-	arg, inRange, err := t.integerArgument(where, value)
-	if err != nil || !inRange {
+func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit int) ([]string, error) {
+	where, args, err := t.where(filter)
+	if err != nil || where == "" {
 		return nil, err
 	}
 	var values []string
 	each := func(row []sql.RawBytes) error { values = append(values, string(row[0])); return nil }
-	statement := fmt.Sprintf("SELECT DISTINCT %[1]s FROM %[2]s WHERE %[3]s = %[4]s AND %[1]s IS NOT NULL LIMIT %[5]d",
-		t.names[distinctColumn], t.qualifiedName(), t.names[where], t.db.placeholder(1), limit)
-	if err := t.db.query(ctx, func() { values = nil }, each, statement, arg); err != nil {
+	statement := fmt.Sprintf("SELECT DISTINCT %s FROM %s WHERE %s AND %s IS NOT NULL LIMIT %d",
+		t.db.bytewise(t.names[column], t.types[column]), t.qualifiedName(), where, t.names[column], limit)
+	if err := t.db.query(ctx, func() { values = nil }, each, statement, args...); err != nil {
 		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
 	}
 	return values, nil
 }
 
-// integerArgument converts value for comparison with a column. inRange is false if the column
-// cannot hold it. An inexact column type is an error, because a lookup could miss existing rows and
-// a repair would then delete their edges.
-func (t *Table) integerArgument(column int, value uint64) (arg any, inRange bool, err error) {
-	arg, err = t.db.argument(t.types[column], strconv.AppendUint(nil, value, 10))
-	if errors.Is(err, errInexactType) {
-		return nil, false, fmt.Errorf("table %s: rows cannot be looked up by column %s: its type %s does not compare exactly",
-			t.name, t.names[column], t.types[column])
+// where returns the condition that a row matches any of the filters, or "" if no row can match. An
+// inexact column type is an error, because a lookup could miss existing rows and a repair would
+// then delete their edges.
+func (t *Table) where(filters ...Filter) (condition string, args []any, err error) {
+	var alternatives []string
+nextFilter:
+	for _, filter := range filters {
+		var terms []string
+		extended := args
+		for _, column := range slices.Sorted(maps.Keys(filter)) {
+			name, sqlType := t.names[column], t.types[column]
+			arg, err := t.db.lookupArgument(sqlType, filter[column])
+			if errors.Is(err, errInexactType) {
+				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: its type %s does not compare exactly",
+					t.name, name, sqlType)
+			}
+			if err != nil {
+				continue nextFilter // The column cannot hold this value.
+			}
+			// Only the plain comparison can use an index.
+			for _, operand := range slices.Compact([]string{name, t.db.bytewise(name, sqlType)}) {
+				extended = append(extended, arg)
+				terms = append(terms, operand+" = "+t.db.placeholder(len(extended)))
+			}
+		}
+		alternatives, args = append(alternatives, "("+strings.Join(terms, " AND ")+")"), extended
 	}
-	return arg, err == nil, nil
+	return strings.Join(alternatives, " OR "), args, nil
 }
 
 // Sample returns up to limit consecutive rows, starting at a random key.

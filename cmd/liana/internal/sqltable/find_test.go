@@ -7,17 +7,17 @@ import (
 
 // Find must fail for a column that it cannot compare exactly. An empty result would imply that no rows exist.
 func TestFindRejectsInexactColumnTypes(t *testing.T) {
-	for sqlType, dialect := range map[string]dialect{"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "TEXT": mysqlDialect{}, "FLOAT8": postgresDialect{}} {
+	for sqlType, dialect := range map[string]dialect{"DECIMAL": mysqlDialect{}, "DOUBLE": mysqlDialect{}, "FLOAT8": postgresDialect{}} {
 		table := &Table{db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"}, types: []string{sqlType, sqlType}}
-		if _, err := table.Find(t.Context(), []int{0, 1}, [][]uint64{{1, 2}}); err == nil || !strings.Contains(err.Error(), sqlType) {
+		if _, err := table.Find(t.Context(), []Filter{{0: "1", 1: "2"}}); err == nil || !strings.Contains(err.Error(), sqlType) {
 			t.Errorf("%s: Find returned %v, want an error that names the type", sqlType, err)
 		}
-		if _, err := table.Count(t.Context(), 0, 1, 2); err == nil || !strings.Contains(err.Error(), sqlType) {
+		if _, err := table.Count(t.Context(), 0, Filter{1: "2"}); err == nil || !strings.Contains(err.Error(), sqlType) {
 			t.Errorf("%s: Count returned %v, want an error that names the type", sqlType, err)
 		}
 	}
 	small := &Table{db: &Database{dialect: postgresDialect{}}, names: []string{"a"}, types: []string{"INT2"}}
-	if rows, err := small.Find(t.Context(), []int{0}, [][]uint64{{1 << 20}}); len(rows) > 0 || err != nil {
+	if rows, err := small.Find(t.Context(), []Filter{{0: "1048576"}}); len(rows) > 0 || err != nil {
 		t.Errorf("out-of-range value: got %v, %v, want no rows and no error", rows, err)
 	}
 }

@@ -97,6 +97,25 @@ func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
 	return nil, errInexactType
 }
 
+// lookupArgument also accepts TEXT and ENUM columns, whose sort order is unsuitable for pagination.
+func (d mysqlDialect) lookupArgument(sqlType, value string) (any, error) {
+	if hasCollation(sqlType) {
+		return value, nil
+	}
+	return d.argument(sqlType, []byte(value))
+}
+
+func (mysqlDialect) bytewise(column, sqlType string) string {
+	if hasCollation(sqlType) {
+		return "CAST(CONVERT(" + column + " USING utf8mb4) AS BINARY)"
+	}
+	return column
+}
+
+func hasCollation(sqlType string) bool {
+	return strings.HasSuffix(sqlType, "CHAR") || strings.HasSuffix(sqlType, "TEXT") || sqlType == "ENUM"
+}
+
 func (mysqlDialect) uniqueKeysQuery() string {
 	return `SELECT s.index_name, s.column_name, c.data_type, c.is_nullable = 'YES' OR s.sub_part IS NOT NULL
 		FROM information_schema.statistics s

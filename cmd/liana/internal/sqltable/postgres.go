@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -69,6 +70,23 @@ func (postgresDialect) argument(sqlType string, value []byte) (any, error) {
 	}
 	return string(value), nil
 }
+
+// These expressions match the text that the server produces for UUID and NUMERIC values.
+var (
+	uuidText    = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	numericText = regexp.MustCompile(`^(-?[0-9]+(\.[0-9]+)?|NaN|-?Infinity)$`)
+)
+
+func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
+	if sqlType == "UUID" && !uuidText.MatchString(value) || sqlType == "NUMERIC" && !numericText.MatchString(value) ||
+		sqlType != "BYTEA" && strings.ContainsRune(value, 0) {
+		return nil, strconv.ErrSyntax
+	}
+	return d.argument(sqlType, []byte(value))
+}
+
+// bytewise returns the column, because equality is bytewise in the default collations.
+func (postgresDialect) bytewise(column, _ string) string { return column }
 
 func (postgresDialect) uniqueKeysQuery() string {
 	return `SELECT i.indexrelid::regclass::text, coalesce(a.attname, ''), coalesce(format_type(a.atttypid, NULL), ''), NOT coalesce(a.attnotnull, false)

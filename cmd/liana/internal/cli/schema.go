@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// maxIDBytes is the API's limit on the length of a string ID.
+const maxIDBytes = 256
+
+// FetchSchema returns the schema of the server. It fails if the schema has an option that this
+// client does not know, because the option could change the meaning of the data.
+func FetchSchema(ctx context.Context, admin lianav1.AdminClient) (*graph.Schema, error) {
+	response, err := admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
+	if err != nil {
+		return nil, err
+	}
+	schema, err := graph.ParseSchema([]byte(response.GetYaml()))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
+	}
+	return schema, nil
+}
+
+// HasStringIDs reports whether the schema declares the named vertex type with "ids: string".
+func HasStringIDs(schema *graph.Schema, vertexType string) bool {
+	t, ok := schema.VertexType(vertexType)
+	return ok && schema.StringIDs(t)
+}
+
+// CanonicalID validates a vertex ID and returns it as the server would. An integer ID loses its
+// leading zeros, and a string ID is unchanged.
+func CanonicalID(id string, stringIDs bool) (string, error) {
+	switch {
+	case id == "":
+		return "", errors.New("the id is empty")
+	case !stringIDs:
+		return canonicalInteger(id)
+	case len(id) > maxIDBytes:
+		return "", fmt.Errorf("the id is %d bytes long; the limit is %d", len(id), maxIDBytes)
+	case !utf8.ValidString(id):
+		return "", fmt.Errorf("id %q is not valid UTF-8", id)
+	}
+	return id, nil
+}
+
+func canonicalInteger(id string) (string, error) {
+	n, err := strconv.ParseUint(id, 10, 64)
+	switch {
+	case errors.Is(err, strconv.ErrSyntax):
+		return "", fmt.Errorf("id %q is not an unsigned decimal number (other IDs require `ids: string` in the schema)", id)
+	case err != nil || n > graph.MaxID:
+		return "", fmt.Errorf("id %s is outside 0 to %d, the range of integer IDs", id, uint64(graph.MaxID))
+	case id[0] == '0':
+		return lianav1.FormatID(n), nil
+	}
+	return id, nil
+}
