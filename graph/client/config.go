@@ -35,6 +35,9 @@ type Config struct {
 	// loads. A retried edge write may then report that it changed nothing, and toggles and
 	// increments are not retried after an unknown outcome.
 	DisableRequestIDs bool
+	// OnRetry, if non-nil, receives the cause of each retry. It runs in the goroutine that makes the
+	// call or reads the stream.
+	OnRetry func(error)
 	// DialOptions holds additional gRPC options, for example for tracing. Interceptors see every
 	// attempt. Replacing the dialer disables the detection of unresponsive nodes.
 	DialOptions []grpc.DialOption

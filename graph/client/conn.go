@@ -152,7 +152,8 @@ func loadMethods() map[string]method {
 	adminReads := []protoreflect.Name{"ListKeys", "ReadBackup", "GetRestore", "ExportEdges", "ExportCounters"}
 	// Counters.Set and Counters.Delete are absent because repeating them can erase increments.
 	idempotent := []protoreflect.Name{
-		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex", "KeepBackup",
+		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex",
+		"KeepBackup", "StageRestore",
 	}
 	methods := map[string]method{}
 	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {

@@ -48,6 +48,9 @@ func (c *call) wait(ctx context.Context, err *Error) bool {
 	if time.Since(c.start)+delay > limit {
 		return false
 	}
+	if cfg.OnRetry != nil {
+		cfg.OnRetry(err)
+	}
 	if !sleep(ctx, delay) {
 		err.cause = ctx.Err()
 		return false

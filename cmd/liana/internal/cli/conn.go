@@ -3,8 +3,10 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -12,18 +14,22 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/lianadb/liana/graph/client"
 )
 
-// Conn is a gRPC connection that is created on first use, so that offline commands need no valid address
+// Conn is a client.Conn that is created on first use, so that offline commands need no valid address
 // or credentials. Its fields must not change after the first use. It is safe for concurrent use.
 type Conn struct {
-	Addr    string
-	Timeout time.Duration // deadline of each unary call
+	Addr    string        // one or more host:port addresses, separated by commas
+	Timeout time.Duration // deadline of each unary call, including its retries
 	KeyFile string
 	TLS     TLSOptions
+	OnRetry func(error) // see client.Config
 
+	bulk bool
 	once sync.Once
-	conn *grpc.ClientConn
+	conn *client.Conn
 	err  error
 }
 
@@ -58,22 +64,28 @@ func (c *Conn) connect() error {
 	return c.err
 }
 
-func (c *Conn) dial() (*grpc.ClientConn, error) {
-	if _, port, err := net.SplitHostPort(c.Addr); err != nil || port == "" {
-		return nil, Usagef("--addr: want host:port, such as %s, got %q", DefaultAddr, c.Addr)
+func (c *Conn) dial() (*client.Conn, error) {
+	cfg := client.Config{FailFast: true, AllowInsecureAPIKey: c.TLS.Insecure, DisableRequestIDs: c.bulk, OnRetry: c.OnRetry}
+	for addr := range strings.SplitSeq(c.Addr, ",") {
+		addr = strings.TrimSpace(addr)
+		if _, port, err := net.SplitHostPort(addr); err != nil || port == "" || strings.ContainsAny(addr, "/ ") {
+			return nil, Usagef("--addr: want host:port, such as %s, or several separated by commas; got %q", DefaultAddr, addr)
+		}
+		cfg.Addrs = append(cfg.Addrs, addr)
 	}
-	key, err := c.loadKey()
-	if err != nil {
+	var err error
+	if cfg.APIKey, err = c.loadKey(); err != nil {
 		return nil, err
 	}
-	transport, err := c.TLS.credentials(c.Addr, key)
-	if err != nil {
+	if cfg.TLS, err = c.TLS.config(); err != nil {
 		return nil, err
 	}
-	conn, err := grpc.NewClient("passthrough:///"+c.Addr,
-		grpc.WithTransportCredentials(transport), grpc.WithNoProxy(), grpc.WithPerRPCCredentials(key))
+	conn, err := client.Dial(cfg)
+	if errors.Is(err, client.ErrInsecureAPIKey) {
+		return nil, Usagef("--addr: refusing to send the API key to remote host %s without TLS; add --ca FILE, --tls or --insecure", c.Addr)
+	}
 	if err != nil {
-		return nil, Usagef("--addr: %v", err)
+		return nil, Usagef("%v", err)
 	}
 	return conn, nil
 }

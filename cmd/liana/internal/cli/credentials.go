@@ -2,27 +2,20 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
-	"net"
 	"os"
 	"strings"
-
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/lianadb/liana/server/auth"
 )
 
-// apiKey is sent with every call unless it is empty. It is never taken from an argument, because
-// other users of the machine can read command lines.
-type apiKey string
-
-func (c *Conn) loadKey() (apiKey, error) {
+// loadKey returns the API key, or "". The key is never taken from an argument, because other users
+// of the machine can read command lines.
+func (c *Conn) loadKey() (string, error) {
 	path := c.KeyFile
 	if path == "" {
 		if key := os.Getenv("LIANA_KEY"); key != "" {
-			return apiKey(key), nil
+			return key, nil
 		}
 		path = os.Getenv("LIANA_KEY_FILE")
 	}
@@ -37,20 +30,8 @@ func (c *Conn) loadKey() (apiKey, error) {
 	if key == "" || strings.ContainsAny(key, " \t\r\n") {
 		return "", Usagef("API key file %s must contain exactly one key", path)
 	}
-	return apiKey(key), nil
+	return key, nil
 }
-
-// GetRequestMetadata implements credentials.PerRPCCredentials.
-func (k apiKey) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	if k == "" {
-		return nil, nil
-	}
-	return map[string]string{"authorization": "Bearer " + string(k)}, nil
-}
-
-// RequireTransportSecurity implements credentials.PerRPCCredentials. It returns false because a
-// local server needs no TLS.
-func (apiKey) RequireTransportSecurity() bool { return false }
 
 // TLSOptions holds the TLS flags. Setting CAFile or CertFile implies Enabled. Insecure allows an
 // API key to be sent to a remote host without TLS.
@@ -59,18 +40,15 @@ type TLSOptions struct {
 	CAFile, CertFile, KeyFile string
 }
 
-// credentials returns the transport credentials for a connection to addr that will carry key.
-func (o *TLSOptions) credentials(addr string, key apiKey) (credentials.TransportCredentials, error) {
+// config returns the TLS configuration, or nil if TLS is disabled.
+func (o *TLSOptions) config() (*tls.Config, error) {
 	ca, cert, certKey := cmp.Or(o.CAFile, os.Getenv("LIANA_CA")), cmp.Or(o.CertFile, os.Getenv("LIANA_CERT")),
 		cmp.Or(o.KeyFile, os.Getenv("LIANA_CERT_KEY"))
 	if o.KeyFile != "" && cert == "" {
 		return nil, Usagef("--cert-key requires --cert")
 	}
 	if !o.Enabled && ca == "" && cert == "" {
-		if host, _, err := net.SplitHostPort(addr); key != "" && !o.Insecure && (err != nil || !auth.IsLoopback(host)) {
-			return nil, Usagef("--addr: refusing to send the API key to remote host %s without TLS; add --ca FILE, --tls or --insecure", addr)
-		}
-		return insecure.NewCredentials(), nil
+		return nil, nil
 	}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
@@ -87,5 +65,5 @@ func (o *TLSOptions) credentials(addr string, key apiKey) (credentials.Transport
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}
-	return credentials.NewTLS(conf), nil
+	return conf, nil
 }

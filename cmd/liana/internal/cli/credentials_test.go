@@ -18,7 +18,7 @@ func TestLoadKey(t *testing.T) {
 	good := file("good", "liana_a_B\n")
 	for _, c := range []struct {
 		flag, env, envFile string
-		want               apiKey
+		want               string
 		wantErr            bool
 	}{
 		{"", "", "", "", false}, {good, "other", "nothing", "liana_a_B", false}, {"", "other", good, "other", false}, {"", "", good, "liana_a_B", false},
@@ -37,13 +37,17 @@ func TestKeyRequiresTLSForRemoteHosts(t *testing.T) {
 	for _, c := range []struct {
 		flags   TLSOptions
 		addr    string
-		key     apiKey
+		key     string
 		wantErr bool
 	}{
 		{TLSOptions{}, "127.0.0.1:7400", "k", false}, {TLSOptions{}, "10.0.0.1:7400", "", false}, {TLSOptions{}, "10.0.0.1:7400", "k", true},
+		{TLSOptions{}, "127.0.0.1:7400,10.0.0.1:7400", "k", true},
 		{TLSOptions{Insecure: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{Enabled: true}, "10.0.0.1:7400", "k", false}, {TLSOptions{CAFile: "nothing"}, "127.0.0.1:7400", "", true},
 	} {
-		if _, err := c.flags.credentials(c.addr, c.key); (err != nil) != c.wantErr {
+		t.Setenv("LIANA_KEY", c.key)
+		conn := &Conn{Addr: c.addr, TLS: c.flags}
+		defer conn.Close()
+		if err := conn.connect(); (err != nil) != c.wantErr {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -25,6 +26,13 @@ type Env struct {
 	// StallTimeout is the value of --timeout if the user set it, and otherwise 0. Streaming
 	// commands have longer defaults, because one message can take a long time to produce.
 	StallTimeout time.Duration
+}
+
+// UseBulkMode configures the connection for a long transfer. By default, calls are then retried for
+// long enough to outlast a server restart. Edge writes carry no request ID, which the server would
+// have to store. UseBulkMode must be called before the connection is used.
+func (env *Env) UseBulkMode() {
+	env.Conn.bulk, env.Conn.Timeout = true, cmp.Or(env.StallTimeout, time.Minute)
 }
 
 // Activity returns a client for the Activity service.

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/graph/client"
 )
 
 // UsageError reports an invalid command line. Its text names the argument and the expected format.
@@ -75,7 +77,11 @@ func (env *Env) PrintError(err error) {
 		env.Logf("error: %v", err)
 		return
 	}
-	env.Logf("error: %s", statusPrefix.ReplaceAllString(st.Message(), ""))
+	message := st.Message()
+	if cause, ok := errors.AsType[*client.Error](err); ok {
+		message = strings.Replace(message, cause.Error(), cause.Message, 1) // The reason has its own line.
+	}
+	env.Logf("error: %s", statusPrefix.ReplaceAllString(message, ""))
 	info := ErrorInfo(err)
 	if info == nil {
 		env.Logf("  code: %s", st.Code())

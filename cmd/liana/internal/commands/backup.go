@@ -69,6 +69,7 @@ again. If the command is interrupted, no backup is recorded.`,
 				return err
 			}
 			defer dir.Close()
+			env.UseBulkMode()
 			s := backupWriter{client: env.Backup(), dir: dir, throttle: load.NewThrottle(rateMiB << 20),
 				known: map[string]backup.Block{}, bar: env.NewProgress("MiB")}
 			if !full {
@@ -179,11 +180,6 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	return m, s.dir.Commit(m)
 }
 
-// retryTransfer runs a call that transfers one block, and retries temporary errors a few times.
-func retryTransfer(ctx context.Context, call func() error) error {
-	return retry.Policy{Retryable: load.IsRetryable, MaxAttempts: 5}.Do(ctx, call)
-}
-
 func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
 	var after []byte
 	for {
@@ -192,11 +188,7 @@ func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *liana
 		if isKnown {
 			req.KnownChecksum = known.Digest[:]
 		}
-		var resp *lianav1.ReadBackupResponse
-		err = retryTransfer(ctx, func() (err error) {
-			resp, err = s.client.ReadBackup(ctx, req)
-			return err
-		})
+		resp, err := s.client.ReadBackup(ctx, req)
 		if err != nil || resp.GetRows() == 0 {
 			return blocks, err
 		}

@@ -198,9 +198,9 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 		return a, err
 	}
 	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > 0 {
-		err = fmt.Errorf("found %d faults; the first is: %s", a.report.Faults, a.report.Findings[0])
+		err = fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
 	} else if err == nil && a.report.Skipped > 0 {
-		err = fmt.Errorf("%d items could not be verified by the consistency check of the backup's data", a.report.Skipped)
+		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data", cli.Plural(a.report.Skipped, "item"))
 	}
 	return a, err
 }

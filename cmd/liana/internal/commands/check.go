@@ -125,7 +125,7 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 		}
 		outcome := "clean"
 		if last.GetFaults() > 0 {
-			outcome = fmt.Sprintf("%d faults", last.GetFaults())
+			outcome = cli.Plural(last.GetFaults(), "fault")
 		} else if last.GetSkipped() > 0 {
 			outcome = "incomplete"
 		}
@@ -133,9 +133,9 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 			outcome += fmt.Sprintf(", %d repaired", n)
 		}
 		if n := last.GetSkipped(); n > 0 {
-			fmt.Fprintf(w, "%d items were not verified: they are still queued, kept changing, or are stored in whole or in part on another node\n", n)
+			fmt.Fprintf(w, "%s not verified: still queued, changing, or stored in whole or in part on another node\n", cli.Plural(n, "item"))
 		}
-		fmt.Fprintf(w, "%d lists, %d edges: %s\n", last.GetLists(), last.GetEdges(), outcome)
+		fmt.Fprintf(w, "%s, %s: %s\n", cli.Plural(last.GetLists(), "list"), cli.Plural(last.GetEdges(), "edge"), outcome)
 	})
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: err}

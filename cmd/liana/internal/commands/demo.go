@@ -52,6 +52,7 @@ generates the same likes.`,
 			if err != nil {
 				return err
 			}
+			env.UseBulkMode()
 			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
 			opts := load.Options{Client: env.Graph(), Source: source, Wait: wait, InFlight: flags.InFlight, StallTimeout: env.StallTimeout}
 			return runDemo(cmd.Context(), env, opts, source.likes)

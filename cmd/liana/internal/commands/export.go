@@ -57,7 +57,7 @@ The edges of hidden vertices are not exported; only a backup keeps them.
   liana export edges --type like --format jsonl | gzip > likes.jsonl.gz`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runExport(env, flags, "edges", func(w io.Writer) (uint64, error) {
+			return runExport(env, flags, "edge", func(w io.Writer) (uint64, error) {
 				rows := export.NewEdgeWriter(flags.format, w)
 				n, err := exportReader(env).Edges(cmd.Context(), edgeType, rows.Write)
 				if err != nil {
@@ -92,7 +92,7 @@ They can lag behind their edges by up to a second.
   liana export counters --format parquet --output counters.parquet`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runExport(env, flags, "counters", func(w io.Writer) (uint64, error) {
+			return runExport(env, flags, "counter", func(w io.Writer) (uint64, error) {
 				rows := export.NewCounterWriter(flags.format, w)
 				n, err := exportReader(env).Counters(cmd.Context(), rows.Write)
 				if err != nil {
@@ -118,7 +118,7 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 	if flags.file == "" {
 		n, err := write(env.Stdout)
 		if err == nil && !env.Out.JSON {
-			fmt.Fprintf(env.Stderr, "%d %s exported\n", n, unit)
+			fmt.Fprintf(env.Stderr, "%s exported\n", cli.Plural(n, unit))
 		}
 		return err
 	}
@@ -130,7 +130,7 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 	if err != nil {
 		return err
 	}
-	return env.Out.Value(map[string]any{unit: n, "file": flags.file}, func(w io.Writer) {
-		fmt.Fprintf(w, "%d %s exported to %s\n", n, unit, flags.file)
+	return env.Out.Value(map[string]any{unit + "s": n, "file": flags.file}, func(w io.Writer) {
+		fmt.Fprintf(w, "%s exported to %s\n", cli.Plural(n, unit), flags.file)
 	})
 }

@@ -62,6 +62,7 @@ func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts mi
 }
 
 func migrationTarget(env *cli.Env) migrate.Target {
+	env.UseBulkMode()
 	return migrate.Target{Graph: env.Graph(), Counters: env.Counters(), Admin: env.Admin(), Addr: env.Conn.Addr,
 		StallTimeout: env.StallTimeout}
 }

@@ -32,7 +32,7 @@ func TestImportRedisKinds(t *testing.T) {
 		"--hash", "stats:{note}=note:shares,views", "--counter", "views:{note}=note:views", "--counter", "quota:*")
 	r := liana(args...)
 	r.expect(t, exitPartial, `dst: id "x" is not`, "likes:3: WRONGTYPE", `"x" is not a 64-bit integer`,
-		"warning: 1 rows: the key has a TTL", "the source has no timestamp")
+		"warning: 1 row: the key has a TTL", "the source has no timestamp")
 	if r.stdout != "read 20 = created 17 + existing 0 + rejected 3\n" || strings.Contains(r.stderr, sourcePassword) {
 		t.Errorf("got %s%s", r.stdout, r.stderr)
 	}

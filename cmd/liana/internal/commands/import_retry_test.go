@@ -122,7 +122,7 @@ func TestImportRetriesTemporaryRowFailures(t *testing.T) {
 		return 0, nil
 	}
 	r := liana(importArgs(addr, writeTempFile(t, bigFile(300)), "--policy", "skip")...)
-	r.expect(t, exitPartial, "line 99: never", "the inverses of 1 created edges are pending")
+	r.expect(t, exitPartial, "line 99: never", "the inverse is pending for 1 created edge and")
 	if r.stdout != "read 300 = created 299 + existing 0 + rejected 1\n" || f.size() != 298 {
 		t.Errorf("got %q, %d edges", r.stdout, f.size())
 	}

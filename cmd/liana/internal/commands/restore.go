@@ -81,6 +81,7 @@ const (
 
 // runRestore uploads a backup, commits the restore and waits until the cluster serves the restored data.
 func runRestore(ctx context.Context, env *cli.Env, a *unpackedBackup, m *backup.Manifest, skipSpaceCheck bool) error {
+	env.UseBulkMode()
 	client := env.Backup()
 	schema, position, err := a.Schema()
 	if err != nil {
@@ -156,10 +157,7 @@ func (s *restoreUploader) uploadShard(ctx context.Context, a *unpackedBackup, sh
 	part := uint64(0)
 	send := func(last bool) error {
 		req := &lianav1.StageRestoreRequest{Restore: s.id, Shard: sh.GetId(), Part: part, Rows: b.Content, Last: last}
-		err := retryTransfer(ctx, func() error {
-			_, err := s.client.StageRestore(ctx, req)
-			return err
-		})
+		_, err := s.client.StageRestore(ctx, req)
 		if time.Since(s.lastKeepAlive) > restoreKeepAliveInterval {
 			s.lastKeepAlive = time.Now()
 			_, _ = s.client.GetRestore(ctx, &lianav1.GetRestoreRequest{Restore: s.id}) // A failed keepalive is harmless.

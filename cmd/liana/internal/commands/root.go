@@ -106,9 +106,10 @@ The check, verify and status commands list their own exit codes.`,
 	})
 	flags := root.PersistentFlags()
 	flags.StringVar(&env.Conn.Addr, "addr", cmp.Or(os.Getenv("LIANA_ADDR"), cli.DefaultAddr),
-		"gRPC address of any node, as host:port; overrides $LIANA_ADDR")
+		"gRPC addresses of one or more nodes, as host:port,host:port; overrides $LIANA_ADDR")
 	addTLSFlags(&env.Conn.TLS, flags)
-	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout, "timeout for each request")
+	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout,
+		"timeout for each request, including retries; import, verify, backup and restore wait 1m unless it is set")
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")

@@ -137,7 +137,7 @@ func (t topSnapshot) printJobs(w io.Writer) {
 	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE")
 	for _, j := range t.Jobs.Msg.GetVertices() {
 		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-		fmt.Fprintf(w, "%s\t%s\t%d of %d edges\n", activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), j.GetTotal())
+		fmt.Fprintf(w, "%s\t%s\t%d of %s\n", activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), cli.Plural(j.GetTotal(), "edge"))
 	}
 	for _, name := range t.Jobs.Msg.GetDrop().GetDropped() {
 		fmt.Fprintf(w, "dropping\t%s\t%.0f%%\n", name, 100*t.Jobs.Msg.GetDrop().GetDone())

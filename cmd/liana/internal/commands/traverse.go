@@ -155,5 +155,5 @@ func formatTruncation(truncation *lianav1.TraverseTruncation, end *lianav1.Trave
 	case lianav1.TraverseTruncation_VERTICES:
 		return fmt.Sprintf("depth %d: stopped at %d vertices; raise --limit to see more", truncation.GetDepth(), end.GetLimit())
 	}
-	return fmt.Sprintf("depth %d: stopped after reading %d edges; raise --max-edges to see more", truncation.GetDepth(), end.GetEdgesRead())
+	return fmt.Sprintf("depth %d: stopped after reading %s; raise --max-edges to see more", truncation.GetDepth(), cli.Plural(end.GetEdgesRead(), "edge"))
 }

@@ -151,22 +151,22 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", d.Kind, d.Item, d.Source, d.Liana)
 		}
 	}
-	scope := "sampled source edges"
+	scope := cli.Plural(v.SourceEdges, "sampled source edge")
 	if v.Full {
-		scope = fmt.Sprintf("source edges with %d Liana edges", v.LianaEdges)
+		scope = cli.Plural(v.SourceEdges, "source edge") + " with " + cli.Plural(v.LianaEdges, "Liana edge")
 	}
-	fmt.Fprintf(w, "compared %d %s", v.SourceEdges, scope)
+	fmt.Fprintf(w, "compared %s", scope)
 	if v.Counts > 0 {
-		fmt.Fprintf(w, ", %d edge counts", v.Counts)
+		fmt.Fprintf(w, ", %s", cli.Plural(v.Counts, "edge count"))
 	}
 	if v.Counters > 0 {
-		fmt.Fprintf(w, ", %d counters", v.Counters)
+		fmt.Fprintf(w, ", %s", cli.Plural(v.Counters, "counter"))
 	}
 	fmt.Fprint(w, ": ")
 	if v.DifferenceCount == 0 {
 		fmt.Fprint(w, "no differences")
 	} else {
-		fmt.Fprintf(w, "%d differences", v.DifferenceCount)
+		fmt.Fprint(w, cli.Plural(v.DifferenceCount, "difference"))
 	}
 	if v.Resolved > 0 {
 		fmt.Fprintf(w, " (%d resolved on recheck)", v.Resolved)
@@ -175,16 +175,16 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 		fmt.Fprintf(w, ", %d repaired", v.Repaired)
 	}
 	if v.Rejected > 0 {
-		fmt.Fprintf(w, "; %d source rows are invalid", v.Rejected)
+		fmt.Fprintf(w, "; %s", cli.Plural(v.Rejected, "invalid source row"))
 	}
 	fmt.Fprintln(w)
 	if v.Skipped > 0 {
-		fmt.Fprintf(w, "not compared: %d edges of vertices that are hidden, or are being hidden, restored or deleted\n", v.Skipped)
+		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, restored or deleted\n", cli.Plural(v.Skipped, "edge"))
 	}
 	if v.SkippedCounts > 0 {
-		fmt.Fprintf(w, "not compared: %d counts of lists with more than %d edges; use --full\n", v.SkippedCounts, migrate.MaxNeighbors)
+		fmt.Fprintf(w, "not compared: %s of lists with more than %d edges; use --full\n", cli.Plural(v.SkippedCounts, "count"), migrate.MaxNeighbors)
 	}
 	if p := v.Plan; p != nil {
-		fmt.Fprintf(w, "dry run: --repair would add %d, update %d and delete %d edges\n", p.Add, p.Update, p.Delete)
+		fmt.Fprintf(w, "dry run: --repair would add %d, update %d and delete %s\n", p.Add, p.Update, cli.Plural(p.Delete, "edge"))
 	}
 }

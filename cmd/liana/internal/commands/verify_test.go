@@ -120,5 +120,5 @@ func TestSampledVerifyReportsCountsThatItCannotExplain(t *testing.T) {
 	s.addMembers("likers:1", migrate.MaxNeighbors+1)
 	_, addr := startFake(t)
 	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note", "--samples", "1")
-	wantOutput(t, exitFaults, "not compared: 1 counts", verify...)
+	wantOutput(t, exitFaults, "not compared: 1 count ", verify...)
 }

@@ -8,14 +8,12 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -60,7 +58,10 @@ data and start again.`,
 			if flags.printTokens && !env.Out.JSON {
 				return cli.Usagef("--tokens requires -o json")
 			}
-			return runWatch(cmd.Context(), env, flags, request)
+			if err := runWatch(cmd.Context(), env, flags, request); cmd.Context().Err() == nil {
+				return err
+			}
+			return nil // An interrupt is the normal way to end a watch.
 		},
 	}
 	f := cmd.Flags()
@@ -121,11 +122,6 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 // With a new token, it would miss the deletions of edges that the first run printed.
 const snapshotPending = "snapshot"
 
-// errIdle ends a watch with --until-idle once it has caught up.
-var errIdle = errors.New("idle")
-
-const watchRetryDelay = 200 * time.Millisecond
-
 func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
 	if err := cli.CheckUTF8(request); err != nil {
 		return err
@@ -133,57 +129,28 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	if !env.Out.JSON {
 		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
-	for lastReason := ""; ; {
-		err := watchOnce(ctx, env, flags, request)
-		switch {
-		case errors.Is(err, errIdle), ctx.Err() != nil:
-			return nil
-		case !canResumeWatch(err):
-			return err
-		}
+	// The first message after each reconnection has no changes, even if the watch has not caught up.
+	first, lastReason := true, ""
+	env.Conn.OnRetry = func(err error) {
+		first = true
 		if reason := status.Convert(err).Message(); reason != lastReason {
 			lastReason = reason
-			fmt.Fprintf(env.Stderr, "watch: %s; retrying\n", reason)
-		}
-		if retry.Sleep(ctx, watchRetryDelay) != nil {
-			return nil
+			env.Logf("watch: %s; retrying", reason)
 		}
 	}
-}
-
-// canResumeWatch reports whether a watch that failed with err can resume from its token.
-func canResumeWatch(err error) bool {
-	return status.Code(err) == codes.Unavailable || cli.ErrorInfo(err).GetReason() == "SLOW_WATCHER"
-}
-
-// watchOnce prints the changes of one stream, and advances request.ResumeToken as it does so.
-func watchOnce(parent context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
-	ctx, cancel := context.WithCancel(parent)
-	defer cancel()
+	if flags.snapshot {
+		if err := takeSnapshot(ctx, env, flags, request); err != nil {
+			return err
+		}
+	}
 	stream, err := env.Changes().Watch(ctx, request)
 	if err != nil {
 		return err
 	}
-	for first := true; ; first = false {
+	for ; ; first = false {
 		m, err := stream.Recv()
 		if err != nil {
 			return err
-		}
-		if first && flags.snapshot {
-			// This token predates the snapshot, so resuming from it misses no changes.
-			request.ResumeToken = m.GetResumeToken()
-			if err := flags.save(request.ResumeToken, snapshotPending); err != nil {
-				return err
-			}
-			if err := printSnapshot(ctx, env, flags); err != nil {
-				return err
-			}
-			flags.snapshot = false
-			if err := commitToken(env, flags, request.ResumeToken); err != nil {
-				return err
-			}
-			cancel() // The stream was not read during the snapshot, so open a new one.
-			return watchOnce(parent, env, flags, request)
 		}
 		for _, change := range m.GetChanges() {
 			if err := printChange(env, change); err != nil {
@@ -193,14 +160,37 @@ func watchOnce(parent context.Context, env *cli.Env, flags *watchFlags, request 
 		if m.GetResumeToken() == "" {
 			continue
 		}
-		request.ResumeToken = m.GetResumeToken()
-		if err := commitToken(env, flags, request.ResumeToken); err != nil {
+		if err := commitToken(env, flags, m.GetResumeToken()); err != nil {
 			return err
 		}
 		if flags.untilIdle && !first && len(m.GetChanges()) == 0 {
-			return errIdle
+			return nil
 		}
 	}
+}
+
+// takeSnapshot prints the existing edges. It sets request.ResumeToken to a token that predates the
+// snapshot, so that resuming from it misses no changes.
+func takeSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
+	streamCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := env.Changes().Watch(streamCtx, request)
+	if err != nil {
+		return err
+	}
+	m, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	cancel()
+	request.ResumeToken = m.GetResumeToken()
+	if err := flags.save(request.ResumeToken, snapshotPending); err != nil {
+		return err
+	}
+	if err := printSnapshot(ctx, env, request); err != nil {
+		return err
+	}
+	return commitToken(env, flags, request.ResumeToken)
 }
 
 // commitToken records that all changes up to token have been printed.
@@ -225,16 +215,25 @@ func (f *watchFlags) save(words ...string) error {
 }
 
 // printSnapshot prints all existing edges that match the filters.
-func printSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags) error {
+func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequest) error {
+	if v := request.Vertex; v != nil {
+		schema, err := cli.FetchSchema(ctx, env.Admin())
+		if err != nil {
+			return err
+		}
+		if v.Id, err = cli.CanonicalID(v.Id, cli.HasStringIDs(schema, v.Type)); err != nil {
+			return cli.Usagef("--vertex: %v", err)
+		}
+	}
 	reader := exportReader(env)
 	reader.Console.HideProgress = true
-	kinds := flags.edgeTypes
+	kinds := request.EdgeTypes
 	if len(kinds) == 0 {
 		kinds = []string{""}
 	}
 	for _, kind := range kinds {
 		_, err := reader.Edges(ctx, kind, func(e *lianav1.Edge) error {
-			if !flags.matches(e) {
+			if !matchesVertexFilters(request, e) {
 				return nil
 			}
 			return printChange(env, &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e})
@@ -246,14 +245,14 @@ func printSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags) error {
 	return nil
 }
 
-// matches reports whether e passes the vertex filters. ExportEdges cannot apply them on the server.
-func (f *watchFlags) matches(e *lianav1.Edge) bool {
-	ends := []*lianav1.Vertex{e.GetSrc(), e.GetDst()}
-	if f.vertex != "" && cli.FormatVertex(ends[0]) != f.vertex && cli.FormatVertex(ends[1]) != f.vertex {
+// matchesVertexFilters reports whether e passes the vertex filters of r, whose ID must be canonical.
+// ExportEdges cannot apply them on the server.
+func matchesVertexFilters(r *lianav1.WatchRequest, e *lianav1.Edge) bool {
+	if r.Vertex != nil && !proto.Equal(r.Vertex, e.GetSrc()) && !proto.Equal(r.Vertex, e.GetDst()) {
 		return false
 	}
-	return len(f.vertexTypes) == 0 ||
-		slices.Contains(f.vertexTypes, ends[0].GetType()) || slices.Contains(f.vertexTypes, ends[1].GetType())
+	return len(r.VertexTypes) == 0 ||
+		slices.Contains(r.VertexTypes, e.GetSrc().GetType()) || slices.Contains(r.VertexTypes, e.GetDst().GetType())
 }
 
 func printChange(env *cli.Env, change *lianav1.Change) error {

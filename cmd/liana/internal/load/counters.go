@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -92,7 +91,7 @@ func (c *CounterSync) ReadBoth(ctx context.Context, rows []*CounterRow) (before 
 		before = append(before, row.Value)
 		request.Counters = append(request.Counters, row.Ref)
 	}
-	resp, err := CallWithRetry(ctx, c.Client.BatchGet, request)
+	resp, err := c.Client.BatchGet(ctx, request)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -102,22 +101,17 @@ func (c *CounterSync) ReadBoth(ctx context.Context, rows []*CounterRow) (before 
 	return before, resp.GetCounters(), c.ReadSource(ctx, rows)
 }
 
-// increment applies the increments exactly once, by using the same request ID for all retries.
+// increment applies the increments exactly once. The request ID makes the client's retries safe.
 func (c *CounterSync) increment(ctx context.Context, t *batchTally, rows []*CounterRow, increments []*lianav1.Increment) error {
 	if len(increments) == 0 {
 		return nil
 	}
-	request := &lianav1.IncrByBatchRequest{Increments: increments, RequestId: rand.Text()}
-	var resp *lianav1.IncrByBatchResponse
-	err := retry.Policy{Retryable: IsRetryable, Timeout: DefaultRetryTimeout}.Do(ctx, func() (err error) {
-		resp, err = c.Client.IncrByBatch(ctx, request)
-		if i := slices.IndexFunc(resp.GetResults(), failedTemporarily); i >= 0 {
-			return status.Errorf(codes.Aborted, "writing counters: %s", resp.GetResults()[i].GetErrorMessage())
-		}
-		return err
-	})
+	resp, err := c.Client.IncrByBatch(ctx, &lianav1.IncrByBatchRequest{Increments: increments, RequestId: rand.Text()})
 	if err != nil {
 		return err
+	}
+	if i := slices.IndexFunc(resp.GetResults(), failedTemporarily); i >= 0 {
+		return status.Errorf(codes.Aborted, "writing counters: %s", resp.GetResults()[i].GetErrorMessage())
 	}
 	for i, result := range resp.GetResults() {
 		switch {

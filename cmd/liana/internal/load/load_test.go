@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -58,7 +58,10 @@ func TestRunGivesUpWithServerError(t *testing.T) {
 	lianav1.RegisterGraphServer(server, busyServer{})
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
-	conn := &cli.Conn{Addr: listener.Addr().String(), Timeout: time.Minute}
+	conn, err := client.Dial(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: 50 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
 	defer conn.Close()
 
 	err = Run(t.Context(), Options{

@@ -90,7 +90,7 @@ func Run(ctx context.Context, opts Options) error {
 			// Do not retry. The error is unwrapped and returned after the switch.
 		case IsRejected(err):
 			err = l.resendOldest(ctx)
-		case IsRetryable(err):
+		case isRetryable(err):
 			err = l.backOff(ctx, delays.NextBackOff(), err)
 		}
 		if errors.As(err, &fatal) {

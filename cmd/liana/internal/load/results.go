@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -28,8 +27,8 @@ func IsRejected(err error) bool {
 	}
 }
 
-// IsRetryable reports whether the same request may succeed later.
-func IsRetryable(err error) bool {
+// isRetryable reports whether the same request may succeed later.
+func isRetryable(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Aborted, codes.Unknown, codes.ResourceExhausted, codes.Canceled:
 		return !IsRejected(err)
@@ -152,7 +151,8 @@ func allIndexes(n int) []int {
 	return indexes
 }
 
-// sendUnary calls MutateEdges until each mutation at indexes is applied or rejected.
+// sendUnary calls MutateEdges until each mutation at indexes is applied or rejected. The client
+// retries most failures itself, but not a mutation that a later one in the same list has overtaken.
 func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) error {
 	for delays := retry.NewBackOff(); len(indexes) > 0; {
 		request := &lianav1.MutateEdgesRequest{Wait: l.opts.Wait}
@@ -176,7 +176,7 @@ func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) er
 				return err
 			}
 			continue
-		case !IsRetryable(err) || ctx.Err() != nil:
+		case !isRetryable(err) || ctx.Err() != nil:
 			return &fatalError{err}
 		}
 		if err := l.backOff(ctx, delays.NextBackOff(), err); err != nil {
@@ -209,16 +209,4 @@ func (l *loader) dropRejected(ctx context.Context, t *batchTally, indexes []int,
 		return nil, err
 	}
 	return indexes[half:], nil
-}
-
-// CallWithRetry calls a unary method and retries temporary errors for up to a minute. The request
-// must be idempotent.
-func CallWithRetry[Req, Resp any](ctx context.Context,
-	method func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
-) (resp Resp, err error) {
-	err = retry.Policy{Retryable: IsRetryable, Timeout: DefaultRetryTimeout}.Do(ctx, func() (err error) {
-		resp, err = method(ctx, req)
-		return err
-	})
-	return resp, err
 }

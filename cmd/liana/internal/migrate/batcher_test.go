@@ -7,6 +7,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // newTestBatcher returns a batcher for a file with the columns src,dst,-,time_s.
@@ -86,3 +90,17 @@ func BenchmarkBatcher(b *testing.B) {
 }
 
 var testNow = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+func TestBatchWithLongIDsFitsMessageLimit(t *testing.T) {
+	id := strings.Repeat("x", 256)
+	source := newTestBatcher(t, &repeatReader{row: id + "," + id + ",,1364690142\n", n: 10_000}, ",", 10_000)
+	columns := &source.rows.(fileRows).mapping.vertices
+	columns.from.stringIDs, columns.to[0].stringIDs = true, true
+	b, err := source.Next(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if size := proto.Size(&lianav1.MutateEdgesRequest{Mutations: b.Mutations}); size == 0 || size > 2<<20 {
+		t.Errorf("the batch has %d bytes, want about 1 MiB", size)
+	}
+}

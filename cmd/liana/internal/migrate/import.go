@@ -43,8 +43,8 @@ func (o *ImportOptions) Validate() error {
 	return o.BatchOptions.Validate()
 }
 
-// Target is the Liana cluster to import into or to verify. Its clients must apply a deadline to
-// each unary call.
+// Target is the Liana cluster to import into or to verify. Its clients must retry each unary
+// call and apply a deadline to it.
 type Target struct {
 	Graph    lianav1.GraphClient
 	Counters lianav1.CountersClient

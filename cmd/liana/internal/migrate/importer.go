@@ -63,13 +63,13 @@ func (r *importer) resume(ctx context.Context) error {
 		return nil
 	}
 	r.checkpoint, r.counts, r.bar.Resumed = *earlier, earlier.Counts, earlier.Counts.Read
-	r.logf("resuming after %s %d (%d rows already read)", r.source.rowNoun, r.checkpoint.LastRow, r.counts.Read)
+	r.logf("resuming after %s %d (%s already read)", r.source.rowNoun, r.checkpoint.LastRow, cli.Plural(r.counts.Read, "row"))
 	return nil
 }
 
 // restoredSince reports whether the cluster was restored from a backup after it issued token.
 func (r *importer) restoredSince(ctx context.Context, token string) (bool, error) {
-	_, err := load.CallWithRetry(ctx, r.target.Counters.Get, tokenRequest(token))
+	_, err := r.target.Counters.Get(ctx, tokenRequest(token))
 	if cli.ErrorInfo(err).GetReason() == "OLD_TIMELINE" {
 		return true, nil
 	}
@@ -249,12 +249,12 @@ const minPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
 
 func (r *importer) printWarnings() {
 	if r.inversePending > 0 {
-		r.logf("the inverses of %d created edges are pending and will be written automatically", r.inversePending)
+		r.logf("the inverse is pending for %s and will be written automatically", cli.Plural(r.inversePending, "created edge"))
 	}
 	if r.earliest != 0 && r.earliest < minPlausibleTime {
 		r.logf("warning: the earliest time is %s; a time this old suggests a wrong time unit (time_s, time_ms or time_us)", cli.FormatTime(r.earliest))
 	}
 	for _, text := range slices.Sorted(maps.Keys(r.checkpoint.Warnings)) {
-		r.logf("warning: %d rows: %s", r.checkpoint.Warnings[text], text)
+		r.logf("warning: %s: %s", cli.Plural(r.checkpoint.Warnings[text], "row"), text)
 	}
 }

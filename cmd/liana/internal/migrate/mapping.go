@@ -215,7 +215,7 @@ func setProperty(m *lianav1.Mutation, name, value string) error {
 // them even if the row is rejected.
 func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if len(fields) != len(m.columns) {
-		return rejectf("the row has %d fields, want %d", len(fields), len(m.columns))
+		return rejectf("the row has %s, want %d", cli.Plural(len(fields), "field"), len(m.columns))
 	}
 	mutation.Op, mutation.Type = lianav1.MutationOp_ADD, m.Type
 	if err := m.vertices.apply(mutation, fields); err != nil {

@@ -465,7 +465,7 @@ func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1
 // getEdge reads an edge from Liana. It returns nil if the edge does not exist.
 func (v *verifier) getEdge(ctx context.Context, id edgeID) (*lianav1.Edge, error) {
 	m := v.types[id.typeIndex]
-	resp, err := load.CallWithRetry(ctx, v.target.Graph.GetEdge, &lianav1.GetEdgeRequest{
+	resp, err := v.target.Graph.GetEdge(ctx, &lianav1.GetEdgeRequest{
 		Src: &lianav1.Vertex{Type: m.from.name, Id: id.src}, Type: m.name, Dst: &lianav1.Vertex{Type: m.to.name, Id: id.dst},
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if status.Code(err) == codes.NotFound {

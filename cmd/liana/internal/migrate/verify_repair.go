@@ -12,7 +12,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
-	"github.com/lianadb/liana/cmd/liana/internal/load"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -59,13 +58,13 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 			return fmt.Errorf("repair stopped because the edges to delete or overwrite cannot be saved (choose another --save-dir): %w", err)
 		}
 		v.report.Saved = append(v.report.Saved, name)
-		v.console.Logf("saved %d edges before deleting or overwriting them; to bring them back, run:\n"+
+		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+
 			"  liana import edges '%s' --addr %s --type %s --from %s --to %s --columns %s --header --duplicates last",
-			len(edges), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr, m.name, m.from.name, m.to.name, export.EdgeColumns)
+			cli.Plural(len(edges), "edge"), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr, m.name, m.from.name, m.to.name, export.EdgeColumns)
 	}
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
-		if _, err := load.CallWithRetry(ctx, v.target.Graph.MutateEdges, &lianav1.MutateEdgesRequest{Mutations: part}); err != nil {
+		if _, err := v.target.Graph.MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: part}); err != nil {
 			return err
 		}
 	}

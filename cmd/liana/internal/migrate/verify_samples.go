@@ -116,7 +116,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 	if first {
 		v.report.Counts++
 	}
-	resp, err := load.CallWithRetry(ctx, v.target.Graph.CountEdges,
+	resp, err := v.target.Graph.CountEdges(ctx,
 		&lianav1.CountEdgesRequest{Vertex: vertex, Type: m.name, Direction: l.direction, PeerType: m.peer(l.direction).name,
 			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}})
 	if err != nil || resp.GetCount() == want {
@@ -191,7 +191,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 		for _, e := range part {
 			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
 		}
-		response, err := load.CallWithRetry(ctx, v.target.Graph.HasEdges, request)
+		response, err := v.target.Graph.HasEdges(ctx, request)
 		if err != nil {
 			return 0, err
 		}

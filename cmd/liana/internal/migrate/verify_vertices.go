@@ -6,7 +6,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/lianadb/liana/cmd/liana/internal/load"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -53,7 +52,7 @@ func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T,
 			state := new(lianav1.VertexState)
 			states[v] = state
 			workers.Go(func() error {
-				job, err := load.CallWithRetry(ctx, s.client.GetVertexJob,
+				job, err := s.client.GetVertexJob(ctx,
 					&lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
 				*state = job.GetState()
 				return err

@@ -1,4 +1,5 @@
-// Package retry defines the backoff that the client uses for Liana and for import sources.
+// Package retry defines the backoff for what graph/client does not retry: SQL and Redis sources, and
+// the mutation stream of an import.
 package retry
 
 import (
@@ -22,9 +23,8 @@ func NewBackOff() backoff.BackOff {
 type Policy struct {
 	// Retryable reports whether an error is temporary.
 	Retryable func(error) bool
-	// Timeout and MaxAttempts limit the retries. Zero means no limit.
-	Timeout     time.Duration
-	MaxAttempts uint
+	// Timeout limits the retries. Zero means no limit.
+	Timeout time.Duration
 	// OnFirstRetry, if non-nil, receives the error that causes the first retry.
 	OnFirstRetry func(error)
 }
@@ -46,7 +46,7 @@ func (p Policy) Do(ctx context.Context, op func() error) error {
 		}
 	}
 	_, err := backoff.Retry(ctx, attempt, backoff.WithBackOff(NewBackOff()), backoff.WithNotify(notify),
-		backoff.WithMaxElapsedTime(p.Timeout), backoff.WithMaxTries(p.MaxAttempts))
+		backoff.WithMaxElapsedTime(p.Timeout))
 	return err
 }
 

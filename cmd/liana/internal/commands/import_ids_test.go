@@ -1,0 +1,138 @@
+package commands
+
+import (
+	"encoding/csv"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/server/freeport"
+)
+
+const mixedIDSchema = `
+vertices:
+  - {name: user, ids: string, metrics: [{name: visits}]}
+  - {name: note}
+  - {name: comment, ids: string}
+  - {name: video}
+edges:
+  - {name: like, from: user, to: [note, comment, video]}
+  - {name: friend, from: user, to: user, symmetric: true}
+  - {name: follow, from: user, to: user, max_out_degree: 2}
+`
+
+// startWithMixedIDs returns a server and an --addr value in which it follows an unreachable node.
+func startWithMixedIDs(t *testing.T) (*lianadProcess, string) {
+	s := startLianad(t, "--schema", writeTempFile(t, mixedIDSchema))
+	s.awaitReady()
+	return s, freeport.Addr() + "," + s.addr
+}
+
+func TestImportAndExportPreserveIDs(t *testing.T) {
+	t.Parallel()
+	s, addr := startWithMixedIDs(t)
+	importText := func(addr, text, flags string) result {
+		return liana(append([]string{"import", "edges", writeTempFile(t, text), "--addr", addr, "--from", "user"}, strings.Fields(flags)...)...)
+	}
+	var file strings.Builder
+	var want []string
+	rows := csv.NewWriter(&file)
+	for _, id := range []string{"0", "7", "007", "-7", " 7", "7 ", "user:7", "note:7", "a,\"b\"\r\n\x00", strings.Repeat("é", 128)} {
+		_ = rows.WriteAll([][]string{{id, id, "comment"}, {id, "0", "note"}, {id, "000", "note"}, {id, "0", "video"}})
+		want = append(want, id+"|comment|"+id, id+"|note|0", id+"|video|0")
+	}
+	slices.Sort(want)
+	file.WriteString(",1,note\na,x,note\na,1,user\n\xff,1,note\n" + strings.Repeat("x", 257) + ",1,note\n")
+	importText(addr, file.String(), "--type like --to note,comment,video --columns src,dst,dst_type --policy skip").
+		expect(t, exitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8", "the limit is 256", "prefix was kept")
+
+	copied, _ := startWithMixedIDs(t)
+	exported, flags := s.run("export edges"), "--type like --header --columns "+export.EdgeColumns
+	importText(copied.addr, exported, flags+" --dst-type comment --policy skip").expect(t, exitPartial, `"note" is not listed`)
+	importText(copied.addr, exported, flags+" --to video,comment,note").expect(t, 0)
+	name := filepath.Join(t.TempDir(), "edges")
+	copied.run("export edges --format parquet --output " + name)
+	edges, err := parquet.ReadFile[export.ParquetEdge](name)
+	var got []string
+	for _, e := range edges {
+		got = append(got, e.SrcID+"|"+e.DstType+"|"+e.DstID)
+	}
+	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v\nwant %q", got, err, want)
+	}
+	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--snapshot", "--until-idle", "--vertex", "note:00", "--addr", addr)
+
+	importText(addr, "a,b\na,c\na,b\na,d\n", "--type follow --to user").expect(t, exitFailed, "bad row", "line 4:", "max_out_degree")
+}
+
+func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
+	t.Parallel()
+	for _, scheme := range []string{"mysql", "postgres", "redis"} {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			likes, friends := startMixedIDSource(t, scheme)
+			s, addr := startWithMixedIDs(t)
+			run := func(code int, want, command, source string) {
+				t.Helper()
+				wantOutput(t, code, want, strings.Fields(command+" "+source+" --addr "+addr)...)
+			}
+			repair := " --full --repair --save-dir " + t.TempDir()
+			s.run("edge add user:bob like video:7") // The source has no videos.
+			for _, source := range []string{likes, friends} {
+				run(0, "existing 0 + rejected 0", "import", source+" --batch 2 --progress-file "+filepath.Join(t.TempDir(), "progress"))
+				run(0, "no differences\n", "verify", source)
+				run(0, "no differences\n", "verify", source+repair)
+			}
+			run(0, "6 source edges with 6 Liana edges", "verify", likes+" --full")
+			before := s.sortedEdges()
+			s.run("edge delete user:bob like comment:007")
+			s.run("edge add user:BOB like note:7")
+			s.run("edge add user:Bob like comment:0")
+			s.run("edge add user:no-uuid friend user:no-number")
+			run(0, "3 repaired", "verify", likes+repair)
+			run(0, "1 repaired", "verify", friends+repair)
+			if scheme != "redis" { // A mistyped dst_type value must not make edges look like extras.
+				run(exitFaults, "3 invalid source rows", "verify", strings.Replace(likes, "=Note", "=note", 1)+repair)
+			} else {
+				run(0, "5", "counter get", "user:did:x visits")
+			}
+			if after := s.sortedEdges(); after != before || !strings.Contains(after, "video:7") {
+				t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
+			}
+		})
+	}
+}
+
+// startMixedIDSource starts a source and returns the arguments that select its likes and its friends.
+func startMixedIDSource(t *testing.T, scheme string) (likes, friends string) {
+	var redis []string
+	sql := []string{
+		"CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), kind VARCHAR(9), what TEXT, t INT DEFAULT 1400000000)",
+		"CREATE TABLE friends (a UUID, b BIGINT, PRIMARY KEY (a, b))",
+	}
+	for i, r := range [][3]string{{"bob", "Note", "7"}, {"Bob", "Note", "0"}, {"did:x", "Note", "7"},
+		{"bob", "Comment", "7"}, {"bob", "Comment", "007"}, {"0", "Comment", "note:7"}} {
+		uuid := fmt.Sprintf("123e4567-e89b-42d3-a456-42661417400%d", i/2)
+		sql = append(sql, fmt.Sprintf("INSERT INTO likes (id, who, kind, what) VALUES (%d, '%s', '%s', '%s')", i-3, r[0], r[1], r[2]),
+			fmt.Sprintf("INSERT INTO friends VALUES ('%s', %d)", uuid, -i))
+		prefix := map[string]string{"Note": "likes:", "Comment": "likes:c:"}[r[1]]
+		redis = append(redis, "SADD "+prefix+r[0]+" "+r[2], fmt.Sprintf("SADD friends:%s %d", uuid, -i))
+	}
+	if scheme == "redis" {
+		s := startRedis(t)
+		s.run(append(redis, "SET visits:did:x 5")...)
+		source := "redis redis://" + s.addr
+		return source + " --set likes:{user}=user:like:note --set likes:c:{user}=user:like:comment --counter visits:{user}=user:visits",
+			source + " --set friends:{src}=user:friend:user"
+	}
+	s := databases[scheme](t)
+	s.exec("root", "shop", sql...)
+	source := scheme + " " + s.url(s.account(), "shop") + " --from user"
+	return source + " --table likes --type like --to note=Note,comment=Comment --columns src=who,dst_type=kind,dst=what,time_s=t",
+		source + " --table friends --type friend --to user --columns src=a,dst=b"
+}
