@@ -28,6 +28,7 @@ var tours = []struct {
 	{"docs/clients.md", true, 4},
 	{"docs/resp.md", false, 4},
 	{"docs/schema.md", false, 8},
+	{"docs/recipes.md", false, 20},
 	{"docs/changes.md", false, 2},
 	{"docs/migration.md", false, 5},
 }
@@ -121,6 +122,10 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The daily quotas of the examples must not reset during a tour.
+	if left := time.Until(time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour)); left < time.Minute {
+		time.Sleep(left)
+	}
 	dir := t.TempDir()
 	at := startServer(ctx, t, filepath.Join(bin, "lianad"), dir)
 	writeCLIWrapper(t, dir, filepath.Join(bin, "liana"), at.grpc)
@@ -134,8 +139,18 @@ func runTour(ctx context.Context, t *testing.T, file string, inRoot bool, steps 
 				continue
 			}
 		}
+		if strings.Contains(s.command, "python") && !hasPython(ctx) {
+			t.Logf("%s:%d: skipped because Python packages are missing; run .ci/deps", file, s.line)
+			continue
+		}
 		runStep(ctx, t, dir, file, at, s)
 	}
+}
+
+// hasPython reports whether the system packages for the Python examples are installed.
+func hasPython(ctx context.Context) bool {
+	_, err := exec.LookPath("/usr/bin/grpc_python_plugin")
+	return err == nil && exec.CommandContext(ctx, "/usr/bin/python3", "-c", "import grpc, google.protobuf, redis").Run() == nil
 }
 
 // runStep runs one command in a shell and checks its output.

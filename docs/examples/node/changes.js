@@ -38,7 +38,7 @@ function apply(message) {
 // followOnce resolves when done() returns true, and rejects if the stream ends first.
 function followOnce(done) {
   return new Promise((resolve, reject) => {
-    const stream = changes.Watch({ resume_token: index.token, edge_types: ["like"], vertex: { type: "note", id: 12 } });
+    const stream = changes.Watch({ resume_token: index.token, edge_types: ["like"], vertex: { type: "note", id: "12" } });
     stream.on("data", (message) => {
       apply(message);
       if (!done()) return;
@@ -71,8 +71,8 @@ function call(method, request) {
 }
 
 async function main() {
-  const src = { type: "user", id: 299 };
-  const dst = { type: "note", id: 12 };
+  const src = { type: "user", id: "299" };
+  const dst = { type: "note", id: "12" };
   // The first message contains only the initial resume token.
   await follow(() => index.token !== "");
   await call("AddEdge", { edge: { src, type: "like", dst } }); // No watch is open at this point.

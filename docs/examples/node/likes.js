@@ -50,19 +50,20 @@ async function retry(attempt, maxAttempts = 10) {
   }
 }
 
-const user = (id) => ({ type: "user", id });
-const note = (id) => ({ type: "note", id });
+// IDs are strings in the API, even if the vertex type has integer IDs.
+const user = (id) => ({ type: "user", id: String(id) });
+const note = (id) => ({ type: "note", id: String(id) });
 
 async function addAndReadLikes() {
-  let token = ""; // consistency token of the last write
+  let token = ""; // Each write extends this consistency token.
   for (let id = 201; id <= 205; id++) {
-    const added = await retry(() => call(graph, "AddEdge", { edge: { src: user(id), type: "like", dst: note(11) } }));
+    const added = await retry(() => call(graph, "AddEdge", { edge: { src: user(id), type: "like", dst: note(11) }, token }));
     token = added.token;
   }
-  // A read with this token sees the write on any node.
+  // A read with this token sees all five writes on any node.
   const consistency = { token };
 
-  const has = await call(graph, "HasEdges", { type: "like", src_ids: [205], dst_ids: [11, 12], consistency });
+  const has = await call(graph, "HasEdges", { type: "like", src_ids: ["205"], dst_ids: ["11", "12"], consistency });
   console.log("user 205 likes notes 11 and 12:", has.exists.join(" "));
 
   const likes = { vertex: note(11), type: "like", direction: "IN", consistency };
