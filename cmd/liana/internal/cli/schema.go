@@ -54,7 +54,7 @@ func canonicalInteger(id string) (string, error) {
 	n, err := strconv.ParseUint(id, 10, 64)
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
-		return "", fmt.Errorf("id %q is not an unsigned decimal number (other IDs require `ids: string` in the schema)", id)
+		return "", fmt.Errorf("id %q is not an unsigned decimal number", id)
 	case err != nil || n > graph.MaxID:
 		return "", fmt.Errorf("id %s is outside 0 to %d, the range of integer IDs", id, uint64(graph.MaxID))
 	case id[0] == '0':

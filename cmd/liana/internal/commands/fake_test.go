@@ -14,6 +14,8 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -82,6 +84,7 @@ func (f *fakeServer) serve(t *testing.T) string {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
+	healthpb.RegisterHealthServer(server, health.NewServer())
 	lianav1.RegisterGraphServer(server, f)
 	lianav1.RegisterCountersServer(server, f)
 	lianav1.RegisterAdminServer(server, f)

@@ -28,6 +28,7 @@ edges:
 
 // startWithMixedIDs returns a server and an --addr value in which it follows an unreachable node.
 func startWithMixedIDs(t *testing.T) (*lianadProcess, string) {
+	t.Helper()
 	s := startLianad(t, "--schema", writeTempFile(t, mixedIDSchema))
 	s.awaitReady()
 	return s, freeport.Addr() + "," + s.addr

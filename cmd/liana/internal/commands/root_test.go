@@ -162,7 +162,7 @@ func TestWrongPortHint(t *testing.T) {
 	}
 	server, done := grpc.NewServer(), make(chan error, 1)
 	go func() { done <- server.Serve(listener) }()
-	liana("status", "--addr", listener.Addr().String()).expect(t, exitFailed, "hint: "+listener.Addr().String()+" is a peer port")
+	liana("status", "--addr", listener.Addr().String()).expect(t, exitFailed, "either "+listener.Addr().String()+" is a peer port")
 	server.Stop()
 	if err := <-done; err != nil {
 		t.Error(err)

@@ -50,18 +50,18 @@ func TestQueryCommandsBuildRequests(t *testing.T) {
 	f, addr := startFake(t)
 	for _, c := range []struct{ line, name, want, shown string }{
 		{"traverse user:42 follow like:in:50 --depth 3 --limit 9 --max-edges 8 --oldest --since 5us --token x", "traverse",
-			`start:{type:"user" id:42} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
+			`start:{type:"user" id:"42"} steps:{type:"follow" direction:OUT order:OLDEST_FIRST window:{since:5}} steps:{type:"like" direction:IN order:OLDEST_FIRST window:{since:5} limit:50} depth:3 limit:9 max_edges:8 consistency:{level:AT_LEAST_AS_FRESH token:"x"}`,
 			"user:8"},
 		{"intersect user:42 follow note:7 like:in --limit 5 --until 9us --page-token p", "intersect",
-			`a:{vertex:{type:"user" id:42} type:"follow" direction:OUT} b:{vertex:{type:"note" id:7} type:"like" direction:IN window:{until:9}} page_size:5 page_token:"p"`,
+			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} b:{vertex:{type:"note" id:"7"} type:"like" direction:IN window:{until:9}} page_size:5 page_token:"p"`,
 			"1970-01-01T00:00:01Z"},
 		{"intersect user:42 follow note:7 note:9 like:in --linearizable", "intersect",
-			`a:{vertex:{type:"user" id:42} type:"follow" direction:OUT} vertices:{type:"note" id:7} vertices:{type:"note" id:9} type:"like" direction:IN consistency:{level:LINEARIZABLE}`,
+			`a:{vertex:{type:"user" id:"42"} type:"follow" direction:OUT} vertices:{type:"note" id:"7"} vertices:{type:"note" id:"9"} type:"like" direction:IN consistency:{level:LINEARIZABLE}`,
 			"note:9"},
 		{"difference user:1 follow user:1 follow:in --max-edges 7", "difference",
-			`a:{vertex:{type:"user" id:1} type:"follow" direction:OUT} b:{vertex:{type:"user" id:1} type:"follow" direction:IN} max_edges:7`, "TIME A"},
+			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN} max_edges:7`, "TIME A"},
 		{"union user:1 follow user:1 follow:in", "union",
-			`a:{vertex:{type:"user" id:1} type:"follow" direction:OUT} b:{vertex:{type:"user" id:1} type:"follow" direction:IN}`, "VERTEX"},
+			`a:{vertex:{type:"user" id:"1"} type:"follow" direction:OUT} b:{vertex:{type:"user" id:"1"} type:"follow" direction:IN}`, "VERTEX"},
 	} {
 		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)
 		f.mu.Lock()
