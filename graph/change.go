@@ -41,6 +41,10 @@ type Change struct {
 	Deleted bool // the counter was removed
 	Expires bool // the counter has an expiry time; expiration itself is not logged
 
+	// StringID and PeerStringID are the string IDs of the vertex and of Edge.Peer, if their types have
+	// them. They are not stored in the log. Package dictionary sets them for watches and sinks.
+	StringID, PeerStringID string
+
 	Child     uint32 // for SlotsMoved, the new shard
 	ChildSlot Slot   // for SlotsMoved, the first slot of the new shard
 }

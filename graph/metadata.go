@@ -1,6 +1,7 @@
 package graph
 
 import (
+	"context"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -65,6 +66,28 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 		return fmt.Errorf("this node has not yet learned of the latest restore: %w", ErrNotFresh)
 	}
 	return ErrOldTimeline
+}
+
+// RequireTimeline returns the retryable ErrNotFresh unless t is the node's timeline.
+func (md *Metadata) RequireTimeline(t uint64) error {
+	if t != md.Timeline() {
+		return fmt.Errorf("a restore took effect during the request: %w", ErrNotFresh)
+	}
+	return nil
+}
+
+type timelineKey struct{}
+
+// WithTimeline returns a context for writes that are valid only in timeline t. After a restore,
+// shard leaders reject them with ErrNotFresh.
+func WithTimeline(ctx context.Context, t uint64) context.Context {
+	return context.WithValue(ctx, timelineKey{}, t)
+}
+
+// TimelineFrom returns the timeline that WithTimeline has set, or 0.
+func TimelineFrom(ctx context.Context) uint64 {
+	t, _ := ctx.Value(timelineKey{}).(uint64)
+	return t
 }
 
 // Owners returns the latest known owners of all slots. The caller must not modify them.

@@ -16,9 +16,12 @@ type Slot = consistency.Slot
 
 // SlotOf returns the slot of a vertex: the top 12 bits of a hash of its type and ID. Stored keys
 // depend on it.
-func SlotOf(v Vertex) Slot {
-	return Slot(Mix64(v.ID+uint64(v.Type)*0x9E3779B97F4A7C15) >> 52)
-}
+func SlotOf(v Vertex) Slot { return Slot(v.hash() >> 52) }
+
+// typeStride separates the hashes of equal IDs of different vertex types.
+const typeStride = 0x9E3779B97F4A7C15
+
+func (v Vertex) hash() uint64 { return Mix64(v.ID + uint64(v.Type)*typeStride) }
 
 // SlotOfKey returns the slot of a free-form counter (FNV-1a, mixed).
 func SlotOfKey(key string) Slot {

@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
@@ -55,6 +56,8 @@ type Attachment struct {
 	Cluster backend.Cluster
 	Cache   backend.Cache // may be nil
 	Backup  backend.Backup
+	// Dictionary resolves string IDs. It may be nil if the schema never has any.
+	Dictionary *dictionary.Dictionary
 	// Sinks, if non-nil, returns the progress of this node's export of changes to Redis streams.
 	Sinks func() []health.Sink
 	// ActivityPeers, if non-nil, returns clients for the other nodes by node ID.

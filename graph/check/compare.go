@@ -195,7 +195,7 @@ func (c *Comparison) reportEdge(e suspect) {
 	}
 	src, dst := e.at[forward], e.at[inverse]
 	c.Report.Faultf("%s edge %s -> %s: %s (source in shard %d, destination in shard %d)",
-		kind, vertexName(c.Schema, src.list.Vertex), vertexName(c.Schema, dst.list.Vertex), problem, c.shardAt(src), c.shardAt(dst))
+		kind, c.Schema.DescribeVertex(src.list.Vertex), c.Schema.DescribeVertex(dst.list.Vertex), problem, c.shardAt(src), c.shardAt(dst))
 	if repairs := &c.Report.Repairs; len(repairs.Edges) < maxEdgeRepairs {
 		repairs.Edges = append(repairs.Edges, e.name)
 	}

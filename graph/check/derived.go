@@ -111,7 +111,7 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 	}
 	for _, p := range wrong.sorted() {
 		c.Report.Faultf("%s %s: the derived counter is %d, but its edges add up to %d",
-			vertexName(c.Schema, p.Owner), metricName(c.Schema, p.Owner.Type, p.Metric), p.Value, p.Sum)
+			c.Schema.DescribeVertex(p.Owner), metricName(c.Schema, p.Owner.Type, p.Metric), p.Value, p.Sum)
 		c.Report.Repairs.Derived = append(c.Report.Repairs.Derived, DerivedFault(p))
 	}
 	return nil

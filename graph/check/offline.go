@@ -47,6 +47,13 @@ func Offline(ctx context.Context, store kv.Store, progress func(Progress)) (Repo
 		}
 		return nil
 	})
+	s.report.ResolveStringIDs(s.views.schema, func(vertices []graph.Vertex) []string {
+		texts := make([]string, len(vertices))
+		for i, v := range vertices {
+			texts[i], _ = codec.ReadStringID(store, v) // After an error, the finding keeps the internal ID.
+		}
+		return texts
+	})
 	return s.report, err
 }
 

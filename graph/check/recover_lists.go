@@ -171,7 +171,7 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 			}
 			v := b.views.of(l.Vertex)
 			def, _ := v.Schema.EdgeTypeByID(l.Type)
-			lost := LostList{Shard: v.Shard, Name: vertexName(v.Schema, l.Vertex) + " " + def.Name, Key: l}
+			lost := LostList{Shard: v.Shard, Name: v.Schema.DescribeVertex(l.Vertex) + " " + def.Name, Key: l}
 			if l.Dir == graph.HiddenOut {
 				lost.Name += " (hidden)"
 			}

@@ -44,10 +44,6 @@ func (r *Report) Faultf(format string, args ...any) {
 	}
 }
 
-func vertexName(s *graph.Schema, v graph.Vertex) string {
-	return fmt.Sprintf("%s:%d", s.VertexTypeName(v.Type), v.ID)
-}
-
 func edgeTypeName(s *graph.Schema, t graph.EdgeType) string {
 	if def, ok := s.EdgeTypeByID(t); ok {
 		return def.Name
@@ -67,7 +63,7 @@ func directionName(d graph.Direction) string {
 }
 
 func listName(s *graph.Schema, l graph.ListKey) string {
-	return fmt.Sprintf("list of %s %s edges of %s", directionName(l.Dir), edgeTypeName(s, l.Type), vertexName(s, l.Vertex))
+	return fmt.Sprintf("list of %s %s edges of %s", directionName(l.Dir), edgeTypeName(s, l.Type), s.DescribeVertex(l.Vertex))
 }
 
 // describeTotals lists the directions in which the stored edge total is wrong. deltas holds the

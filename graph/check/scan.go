@@ -30,6 +30,8 @@ type scan struct {
 	derived *buckets               // nil if a corrupt list has made the sums meaningless
 	corrupt map[graph.ListKey]bool // unreadable lists, which have been reported
 	report  Report
+	// lastOwner is the last vertex whose string ID was verified.
+	lastOwner graph.Vertex
 
 	progress     func(Progress)
 	lastProgress time.Time
@@ -96,6 +98,9 @@ func (s *scan) verifyRows(ctx context.Context) error {
 }
 
 func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow, counted *codec.Totals) (err error) {
+	if err := s.verifyStringID(v, row); err != nil {
+		return err
+	}
 	slot := binary.BigEndian.Uint16(row.Key)
 	switch row.Kind {
 	case codec.FamilyList:

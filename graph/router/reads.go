@@ -30,6 +30,10 @@ type Service interface {
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
 	ShardMayLoseData(ctx context.Context, shard graph.ShardDescriptor, next *graph.Schema) (bool, error)
 	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
+	// These methods access the dictionary of string IDs. They return the timeline of their results.
+	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error)
+	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error)
+	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (uint64, error)
 	// ChangeRows reads the change log of a shard.
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
 	// Caches call LastChanges to validate entries and ReadFills to load them.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/graph/watch"
 )
 
@@ -43,6 +44,8 @@ type Config struct {
 	Writable func() error
 	// Timeout is how long a call looks for a leader. The default is LeaderTimeout.
 	Timeout time.Duration
+	// Dictionary configures the resolution of string IDs.
+	Dictionary dictionary.Config
 }
 
 // Router serves requests for all shards of a cluster. It is safe for concurrent use.
@@ -51,6 +54,7 @@ type Router struct {
 	meta         *graph.Metadata
 	leaders      [graph.MaxShards]atomic.Pointer[string] // last known leader node of each shard
 	hub          *watch.Hub
+	dictionary   *dictionary.Dictionary
 	noMarksUntil [graph.MaxShards]atomic.Int64 // Unix ns until which a shard's check for hidden vertices is skipped
 
 	admission routerAdmission
@@ -62,7 +66,8 @@ func New(cfg Config) *Router {
 		cfg.Timeout = graph.LeaderTimeout
 	}
 	r := &Router{cfg: cfg, meta: cfg.Local.Meta(), admission: newRouterAdmission()}
-	r.hub = watch.NewHub(cfg.Local.Context(), r.meta, r.ChangeRows)
+	r.dictionary = dictionary.New(cfg.Dictionary, r.meta, dictionaryStore{r})
+	r.hub = watch.NewHub(cfg.Local.Context(), r.meta, r.ChangeRows, r.dictionary)
 	return r
 }
 

@@ -53,7 +53,7 @@ func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
 	}
 	defer v.Release()
 	if _, err := v.Counts(vertex); err != nil {
-		return fmt.Errorf("shard %d: vertex %v has an unreadable list; run liana check --repair first: %w", r.ID, vertex, err)
+		return fmt.Errorf("shard %d: the vertex has an unreadable list; run liana check --repair first: %w", r.ID, err)
 	}
 	return nil
 }

@@ -22,10 +22,16 @@ type Writer struct {
 	clock           edgeClock
 }
 
-// admit blocks while a backup has paused writes. It returns an error if the disk has no space for the write.
+// admit blocks while a backup has paused writes. It returns an error if the disk has no space
+// for the write, or if the write is bound to another timeline.
 func (w *Writer) admit(ctx context.Context, deleting bool) error {
 	if err := w.barrier.Wait(ctx); err != nil {
 		return err
+	}
+	if t := graph.TimelineFrom(ctx); t != 0 {
+		if err := w.meta.RequireTimeline(t); err != nil {
+			return err
+		}
 	}
 	return w.checkDisk(deleting)
 }

@@ -13,6 +13,16 @@ type Filter struct {
 	EdgeTypes   []graph.EdgeType   // each matches all of its variants, including those added later
 	VertexTypes []graph.VertexType // matches either endpoint of an edge, or a counter's vertex
 	Vertex      *graph.Vertex      // matches either endpoint of an edge, or a counter's vertex
+	// StringID, if not empty, replaces Vertex.ID. The vertex need not have an internal ID yet.
+	StringID string
+}
+
+// isVertex reports whether v, which has the given string ID if any, is the vertex of the filter.
+func (f *Filter) isVertex(v graph.Vertex, stringID string) bool {
+	if f.StringID != "" {
+		return f.Vertex.Type == v.Type && f.StringID == stringID
+	}
+	return *f.Vertex == v
 }
 
 // matches reports whether c is a change of a forward edge or counter that passes the filter.
@@ -40,7 +50,7 @@ func (f *Filter) matches(s *graph.Schema, c *graph.Change) bool {
 	if len(f.VertexTypes) > 0 && !slices.Contains(f.VertexTypes, c.List.Vertex.Type) && !slices.Contains(f.VertexTypes, other.Type) {
 		return false
 	}
-	return f.Vertex == nil || *f.Vertex == c.List.Vertex || *f.Vertex == other
+	return f.Vertex == nil || f.isVertex(c.List.Vertex, c.StringID) || f.isVertex(other, c.PeerStringID)
 }
 
 func (f *Filter) matchesCounter(c *graph.Change) bool {
@@ -50,7 +60,7 @@ func (f *Filter) matchesCounter(c *graph.Change) bool {
 	if len(f.VertexTypes) > 0 && !slices.Contains(f.VertexTypes, c.Counter.Vertex.Type) {
 		return false
 	}
-	return f.Vertex == nil || c.Counter.Key == "" && *f.Vertex == c.Counter.Vertex
+	return f.Vertex == nil || c.Counter.Key == "" && f.isVertex(c.Counter.Vertex, c.StringID)
 }
 
 // ForwardChanges decodes the changes in r that follow position after. It keeps only shard splits

@@ -17,17 +17,24 @@ type Hub struct {
 	ctx  context.Context // canceled when the node shuts down
 	meta *graph.Metadata
 	read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error)
+	ids  Annotator
 
 	mu      sync.Mutex
 	feeds   map[uint32]*feed
 	origins map[uint32]*graph.SplitOrigin // the value is nil for a shard created at bootstrap
 }
 
+// An Annotator sets the string IDs of changes that were logged in a timeline.
+type Annotator interface {
+	AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error
+}
+
 // NewHub returns a hub that reads change logs with read. Canceling ctx stops its feeds.
 func NewHub(
 	ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error),
+	ids Annotator,
 ) *Hub {
-	return &Hub{ctx: ctx, meta: meta, read: read, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
+	return &Hub{ctx: ctx, meta: meta, read: read, ids: ids, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
 }
 
 // subscribe returns the feed of a shard and starts it if needed. The last unsubscribe stops it.
@@ -89,6 +96,12 @@ func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeB
 		return nil, fmt.Errorf("shard %d: decoding changes after sequence number %d: %w", req.Shard, req.After, err)
 	}
 	b.size, b.full = len(b.changes)*changeOverhead+rows.Size(), rows.More()
+	if err := h.ids.AnnotateChanges(ctx, b.timeline, b.changes); err != nil {
+		return nil, err
+	}
+	for i := range b.changes {
+		b.size += 2 * (len(b.changes[i].StringID) + len(b.changes[i].PeerStringID)) // decoded and converted
+	}
 	return b, nil
 }
 

@@ -46,7 +46,7 @@ func (n *Node) openCache() error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c := &cacheStack{cancel: cancel, admin: tiers.Admin{
-		Graph: n.graph, Self: n.dir.Identity().NodeID,
+		Graph: n.graph, Dictionary: n.router.Dictionary(), Self: n.dir.Identity().NodeID,
 		Peers: peerClients(n.discovery, func(c *peer.Client) peer.CacheAdmin { return c }),
 	}}
 	n.cache = c

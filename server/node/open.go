@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/snapshot"
@@ -148,7 +149,8 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	}
 	n.router = router.New(router.Config{
 		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
-		Writable: n.member.Bootstrapped,
+		Writable:   n.member.Bootstrapped,
+		Dictionary: dictionary.Config{CacheBytes: int64(cfg.PageCacheBytes) / 2, Hash: n.cfg.Host.StringIDHash},
 	})
 	// Fail at startup if the catalog would reject the configured schema. A node with peers may have
 	// missed schema changes, so it cannot decide that yet and logs a rejection later.
@@ -222,6 +224,7 @@ func (n *Node) attachment() server.Attachment {
 		Cluster:       n.member.Admin(),
 		ActivityPeers: peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
 		Backup:        n.member.Backup(),
+		Dictionary:    n.router.Dictionary(),
 		Admission:     n.router,
 	}
 	if n.cache != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/server/sink"
@@ -32,7 +33,7 @@ func (n *Node) openSink() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &changeSink{client: redis.NewUniversalClient(&opts), cancel: cancel}
 	s.writer = sink.New(sink.Config{
-		Source: storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas},
+		Source: storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
 		Client: s.client, Stream: cfg.Stream, MaxLen: cfg.MaxLen,
 		OnError: warnFunc(n.log, "cannot write changes to Redis streams; will retry, but changes that are trimmed from the change log first will be missing from the streams"),
 	})
@@ -52,4 +53,5 @@ type storeSource struct {
 	*store.Reader
 	*graph.Metadata
 	*replica.Set
+	*dictionary.Dictionary
 }

@@ -54,6 +54,9 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 		}
 		return serveRead(ctx, s.local, req)
 	case peerv1.Request_WRITE:
+		if t := req.GetTimeline(); t != 0 {
+			ctx = graph.WithTimeline(ctx, t)
+		}
 		return serveWrite(ctx, s.local, req)
 	case peerv1.Request_CONTROL:
 		return serveControl(ctx, s.local, req)

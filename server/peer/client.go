@@ -45,6 +45,9 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 // call sends a request, in a batch if it is small. If write is true, a failure after sending is reported
 // as kv.ErrOutcomeUnknown.
 func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {
+	if write {
+		req.Timeline = graph.TimelineFrom(ctx)
+	}
 	pending, err := c.batch.prepare(ctx, req)
 	if err != nil {
 		return nil, fromStatus(c.node, err, write, false)

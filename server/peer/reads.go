@@ -42,6 +42,10 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		found := make([]graph.FoundPeers, len(r.GetLists()))
 		token, err := local.FindPeers(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), r.GetPeers(), found)
 		return &peerv1.Response{Token: token, Found: mapSlice(found, foundPeersToProto)}, err
+	case *peerv1.Request_LookupIds:
+		return serveLookupIDs(ctx, local, ro.Level, body.LookupIds)
+	case *peerv1.Request_LookupStrings:
+		return serveLookupStrings(ctx, local, ro.Level, body.LookupStrings)
 	case *peerv1.Request_ReadFills:
 		fills := make([]graph.Fill, len(body.ReadFills.GetFills()))
 		err := local.ReadFills(ctx, mapSlice(body.ReadFills.GetFills(), fillRequestFromProto), fills)

@@ -34,6 +34,8 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 	case *peerv1.Request_DeleteCounter:
 		existed, token, err := local.DeleteCounter(ctx, counterRefFromProto(body.DeleteCounter.GetCounter()))
 		return &peerv1.Response{Token: token, Existed: existed}, err
+	case *peerv1.Request_InternIds:
+		return serveInternIDs(ctx, local, body.InternIds)
 	case *peerv1.Request_Deliver:
 		ack, err := local.Deliver(ctx, body.Deliver.GetTo(), body.Deliver.GetDelivery())
 		return &peerv1.Response{Ack: ack}, err

@@ -24,7 +24,10 @@ func kindName(k graph.ChangeKind) string {
 	return "SLOTS_MOVED"
 }
 
-func (n formatter) vertex(v graph.Vertex) string {
+func (n formatter) vertex(v graph.Vertex, stringID string) string {
+	if n.StringIDs(v.Type) {
+		return n.VertexTypeName(v.Type) + ":" + stringID
+	}
 	return n.VertexTypeName(v.Type) + ":" + strconv.FormatUint(v.ID, 10)
 }
 
@@ -42,7 +45,7 @@ func (n formatter) fields(c *graph.Change) ([]any, error) {
 	}
 	def, _ := n.EdgeTypeByID(c.List.Type)
 	dst := graph.Vertex{Type: def.To, ID: c.Edge.Peer}
-	out = append(out, "src", n.vertex(c.List.Vertex), "type", def.Name, "dst", n.vertex(dst), "time", c.Edge.Time)
+	out = append(out, "src", n.vertex(c.List.Vertex, c.StringID), "type", def.Name, "dst", n.vertex(dst, c.PeerStringID), "time", c.Edge.Time)
 	if c.Kind == graph.EdgeUpdated {
 		out = append(out, "old_time", c.OldTime)
 	}
@@ -62,7 +65,7 @@ func (n formatter) appendCounter(out []any, c *graph.Change) []any {
 		if def, ok := n.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric); ok {
 			name = def.Name
 		}
-		out = append(out, "vertex", n.vertex(c.Counter.Vertex), "metric", name)
+		out = append(out, "vertex", n.vertex(c.Counter.Vertex, c.StringID), "metric", name)
 	}
 	out = append(out, "value", c.Value)
 	if c.Deleted {

@@ -17,6 +17,7 @@ import (
 
 // Source provides the change logs of the local shards.
 type Source interface {
+	watch.Annotator
 	Schema() *graph.Schema
 	LeaderShards() []graph.ShardDescriptor
 	ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error)
@@ -264,6 +265,9 @@ type entry struct {
 
 // appendChanges writes the changes that follow last and returns the new last ID.
 func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64, last entryID, changes []graph.Change) (entryID, error) {
+	if err := w.cfg.Source.AnnotateChanges(ctx, timeline, changes); err != nil {
+		return last, err
+	}
 	tl := formatTimeline(timeline)
 	at := entryID{}
 	var out []entry

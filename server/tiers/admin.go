@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/graph/store"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -19,7 +20,8 @@ import (
 // Admin implements the cache administration API. It sends each request to all nodes and lists those
 // that did not respond.
 type Admin struct {
-	Graph *store.Store
+	Graph      *store.Store
+	Dictionary *dictionary.Dictionary
 	// These fields are nil unless the node is a gateway.
 	Reader  *cache.Reader
 	Memory  *cache.MemoryTier
@@ -126,8 +128,25 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 	top, unreachable := a.hottest(ctx, n)
 	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
 	s := a.Graph.Meta().Schema()
+	var named []graph.Vertex
 	for _, h := range top {
-		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: pb.FormatID(h.Key.Vertex.ID)}, Reads: h.Count}
+		if s.StringIDs(h.Key.Vertex.Type) {
+			named = append(named, h.Key.Vertex)
+		}
+	}
+	texts, err := a.Dictionary.Strings(ctx, a.Graph.Meta().Timeline(), named)
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range top {
+		id := pb.FormatID(h.Key.Vertex.ID)
+		if s.StringIDs(h.Key.Vertex.Type) {
+			if id, texts = texts[0], texts[1:]; id == "" {
+				continue // The reads were for an ID that has never been written.
+			}
+		}
+		stringPeers := false
+		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: id}, Reads: h.Count}
 		if h.Key.Kind == cache.KindRow {
 			k.Kind = "row"
 		} else {
@@ -137,10 +156,14 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 			}
 			if def, ok := s.EdgeTypeByID(h.Key.Type); ok {
 				k.Type, k.PeerType = def.Name, s.VariantLabel(h.Key.List())
+				stringPeers = s.StringIDs(def.OppositeList(h.Key.List(), 0).Vertex.Type)
 			}
 		}
 		if h.Key.Kind == cache.KindChunk {
-			k.Kind, k.FirstId = "chunk", h.Key.Chunk*cache.ChunkPeers
+			k.Kind = "chunk"
+			if !stringPeers {
+				k.FirstId = h.Key.Chunk * cache.ChunkPeers
+			}
 		}
 		out.Keys = append(out.Keys, k)
 	}

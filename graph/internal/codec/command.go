@@ -41,6 +41,7 @@ const (
 	CmdAdjust        byte = 0x41 // "ID" | counter | ±delta | edge type | 4 × ±totals delta
 	CmdCheckpoint    byte = 0x42 // ID
 	CmdClearList     byte = 0x43 // key of the list head
+	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 )
 
 // ErrUnknownCommand returns the corruption error for an unknown command kind.

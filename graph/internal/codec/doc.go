@@ -14,6 +14,7 @@
 //	list head          vertex | 0x10 | edge type [2] | direction [1]
 //	list page          list head | order [1] | page number [4]
 //	counter row        vertex | 0x20
+//	string ID          vertex | 0x21
 //	vertex mark        slot [2] | 0xFFFD | vertex type [2] | vertex ID [8]
 //	counter indexes    slot [2] | 0xFFFE | request ID, quota or expiry key of package counter
 //	free-form counter  slot [2] | 0xFFFF | key

@@ -12,9 +12,9 @@ import (
 
 // Key components. See the package comment for the layouts.
 const (
-	FamilyList    = 0x10
-	FamilyCounter = 0x20
-	familyExpiry  = 0x21 // reserved
+	FamilyList     = 0x10
+	FamilyCounter  = 0x20
+	FamilyStringID = 0x21
 
 	TypeMark    = 0xFFFD
 	TypeDedupe  = 0xFFFE
@@ -191,7 +191,7 @@ func IsKnownKey(k []byte) bool {
 	case k[12] == FamilyList:
 		return IsListKey(k)
 	}
-	return k[12] == FamilyCounter || k[12] == familyExpiry
+	return k[12] == FamilyCounter || k[12] == FamilyStringID
 }
 
 // InBackup reports whether backups include a row. They omit the change log, staged restore rows and

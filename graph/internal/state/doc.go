@@ -16,6 +16,7 @@
 //	streamSet        outbox rows for other shards, and cursors of the streams from them
 //	listSet          edge lists and edge totals
 //	markSet          vertices that are hidden or have a running job
+//	dictionary       internal IDs of string IDs
 //	counterSet       counters, quotas and request IDs
 //	derivedCounters  updates and backfills of derived counters
 //	purger           deletion of the rows of dropped types

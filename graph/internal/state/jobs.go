@@ -42,9 +42,6 @@ func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
 	}
 	old := jr.marks.byVertex[v]
 	next, rejected := nextVertexState(old.State, cmd.Op)
-	if rejected != nil {
-		rejected = fmt.Errorf("%s %d: %w", schema.VertexTypeName(v.Type), v.ID, rejected)
-	}
 	if next == old.State {
 		return codec.MarkResult{Job: old.Describe(v), Rejected: rejected}, nil
 	}

@@ -56,6 +56,7 @@ type Machine struct {
 	streams  *streamSet
 	lists    *listSet
 	marks    *markSet
+	ids      *dictionary
 	counters *counterSet
 	derived  *derivedCounters
 	edges    *edgeWriter
@@ -109,6 +110,7 @@ func (m *Machine) load(clock counter.Clock) error {
 	m.streams = &streamSet{rows: rows}
 	m.lists = newListSet(rows, &m.cfg, m.cache, m.views)
 	m.marks = newMarkSet()
+	m.ids = &dictionary{store: m.cfg.Store, meta: m.meta}
 	m.counters = &counterSet{store: m.cfg.Store, cacheRows: m.cfg.CounterRows, meta: m.meta, log: m.log}
 	m.derived = &derivedCounters{
 		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
@@ -202,6 +204,8 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 		return nil, m.applyInit(body)
 	case codec.CmdMutate:
 		return m.edges.applyMutate(body)
+	case codec.CmdIntern:
+		return m.ids.applyIntern(body)
 	case codec.CmdDeliver:
 		return m.applyDeliver(body)
 	case codec.CmdTrim:
@@ -319,7 +323,7 @@ func (m *Machine) WriteBatch(b kv.Batch) error {
 	// The restore state is written first because it deletes key ranges. A split's child is written
 	// last because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
-		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.log.write, m.streams.write,
+		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.ids.write, m.log.write, m.streams.write,
 		m.derived.write, m.purge.write, m.meta.write, m.writeChild,
 	} {
 		if err := write(b); err != nil {

@@ -158,6 +158,9 @@ func (v *View) counterRow(key []byte) ([]byte, error) {
 	return row, nil
 }
 
+// StringID returns the string ID of a vertex, or "" if it has none.
+func (v *View) StringID(x graph.Vertex) (string, error) { return codec.ReadStringID(v.Snapshot, x) }
+
 // Mark returns the state and job progress of a vertex, or the zero Mark if it is visible and has no job.
 func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	if v.MarkCount == 0 {

@@ -1,0 +1,70 @@
+package check
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+)
+
+// verifyStringID checks that the vertex that owns a row has a valid dictionary row if it needs one.
+// This also covers the IDs inside lists, because each of them owns the opposite entry of its edge.
+func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
+	owner, _ := codec.ParseMarkKey(row.Key)
+	switch row.Kind {
+	case codec.FamilyList:
+		owner = row.List.Vertex
+	case codec.FamilyCounter:
+		owner = row.Owner
+	}
+	if owner == s.lastOwner || !v.Schema.StringIDs(owner.Type) {
+		return nil
+	}
+	s.lastOwner = owner
+	switch text, err := codec.ReadStringID(v.Snapshot, owner); {
+	case err != nil:
+		return err
+	case text == "":
+		s.report.Faultf("%s: the string ID of the vertex is missing from the dictionary of shard %d; "+
+			"add one of its edges or set one of its counters again to restore the ID", v.Schema.DescribeVertex(owner), v.Shard)
+	case graph.ValidateStringID("", text) != nil:
+		s.report.Faultf("%s: the string ID in the dictionary of shard %d is malformed", v.Schema.DescribeVertex(owner), v.Shard)
+	}
+	return nil
+}
+
+// internalID matches the result of Schema.DescribeVertex for a type with string IDs.
+var internalID = regexp.MustCompile(`([\w-]+):#(\d+)`)
+
+// ResolveStringIDs replaces the internal IDs in the findings with quoted string IDs. This is a
+// separate step because the node that finds a fault may not store the dictionary rows. lookup
+// returns one string per vertex, or "" to keep the internal ID. It may return nil if it fails.
+func (r *Report) ResolveStringIDs(schema *graph.Schema, lookup func([]graph.Vertex) []string) {
+	var vertices []graph.Vertex
+	for _, finding := range slices.Concat(r.Findings, r.Repaired) {
+		for _, m := range internalID.FindAllStringSubmatch(finding, -1) {
+			t, ok := schema.VertexType(m[1])
+			if id, err := strconv.ParseUint(m[2], 10, 64); ok && err == nil && schema.StringIDs(t) {
+				vertices = append(vertices, graph.Vertex{Type: t, ID: id})
+			}
+		}
+	}
+	if len(vertices) == 0 {
+		return
+	}
+	resolved := map[string]string{}
+	for i, text := range lookup(vertices) {
+		if text != "" {
+			resolved[schema.DescribeVertex(vertices[i])] = schema.VertexTypeName(vertices[i].Type) + ":" + strconv.Quote(text)
+		}
+	}
+	for _, findings := range [][]string{r.Findings, r.Repaired} {
+		for i := range findings {
+			findings[i] = internalID.ReplaceAllStringFunc(findings[i], func(m string) string { return cmp.Or(resolved[m], m) })
+		}
+	}
+}

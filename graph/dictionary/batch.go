@@ -1,0 +1,102 @@
+package dictionary
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// Batch resolves the string IDs of one request together. It is not safe for concurrent use.
+type Batch struct {
+	dict     *Dictionary
+	timeline uint64
+	internal []uint64 // one per call to Add
+	misses   []miss
+}
+
+// miss is an ID that was not taken from the cache.
+type miss struct {
+	id     graph.StringID
+	index  int // in Batch.internal
+	create bool
+}
+
+// NewBatch returns an empty batch.
+func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d, timeline: d.meta.Timeline()} }
+
+// Add adds a valid string ID to the batch. If create is set, Resolve adds it to the dictionary.
+// Add returns the internal ID if it is cached, and that of the placeholder otherwise.
+func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
+	internal, cached := b.dict.ids.get(b.timeline, name{t, text})
+	if !cached || create {
+		id := b.dict.StringID(t, text)
+		internal = id.Placeholder().ID
+		b.misses = append(b.misses, miss{id, len(b.internal), create})
+	}
+	b.internal = append(b.internal, internal)
+	return internal
+}
+
+// Timeline returns the timeline in which the internal IDs are valid.
+func (b *Batch) Timeline() uint64 { return b.timeline }
+
+// IDs returns the internal IDs in the order of the calls to Add.
+func (b *Batch) IDs() []uint64 { return b.internal }
+
+// Resolve looks up or creates the IDs that were not cached, and reports whether any differs from
+// what Add returned. opts is the consistency of the request, which is Linearizable for a write.
+func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bool, err error) {
+	if len(b.misses) == 0 {
+		return false, nil
+	}
+	d := b.dict
+	internal, err := b.load(ctx, opts)
+	if current := d.meta.Timeline(); err == nil && current != b.timeline && len(b.misses) == len(b.internal) {
+		// A gateway may first learn of a restore from this lookup. The batch holds no cached ID of
+		// the old timeline, so it can start over.
+		b.timeline = current
+		internal, err = b.load(ctx, opts)
+	}
+	if err == nil {
+		err = d.meta.RequireTimeline(b.timeline)
+	}
+	if err != nil {
+		return false, err
+	}
+	for i, m := range b.misses {
+		switch v := (graph.Vertex{Type: m.id.Type, ID: internal[i]}); {
+		case !v.IsPlaceholder():
+			b.internal[m.index], changed = v.ID, true
+			text := m.id.Text
+			d.ids.put(b.timeline, name{v.Type, text}, v.ID, len(text))
+			d.texts.put(b.timeline, v, text, len(text))
+		case m.create:
+			return false, graph.Invalidf("id", fmt.Sprintf("%d IDs with the same hash", graph.MaxProbes),
+				"the hash of %.64q collides with too many other IDs; use a different ID", m.id.Text)
+		}
+	}
+	return changed, nil
+}
+
+// load returns the internal ID of each miss. It tries the cheapest source first.
+func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, error) {
+	ids, internal := make([]graph.StringID, len(b.misses)), make([]uint64, len(b.misses))
+	for i, m := range b.misses {
+		ids[i], internal[i] = m.id, b.internal[m.index]
+	}
+	store := b.dict.store
+	unknown := func(i int) bool { return graph.Vertex{Type: ids[i].Type, ID: internal[i]}.IsPlaceholder() }
+	lookup := func(level graph.ReadLevel) error {
+		return fetch(ids, internal, unknown, func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
+	}
+	if err := lookup(min(opts.Level, graph.AtLeastAsFresh)); err != nil {
+		return nil, err
+	}
+	err := fetch(ids, internal, func(i int) bool { return b.misses[i].create && unknown(i) },
+		func(part []graph.StringID) ([]uint64, error) { return store.InternIDs(ctx, part) })
+	if err == nil && (opts.Level == graph.Linearizable || opts.Token != "") {
+		err = lookup(graph.Linearizable)
+	}
+	return internal, err
+}

@@ -1,0 +1,168 @@
+package dictionary
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// Store accesses the dictionary rows of all shards. Its methods return one result per item. If they
+// find that a backup was restored, they update the timeline in the metadata before they return.
+type Store interface {
+	// LookupIDs returns the placeholder for an unknown ID.
+	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error)
+	// LookupStrings returns "" for a vertex without a row.
+	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error)
+	// InternIDs adds unknown IDs. It returns the placeholder if all candidates are taken.
+	InternIDs(ctx context.Context, ids []graph.StringID) ([]uint64, error)
+}
+
+// Config configures a Dictionary.
+type Config struct {
+	// CacheBytes limits the memory for recently used IDs. The default is 64 MiB.
+	CacheBytes int64
+	// Hash, if non-nil, replaces SHA-256. It must be the same on all nodes and must never change.
+	Hash func(t graph.VertexType, text string) uint64
+}
+
+// Dictionary resolves string IDs for one node. It is safe for concurrent use.
+type Dictionary struct {
+	store Store
+	meta  *graph.Metadata
+	hash  func(graph.VertexType, string) uint64
+	ids   *cache[name, uint64]
+	texts *cache[graph.Vertex, string]
+}
+
+// name is a string ID without its hash, which a cache hit does not need.
+type name struct {
+	vertexType graph.VertexType
+	text       string
+}
+
+// New returns a Dictionary. Its cache takes memory only as IDs are used.
+func New(cfg Config, meta *graph.Metadata, store Store) *Dictionary {
+	if cfg.Hash == nil {
+		cfg.Hash = hashSHA256
+	}
+	size := cmp.Or(cfg.CacheBytes, 64<<20) / 2
+	return &Dictionary{
+		store: store, meta: meta, hash: cfg.Hash,
+		ids: newCache[name, uint64](size), texts: newCache[graph.Vertex, string](size),
+	}
+}
+
+// hashSHA256 is a cryptographic hash, so that nobody can use up the candidates of another's ID.
+func hashSHA256(t graph.VertexType, text string) uint64 {
+	var buf [2 + graph.MaxStringID]byte
+	sum := sha256.Sum256(append(binary.BigEndian.AppendUint16(buf[:0], uint16(t)), text...))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// Meta returns the cluster metadata of this node.
+func (d *Dictionary) Meta() *graph.Metadata { return d.meta }
+
+// StringID returns a string ID with its hash.
+func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
+	return graph.StringID{Type: t, Text: text, Hash: d.hash(t, text)}
+}
+
+// Strings returns the string IDs of vertices that were read from storage in the given timeline. The
+// result is "" for a placeholder and for a vertex whose row was lost. One such vertex must not make
+// a whole list unreadable or block a change stream.
+func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []graph.Vertex) ([]string, error) {
+	texts := make([]string, len(vertices))
+	for i, v := range vertices {
+		texts[i], _ = d.texts.get(timeline, v)
+	}
+	for _, level := range [...]graph.ReadLevel{graph.AtLeastAsFresh, graph.Linearizable} {
+		missing := func(i int) bool { return texts[i] == "" && !vertices[i].IsPlaceholder() }
+		err := fetch(vertices, texts, missing, func(part []graph.Vertex) ([]string, error) {
+			found, err := d.store.LookupStrings(ctx, level, part)
+			if err = cmp.Or(err, d.meta.RequireTimeline(timeline)); err != nil {
+				return nil, err
+			}
+			for i, text := range found {
+				if text != "" {
+					d.texts.put(timeline, part[i], text, len(text))
+				}
+			}
+			return found, nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return texts, nil
+}
+
+// AnnotateChanges sets the string IDs of changes to forward edges and counters.
+func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error {
+	schema := d.meta.Schema()
+	var vertices []graph.Vertex
+	var targets []*string
+	add := func(target *string, v graph.Vertex) {
+		if schema.StringIDs(v.Type) {
+			vertices, targets = append(vertices, v), append(targets, target)
+		}
+	}
+	for i := range changes {
+		c := &changes[i]
+		if schema.ChangeDropped(c) {
+			continue
+		}
+		if err := schema.Covers(c); err != nil {
+			return err
+		}
+		if c.Kind == graph.CounterChanged {
+			add(&c.StringID, c.Counter.Vertex)
+		} else if def, ok := schema.EdgeTypeByID(c.List.Type); ok && !c.List.IsInverse() {
+			add(&c.StringID, c.List.Vertex)
+			add(&c.PeerStringID, graph.Vertex{Type: def.To, ID: c.Edge.Peer})
+		}
+	}
+	texts, err := d.Strings(ctx, timeline, vertices)
+	for i, text := range texts {
+		*targets[i] = text
+	}
+	return err
+}
+
+// maxCallIDs keeps a call to the Store below 1 MiB.
+const maxCallIDs = 3000
+
+// fetch loads each distinct key for which wanted is true. It stores the value in results at every
+// index that has the key, even at one that is not wanted.
+func fetch[K comparable, V any](keys []K, results []V, wanted func(i int) bool, load func([]K) ([]V, error)) error {
+	var distinct []K
+	var indexOf map[K]int
+	for i, key := range keys {
+		if !wanted(i) {
+			continue
+		}
+		if indexOf == nil {
+			distinct, indexOf = make([]K, 0, len(keys)-i), make(map[K]int, len(keys)-i)
+		}
+		if _, seen := indexOf[key]; !seen {
+			indexOf[key], distinct = len(distinct), append(distinct, key)
+		}
+	}
+	var values []V
+	for part := range slices.Chunk(distinct, maxCallIDs) {
+		loaded, err := load(part)
+		if err != nil {
+			return err
+		}
+		values = append(values, loaded...)
+	}
+	for i, key := range keys {
+		if at, ok := indexOf[key]; ok {
+			results[i] = values[at]
+		}
+	}
+	return nil
+}

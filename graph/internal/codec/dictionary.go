@@ -1,0 +1,52 @@
+package codec
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// StringIDKey returns the key of the dictionary row of a vertex. The value is the string ID itself.
+func StringIDKey(v graph.Vertex) []byte {
+	return append(AppendVertexKey(make([]byte, 0, len(VertexPrefix{})+1), v), FamilyStringID)
+}
+
+// ReadStringID returns the string ID of a vertex, or "" if it has no dictionary row.
+func ReadStringID(r kv.Reader, v graph.Vertex) (string, error) {
+	row, err := r.Get(nil, StringIDKey(v))
+	if errors.Is(err, kv.ErrNotFound) {
+		return "", nil
+	}
+	return string(row), err
+}
+
+// EncodeIntern returns a command that adds the IDs at the given indexes to the dictionary.
+func EncodeIntern(ids []graph.StringID, indexes []int) []byte {
+	b := encodeUvarints(CmdIntern, uint64(len(indexes)))
+	for _, i := range indexes {
+		b = binary.AppendUvarint(b, uint64(ids[i].Type))
+		b = wire.AppendBytes(binary.AppendUvarint(b, ids[i].Hash), ids[i].Text)
+	}
+	return b
+}
+
+// DecodeIntern decodes the body of a CmdIntern.
+func DecodeIntern(b []byte) ([]graph.StringID, error) {
+	d := wire.Decoder{Rest: b}
+	var ids []graph.StringID
+	for n := d.Count(); n > 0 && d.Err == nil; n-- {
+		id := graph.StringID{Type: graph.VertexType(d.Uint16()), Hash: d.Uvarint(), Text: string(d.Bytes())}
+		if err := graph.ValidateStringID("string ID", id.Text); err != nil && d.Err == nil {
+			d.Failf("%v", err)
+		}
+		ids = append(ids, id)
+	}
+	return ids, d.Finish()
+}
+
+// InternResult is the result of CmdIntern. IDs holds the internal IDs in command order. It ends
+// before the first ID whose slot the shard does not serve or whose type it does not know.
+type InternResult struct{ IDs []uint64 }

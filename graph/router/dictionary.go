@@ -1,0 +1,62 @@
+package router
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
+)
+
+// Dictionary returns this node's access to the dictionary of string IDs.
+func (r *Router) Dictionary() *dictionary.Dictionary { return r.dictionary }
+
+// dictionaryStore implements dictionary.Store.
+type dictionaryStore struct{ router *Router }
+
+func (d dictionaryStore) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {
+	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), ids, graph.StringID.Slot,
+		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (uint64, error) {
+			return s.LookupIDs(ctx, level, ids, internal)
+		})
+}
+
+func (d dictionaryStore) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error) {
+	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), vertices, graph.SlotOf,
+		func(ctx context.Context, s Service, vertices []graph.Vertex, texts []string) (uint64, error) {
+			return s.LookupStrings(ctx, level, vertices, texts)
+		})
+}
+
+func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([]uint64, error) {
+	return routeDictionary(ctx, d.router, kindWrite, ids, graph.StringID.Slot,
+		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (uint64, error) {
+			timeline, err := s.InternIDs(ctx, ids, internal)
+			if graph.IsOutcomeUnknown(err) {
+				// The command is safe to repeat, and the caller's own write has not been sent yet.
+				err = fmt.Errorf("adding string IDs to the dictionary: %v: %w", err, graph.ErrUnreachable)
+			}
+			return timeline, err
+		})
+}
+
+// routeDictionary is routeBatch for a dictionary request. call returns the timeline of its results.
+func routeDictionary[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, slotOf func(I) graph.Slot,
+	call func(context.Context, Service, []I, []R) (uint64, error),
+) ([]R, error) {
+	results := make([]R, len(items))
+	shardOf := func(i int) uint32 { return r.meta.ShardOf(slotOf(items[i])) }
+	_, _, err := r.routeBatch(ctx, len(items), kind, shardOf, func(ctx context.Context, s Service, indexes []int) (string, []int, error) {
+		part := make([]R, len(indexes))
+		timeline, err := call(ctx, s, selectItems(items, indexes), part)
+		if err != nil {
+			return "", nil, err
+		}
+		for j, i := range indexes {
+			results[i] = part[j]
+		}
+		r.meta.ObserveTimeline(timeline)
+		return "", nil, r.meta.RequireTimeline(timeline)
+	})
+	return results, err
+}

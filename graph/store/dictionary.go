@@ -1,0 +1,98 @@
+package store
+
+import (
+	"context"
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+)
+
+// LookupIDs sets internal[i] to the internal ID of ids[i], or to that of its placeholder if the
+// dictionary does not have it. It returns the timeline in which the results are valid.
+func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error) {
+	return readDictionary(ctx, r, level, ids, graph.StringID.Slot, func(i int, v *view.View) error {
+		vertex, found, err := ids[i].Probe(v.StringID)
+		if !found {
+			vertex = ids[i].Placeholder()
+		}
+		internal[i] = vertex.ID
+		return err
+	})
+}
+
+// LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none. It returns
+// the timeline in which the results are valid.
+func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error) {
+	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
+		texts[i], err = v.StringID(vertices[i])
+		return err
+	})
+}
+
+func readDictionary[T any](
+	ctx context.Context, r *Reader, level graph.ReadLevel, items []T, slotOf func(T) graph.Slot, read func(int, *view.View) error,
+) (timeline uint64, err error) {
+	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
+		return 0, err
+	}
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: level}, "")
+	if err != nil {
+		return 0, err
+	}
+	defer tx.close()
+	for i, item := range items {
+		v, err := tx.slotView(ctx, slotOf(item))
+		if err == nil {
+			err = read(i, v)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	_, err = tx.finish()
+	return tx.observed.Timeline, err
+}
+
+// InternIDs is like LookupIDs, but adds unknown IDs to the dictionary. It returns a placeholder only
+// if all candidates of an ID are taken. It is idempotent, and may have added some IDs if it fails.
+func (w *Writer) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (timeline uint64, err error) {
+	if err := graph.ValidateBatchSize("ids", len(ids)); err != nil {
+		return 0, err
+	}
+	var batches []shardBatch
+	for i, id := range ids {
+		if err := graph.ValidateStringID("id", id.Text); err != nil {
+			return 0, err
+		}
+		shard := w.meta.ShardOf(id.Slot())
+		at := slices.IndexFunc(batches, func(b shardBatch) bool { return b.shard == shard })
+		if at < 0 {
+			at, batches = len(batches), append(batches, shardBatch{shard: shard})
+		}
+		batches[at].indexes = append(batches[at].indexes, i)
+	}
+	if err := w.admit(ctx, false); err != nil {
+		return 0, err
+	}
+	timeline = w.meta.Timeline()
+	for i := range batches {
+		b := &batches[i]
+		b.propose(ctx, w.replicas, func() []byte { return codec.EncodeIntern(ids, b.indexes) })
+	}
+	for _, b := range batches {
+		res, err := b.wait(ctx, w.replicas)
+		if err != nil {
+			return 0, err
+		}
+		assigned := res.(codec.InternResult).IDs
+		for j, i := range b.indexes {
+			if j == len(assigned) {
+				return 0, w.errNotOwned(b.shard, ids[i].Slot())
+			}
+			internal[i] = assigned[j]
+		}
+	}
+	return timeline, nil
+}
