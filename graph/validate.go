@@ -186,6 +186,14 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 	return nil
 }
 
+// ValidateExpiry checks the expiry time of a counter that is being set.
+func (md *Metadata) ValidateExpiry(expireAt int64) error {
+	if expireAt < 0 || expireAt > 0 && expireAt <= md.NowMicros() {
+		return Invalidf("expire_at", "0 (never) or a future time in microseconds", "%d is in the past", expireAt)
+	}
+	return nil
+}
+
 // ValidateEdits validates a batch of edits and reports whether it consists only of reads and
 // removals.
 func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err error) {

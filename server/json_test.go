@@ -178,9 +178,9 @@ func TestInvalidJSONReportsField(t *testing.T) {
 	}{
 		{"POST", "/v1/edges", `{"egde": {}}`, 400, "INVALID_FIELD", "egde"},
 		{"POST", "/v1/edges", `{"edge": {"src": {"typ": "user"}}}`, 400, "INVALID_FIELD", "typ"},
-		{"POST", "/v1/edges", `{"edge": {"src": {"type": "user", "id": "x"}}}`, 400, "INVALID_FIELD", "id"},
-		{"POST", "/v1/edges", `{"edge": {"src": {"type": "user", "id": -1}}}`, 400, "INVALID_FIELD", "id"},
-		{"POST", "/v1/edges", `{"edge": {"src": {"type": "user", "id": 18446744073709551616}}}`, 400, "INVALID_FIELD", "id"},
+		{"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": "x"}}}`, 400, "INVALID_FIELD", "edge.src.id"},
+		{"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": -1}}}`, 400, "INVALID_FIELD", "edge.src.id"},
+		{"POST", "/v1/edges", `{"edge": {"type": "like", "src": {"type": "user", "id": 18446744073709551616}}}`, 400, "INVALID_FIELD", "edge.src.id"},
 		{"POST", "/v1/edges", `{"wait": "SOMETIME"}`, 400, "INVALID_FIELD", "wait"},
 		{"GET", "/v1/counters/%ff", "", 400, "INVALID_FIELD", "counter.key"},
 		{"PUT", "/v1/counters/%ff", `{"value": 1}`, 400, "INVALID_FIELD", "counter.key"},

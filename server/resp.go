@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/resp"
 	"github.com/lianadb/liana/server/internal/rpcerr"
@@ -17,6 +18,7 @@ import (
 func (s *Server) listenRESP() (*resp.Server, error) {
 	p, err := resp.Listen(s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
 		Backend: s.respBackend, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
+		Dictionary: func() *dictionary.Dictionary { return s.attached.Load().Dictionary },
 		FormatError: func(err error) string {
 			return rpcerr.Report(context.Background(), s.log, err, "method", "resp").RESP()
 		},

@@ -63,6 +63,7 @@ var layers = []layer{
 	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire"}},
 	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph"}},
+	{"graph/dictionary", []string{"graph"}},
 	{"graph/query", []string{"edgelist", "graph", "kv/wire"}},
 	{"graph/internal/view", []string{
 		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/internal/codec",
@@ -75,7 +76,7 @@ var layers = []layer{
 		"kv/backup", "kv/counter", "kv/statemachine", "kv/wire",
 	}},
 	{"graph/router", []string{
-		"edgelist", "graph", "graph/admission", "graph/calltrace", "graph/internal/wait", "graph/query",
+		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/internal/wait", "graph/query",
 		"graph/watch", "kv",
 	}},
 	{"graph/check", []string{
@@ -129,7 +130,7 @@ var layers = []layer{
 	{"server/health", []string{"graph", "proto/liana/v1"}},
 	{"server/internal/console", []string{"graph", "proto/liana/v1"}},
 	{"server/internal/diskspace", []string{"graph"}},
-	{"server/internal/resp", []string{"graph", "kv/counter", "server/auth", "server/internal/connlimit"}},
+	{"server/internal/resp", []string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"}},
 	{"server/sink", []string{"graph", "graph/watch", "server/health"}},
 	{"server/internal/backend", []string{
 		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
@@ -150,7 +151,7 @@ var layers = []layer{
 		"server/internal/resp",
 	}},
 	{"server/tiers", []string{
-		"cache", "cache/rediscache", "edgelist", "graph", "graph/calltrace", "graph/router", "graph/store",
+		"cache", "cache/rediscache", "edgelist", "graph", "graph/dictionary", "graph/calltrace", "graph/router", "graph/store",
 		"proto/liana/v1", "proto/peer/v1", "server/internal/backend", "server/peer",
 	}},
 	{"server/cluster", []string{
@@ -159,12 +160,12 @@ var layers = []layer{
 		"server/internal/backend", "server/internal/diskspace", "server/peer",
 	}},
 	{"server/internal/api", []string{
-		"edgelist", "graph", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
+		"edgelist", "graph", "graph/dictionary", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
 		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
 		"server/internal/backend", "server/internal/rpcerr",
 	}},
 	{"server", []string{
-		"graph", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard", "proto/liana/v1",
+		"graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard", "proto/liana/v1",
 		"server/auth", "server/health", "server/internal/activity", "server/internal/api",
 		"server/internal/backend", "server/internal/connlimit", "server/internal/console",
 		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",

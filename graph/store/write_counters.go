@@ -104,8 +104,8 @@ func (w *Writer) SetCounter(ctx context.Context, ref graph.CounterRef, value, ex
 	if err := graph.ValidateCounter(w.meta.Schema(), "counter", &ref, true); err != nil {
 		return "", err
 	}
-	if expireAt < 0 || expireAt > 0 && expireAt <= w.meta.NowMicros() {
-		return "", graph.Invalidf("expire_at", "0 (never) or a future time in microseconds", "%d is in the past", expireAt)
+	if err := w.meta.ValidateExpiry(expireAt); err != nil {
+		return "", err
 	}
 	id, res, err := w.execute(ctx, ref.Slot(), false, codec.EncodeSetCounter(&ref, value, expireAt))
 	if err != nil {

@@ -386,7 +386,7 @@ func TestSplitDuringCatchUp(t *testing.T) {
 			once.Do(func() { graphtest.Must(t, w.Store.Replicas.Split(ctx, 0, 1, graphtest.HalfSlot)) })
 		}
 		return r.ChangeRows(ctx, want)
-	})
+	}, w.Router().Dictionary())
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	received := 0
@@ -412,7 +412,7 @@ func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 			late.Do(func() { rows.Rows, rows.Through = nil, 0 })
 		}
 		return rows, err
-	})
+	}, w.Router().Dictionary())
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	received := 0

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/peer"
@@ -28,8 +29,9 @@ type Host struct {
 	FS           pebblekv.FS
 	Dial         peer.DialFunc // connects to peers and to Redis
 	DiskFree     func(dir string) (bytes uint64, err error)
-	FeatureLevel uint32           // simulates an older or newer binary
-	Lists        edgelist.Options // page sizes of edge lists
+	FeatureLevel uint32                                     // simulates an older or newer binary
+	Lists        edgelist.Options                           // page sizes of edge lists
+	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions
 }
 
 func (h Host) wallClock() func() time.Time {

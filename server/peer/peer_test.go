@@ -361,6 +361,21 @@ func TestCallsRoundTrip(t *testing.T) {
 			ok, token, err := c.DeleteCounter(ctx, key)
 			return []any{ok, token}, err
 		}, []any{key}, []any{true, "token"}},
+		{"LookupIDs", func() ([]any, error) {
+			out := make([]uint64, 1)
+			timeline, err := c.LookupIDs(ctx, graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
+			return []any{timeline, out[0]}, err
+		}, []any{graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{uint64(78), uint64(graph.MaxID)}},
+		{"LookupStrings", func() ([]any, error) {
+			out := make([]string, 1)
+			timeline, err := c.LookupStrings(ctx, graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}, out)
+			return []any{timeline, out[0]}, err
+		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{uint64(78), "alice"}},
+		{"InternIDs", func() ([]any, error) {
+			out := make([]uint64, 1)
+			timeline, err := c.InternIDs(graph.WithTimeline(ctx, 5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
+			return []any{timeline, out[0]}, err
+		}, []any{uint64(5), []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}}, []any{uint64(78), uint64(graph.MaxID)}},
 		{"EditCounters", func() ([]any, error) {
 			res, err := c.EditCounters(ctx, edits)
 			var moved *graph.MovedError

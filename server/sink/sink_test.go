@@ -19,7 +19,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
@@ -459,6 +461,9 @@ type storeSource struct {
 	*store.Reader
 	*graph.Metadata
 	*replica.Set
+	*dictionary.Dictionary
 }
 
-func sourceOf(s *store.Store) Source { return storeSource{s.Reader, s.Meta(), s.Replicas} }
+func sourceOf(s *store.Store) Source {
+	return storeSource{s.Reader, s.Meta(), s.Replicas, router.New(router.Config{Local: s}).Dictionary()}
+}

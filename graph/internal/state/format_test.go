@@ -104,6 +104,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
 	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))
 	line("cmd adjust", sampleAdjustment().Encode())
+	line("cmd intern", codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "alice", Hash: 300}}, []int{0}))
+	line("key string ID", codec.StringIDKey(graph.Vertex{Type: 1, ID: 2}))
 	line("cmd checkpoint", codec.EncodeCheckpoint(300))
 	w = codec.RowWriter{}
 	for _, r := range repairRecords() {
@@ -377,7 +379,7 @@ func FuzzSchema(f *testing.F) {
 // command that is accepted.
 func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
-	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
+	for _, seed := range [][]byte{inc.Encode(), codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover}, codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(), codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}), codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}), sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {}} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, cmd []byte) {

@@ -129,7 +129,7 @@ type HotKey struct {
 	// The edge type of a window or chunk.
 	Type      string    `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,4,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
-	// The first ID of a chunk.
+	// The first ID of a chunk, or 0 if the list holds string IDs.
 	FirstId uint64 `protobuf:"varint,5,opt,name=first_id,json=firstId,proto3" json:"first_id,omitempty"`
 	// The number of reads on all gateways in roughly the last two seconds.
 	Reads uint64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`

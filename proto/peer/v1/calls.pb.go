@@ -192,6 +192,8 @@ type Request struct {
 	// The W3C trace context, or empty if the request is not traced.
 	Traceparent string       `protobuf:"bytes,4,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	Options     *ReadOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	// If not 0, a write is valid only in this timeline.
+	Timeline uint64 `protobuf:"fixed64,43,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Request_HasEdges
@@ -201,6 +203,8 @@ type Request struct {
 	//	*Request_FindPeers
 	//	*Request_GetCounters
 	//	*Request_ReadFills
+	//	*Request_LookupIds
+	//	*Request_LookupStrings
 	//	*Request_Mutate
 	//	*Request_Deliver
 	//	*Request_Increment
@@ -208,6 +212,7 @@ type Request struct {
 	//	*Request_DeleteCounter
 	//	*Request_EditCounters
 	//	*Request_ChangeVertex
+	//	*Request_InternIds
 	//	*Request_ChangeRows
 	//	*Request_LastChanges
 	//	*Request_GetVertexStates
@@ -283,6 +288,13 @@ func (x *Request) GetOptions() *ReadOptions {
 	return nil
 }
 
+func (x *Request) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
 func (x *Request) GetBody() isRequest_Body {
 	if x != nil {
 		return x.Body
@@ -353,6 +365,24 @@ func (x *Request) GetReadFills() *ReadFillsRequest {
 	return nil
 }
 
+func (x *Request) GetLookupIds() *StringIDsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_LookupIds); ok {
+			return x.LookupIds
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetLookupStrings() *LookupStringsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_LookupStrings); ok {
+			return x.LookupStrings
+		}
+	}
+	return nil
+}
+
 func (x *Request) GetMutate() *MutateRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_Mutate); ok {
@@ -411,6 +441,15 @@ func (x *Request) GetChangeVertex() *ChangeVertexRequest {
 	if x != nil {
 		if x, ok := x.Body.(*Request_ChangeVertex); ok {
 			return x.ChangeVertex
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetInternIds() *StringIDsRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Request_InternIds); ok {
+			return x.InternIds
 		}
 	}
 	return nil
@@ -494,6 +533,14 @@ type Request_ReadFills struct {
 	ReadFills *ReadFillsRequest `protobuf:"bytes,13,opt,name=read_fills,json=readFills,proto3,oneof"`
 }
 
+type Request_LookupIds struct {
+	LookupIds *StringIDsRequest `protobuf:"bytes,40,opt,name=lookup_ids,json=lookupIds,proto3,oneof"`
+}
+
+type Request_LookupStrings struct {
+	LookupStrings *LookupStringsRequest `protobuf:"bytes,41,opt,name=lookup_strings,json=lookupStrings,proto3,oneof"`
+}
+
 type Request_Mutate struct {
 	// Class WRITE:
 	Mutate *MutateRequest `protobuf:"bytes,14,opt,name=mutate,proto3,oneof"`
@@ -521,6 +568,10 @@ type Request_EditCounters struct {
 
 type Request_ChangeVertex struct {
 	ChangeVertex *ChangeVertexRequest `protobuf:"bytes,20,opt,name=change_vertex,json=changeVertex,proto3,oneof"`
+}
+
+type Request_InternIds struct {
+	InternIds *StringIDsRequest `protobuf:"bytes,42,opt,name=intern_ids,json=internIds,proto3,oneof"`
 }
 
 type Request_ChangeRows struct {
@@ -558,6 +609,10 @@ func (*Request_GetCounters) isRequest_Body() {}
 
 func (*Request_ReadFills) isRequest_Body() {}
 
+func (*Request_LookupIds) isRequest_Body() {}
+
+func (*Request_LookupStrings) isRequest_Body() {}
+
 func (*Request_Mutate) isRequest_Body() {}
 
 func (*Request_Deliver) isRequest_Body() {}
@@ -571,6 +626,8 @@ func (*Request_DeleteCounter) isRequest_Body() {}
 func (*Request_EditCounters) isRequest_Body() {}
 
 func (*Request_ChangeVertex) isRequest_Body() {}
+
+func (*Request_InternIds) isRequest_Body() {}
 
 func (*Request_ChangeRows) isRequest_Body() {}
 
@@ -608,6 +665,7 @@ type Response struct {
 	VertexStates  *GetVertexStatesResponse `protobuf:"bytes,20,opt,name=vertex_states,json=vertexStates,proto3" json:"vertex_states,omitempty"`
 	ShardJobs     *GetShardJobsResponse    `protobuf:"bytes,21,opt,name=shard_jobs,json=shardJobs,proto3" json:"shard_jobs,omitempty"`
 	LosesNoData   bool                     `protobuf:"varint,70,opt,name=loses_no_data,json=losesNoData,proto3" json:"loses_no_data,omitempty"`
+	Dictionary    *DictionaryResponse      `protobuf:"bytes,40,opt,name=dictionary,proto3" json:"dictionary,omitempty"` // LookupIds, LookupStrings, InternIds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -787,6 +845,13 @@ func (x *Response) GetLosesNoData() bool {
 		return x.LosesNoData
 	}
 	return false
+}
+
+func (x *Response) GetDictionary() *DictionaryResponse {
+	if x != nil {
+		return x.Dictionary
+	}
+	return nil
 }
 
 // Error describes a failed request or a failed item of a request.
@@ -1093,6 +1158,267 @@ func (x *ShardDescriptor) GetGeneration() uint32 {
 	return 0
 }
 
+type StringID struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Hash          uint64                 `protobuf:"fixed64,3,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StringID) Reset() {
+	*x = StringID{}
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StringID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StringID) ProtoMessage() {}
+
+func (x *StringID) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StringID.ProtoReflect.Descriptor instead.
+func (*StringID) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *StringID) GetVertexType() uint32 {
+	if x != nil {
+		return x.VertexType
+	}
+	return 0
+}
+
+func (x *StringID) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *StringID) GetHash() uint64 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+type InternalID struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	Id            uint64                 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InternalID) Reset() {
+	*x = InternalID{}
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InternalID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InternalID) ProtoMessage() {}
+
+func (x *InternalID) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InternalID.ProtoReflect.Descriptor instead.
+func (*InternalID) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *InternalID) GetVertexType() uint32 {
+	if x != nil {
+		return x.VertexType
+	}
+	return 0
+}
+
+func (x *InternalID) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+type StringIDsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []*StringID            `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StringIDsRequest) Reset() {
+	*x = StringIDsRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StringIDsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StringIDsRequest) ProtoMessage() {}
+
+func (x *StringIDsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StringIDsRequest.ProtoReflect.Descriptor instead.
+func (*StringIDsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *StringIDsRequest) GetIds() []*StringID {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type LookupStringsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []*InternalID          `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookupStringsRequest) Reset() {
+	*x = LookupStringsRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookupStringsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookupStringsRequest) ProtoMessage() {}
+
+func (x *LookupStringsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookupStringsRequest.ProtoReflect.Descriptor instead.
+func (*LookupStringsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LookupStringsRequest) GetIds() []*InternalID {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type DictionaryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The timeline in which the results are valid.
+	Timeline      uint64   `protobuf:"fixed64,1,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	InternalIds   []uint64 `protobuf:"fixed64,2,rep,packed,name=internal_ids,json=internalIds,proto3" json:"internal_ids,omitempty"`
+	Texts         []string `protobuf:"bytes,3,rep,name=texts,proto3" json:"texts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DictionaryResponse) Reset() {
+	*x = DictionaryResponse{}
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DictionaryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DictionaryResponse) ProtoMessage() {}
+
+func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DictionaryResponse.ProtoReflect.Descriptor instead.
+func (*DictionaryResponse) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DictionaryResponse) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
+func (x *DictionaryResponse) GetInternalIds() []uint64 {
+	if x != nil {
+		return x.InternalIds
+	}
+	return nil
+}
+
+func (x *DictionaryResponse) GetTexts() []string {
+	if x != nil {
+		return x.Texts
+	}
+	return nil
+}
+
 type ReadOptions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
@@ -1103,7 +1429,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1441,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1454,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadOptions) GetLevel() uint32 {
@@ -1163,7 +1489,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1501,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1514,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Mutation) GetOp() uint32 {
@@ -1265,7 +1591,7 @@ type MutateRequest struct {
 
 func (x *MutateRequest) Reset() {
 	*x = MutateRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1603,7 @@ func (x *MutateRequest) String() string {
 func (*MutateRequest) ProtoMessage() {}
 
 func (x *MutateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1616,7 @@ func (x *MutateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateRequest.ProtoReflect.Descriptor instead.
 func (*MutateRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MutateRequest) GetMutations() []*Mutation {
@@ -1326,7 +1652,7 @@ type MutationResult struct {
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1664,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1677,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MutationResult) GetOutcome() uint32 {
@@ -1394,7 +1720,7 @@ type HasEdgesRequest struct {
 
 func (x *HasEdgesRequest) Reset() {
 	*x = HasEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1732,7 @@ func (x *HasEdgesRequest) String() string {
 func (*HasEdgesRequest) ProtoMessage() {}
 
 func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1745,7 @@ func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HasEdgesRequest) GetType() uint32 {
@@ -1454,7 +1780,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1466,7 +1792,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1479,7 +1805,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Edge) GetPeer() uint64 {
@@ -1515,7 +1841,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1853,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1866,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1581,7 +1907,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1593,7 +1919,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1606,7 +1932,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1639,7 +1965,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1977,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +1990,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LookupRequest) GetSelectors() []uint64 {
@@ -1708,7 +2034,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +2046,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +2059,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LookupResponse) GetFound() []bool {
@@ -1779,7 +2105,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +2117,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +2130,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -1867,7 +2193,7 @@ type EdgePage struct {
 
 func (x *EdgePage) Reset() {
 	*x = EdgePage{}
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +2205,7 @@ func (x *EdgePage) String() string {
 func (*EdgePage) ProtoMessage() {}
 
 func (x *EdgePage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +2218,7 @@ func (x *EdgePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
 func (*EdgePage) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *EdgePage) GetEdges() []*Edge {
@@ -1927,7 +2253,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +2265,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +2278,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Key) GetTime() int64 {
@@ -1986,7 +2312,7 @@ type ListRead struct {
 
 func (x *ListRead) Reset() {
 	*x = ListRead{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1998,7 +2324,7 @@ func (x *ListRead) String() string {
 func (*ListRead) ProtoMessage() {}
 
 func (x *ListRead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2011,7 +2337,7 @@ func (x *ListRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRead.ProtoReflect.Descriptor instead.
 func (*ListRead) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListRead) GetList() *List {
@@ -2072,7 +2398,7 @@ type ReadListsRequest struct {
 
 func (x *ReadListsRequest) Reset() {
 	*x = ReadListsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2084,7 +2410,7 @@ func (x *ReadListsRequest) String() string {
 func (*ReadListsRequest) ProtoMessage() {}
 
 func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2097,7 +2423,7 @@ func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadListsRequest.ProtoReflect.Descriptor instead.
 func (*ReadListsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadListsRequest) GetReads() []*ListRead {
@@ -2121,7 +2447,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2459,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2472,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListRun) GetPeers() []uint64 {
@@ -2195,7 +2521,7 @@ type FindPeersRequest struct {
 
 func (x *FindPeersRequest) Reset() {
 	*x = FindPeersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2533,7 @@ func (x *FindPeersRequest) String() string {
 func (*FindPeersRequest) ProtoMessage() {}
 
 func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2546,7 @@ func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPeersRequest.ProtoReflect.Descriptor instead.
 func (*FindPeersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FindPeersRequest) GetLists() []*List {
@@ -2248,7 +2574,7 @@ type FoundPeers struct {
 
 func (x *FoundPeers) Reset() {
 	*x = FoundPeers{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2260,7 +2586,7 @@ func (x *FoundPeers) String() string {
 func (*FoundPeers) ProtoMessage() {}
 
 func (x *FoundPeers) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2273,7 +2599,7 @@ func (x *FoundPeers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundPeers.ProtoReflect.Descriptor instead.
 func (*FoundPeers) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FoundPeers) GetAt() []uint32 {
@@ -2303,7 +2629,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2315,7 +2641,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2328,7 +2654,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2368,7 +2694,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2380,7 +2706,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2393,7 +2719,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -2448,7 +2774,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2786,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2799,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2504,7 +2830,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2842,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2855,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -2576,7 +2902,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2588,7 +2914,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2601,7 +2927,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Increment) GetCounter() *Counter {
@@ -2663,7 +2989,7 @@ type IncrementRequest struct {
 
 func (x *IncrementRequest) Reset() {
 	*x = IncrementRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2675,7 +3001,7 @@ func (x *IncrementRequest) String() string {
 func (*IncrementRequest) ProtoMessage() {}
 
 func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2688,7 +3014,7 @@ func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
 func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *IncrementRequest) GetIncrements() []*Increment {
@@ -2716,7 +3042,7 @@ type IncrementResult struct {
 
 func (x *IncrementResult) Reset() {
 	*x = IncrementResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +3054,7 @@ func (x *IncrementResult) String() string {
 func (*IncrementResult) ProtoMessage() {}
 
 func (x *IncrementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +3067,7 @@ func (x *IncrementResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementResult.ProtoReflect.Descriptor instead.
 func (*IncrementResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *IncrementResult) GetValue() int64 {
@@ -2774,7 +3100,7 @@ type GetCountersRequest struct {
 
 func (x *GetCountersRequest) Reset() {
 	*x = GetCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +3112,7 @@ func (x *GetCountersRequest) String() string {
 func (*GetCountersRequest) ProtoMessage() {}
 
 func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +3125,7 @@ func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCountersRequest.ProtoReflect.Descriptor instead.
 func (*GetCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetCountersRequest) GetCounters() []*Counter {
@@ -2820,7 +3146,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2832,7 +3158,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2845,7 +3171,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -2880,7 +3206,7 @@ type SetCounterRequest struct {
 
 func (x *SetCounterRequest) Reset() {
 	*x = SetCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2892,7 +3218,7 @@ func (x *SetCounterRequest) String() string {
 func (*SetCounterRequest) ProtoMessage() {}
 
 func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2905,7 +3231,7 @@ func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCounterRequest.ProtoReflect.Descriptor instead.
 func (*SetCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetCounterRequest) GetCounter() *Counter {
@@ -2938,7 +3264,7 @@ type DeleteCounterRequest struct {
 
 func (x *DeleteCounterRequest) Reset() {
 	*x = DeleteCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +3276,7 @@ func (x *DeleteCounterRequest) String() string {
 func (*DeleteCounterRequest) ProtoMessage() {}
 
 func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +3289,7 @@ func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCounterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeleteCounterRequest) GetCounter() *Counter {
@@ -2982,7 +3308,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2994,7 +3320,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3007,7 +3333,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -3031,7 +3357,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3043,7 +3369,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3056,7 +3382,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3117,7 +3443,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3455,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3468,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3205,7 +3531,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3543,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3556,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3258,7 +3584,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3270,7 +3596,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3609,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3321,7 +3647,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3659,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3672,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3402,7 +3728,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +3740,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +3753,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3456,7 +3782,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3794,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3807,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3507,7 +3833,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3519,7 +3845,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3532,7 +3858,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3555,7 +3881,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3567,7 +3893,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3580,7 +3906,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3622,7 +3948,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3634,7 +3960,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3973,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -3675,7 +4001,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3687,7 +4013,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3700,7 +4026,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -3735,7 +4061,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3747,7 +4073,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3760,7 +4086,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -3789,7 +4115,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +4127,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +4140,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -3847,7 +4173,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3859,7 +4185,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3872,7 +4198,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -3901,7 +4227,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3913,7 +4239,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3926,7 +4252,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4020,7 +4346,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4032,7 +4358,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4045,7 +4371,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4123,7 +4449,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4135,7 +4461,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4148,7 +4474,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4190,7 +4516,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4202,7 +4528,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4215,7 +4541,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4249,13 +4575,14 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\bcanceled\x18\x02 \x03(\x04R\bcanceled\"Z\n" +
 	"\rBatchResponse\x12/\n" +
 	"\tresponses\x18\x01 \x03(\v2\x11.peer.v1.ResponseR\tresponses\x12\x18\n" +
-	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xad\v\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\"\x89\r\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12%\n" +
 	"\x0etimeout_micros\x18\x03 \x01(\x04R\rtimeoutMicros\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
-	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x127\n" +
+	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12\x1a\n" +
+	"\btimeline\x18+ \x01(\x06R\btimeline\x127\n" +
 	"\thas_edges\x18\x06 \x01(\v2\x18.peer.v1.HasEdgesRequestH\x00R\bhasEdges\x120\n" +
 	"\x06lookup\x18\a \x01(\v2\x16.peer.v1.LookupRequestH\x00R\x06lookup\x12:\n" +
 	"\n" +
@@ -4267,7 +4594,10 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"find_peers\x18\v \x01(\v2\x19.peer.v1.FindPeersRequestH\x00R\tfindPeers\x12@\n" +
 	"\fget_counters\x18\f \x01(\v2\x1b.peer.v1.GetCountersRequestH\x00R\vgetCounters\x12:\n" +
 	"\n" +
-	"read_fills\x18\r \x01(\v2\x19.peer.v1.ReadFillsRequestH\x00R\treadFills\x120\n" +
+	"read_fills\x18\r \x01(\v2\x19.peer.v1.ReadFillsRequestH\x00R\treadFills\x12:\n" +
+	"\n" +
+	"lookup_ids\x18( \x01(\v2\x19.peer.v1.StringIDsRequestH\x00R\tlookupIds\x12F\n" +
+	"\x0elookup_strings\x18) \x01(\v2\x1d.peer.v1.LookupStringsRequestH\x00R\rlookupStrings\x120\n" +
 	"\x06mutate\x18\x0e \x01(\v2\x16.peer.v1.MutateRequestH\x00R\x06mutate\x123\n" +
 	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x129\n" +
 	"\tincrement\x18\x10 \x01(\v2\x19.peer.v1.IncrementRequestH\x00R\tincrement\x12=\n" +
@@ -4275,7 +4605,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"setCounter\x12F\n" +
 	"\x0edelete_counter\x18\x12 \x01(\v2\x1d.peer.v1.DeleteCounterRequestH\x00R\rdeleteCounter\x12C\n" +
 	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12C\n" +
-	"\rchange_vertex\x18\x14 \x01(\v2\x1c.peer.v1.ChangeVertexRequestH\x00R\fchangeVertex\x12=\n" +
+	"\rchange_vertex\x18\x14 \x01(\v2\x1c.peer.v1.ChangeVertexRequestH\x00R\fchangeVertex\x12:\n" +
+	"\n" +
+	"intern_ids\x18* \x01(\v2\x19.peer.v1.StringIDsRequestH\x00R\tinternIds\x12=\n" +
 	"\vchange_rows\x18\x15 \x01(\v2\x1a.peer.v1.ChangeRowsRequestH\x00R\n" +
 	"changeRows\x12@\n" +
 	"\flast_changes\x18\x16 \x01(\v2\x1b.peer.v1.LastChangesRequestH\x00R\vlastChanges\x12M\n" +
@@ -4287,7 +4619,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\x81\a\n" +
+	"\x04body\"\xbe\a\n" +
 	"\bResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x05error\x18\x02 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x14\n" +
@@ -4314,7 +4646,10 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\rvertex_states\x18\x14 \x01(\v2 .peer.v1.GetVertexStatesResponseR\fvertexStates\x12<\n" +
 	"\n" +
 	"shard_jobs\x18\x15 \x01(\v2\x1d.peer.v1.GetShardJobsResponseR\tshardJobs\x12\"\n" +
-	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\"\xf5\x01\n" +
+	"\rloses_no_data\x18F \x01(\bR\vlosesNoData\x12;\n" +
+	"\n" +
+	"dictionary\x18( \x01(\v2\x1b.peer.v1.DictionaryResponseR\n" +
+	"dictionary\"\xf5\x01\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -4339,7 +4674,25 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x04 \x01(\rR\n" +
-	"generation\"9\n" +
+	"generation\"S\n" +
+	"\bStringID\x12\x1f\n" +
+	"\vvertex_type\x18\x01 \x01(\rR\n" +
+	"vertexType\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x12\n" +
+	"\x04hash\x18\x03 \x01(\x06R\x04hash\"=\n" +
+	"\n" +
+	"InternalID\x12\x1f\n" +
+	"\vvertex_type\x18\x01 \x01(\rR\n" +
+	"vertexType\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x06R\x02id\"7\n" +
+	"\x10StringIDsRequest\x12#\n" +
+	"\x03ids\x18\x01 \x03(\v2\x11.peer.v1.StringIDR\x03ids\"=\n" +
+	"\x14LookupStringsRequest\x12%\n" +
+	"\x03ids\x18\x01 \x03(\v2\x13.peer.v1.InternalIDR\x03ids\"i\n" +
+	"\x12DictionaryResponse\x12\x1a\n" +
+	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12!\n" +
+	"\finternal_ids\x18\x02 \x03(\x06R\vinternalIds\x12\x14\n" +
+	"\x05texts\x18\x03 \x03(\tR\x05texts\"9\n" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"\xe3\x01\n" +
@@ -4615,7 +4968,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*BatchRequest)(nil),            // 1: peer.v1.BatchRequest
@@ -4626,138 +4979,149 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*ExceededLimit)(nil),           // 6: peer.v1.ExceededLimit
 	(*Quota)(nil),                   // 7: peer.v1.Quota
 	(*ShardDescriptor)(nil),         // 8: peer.v1.ShardDescriptor
-	(*ReadOptions)(nil),             // 9: peer.v1.ReadOptions
-	(*Mutation)(nil),                // 10: peer.v1.Mutation
-	(*MutateRequest)(nil),           // 11: peer.v1.MutateRequest
-	(*MutationResult)(nil),          // 12: peer.v1.MutationResult
-	(*HasEdgesRequest)(nil),         // 13: peer.v1.HasEdgesRequest
-	(*Edge)(nil),                    // 14: peer.v1.Edge
-	(*List)(nil),                    // 15: peer.v1.List
-	(*Window)(nil),                  // 16: peer.v1.Window
-	(*LookupRequest)(nil),           // 17: peer.v1.LookupRequest
-	(*LookupResponse)(nil),          // 18: peer.v1.LookupResponse
-	(*ListEdgesRequest)(nil),        // 19: peer.v1.ListEdgesRequest
-	(*EdgePage)(nil),                // 20: peer.v1.EdgePage
-	(*Key)(nil),                     // 21: peer.v1.Key
-	(*ListRead)(nil),                // 22: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 23: peer.v1.ReadListsRequest
-	(*ListRun)(nil),                 // 24: peer.v1.ListRun
-	(*FindPeersRequest)(nil),        // 25: peer.v1.FindPeersRequest
-	(*FoundPeers)(nil),              // 26: peer.v1.FoundPeers
-	(*ChangeRowsRequest)(nil),       // 27: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 28: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 29: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 30: peer.v1.Counter
-	(*Increment)(nil),               // 31: peer.v1.Increment
-	(*IncrementRequest)(nil),        // 32: peer.v1.IncrementRequest
-	(*IncrementResult)(nil),         // 33: peer.v1.IncrementResult
-	(*GetCountersRequest)(nil),      // 34: peer.v1.GetCountersRequest
-	(*CounterValue)(nil),            // 35: peer.v1.CounterValue
-	(*SetCounterRequest)(nil),       // 36: peer.v1.SetCounterRequest
-	(*DeleteCounterRequest)(nil),    // 37: peer.v1.DeleteCounterRequest
-	(*EditCountersRequest)(nil),     // 38: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 39: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 40: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 41: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 42: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 43: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 44: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 45: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 46: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 47: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 48: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 49: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 50: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 51: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 52: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 53: peer.v1.FillRequest
-	(*Fill)(nil),                    // 54: peer.v1.Fill
-	(*Metric)(nil),                  // 55: peer.v1.Metric
-	(*Length)(nil),                  // 56: peer.v1.Length
-	nil,                             // 57: peer.v1.LookupResponse.PropertiesEntry
+	(*StringID)(nil),                // 9: peer.v1.StringID
+	(*InternalID)(nil),              // 10: peer.v1.InternalID
+	(*StringIDsRequest)(nil),        // 11: peer.v1.StringIDsRequest
+	(*LookupStringsRequest)(nil),    // 12: peer.v1.LookupStringsRequest
+	(*DictionaryResponse)(nil),      // 13: peer.v1.DictionaryResponse
+	(*ReadOptions)(nil),             // 14: peer.v1.ReadOptions
+	(*Mutation)(nil),                // 15: peer.v1.Mutation
+	(*MutateRequest)(nil),           // 16: peer.v1.MutateRequest
+	(*MutationResult)(nil),          // 17: peer.v1.MutationResult
+	(*HasEdgesRequest)(nil),         // 18: peer.v1.HasEdgesRequest
+	(*Edge)(nil),                    // 19: peer.v1.Edge
+	(*List)(nil),                    // 20: peer.v1.List
+	(*Window)(nil),                  // 21: peer.v1.Window
+	(*LookupRequest)(nil),           // 22: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 23: peer.v1.LookupResponse
+	(*ListEdgesRequest)(nil),        // 24: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 25: peer.v1.EdgePage
+	(*Key)(nil),                     // 26: peer.v1.Key
+	(*ListRead)(nil),                // 27: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 28: peer.v1.ReadListsRequest
+	(*ListRun)(nil),                 // 29: peer.v1.ListRun
+	(*FindPeersRequest)(nil),        // 30: peer.v1.FindPeersRequest
+	(*FoundPeers)(nil),              // 31: peer.v1.FoundPeers
+	(*ChangeRowsRequest)(nil),       // 32: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 33: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 34: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 35: peer.v1.Counter
+	(*Increment)(nil),               // 36: peer.v1.Increment
+	(*IncrementRequest)(nil),        // 37: peer.v1.IncrementRequest
+	(*IncrementResult)(nil),         // 38: peer.v1.IncrementResult
+	(*GetCountersRequest)(nil),      // 39: peer.v1.GetCountersRequest
+	(*CounterValue)(nil),            // 40: peer.v1.CounterValue
+	(*SetCounterRequest)(nil),       // 41: peer.v1.SetCounterRequest
+	(*DeleteCounterRequest)(nil),    // 42: peer.v1.DeleteCounterRequest
+	(*EditCountersRequest)(nil),     // 43: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 44: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 45: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 46: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 47: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 48: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 49: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 50: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 51: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 52: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 53: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 54: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 55: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 56: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 57: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 58: peer.v1.FillRequest
+	(*Fill)(nil),                    // 59: peer.v1.Fill
+	(*Metric)(nil),                  // 60: peer.v1.Metric
+	(*Length)(nil),                  // 61: peer.v1.Length
+	nil,                             // 62: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	3,  // 0: peer.v1.BatchRequest.requests:type_name -> peer.v1.Request
 	4,  // 1: peer.v1.BatchResponse.responses:type_name -> peer.v1.Response
 	0,  // 2: peer.v1.Request.class:type_name -> peer.v1.Request.Class
-	9,  // 3: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
-	13, // 4: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
-	17, // 5: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
-	19, // 6: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	23, // 7: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	25, // 8: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
-	34, // 9: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
-	52, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
-	11, // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	41, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	32, // 13: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
-	36, // 14: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
-	37, // 15: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
-	38, // 16: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	42, // 17: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	27, // 18: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	50, // 19: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	44, // 20: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	46, // 21: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	48, // 22: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	5,  // 23: peer.v1.Response.error:type_name -> peer.v1.Error
-	18, // 24: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	20, // 25: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	24, // 26: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	26, // 27: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	35, // 28: peer.v1.Response.values:type_name -> peer.v1.CounterValue
-	54, // 29: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	12, // 30: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	33, // 31: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	40, // 32: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	43, // 33: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	28, // 34: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	51, // 35: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	45, // 36: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	47, // 37: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	8,  // 38: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	6,  // 39: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	7,  // 40: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	10, // 41: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	5,  // 42: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	16, // 43: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	57, // 44: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	15, // 45: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	16, // 46: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	14, // 47: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	15, // 48: peer.v1.ListRead.list:type_name -> peer.v1.List
-	16, // 49: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	21, // 50: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	22, // 51: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	15, // 52: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	8,  // 53: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	29, // 54: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	30, // 55: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	7,  // 56: peer.v1.Increment.quota:type_name -> peer.v1.Quota
-	31, // 57: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	5,  // 58: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	30, // 59: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	30, // 60: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	30, // 61: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	39, // 62: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	30, // 63: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	35, // 64: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	5,  // 65: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	43, // 66: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	49, // 67: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	8,  // 68: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	53, // 69: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	55, // 70: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	56, // 71: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 72: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
-	3,  // 73: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 74: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
-	4,  // 75: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	74, // [74:76] is the sub-list for method output_type
-	72, // [72:74] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	14, // 3: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
+	18, // 4: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
+	22, // 5: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	24, // 6: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	28, // 7: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	30, // 8: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	39, // 9: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
+	57, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	11, // 11: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
+	12, // 12: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
+	16, // 13: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	46, // 14: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	37, // 15: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
+	41, // 16: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
+	42, // 17: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
+	43, // 18: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	47, // 19: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	11, // 20: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	32, // 21: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	55, // 22: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	49, // 23: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	51, // 24: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	53, // 25: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	5,  // 26: peer.v1.Response.error:type_name -> peer.v1.Error
+	23, // 27: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	25, // 28: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	29, // 29: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	31, // 30: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	40, // 31: peer.v1.Response.values:type_name -> peer.v1.CounterValue
+	59, // 32: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	17, // 33: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	38, // 34: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	45, // 35: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	48, // 36: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	33, // 37: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	56, // 38: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	50, // 39: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	52, // 40: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	13, // 41: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	8,  // 42: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	6,  // 43: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	9,  // 44: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	10, // 45: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	7,  // 46: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	15, // 47: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	5,  // 48: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	21, // 49: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	62, // 50: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	20, // 51: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	21, // 52: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	19, // 53: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	20, // 54: peer.v1.ListRead.list:type_name -> peer.v1.List
+	21, // 55: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	26, // 56: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	27, // 57: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	20, // 58: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	8,  // 59: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	34, // 60: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	35, // 61: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	7,  // 62: peer.v1.Increment.quota:type_name -> peer.v1.Quota
+	36, // 63: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	5,  // 64: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	35, // 65: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
+	35, // 66: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	35, // 67: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	44, // 68: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	35, // 69: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	40, // 70: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	5,  // 71: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	48, // 72: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	54, // 73: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	8,  // 74: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	58, // 75: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	60, // 76: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	61, // 77: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 78: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
+	3,  // 79: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 80: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
+	4,  // 81: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	80, // [80:82] is the sub-list for method output_type
+	78, // [78:80] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -4773,6 +5137,8 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_FindPeers)(nil),
 		(*Request_GetCounters)(nil),
 		(*Request_ReadFills)(nil),
+		(*Request_LookupIds)(nil),
+		(*Request_LookupStrings)(nil),
 		(*Request_Mutate)(nil),
 		(*Request_Deliver)(nil),
 		(*Request_Increment)(nil),
@@ -4780,20 +5146,21 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_DeleteCounter)(nil),
 		(*Request_EditCounters)(nil),
 		(*Request_ChangeVertex)(nil),
+		(*Request_InternIds)(nil),
 		(*Request_ChangeRows)(nil),
 		(*Request_LastChanges)(nil),
 		(*Request_GetVertexStates)(nil),
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[30].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   57,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

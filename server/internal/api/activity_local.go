@@ -36,7 +36,6 @@ type localActivity struct {
 }
 
 type activityDeps struct {
-	schema   schemaFunc
 	ids      idCodec
 	lists    listInspector
 	recorder *activity.Recorder
@@ -76,7 +75,7 @@ func (s *localActivity) GetHeatMap(_ context.Context, req *pb.GetHeatMapRequest)
 	return a.recorder.HeatMap(time.Now(), n), nil
 }
 
-func (s *localActivity) ListLongest(_ context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
+func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
 	n, err := decodeLimit("limit", req.GetLimit(), defaultLongest, maxLongest)
 	if err != nil {
 		return nil, err
@@ -85,18 +84,18 @@ func (s *localActivity) ListLongest(_ context.Context, req *pb.ListLongestReques
 	if err != nil {
 		return nil, err
 	}
-	out, schema := &pb.ListLongestResponse{}, a.schema()
+	out, enc := &pb.ListLongestResponse{}, a.ids.encoder(a.ids.codec(), n)
 	for _, l := range a.lists.LongestLists(n) {
-		def, ok := schema.EdgeTypeByID(l.List.Type)
+		def, ok := enc.EdgeTypeByID(l.List.Type)
 		if !ok {
 			continue // This node has not received the new schema yet.
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
-			Vertex: &pb.Vertex{Type: schema.VertexTypeName(l.List.Vertex.Type), Id: pb.FormatID(l.List.Vertex.ID)},
-			Type:   def.Name, Direction: encodeDirection(l.List.Dir), PeerType: schema.VariantLabel(l.List), Count: l.Count,
+			Vertex: enc.vertex(l.List.Vertex),
+			Type:   def.Name, Direction: encodeDirection(l.List.Dir), PeerType: enc.VariantLabel(l.List), Count: l.Count,
 		})
 	}
-	return out, nil
+	return out, enc.flush(ctx)
 }
 
 func encodeDirection(d graph.Direction) pb.Direction {
@@ -111,7 +110,11 @@ func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRe
 	if err != nil {
 		return nil, err
 	}
-	l, err := decodeList(a.schema.codec(), req)
+	var l edgeList
+	_, err = a.ids.read(ctx, graph.ReadOptions{}, func(sc schemaCodec) (err error) {
+		l, err = decodeList(sc, req)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

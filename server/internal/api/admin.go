@@ -100,6 +100,11 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	report.ResolveStringIDs(s.schema(), func(vertices []graph.Vertex) []string {
+		// The findings are useful even if a shard is unavailable and they keep the internal IDs.
+		texts, _ := s.ids.dict.Strings(ctx, s.ids.dict.Meta().Timeline(), vertices)
+		return texts
+	})
 	return stream.Send(&pb.CheckResponse{
 		Lists: report.Lists, Edges: report.Edges, ListsTotal: report.Lists,
 		Counters: report.Counters, Skipped: report.Skipped,

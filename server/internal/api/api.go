@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
@@ -73,6 +74,7 @@ type Dependencies struct {
 	Cluster       backend.Cluster
 	Backup        backend.Backup
 	Cache         backend.Cache
+	Dictionary    *dictionary.Dictionary // required only for string IDs
 	Node          Node
 	Streams       StreamConfig
 	Recorder      *activity.Recorder
@@ -113,7 +115,7 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 // Attach gives each service its dependencies.
 func (s *Services) Attach(d Dependencies) {
 	schema := d.Local.Schema
-	ids := idCodec{schema: schema}
+	ids := idCodec{schema: schema, dict: d.Dictionary}
 	s.graph = graphService{schema: schema, ids: ids, backend: d.Data, streams: d.Streams, metrics: d.Metrics, log: d.Log}
 	s.counters = counterService{schema: schema, ids: ids, backend: d.Data, log: d.Log}
 	s.changes = changeService{schema: schema, ids: ids, backend: d.Data}
@@ -122,11 +124,11 @@ func (s *Services) Attach(d Dependencies) {
 		drops: d.Data, scans: make(chan struct{}, maxScans),
 	}
 	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
-	s.cache = cacheService{schema: schema, ids: ids, cache: d.Cache}
+	s.cache = cacheService{ids: ids, cache: d.Cache}
 	s.auth = authService{schema: schema, cluster: d.Cluster, keys: d.Keys}
 	s.backup = backupService{backup: d.Backup}
 	s.activity = activityService{local: &s.localActivity, peers: d.ActivityPeers}
-	s.localActivity.deps.Store(&activityDeps{schema: schema, ids: ids, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
+	s.localActivity.deps.Store(&activityDeps{ids: ids, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
 }
 
 // LocalActivity returns an Activity service that reports only on this node. It is safe to use

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 )
@@ -10,9 +11,8 @@ import (
 // cacheService implements liana.v1.Cache.
 type cacheService struct {
 	pb.UnimplementedCacheServer
-	schema schemaFunc
-	ids    idCodec
-	cache  backend.Cache // may be nil
+	ids   idCodec
+	cache backend.Cache // may be nil
 }
 
 // Defaults and limits of request fields.
@@ -52,7 +52,11 @@ func (s *cacheService) GetCacheStats(ctx context.Context, _ *pb.GetCacheStatsReq
 }
 
 func (s *cacheService) DropCached(ctx context.Context, req *pb.DropCachedRequest) (*pb.DropCachedResponse, error) {
-	v, err := s.schema.codec().decodeVertex("vertex", req.GetVertex())
+	var v graph.Vertex
+	_, err := s.ids.read(ctx, graph.ReadOptions{Level: graph.Linearizable}, func(sc schemaCodec) (err error) {
+		v, err = sc.decodeVertex("vertex", req.GetVertex())
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

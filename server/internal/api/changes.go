@@ -38,7 +38,7 @@ const (
 )
 
 func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
-	sc := s.schema.codec()
+	sc := s.ids.codec()
 	q, err := sc.decodeWatch(req)
 	if err != nil {
 		return err
@@ -123,6 +123,9 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 			return f, err
 		}
 		f.Vertex = &v
+		if sc.StringIDs(v.Type) {
+			f.StringID = req.GetVertex().GetId()
+		}
 	}
 	return f, nil
 }
@@ -178,7 +181,7 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	}
 	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot()), Position: c.Position}
 	if c.Kind == graph.CounterChanged {
-		out.Counter, out.Value, out.Deleted, out.Expires = sc.encodeCounter(c.Counter), c.Value, c.Deleted, c.Expires
+		out.Counter, out.Value, out.Deleted, out.Expires = sc.encodeCounter(c.Counter, c.StringID), c.Value, c.Deleted, c.Expires
 		return out, nil
 	}
 	props, err := graph.DecodeProps(c.Edge.Props)
@@ -189,19 +192,28 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	out.OldTime = c.OldTime
 	out.Edge = &pb.Edge{
 		Type: def.Name, Time: c.Edge.Time, Properties: props,
-		Src: &pb.Vertex{Type: sc.VertexTypeName(c.List.Vertex.Type), Id: pb.FormatID(c.List.Vertex.ID)},
-		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: pb.FormatID(c.Edge.Peer)},
+		Src: sc.encodeChangedVertex(c.List.Vertex, c.StringID),
+		Dst: sc.encodeChangedVertex(graph.Vertex{Type: def.To, ID: c.Edge.Peer}, c.PeerStringID),
 	}
 	return out, nil
 }
 
-func (sc schemaCodec) encodeCounter(c graph.CounterRef) *pb.CounterRef {
+// encodeChangedVertex encodes a vertex of a change, which already carries any string ID.
+func (sc schemaCodec) encodeChangedVertex(v graph.Vertex, stringID string) *pb.Vertex {
+	out := &pb.Vertex{Type: sc.VertexTypeName(v.Type), Id: stringID}
+	if !sc.StringIDs(v.Type) {
+		out.Id = pb.FormatID(v.ID)
+	}
+	return out
+}
+
+func (sc schemaCodec) encodeCounter(c graph.CounterRef, stringID string) *pb.CounterRef {
 	if c.Key != "" {
 		// Redis clients can create keys that are not valid UTF-8. Protobuf cannot encode such a
 		// string, which would fail every watch that reaches the change.
 		return &pb.CounterRef{Key: strings.ToValidUTF8(c.Key, "\uFFFD")}
 	}
-	out := &pb.CounterRef{Vertex: &pb.Vertex{Type: sc.VertexTypeName(c.Vertex.Type), Id: pb.FormatID(c.Vertex.ID)}}
+	out := &pb.CounterRef{Vertex: sc.encodeChangedVertex(c.Vertex, stringID)}
 	if def, ok := sc.MetricByID(c.Vertex.Type, c.Metric); ok {
 		out.Metric = def.Name
 	}

@@ -36,9 +36,11 @@ var (
 
 func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
 	var inc graph.Increment
-	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		inc, err = decodeIncrement(sc, "increment", req.GetIncrement())
 		return err
+	}, func(md *graph.Metadata) error {
+		return incrementFields.rename(md.ValidateIncrements([]graph.Increment{inc}, req.GetRequestId()))
 	})
 	if err != nil {
 		return nil, err
@@ -62,7 +64,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
 	incs := make([]graph.Increment, len(req.GetIncrements()))
-	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		for i, p := range req.GetIncrements() {
 			if incs[i], err = decodeIncrement(sc, "increment", p); err != nil {
 				_, err = decodeIncrement(sc, elementPath("increments", i), p) // Format the field path only on failure.
@@ -70,6 +72,8 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 			}
 		}
 		return nil
+	}, func(md *graph.Metadata) error {
+		return md.ValidateIncrements(incs, req.GetRequestId())
 	})
 	if err != nil {
 		return nil, err
@@ -170,12 +174,23 @@ func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []g
 		requested[i] = &pb.CounterRef{Vertex: ref.GetVertex(), Metric: name}
 		refs[i] = graph.CounterRef{Vertex: v, Metric: m}
 	}
-	return requested, refs, nil
+	return requested, refs, checkKeyBytes("metrics", requested)
 }
 
-// maxKeyBytes limits the total size of the keys in a BatchGet, because the response repeats them
-// and must stay below 4 MiB.
+// maxKeyBytes limits the total size of the keys, IDs and names in a read, because the response
+// repeats them and must stay below 4 MiB.
 const maxKeyBytes = 3 << 20
+
+func checkKeyBytes(field string, refs []*pb.CounterRef) error {
+	n := 0
+	for _, ref := range refs {
+		n += len(ref.GetKey()) + len(ref.GetVertex().GetType()) + len(ref.GetVertex().GetId()) + len(ref.GetMetric())
+	}
+	if n > maxKeyBytes {
+		return graph.Invalidf(field, fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "has %d bytes of keys, IDs and names", n)
+	}
+	return nil
+}
 
 func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersRequest) (*pb.BatchGetCountersResponse, error) {
 	opts, err := decodeConsistency(req.GetConsistency())
@@ -198,12 +213,8 @@ func (s *counterService) BatchGet(ctx context.Context, req *pb.BatchGetCountersR
 	if err != nil {
 		return nil, err
 	}
-	keys := 0
-	for _, ref := range requested {
-		keys += len(ref.GetKey())
-	}
-	if keys > maxKeyBytes {
-		return nil, graph.Invalidf("counters", fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "has %d bytes of keys", keys)
+	if err := checkKeyBytes("counters", requested); err != nil {
+		return nil, err
 	}
 	values, token, err := s.backend.GetCounters(ctx, opts, refs)
 	if err != nil {
@@ -222,9 +233,11 @@ func encodeCounters(requested []*pb.CounterRef, values []graph.CounterValue) []*
 
 func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
 	var ref graph.CounterRef
-	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ref, err = sc.creating(true).decodeWritableCounter("counter", req.GetCounter())
 		return err
+	}, func(md *graph.Metadata) error {
+		return md.ValidateExpiry(req.GetExpireAt())
 	})
 	if err != nil {
 		return nil, err
@@ -238,10 +251,10 @@ func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*p
 
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
 	var ref graph.CounterRef
-	_, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ref, err = sc.decodeWritableCounter("counter", req.GetCounter())
 		return err
-	})
+	}, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -61,7 +61,7 @@ func TestPageSizeIsReducedOnlyForLongNames(t *testing.T) {
 // Redis clients can create keys that are not valid UTF-8. Such keys must not break watches.
 func TestEncodeCounterSanitizesInvalidUTF8(t *testing.T) {
 	for _, key := range []string{"\xff\x00", "plain", "\u00e9"} {
-		ref := schemaCodec{Schema: graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key})
+		ref := schemaCodec{Schema: graph.DefaultSchema()}.encodeCounter(graph.CounterRef{Key: key}, "")
 		if _, err := proto.Marshal(ref); err != nil {
 			t.Errorf("key %q: %v", key, err)
 		}

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+	"context"
 	"slices"
 	"unicode/utf8"
 
@@ -25,8 +27,8 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 		}
 		q.Edges = def.ID
 	}
-	return s.export(stream, q, func(sc schemaCodec, part snapshot.ExportPage, done float64) error {
-		return sendInChunks(part.Edges, sc.encodeExportedEdge, func(edges []*pb.Edge) error {
+	return s.export(stream, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+		return sendInChunks(stream.Context(), enc, part.Edges, enc.encodeExportedEdge, func(edges []*pb.Edge) error {
 			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
 		})
 	})
@@ -35,8 +37,8 @@ func (s *adminService) ExportEdges(req *pb.ExportEdgesRequest, stream grpc.Serve
 func (s *adminService) ExportCounters(
 	_ *pb.ExportCountersRequest, stream grpc.ServerStreamingServer[pb.ExportCountersResponse],
 ) error {
-	return s.export(stream, snapshot.ExportQuery{Counters: true}, func(sc schemaCodec, part snapshot.ExportPage, done float64) error {
-		return sendInChunks(part.Counters, sc.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
+	return s.export(stream, snapshot.ExportQuery{Counters: true}, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+		return sendInChunks(stream.Context(), enc, part.Counters, enc.encodeExportedCounter, func(counters []*pb.ExportedCounter) error {
 			return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 		})
 	})
@@ -45,26 +47,31 @@ func (s *adminService) ExportCounters(
 // export calls visit with each page of a snapshot. It reads the schema again for each page, because
 // the snapshot may contain types that were added or dropped after the call started.
 func (s *adminService) export(
-	stream grpc.ServerStream, q snapshot.ExportQuery, visit func(schemaCodec, snapshot.ExportPage, float64) error,
+	stream grpc.ServerStream, q snapshot.ExportQuery, visit func(*encoder, snapshot.ExportPage, float64) error,
 ) error {
 	end, err := s.startScan()
 	if err != nil {
 		return err
 	}
 	defer end()
+	// All pages use the timeline of the start, so that a restore cannot change the meaning of their IDs.
+	first := s.ids.codec()
 	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
-		sc := s.schema.codec()
+		sc := s.ids.codec()
 		part.Edges = slices.DeleteFunc(part.Edges, func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
 		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
 			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
 		})
-		return visit(sc, part, done)
+		sc.stringIDs = cmp.Or(first.stringIDs, sc.stringIDs)
+		return visit(s.ids.encoder(sc, 2*len(part.Edges)+len(part.Counters)), part, done)
 	})
 }
 
 // sendInChunks sends rows in messages of limited size. If there are no rows, it sends one empty
 // message to report progress.
-func sendInChunks[Row, Wire any](rows []Row, encode func(Row) (Wire, error), send func([]Wire) error) error {
+func sendInChunks[Row, Wire any](
+	ctx context.Context, enc *encoder, rows []Row, encode func(Row) (Wire, error), send func([]Wire) error,
+) error {
 	for first := true; first || len(rows) > 0; first = false {
 		out := make([]Wire, min(len(rows), exportMessageRows))
 		for i := range out {
@@ -72,6 +79,9 @@ func sendInChunks[Row, Wire any](rows []Row, encode func(Row) (Wire, error), sen
 			if out[i], err = encode(rows[i]); err != nil {
 				return err
 			}
+		}
+		if err := enc.flush(ctx); err != nil {
+			return err
 		}
 		if err := send(out); err != nil {
 			return err
@@ -81,8 +91,8 @@ func sendInChunks[Row, Wire any](rows []Row, encode func(Row) (Wire, error), sen
 	return nil
 }
 
-func (sc schemaCodec) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error) {
-	def, ok := sc.EdgeTypeByID(e.Type)
+func (enc *encoder) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error) {
+	def, ok := enc.EdgeTypeByID(e.Type)
 	if !ok {
 		return nil, kv.Corruptionf("edge type %d is not in the schema", e.Type)
 	}
@@ -91,17 +101,19 @@ func (sc schemaCodec) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, err
 		return nil, err
 	}
 	return &pb.Edge{
-		Src: &pb.Vertex{Type: sc.VertexTypeName(def.From), Id: pb.FormatID(e.Src)}, Type: def.Name,
-		Dst: &pb.Vertex{Type: sc.VertexTypeName(def.To), Id: pb.FormatID(e.Dst)}, Time: e.Time, Properties: props,
+		Src: enc.vertex(graph.Vertex{Type: def.From, ID: e.Src}), Type: def.Name,
+		Dst: enc.vertex(graph.Vertex{Type: def.To, ID: e.Dst}), Time: e.Time, Properties: props,
 	}, nil
 }
 
-func (sc schemaCodec) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCounter, error) {
+func (enc *encoder) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCounter, error) {
 	out := &pb.ExportedCounter{Value: c.Value, ExpireAt: c.ExpireAt}
 	switch key := c.Counter.Key; {
 	case key == "":
-		ref := sc.encodeCounter(c.Counter)
-		out.Vertex, out.Metric = ref.GetVertex(), ref.GetMetric()
+		out.Vertex = enc.vertex(c.Counter.Vertex)
+		if def, ok := enc.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric); ok {
+			out.Metric = def.Name
+		}
 	case utf8.ValidString(key):
 		out.Key = key
 	default:

@@ -2,10 +2,12 @@ package api
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -13,19 +15,91 @@ import (
 // idCodec converts between the vertex IDs of callers and the integers that storage uses.
 type idCodec struct {
 	schema schemaFunc
+	dict   *dictionary.Dictionary
 }
 
 // read calls decode, which must decode all vertex IDs of a read request, and returns the codec that
 // decode used. It may call decode twice, first to collect string IDs and again after it has
-// resolved them in one batch, so decode must overwrite its results instead of appending to them.
-func (c idCodec) read(_ context.Context, _ graph.ReadOptions, decode func(schemaCodec) error) (schemaCodec, error) {
-	sc := c.schema.codec()
-	return sc, decode(sc)
+// resolved them in one batch, so decode must overwrite its results and must decode the same IDs in
+// the same order.
+func (c idCodec) read(ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error) (schemaCodec, error) {
+	sc := c.codec()
+	if err := decode(sc); err != nil || sc.stringIDs == nil {
+		return sc, err
+	}
+	return sc, sc.resolve(ctx, opts, decode)
 }
 
-// write is like read for a write request. See also schemaCodec.creating.
-func (c idCodec) write(ctx context.Context, decode func(schemaCodec) error) (schemaCodec, error) {
-	return c.read(ctx, graph.ReadOptions{Level: graph.Linearizable}, decode)
+// write is like read for a write request, and returns the context to write with. If the request has
+// string IDs, write calls validate before it adds any to the dictionary (see schemaCodec.creating),
+// so that an invalid request changes nothing. validate may be nil.
+func (c idCodec) write(
+	ctx context.Context, decode func(schemaCodec) error, validate func(*graph.Metadata) error,
+) (context.Context, error) {
+	sc := c.codec()
+	if err := decode(sc); err != nil || sc.stringIDs == nil || len(sc.stringIDs.IDs()) == 0 {
+		return ctx, err
+	}
+	if validate != nil {
+		if err := validate(c.dict.Meta()); err != nil {
+			return ctx, err
+		}
+	}
+	err := sc.resolve(ctx, graph.ReadOptions{Level: graph.Linearizable}, decode)
+	return graph.WithTimeline(ctx, sc.stringIDs.Timeline()), err
+}
+
+// codec returns the codec for one request. It must be called before the request reads any data.
+func (c idCodec) codec() schemaCodec {
+	sc := c.schema.codec()
+	for _, def := range sc.VertexTypes() {
+		if def.StringIDs {
+			sc.stringIDs = &requestIDs{Batch: c.dict.NewBatch()}
+			break
+		}
+	}
+	return sc
+}
+
+// requestIDs holds the string IDs of a request.
+type requestIDs struct {
+	*dictionary.Batch
+	resolved  bool
+	remaining []uint64 // resolved IDs that the second pass has not decoded yet
+}
+
+func (sc schemaCodec) resolve(ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error) error {
+	ids := sc.stringIDs
+	changed, err := ids.Resolve(ctx, opts)
+	if ids.resolved = true; !changed {
+		return err
+	}
+	ids.remaining = ids.IDs()
+	return decode(sc)
+}
+
+func (sc schemaCodec) decodeStringID(field string, t graph.VertexType, text string) (id uint64, err error) {
+	if err := graph.ValidateStringID(field, text); err != nil {
+		return 0, err
+	}
+	switch ids := sc.stringIDs; {
+	case ids == nil || ids.resolved && len(ids.remaining) == 0:
+		return 0, errors.New("bug: a string ID was decoded outside idCodec.read and idCodec.write")
+	case ids.resolved:
+		id, ids.remaining = ids.remaining[0], ids.remaining[1:]
+		return id, nil
+	default:
+		return ids.Add(t, text, sc.create), nil
+	}
+}
+
+// pageConsistency returns the consistency for resolving the IDs of a paged read. A later page must
+// find every ID that the first page found, even on a replica that lags.
+func pageConsistency(opts graph.ReadOptions, pageToken string) graph.ReadOptions {
+	if pageToken != "" {
+		opts.Level = graph.Linearizable
+	}
+	return opts
 }
 
 // creating returns a codec for the IDs of an operation. If create is set, the operation can give a
@@ -37,6 +111,9 @@ func (sc schemaCodec) creating(create bool) schemaCodec {
 
 // decodeID returns the internal ID of a vertex of type t.
 func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (uint64, error) {
+	if sc.StringIDs(t) {
+		return sc.decodeStringID(field, t, text)
+	}
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err == nil {
 		return id, graph.ValidateID(field, id)
@@ -65,6 +142,9 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 		if len(texts) > 0 {
 			return nil, graph.Invalidf("packed_"+field, field+" or packed_"+field, "cannot be combined with %s", field)
 		}
+		if sc.StringIDs(t) {
+			return nil, graph.Invalidf("packed_"+field, "only for integer IDs", "vertex type %q has string IDs; use %s", sc.VertexTypeName(t), field)
+		}
 		for i, id := range packed {
 			if graph.ValidateID("", id) != nil { // Format the field path only on failure.
 				return nil, graph.ValidateID(elementPath("packed_"+field, i), id)
@@ -86,23 +166,36 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 const maxIntIDBytes = 20
 
 // maxIDBytes returns the maximum length of an ID of type t in a response.
-func (sc schemaCodec) maxIDBytes(graph.VertexType) int { return maxIntIDBytes }
+func (sc schemaCodec) maxIDBytes(t graph.VertexType) int {
+	if sc.StringIDs(t) {
+		return graph.MaxStringID
+	}
+	return maxIntIDBytes
+}
 
 // encoder builds response messages. Their vertex IDs are complete only after flush.
 type encoder struct {
 	schemaCodec
 	digits strings.Builder // backs all integer IDs, to save allocations
+
+	dict    *dictionary.Dictionary
+	pending []graph.Vertex // vertices with string IDs
+	targets []*string      // where to store the ID of each pending vertex
 }
 
-// encoder returns an encoder for about n vertex IDs.
+// encoder returns an encoder for about n vertex IDs. sc must come from c.
 func (c idCodec) encoder(sc schemaCodec, n int) *encoder {
-	enc := &encoder{schemaCodec: sc}
+	enc := &encoder{schemaCodec: sc, dict: c.dict}
 	enc.digits.Grow(n * maxIntIDBytes / 2)
 	return enc
 }
 
 // setID arranges for *dst to hold the caller's ID of v.
 func (enc *encoder) setID(dst *string, v graph.Vertex) {
+	if enc.stringIDs != nil && enc.StringIDs(v.Type) {
+		enc.pending, enc.targets = append(enc.pending, v), append(enc.targets, dst)
+		return
+	}
 	var buf [maxIntIDBytes]byte
 	start := enc.digits.Len()
 	enc.digits.Write(strconv.AppendUint(buf[:0], v.ID, 10))
@@ -119,4 +212,14 @@ func (enc *encoder) setVertex(dst *pb.Vertex, v graph.Vertex) *pb.Vertex {
 func (enc *encoder) vertex(v graph.Vertex) *pb.Vertex { return enc.setVertex(new(pb.Vertex), v) }
 
 // flush looks up the pending string IDs in one batch.
-func (enc *encoder) flush(context.Context) error { return nil }
+func (enc *encoder) flush(ctx context.Context) error {
+	if len(enc.pending) == 0 {
+		return nil
+	}
+	texts, err := enc.dict.Strings(ctx, enc.stringIDs.Timeline(), enc.pending)
+	for i, text := range texts {
+		*enc.targets[i] = text
+	}
+	enc.pending, enc.targets = nil, nil
+	return err
+}

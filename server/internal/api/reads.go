@@ -267,7 +267,7 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		return nil, err
 	}
 	var list edgeList
-	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+	sc, err := s.ids.read(ctx, pageConsistency(opts, req.GetPageToken()), func(sc schemaCodec) (err error) {
 		list, err = decodeList(sc, req)
 		return err
 	})

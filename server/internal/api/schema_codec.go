@@ -20,7 +20,8 @@ func (f schemaFunc) codec() schemaCodec { return schemaCodec{Schema: f()} }
 // schema IDs. In its methods, the field parameter names the request field to cite in an error.
 type schemaCodec struct {
 	*graph.Schema
-	create bool // see creating
+	create    bool        // see creating
+	stringIDs *requestIDs // set by idCodec if the schema has string IDs
 }
 
 func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, error) {

@@ -37,7 +37,7 @@ func (s *graphService) combine(ctx context.Context, op query.SetOp, req setReque
 		return setPage{}, err
 	}
 	q := query.SetQuery{Op: op, PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges())}
-	sc, err := s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
+	sc, err := s.ids.read(ctx, pageConsistency(opts, req.GetPageToken()), func(sc schemaCodec) (err error) {
 		if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 			return err
 		}

@@ -33,16 +33,25 @@ func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobReq
 }
 
 func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.Vertex) (*pb.VertexJob, error) {
-	sc := s.schema.codec()
-	x, err := sc.decodeVertex("vertex", v)
+	var x graph.Vertex
+	var unknown bool
+	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+		// Hiding a vertex without data has an effect, because it rejects later edges.
+		x, err = sc.creating(op == graph.VertexHide).decodeVertex("vertex", v)
+		unknown = sc.StringIDs(x.Type) && x.IsPlaceholder()
+		return err
+	}, nil)
 	if err != nil {
 		return nil, err
+	}
+	if unknown {
+		return encodeVertexJob(v, graph.VertexJob{}), nil
 	}
 	job, err := s.backend.VertexJob(ctx, op, x)
 	if err != nil {
 		return nil, err
 	}
-	return sc.encodeVertexJob(job), nil
+	return encodeVertexJob(v, job), nil
 }
 
 // maxListedJobs limits the vertex jobs in a ListJobsResponse. The message stays below gRPC's 4 MiB
@@ -50,16 +59,16 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 const maxListedJobs = 10_000
 
 func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb.ListJobsResponse, error) {
+	enc := s.ids.encoder(s.ids.codec(), 0)
 	all, err := s.backend.Jobs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	sc := s.schema.codec()
-	resp := &pb.ListJobsResponse{Drop: sc.encodeDropJob(all)}
+	resp := &pb.ListJobsResponse{Drop: enc.encodeDropJob(all)}
 	remaining := map[graph.Backfill]float64{} // fraction of all slots that each backfill has left
 	for _, shard := range all {
 		for _, j := range shard.Vertices[:min(len(shard.Vertices), maxListedJobs-len(resp.Vertices))] {
-			resp.Vertices = append(resp.Vertices, sc.encodeVertexJob(j))
+			resp.Vertices = append(resp.Vertices, encodeVertexJob(enc.vertex(j.Vertex), j))
 		}
 		for _, b := range shard.Backfills {
 			remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.SlotFraction
@@ -70,15 +79,14 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	})
 	for _, b := range order {
 		b.Done = 1 - remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}]
-		resp.Backfills = append(resp.Backfills, encodeBackfills(sc.Schema, []graph.Backfill{b})...)
+		resp.Backfills = append(resp.Backfills, encodeBackfills(enc.Schema, []graph.Backfill{b})...)
 	}
-	return resp, nil
+	return resp, enc.flush(ctx)
 }
 
-func (sc schemaCodec) encodeVertexJob(j graph.VertexJob) *pb.VertexJob {
+func encodeVertexJob(v *pb.Vertex, j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
-		Vertex: &pb.Vertex{Type: sc.VertexTypeName(j.Vertex.Type), Id: pb.FormatID(j.Vertex.ID)},
-		State:  encodeVertexState(j.State), StartTime: j.StartTime, Total: j.Total, Done: j.Done,
+		Vertex: v, State: encodeVertexState(j.State), StartTime: j.StartTime, Total: j.Total, Done: j.Done,
 	}
 }
 

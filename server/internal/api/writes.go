@@ -108,9 +108,12 @@ func (s *graphService) writeEdge(
 		return r, fields.rename(err)
 	}
 	var def *graph.EdgeTypeDef
-	_, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, m.RequestID)).decodeEndpoints(prefix, e.GetType(), e.GetSrc(), e.GetDst())
 		return err
+	}, func(md *graph.Metadata) error {
+		m.Type = def.ID
+		return fields.rename(md.NormalizeMutations(md.Schema(), []graph.Mutation{m}))
 	})
 	if err != nil {
 		return r, err
@@ -197,9 +200,11 @@ func (s *graphService) mutateBatch(ctx context.Context, batch []*pb.Mutation, wa
 		return batchResult{}, err
 	}
 	var ms []graph.Mutation
-	_, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ms, err = decodeMutations(sc, batch, requestID)
 		return err
+	}, func(md *graph.Metadata) error {
+		return md.NormalizeMutations(md.Schema(), ms)
 	})
 	if err != nil {
 		return batchResult{}, err

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -114,12 +113,11 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 }
 
 func parseVertex(text string) (*pb.Vertex, error) {
-	kind, number, _ := strings.Cut(text, ":")
-	id, err := strconv.ParseUint(number, 10, 64)
-	if kind == "" || err != nil {
+	kind, id, _ := strings.Cut(text, ":")
+	if kind == "" || id == "" {
 		return nil, status.Error(codes.InvalidArgument, "invalid vertex: use the form type:id, such as note:7")
 	}
-	return &pb.Vertex{Type: kind, Id: pb.FormatID(id)}, nil
+	return &pb.Vertex{Type: kind, Id: id}, nil
 }
 
 // addLists adds the lists that a vertex of this type can have.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv/counter"
 )
 
@@ -45,6 +46,10 @@ type batch struct {
 	transactions []span
 	results      []graph.EditResult
 	refs         []graph.CounterRef
+
+	stringEdits []stringEdit
+	// stringID is the string ID in the last parsed key, or "". New edits of a vertex belong to that key.
+	stringID string
 }
 
 // A pipeline that exceeds these limits is executed as several consecutive batches.
@@ -60,7 +65,7 @@ func (b *batch) reset() {
 	clear(b.replies)
 	clear(b.edits)
 	clear(b.results)
-	b.schema = nil
+	b.schema, b.stringEdits, b.stringID = nil, nil, ""
 	b.replies, b.edits, b.startsKey, b.transactions, b.results = b.replies[:0], b.edits[:0], b.startsKey[:0], b.transactions[:0], b.results[:0]
 }
 
@@ -69,20 +74,24 @@ func (b *batch) isOversized() bool {
 	return cap(b.edits) > 4*maxEdits || cap(b.replies) > 4*maxBatchCommands
 }
 
-func (b *batch) addEdit(e graph.CounterEdit) {
-	b.edits = append(b.edits, e)
-	b.startsKey = append(b.startsKey, true)
-}
+func (b *batch) addEdit(e graph.CounterEdit) { b.appendEdit(e, true) }
 
 // addEditToKey adds an edit that belongs to the same Redis key as the previous one.
-func (b *batch) addEditToKey(e graph.CounterEdit) {
-	b.edits = append(b.edits, e)
-	b.startsKey = append(b.startsKey, false)
+func (b *batch) addEditToKey(e graph.CounterEdit) { b.appendEdit(e, false) }
+
+func (b *batch) appendEdit(e graph.CounterEdit, startsKey bool) {
+	if b.stringID != "" && e.Counter.Key == "" {
+		b.stringEdits = append(b.stringEdits, stringEdit{len(b.edits), b.stringID})
+	}
+	b.edits, b.startsKey = append(b.edits, e), append(b.startsKey, startsKey)
 }
 
 // truncate keeps only the given numbers of replies and edits.
 func (b *batch) truncate(replies, edits int) {
 	b.replies, b.edits, b.startsKey = b.replies[:replies], b.edits[:edits], b.startsKey[:edits]
+	for n := len(b.stringEdits); n > 0 && b.stringEdits[n-1].index >= edits; n-- {
+		b.stringEdits = b.stringEdits[:n-1]
+	}
 }
 
 // isPlainRead reports whether edit i is a read outside any transaction.
@@ -101,12 +110,21 @@ func (b *batch) isPlainRead(i int) bool {
 // execute fills in b.results. Reads before the first write and after the last are ordinary reads,
 // which caches and followers may serve. Reads between two writes go through the Raft log together
 // with the writes, which preserves the command order without splitting the log entry.
-func (b *batch) execute(ctx context.Context, backend Backend, s *graph.Session) {
+func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dictionary.Dictionary, s *graph.Session) {
 	n := len(b.edits)
 	if cap(b.results) < n {
 		b.results = make([]graph.EditResult, n)
 	}
 	b.results = b.results[:n]
+	if len(b.stringEdits) > 0 {
+		var err error
+		if ctx, err = b.resolveStringIDs(ctx, dict(), s); err != nil {
+			for i := range b.results {
+				b.results[i] = graph.EditResult{Err: err}
+			}
+			return
+		}
+	}
 	first, last := 0, n
 	for first < n && b.isPlainRead(first) {
 		first++

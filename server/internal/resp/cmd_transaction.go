@@ -118,7 +118,7 @@ func (p *planner) isSingleVertexKey(from int) bool {
 	for i, e := range p.batch.edits[from:] {
 		v, ok, isNumber := e.Counter.Vertex, true, e.Counter.Key != ""
 		if isNumber {
-			v, ok = parseVertex(p.schema, []byte(e.Counter.Key))
+			v, _, ok = p.parseVertex([]byte(e.Counter.Key))
 		}
 		if i == 0 {
 			first = v

@@ -254,7 +254,7 @@ func (c *conn) processBatch(args [][]byte) error {
 
 func (c *conn) executeAndReply(ctx context.Context, backend Backend) error {
 	if len(c.batch.edits) > 0 {
-		c.batch.execute(ctx, backend, c.session)
+		c.batch.execute(ctx, backend, c.server.host.Dictionary, c.session)
 	}
 	c.w.retrySafe = c.isRetrySafe()
 	for i := range c.batch.replies {

@@ -36,21 +36,28 @@ func (p *planner) parseKey(b []byte) (key, string) {
 	if len(b) == 0 || len(b) > graph.MaxCounterKey {
 		return key{}, errKey
 	}
-	v, ok := parseVertex(p.schema, b)
+	v, stringID, ok := p.parseVertex(b)
+	p.batch.stringID = stringID
 	return key{ref: graph.CounterRef{Key: string(b)}, vertex: v, isVertex: ok}, ""
 }
 
-func parseVertex(s *graph.Schema, b []byte) (graph.Vertex, bool) {
-	i := bytes.LastIndexByte(b, ':')
-	if i < 1 || i+1 == len(b) || b[i+1] == '0' && i+2 < len(b) {
-		return graph.Vertex{}, false
+// parseVertex parses type:id. For a string ID, which may contain colons, v is its placeholder.
+func (p *planner) parseVertex(b []byte) (v graph.Vertex, stringID string, ok bool) {
+	name, text, _ := bytes.Cut(b, []byte(":"))
+	if len(text) == 0 {
+		return v, "", false
 	}
-	id, ok := parseUint(b[i+1:])
-	if !ok || id > graph.MaxID {
-		return graph.Vertex{}, false
+	if v.Type, ok = p.schema.VertexType(string(name)); !ok {
+		return v, "", false
 	}
-	t, ok := s.VertexType(string(b[:i]))
-	return graph.Vertex{Type: t, ID: id}, ok
+	if p.schema.StringIDs(v.Type) {
+		if stringID = string(text); graph.ValidateStringID("", stringID) != nil {
+			return v, "", false
+		}
+		return p.conn.server.host.Dictionary().StringID(v.Type, stringID).Placeholder(), stringID, true
+	}
+	v.ID, ok = parseUint(text)
+	return v, "", ok && v.ID <= graph.MaxID && (text[0] != '0' || len(text) == 1)
 }
 
 // stringKey returns the counter that a string command addresses.

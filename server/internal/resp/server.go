@@ -15,6 +15,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
@@ -28,6 +29,8 @@ const UnknownOutcome = "UNKNOWNOUTCOME"
 type Host struct {
 	// Backend returns the backend, or nil while the node is starting.
 	Backend func() Backend
+	// Dictionary resolves string IDs. It is called only if the schema of the backend has any.
+	Dictionary func() *dictionary.Dictionary
 	// FormatError converts an error to a Redis error: an uppercase prefix, such as UnknownOutcome,
 	// and a message.
 	FormatError func(error) string

@@ -120,6 +120,8 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
+	// grpc-gateway splits the path at "%2F" but not at "%2f". An escaped slash is part of a string ID.
+	r.URL.RawPath = strings.ReplaceAll(r.URL.RawPath, "%2F", "%2f")
 	g.mux.ServeHTTP(w, r.WithContext(withPeer(r)))
 }
 

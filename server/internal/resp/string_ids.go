@@ -1,0 +1,39 @@
+package resp
+
+import (
+	"context"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/dictionary"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// stringEdit marks an edit of a vertex that has a string ID. Until the batch is executed, the edit
+// refers to the placeholder of the ID, which is in the correct slot.
+type stringEdit struct {
+	index int // in batch.edits
+	id    string
+}
+
+// resolveStringIDs replaces the placeholders in the edits. It returns the context for the edits.
+func (b *batch) resolveStringIDs(ctx context.Context, dict *dictionary.Dictionary, s *graph.Session) (context.Context, error) {
+	var opts graph.ReadOptions
+	ids := dict.NewBatch()
+	b.refs = b.refs[:0]
+	for _, se := range b.stringEdits {
+		e := &b.edits[se.index]
+		ids.Add(e.Counter.Vertex.Type, se.id, e.Kind == counter.Add || e.Kind == counter.Put)
+		b.refs = append(b.refs, e.Counter)
+		if !b.isPlainRead(se.index) {
+			opts.Level = graph.Linearizable
+		}
+	}
+	opts.Token = s.TokenFor(b.refs)
+	if _, err := ids.Resolve(ctx, opts); err != nil {
+		return ctx, err
+	}
+	for i, id := range ids.IDs() {
+		b.edits[b.stringEdits[i].index].Counter.Vertex.ID = id
+	}
+	return graph.WithTimeline(ctx, ids.Timeline()), nil
+}

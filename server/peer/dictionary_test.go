@@ -1,0 +1,22 @@
+package peer
+
+import (
+	"context"
+
+	"github.com/lianadb/liana/graph"
+)
+
+func (e *fakeNode) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error) {
+	internal[0] = graph.MaxID
+	return 78, e.record(ctx, []any{level, ids})
+}
+
+func (e *fakeNode) LookupStrings(ctx context.Context, level graph.ReadLevel, vs []graph.Vertex, texts []string) (uint64, error) {
+	texts[0] = "alice"
+	return 78, e.record(ctx, []any{level, vs})
+}
+
+func (e *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (uint64, error) {
+	internal[0] = graph.MaxID
+	return 78, e.record(ctx, []any{graph.TimelineFrom(ctx), ids})
+}
