@@ -29,6 +29,8 @@ type Report struct {
 	Faults   uint64
 	Findings []string // descriptions of the first MaxFindings faults
 	Repairs  Repairs
+	// LostStringIDs counts the faults of a local check that are missing dictionary rows.
+	LostStringIDs uint64
 
 	// RepairedFaults counts the faults that were repaired, and Repaired describes them. They are not
 	// included in Faults.

@@ -29,6 +29,7 @@ func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
 	case err != nil:
 		return err
 	case text == "":
+		s.report.LostStringIDs++
 		s.report.Faultf("%s: the string ID of the vertex is missing from the dictionary of shard %d; "+
 			"add one of its edges or set one of its counters again to restore the ID", v.Schema.DescribeVertex(owner), v.Shard)
 	case graph.ValidateStringID("", text) != nil:

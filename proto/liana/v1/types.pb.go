@@ -132,7 +132,8 @@ func (ReadLevel) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_types_proto_rawDescGZIP(), []int{1}
 }
 
-// Sorts edges by their time or by the ID of the vertex at the other end.
+// Sorts edges by their time or by the ID of the vertex at the other end. The order of string IDs
+// is stable, but not alphabetical.
 type Order int32
 
 const (

@@ -54,7 +54,7 @@ func New(cfg Config) (*Gateway, error) {
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler()),
 		runtime.WithErrorHandler(handleRPCError),
 		runtime.WithRoutingErrorHandler(handleRoutingError),
-		runtime.WithUnescapingMode(runtime.UnescapingModeAllCharacters),
+		runtime.WithUnescapingMode(runtime.UnescapingModeAllExceptSlash),
 		runtime.WithDisablePathLengthFallback(),
 		runtime.WithDisableHTTPMethodOverride(),
 		runtime.WithIncomingHeaderMatcher(dropHeader),
@@ -120,8 +120,10 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	// grpc-gateway splits the path at "%2F" but not at "%2f". An escaped slash is part of a string ID.
-	r.URL.RawPath = strings.ReplaceAll(r.URL.RawPath, "%2F", "%2f")
+	if r.URL.RawPath != "" && strings.HasPrefix(r.URL.Path, "/v1/counters/") {
+		// The mux unescapes slashes in a vertex ID, but not in a counter key, which spans segments.
+		r.URL.RawPath = strings.NewReplacer("%2F", "/", "%2f", "/").Replace(r.URL.RawPath)
+	}
 	g.mux.ServeHTTP(w, r.WithContext(withPeer(r)))
 }
 

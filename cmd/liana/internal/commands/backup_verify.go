@@ -197,10 +197,14 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 	if err := a.DrainOutboxes(ctx); err != nil {
 		return a, err
 	}
-	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > 0 {
+	// No repair can recover a lost string ID, so one must not make all later backups unusable.
+	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > a.report.LostStringIDs {
 		err = fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
 	} else if err == nil && a.report.Skipped > 0 {
 		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data", cli.Plural(a.report.Skipped, "item"))
+	} else if err == nil && a.report.LostStringIDs > 0 {
+		r.bar.Clear()
+		env.Logf("warning: the cluster had lost %s before the backup; see liana check", cli.Plural(a.report.LostStringIDs, "string ID"))
 	}
 	return a, err
 }

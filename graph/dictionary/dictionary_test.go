@@ -1,0 +1,142 @@
+package dictionary
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
+)
+
+// laggingStore has an empty follower, so only linearizable reads find its rows.
+type laggingStore struct {
+	rows   map[graph.Vertex]string
+	calls  int
+	onCall func()
+}
+
+func (s *laggingStore) probe(ids []graph.StringID, current, create bool) (internal []uint64, _ error) {
+	if s.calls++; s.onCall != nil {
+		s.onCall()
+	}
+	for _, id := range ids {
+		v, found, _ := id.Probe(func(v graph.Vertex) (string, error) { return s.rows[v], nil })
+		if create {
+			s.rows[v] = id.Text
+		} else if !found || !current {
+			v = id.Placeholder()
+		}
+		internal = append(internal, v.ID)
+	}
+	return internal, nil
+}
+
+func (s *laggingStore) LookupIDs(_ context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {
+	return s.probe(ids, level == graph.Linearizable, false)
+}
+
+func (s *laggingStore) InternIDs(_ context.Context, ids []graph.StringID) ([]uint64, error) {
+	return s.probe(ids, true, true)
+}
+
+func (s *laggingStore) LookupStrings(_ context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error) {
+	s.calls++
+	texts := make([]string, len(vertices))
+	for i, v := range vertices {
+		if level == graph.Linearizable {
+			texts[i] = s.rows[v]
+		}
+	}
+	return texts, nil
+}
+
+func (s *laggingStore) newNode() *Dictionary {
+	return New(Config{}, graph.NewMetadata(1, nil, nil, time.Now), s)
+}
+
+func resolve(t *testing.T, d *Dictionary, text string, create bool, opts graph.ReadOptions) graph.Vertex {
+	t.Helper()
+	b := d.NewBatch()
+	b.Add(1, text, create)
+	if _, err := b.Resolve(t.Context(), opts); err != nil {
+		t.Fatal(err)
+	}
+	return graph.Vertex{Type: 1, ID: b.IDs()[0]}
+}
+
+func TestStaleMissIsConfirmedIfRequired(t *testing.T) {
+	s := &laggingStore{rows: map[graph.Vertex]string{}}
+	alice := resolve(t, s.newNode(), "alice", true, graph.ReadOptions{})
+	for _, opts := range []graph.ReadOptions{{Token: "any"}, {Level: graph.Linearizable}} {
+		d := s.newNode()
+		if v := resolve(t, d, "alice", false, graph.ReadOptions{}); !v.IsPlaceholder() {
+			t.Error("a read without a token went to the leader")
+		}
+		if v := resolve(t, d, "alice", false, opts); v != alice {
+			t.Errorf("%+v: got %v, want %v", opts, v, alice)
+		}
+		if calls := s.calls; resolve(t, d, "alice", false, opts) != alice || s.calls != calls {
+			t.Error("a repeated read was not served from the cache")
+		}
+	}
+	if texts, err := s.newNode().Strings(t.Context(), 1, []graph.Vertex{alice, alice}); fmt.Sprint(texts) != "[alice alice]" {
+		t.Errorf("Strings: got %q, %v", texts, err)
+	}
+}
+
+func TestLookupLearnsOfRestore(t *testing.T) {
+	s := &laggingStore{rows: map[graph.Vertex]string{}}
+	d := s.newNode()
+	resolve(t, d, "alice", true, graph.ReadOptions{})
+	mixed := d.NewBatch()
+	mixed.Add(1, "alice", false)
+	mixed.Add(1, "bob", false)
+	clear(s.rows)
+	s.onCall = func() { d.meta.ObserveTimeline(consistency.NextTimeline(1)) }
+	resolve(t, d, "bob", true, graph.ReadOptions{})
+	if _, err := mixed.Resolve(t.Context(), graph.ReadOptions{}); !errors.Is(err, graph.ErrNotFresh) {
+		t.Errorf("batch with an ID from before the restore: got %v, want ErrNotFresh", err)
+	}
+	if v := resolve(t, d, "alice", false, graph.ReadOptions{}); !v.IsPlaceholder() {
+		t.Error("the cache kept an ID from before the restore")
+	}
+}
+
+// Stored data depends on these values.
+func TestInternalIDsAreStable(t *testing.T) {
+	id := new(laggingStore).newNode().StringID(1, "alice")
+	var candidates []uint64
+	last, _, _ := id.Probe(func(v graph.Vertex) (string, error) {
+		if candidates = append(candidates, v.ID); graph.SlotOf(v) != id.Slot() || v.IsPlaceholder() {
+			t.Errorf("candidate %v is a placeholder or is not in slot %d", v, id.Slot())
+		}
+		return "taken", nil
+	})
+	if got, want := fmt.Sprint(candidates[:2]), "[14610403491590884847 12531589399510540431]"; got != want {
+		t.Errorf("got candidates %s, want %s", got, want)
+	}
+	if !last.IsPlaceholder() || graph.SlotOf(last) != id.Slot() {
+		t.Errorf("got %v, want a placeholder in slot %d", last, id.Slot())
+	}
+}
+
+func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
+	const capacity = 20 * cacheStripes
+	c := newCache[int, int](capacity * entryOverhead)
+	for i := range 10 * capacity {
+		c.put(1, i, i, 0)
+		if _, ok := c.get(1, 0); !ok {
+			t.Fatalf("entry %d evicted the hot entry", i)
+		}
+	}
+	n := 0
+	for i := range c.stripes {
+		n += len(c.stripes[i].recent) + len(c.stripes[i].older)
+	}
+	if n > capacity {
+		t.Errorf("the cache has %d entries, want at most %d", n, capacity)
+	}
+}

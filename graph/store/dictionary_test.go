@@ -1,0 +1,95 @@
+package store_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/dictionary"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/store"
+	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv"
+)
+
+func newStringNode(t *testing.T) *storetest.Node {
+	schema, err := graph.ParseSchema([]byte("{vertices: [{name: user, ids: string}], edges: [{name: follow, from: user, to: user}]}"))
+	graphtest.Must(t, err)
+	return storetest.NewNode(t, true, func(c *store.Config) { c.Schema, c.Shards, c.MaxStaleness = schema, 2, 10*time.Millisecond })
+}
+
+func resolveUsers(t *testing.T, d *dictionary.Dictionary, create bool, texts ...string) []uint64 {
+	t.Helper()
+	b := d.NewBatch()
+	for _, text := range texts {
+		b.Add(1, text, create)
+	}
+	_, err := b.Resolve(t.Context(), graph.ReadOptions{Level: graph.Linearizable})
+	graphtest.Must(t, err)
+	return b.IDs()
+}
+
+func TestDictionarySurvivesSplitRestartAndRestore(t *testing.T) {
+	node := newStringNode(t)
+	texts := make([]string, 3500) // more than one command holds
+	for i := range texts {
+		texts[i] = fmt.Sprint("user ", i)
+	}
+	ids := resolveUsers(t, node.Router().Dictionary(), true, texts...)
+	node.Add(1, ids[0], ids[1], 5)
+	a := verifiedArchive(t, takeBackup(node, 1))
+	node.Reopen()
+	node.SplitRandomShard(rand.New(rand.NewSource(1)), 2)
+	d := node.Router().Dictionary()
+	if !slices.Equal(resolveUsers(t, d, false, texts...), ids) {
+		t.Fatal("the IDs changed after a split and a restart")
+	}
+	late := resolveUsers(t, d, true, "late")[0]
+	ctx := graph.WithTimeline(t.Context(), node.Store.Meta().Timeline())
+	stageRestore(node, 5, a, 1<<20)
+	graphtest.Must(t, node.Store.Restorer.CommitRestore(t.Context(), 5))
+	waitForRestore(node, 5)
+	_, _, err := node.Router().Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: late, Dst: ids[0]}}, graph.WaitBoth)
+	if !errors.Is(err, graph.ErrNotFresh) {
+		t.Errorf("write with an ID that was resolved before the restore: got %v, want ErrNotFresh", err)
+	}
+	if !slices.Equal(resolveUsers(t, d, false, texts...), ids) || resolveUsers(t, d, false, "late")[0] == late {
+		t.Error("the restored dictionary differs from the backup")
+	}
+	node.Check()
+}
+
+func TestLostDictionaryRowIsReportedAndRestoredByWrite(t *testing.T) {
+	node := newStringNode(t)
+	d := node.Router().Dictionary()
+	ids := resolveUsers(t, d, true, "alice", "bob")
+	lost := graph.Vertex{Type: 1, ID: ids[1]}
+	b := node.State.NewBatch()
+	defer b.Close()
+	graphtest.Must(t, errors.Join(b.Delete(codec.StringIDKey(lost)), b.Commit(kv.NoSync)))
+	node.Add(1, ids[0], ids[1], 5)
+	report, err := node.Store.Checker.Check(t.Context(), nil)
+	if err != nil || report.Faults != 1 || report.LostStringIDs != 1 {
+		t.Fatalf("got %+v, %v; want one lost string ID", report, err)
+	}
+	if resolveUsers(t, d, true, "bob")[0] != lost.ID { // The ID is still in the cache.
+		t.Error("the string got another vertex")
+	}
+	node.Check()
+	resolved := check.Report{Findings: report.Findings}
+	resolved.ResolveStringIDs(node.Store.Meta().Schema(), func(vertices []graph.Vertex) []string {
+		texts, err := node.Router().Dictionary().Strings(t.Context(), storetest.Timeline, vertices)
+		graphtest.Must(t, err)
+		return texts
+	})
+	if got := resolved.Findings[0]; !strings.HasPrefix(got, `user:"bob": `) {
+		t.Errorf("got finding %q, want it to name the string ID", got)
+	}
+}
