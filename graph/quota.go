@@ -23,7 +23,7 @@ func (e *LimitError) Error() string {
 			e.Limit, e.Name)
 	}
 	// The name comes last, because long messages are truncated.
-	return fmt.Sprintf("the write would exceed the limit of %d, which resets at %s, of quota %q",
+	return fmt.Sprintf("quota exceeded: the limit is %d per period, and it resets at %s (quota %q)",
 		e.Limit, time.UnixMicro(e.ResetAt).UTC().Format(time.RFC3339), e.Name)
 }
 

@@ -57,6 +57,9 @@ func TestReadErrorsArePropagated(t *testing.T) {
 			if _, err := s.Incr(Increment{Ref: ref(1, 0), Delta: 1, RequestID: "c"}, at(2)); err != nil {
 				return err
 			}
+			if _, err := s.Incr(Increment{Ref: ref(1, 0), Delta: 1, Quota: &Quota{Name: "q", Limit: 1, PeriodSeconds: 1}}, at(2)); err != nil {
+				return err
+			}
 			if _, err := s.Set(Assignment{Ref: ref(17, 0)}, late); err != nil {
 				return err
 			}

@@ -54,7 +54,7 @@ func (e *fakeNode) record(ctx context.Context, got any) error {
 func (e *fakeNode) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	res := make([]graph.MutationResult, len(ms))
 	for i := range res {
-		res[i] = graph.MutationResult{Outcome: graph.Unchanged}
+		res[i] = graph.MutationResult{Outcome: graph.Changed, Changed: true, Created: true}
 	}
 	res[0] = graph.MutationResult{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}
 	return res, "token", e.record(ctx, []any{ms, wait})
@@ -285,6 +285,9 @@ func TestCallsRoundTrip(t *testing.T) {
 		{Counter: key, Delta: -3, Min: -9, HasMin: true, ExpireAt: 6},
 		{Counter: metric, Delta: 1, Max: 0, HasMax: true},
 	}
+	quota := &graph.Quota{Name: "q", Limit: 5, PeriodSeconds: 60, UTCOffsetSeconds: -3600}
+	ms[0].RequestID, ms[1].RequestID, ms[1].Ordinal, ms[1].DstState = "id", "id", 9, graph.VertexHidden
+	ms[0].Quota, ins[0].Quota = quota, quota
 	wants := []graph.FillRequest{
 		{Kind: graph.FillCounts, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 9}}, MinPosition: 4},
 		{Kind: graph.FillNewest, List: list, Edges: 7}, {Kind: graph.FillPeers, List: list, First: 1 << 63, Span: 16, MinPeers: 2},
@@ -310,7 +313,7 @@ func TestCallsRoundTrip(t *testing.T) {
 			res, token, err := c.Mutate(ctx, ms, graph.WaitForward)
 			return []any{res, token}, err
 		}, []any{ms, graph.WaitForward}, []any{[]graph.MutationResult{
-			{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}, {Outcome: graph.Unchanged}}, "token"}},
+			{Outcome: graph.Failed, Err: &graph.MovedError{Shard: 3, Leader: "b"}}, {Outcome: graph.Changed, Changed: true, Created: true}}, "token"}},
 		{"HasEdges", func() ([]any, error) {
 			exists := make([]bool, 2)
 			token, err := c.HasEdges(ctx, ro, 3, []uint64{1}, []uint64{2, 3}, exists)
@@ -704,5 +707,13 @@ func TestPanicFailsOnlyItsCall(t *testing.T) {
 	}
 	if _, err := c.HasEdges(testCtx(t), graph.ReadOptions{}, 1, []uint64{1}, []uint64{1}, make([]bool, 1)); err != nil {
 		t.Errorf("call after the panic: %v", err)
+	}
+}
+
+func TestLimitErrorsKeepTheirDetails(t *testing.T) {
+	for _, want := range []error{&graph.LimitError{Name: "q", Limit: 5, ResetAt: 9}, &graph.LimitError{Name: "follow", Limit: 7}} {
+		if got := decodeError("b", encodeError(want)); !reflect.DeepEqual(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
 	}
 }

@@ -117,7 +117,7 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case info != nil && (info.Reason == "NO_LEADER" || info.Reason == "UNREACHABLE"):
 		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: liana cluster status"
 	case info != nil && info.Reason == "OUTCOME_UNKNOWN":
-		return "the write may or may not have been applied; edge writes are safe to retry, and so are increments with the same --request-id"
+		return "the write may or may not have been applied; it is safe to retry, but an increment or toggle needs the same --request-id"
 	case info != nil && info.Reason == "INVERSE_PENDING":
 		return "the edge is durable, and its inverse (the copy stored with the destination vertex) will be written automatically; nothing needs to be done"
 	default:

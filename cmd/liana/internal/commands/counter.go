@@ -44,6 +44,7 @@ func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRe
 
 type incrFlags struct {
 	keyFlag
+	quota               cli.QuotaFlag
 	min, max            int64
 	expireAt, requestID string
 }
@@ -53,7 +54,8 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().Int64Var(&f.min, "min", 0, "skip the increment if the result would be below this value")
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
 	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; ignored if the counter already has an expiration time")
-	cmd.Flags().StringVar(&f.requestID, "request-id", "", "idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
+	cmd.Flags().Var(&f.quota, "quota", "limit the sum of the increments with this quota name, such as user:42=5/1d; "+cli.QuotaZoneHelp)
+	addRequestIDFlag(cmd, &f.requestID)
 }
 
 func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByRequest, error) {
@@ -61,7 +63,7 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	if err != nil {
 		return nil, err
 	}
-	increment := &lianav1.Increment{Counter: counter, Delta: 1}
+	increment := &lianav1.Increment{Counter: counter, Delta: 1, Quota: f.quota.Quota}
 	if len(rest) > 1 {
 		return nil, cli.Usagef("DELTA: want one number, got %q", rest)
 	}
@@ -102,6 +104,7 @@ With --request-id, identical retries are applied only once. Use an absolute --ex
 that case, because a relative time differs on each retry.`,
 		Example: `  liana counter incr note:7 views
   liana counter incr note:7 views -3 --request-id visit-1
+  liana counter incr note:7 views --quota user:42=5/1d
   liana counter incr --key daily:user:42 --max 5 --expire-at +1d`,
 		Annotations: map[string]string{takesNegatives: "yes"},
 		Args:        cobra.MaximumNArgs(3),

@@ -14,40 +14,8 @@ import (
 
 func newEdgeCommand(env *cli.Env) *cobra.Command {
 	return newGroup("edge", "Read and write edges",
-		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeHasCommand(env),
-		newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env))
-}
-
-// edgeFlags are the flags of commands that write an edge with its time and properties.
-type edgeFlags struct {
-	waitFlag
-	time       string
-	properties []string
-}
-
-func (f *edgeFlags) register(cmd *cobra.Command) {
-	f.waitFlag.register(cmd)
-	cmd.Flags().StringVar(&f.time, "time", "", "time of the edge (default: the server's current time)")
-	cmd.Flags().StringArrayVar(&f.properties, "prop", nil, "property as name=value; may be repeated")
-}
-
-// edge builds the edge from the arguments SRC TYPE DST and the flags.
-func (f *edgeFlags) edge(args []string) (*lianav1.Edge, lianav1.Wait, error) {
-	src, dst, err := parseEndpoints(args)
-	if err != nil {
-		return nil, 0, err
-	}
-	e := &lianav1.Edge{Src: src, Type: args[1], Dst: dst}
-	if f.time != "" {
-		if e.Time, err = cli.ParseEdgeTime("--time", f.time, time.Now()); err != nil {
-			return nil, 0, err
-		}
-	}
-	if e.Properties, err = cli.ParseProperties(f.properties); err != nil {
-		return nil, 0, err
-	}
-	wait, err := f.wait()
-	return e, wait, err
+		newEdgeAddCommand(env), newEdgeUpdateCommand(env), newEdgeDeleteCommand(env), newEdgeToggleCommand(env),
+		newEdgeHasCommand(env), newEdgeGetCommand(env), newEdgeCountCommand(env), newEdgeListCommand(env))
 }
 
 // parseEndpoints parses the vertices in the arguments SRC TYPE DST.
@@ -75,73 +43,6 @@ func printWrite(env *cli.Env, resp writeResponse, err error) error {
 	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintf(w, "CHANGED\tTOKEN\n%s\t%s\n", yesNo(resp.GetChanged()), resp.GetToken())
 	})
-}
-
-func newEdgeAddCommand(env *cli.Env) *cobra.Command {
-	flags := new(edgeFlags)
-	cmd := &cobra.Command{
-		Use:   "add SRC TYPE DST",
-		Short: "Add an edge if it does not exist",
-		Example: `  liana edge add user:42 like note:7
-  liana edge add user:42 like note:7 --time 2013-09-01T12:00:00Z --prop device=phone`,
-		Args: cobra.ExactArgs(3),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			edge, wait, err := flags.edge(args)
-			if err != nil {
-				return err
-			}
-			resp, err := env.Graph().AddEdge(cmd.Context(), &lianav1.AddEdgeRequest{Edge: edge, Wait: wait})
-			return printWrite(env, resp, err)
-		},
-	}
-	flags.register(cmd)
-	return cmd
-}
-
-func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
-	flags := new(edgeFlags)
-	cmd := &cobra.Command{
-		Use:   "update SRC TYPE DST",
-		Short: "Replace the time and properties of an existing edge",
-		Long: `Replace the time and properties of an existing edge. Both are always replaced: without
---time the time becomes the current time, and without --prop all properties are removed.`,
-		Example: `  liana edge update user:42 like note:7 --time now --prop device=tablet`,
-		Args:    cobra.ExactArgs(3),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			edge, wait, err := flags.edge(args)
-			if err != nil {
-				return err
-			}
-			resp, err := env.Graph().UpdateEdge(cmd.Context(), &lianav1.UpdateEdgeRequest{Edge: edge, Wait: wait})
-			return printWrite(env, resp, err)
-		},
-	}
-	flags.register(cmd)
-	return cmd
-}
-
-func newEdgeDeleteCommand(env *cli.Env) *cobra.Command {
-	flags := new(waitFlag)
-	cmd := &cobra.Command{
-		Use:     "delete SRC TYPE DST",
-		Short:   "Delete an edge if it exists",
-		Example: `  liana edge delete user:42 like note:7`,
-		Args:    cobra.ExactArgs(3),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			src, dst, err := parseEndpoints(args)
-			if err != nil {
-				return err
-			}
-			wait, err := flags.wait()
-			if err != nil {
-				return err
-			}
-			resp, err := env.Graph().DeleteEdge(cmd.Context(), &lianav1.DeleteEdgeRequest{Src: src, Type: args[1], Dst: dst, Wait: wait})
-			return printWrite(env, resp, err)
-		},
-	}
-	flags.register(cmd)
-	return cmd
 }
 
 func newEdgeGetCommand(env *cli.Env) *cobra.Command {

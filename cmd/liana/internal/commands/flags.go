@@ -51,6 +51,10 @@ func (f *waitFlag) wait() (lianav1.Wait, error) {
 	}
 }
 
+func addRequestIDFlag(cmd *cobra.Command, id *string) {
+	cmd.Flags().StringVar(id, "request-id", "", "idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
+}
+
 func addDirectionFlag(cmd *cobra.Command, in *bool) {
 	cmd.Flags().BoolVar(in, "in", false, "use incoming edges (default: outgoing)")
 }
