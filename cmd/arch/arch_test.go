@@ -175,7 +175,7 @@ var layers = []layer{
 	{"docs/examples/likes", []string{"graph/client"}},
 	{"cmd/arch", nil},
 	{"server/node/...", []string{"..."}},
-	{"server/lianatest", []string{"server/node"}},
+	{"server/lianatest", []string{"graph/client", "server/node"}},
 	{"cmd/lianad/...", []string{"..."}},
 	{"cmd/liana/...", []string{"..."}},
 	{"cmd/lianabench/...", []string{"..."}},

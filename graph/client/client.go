@@ -144,7 +144,9 @@ func write[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req,
 		return call(ctx, req)
 	}
 	var version consistency.Version
-	*field, version = c.session.tracker.Token()
+	if *field, version = c.session.tracker.Token(); *field == "" {
+		*field = new(consistency.Token).Encode() // The server compacts its token only if the request has one.
+	}
 	resp, err := call(ctx, req)
 	token := resp.GetToken()
 	if e, ok := errors.AsType[*Error](err); ok {

@@ -13,8 +13,8 @@ const (
 	// recentSlots is the number of exact positions that a session's token keeps. The other half of
 	// the token is left for the slots of the next read and for merging in the client.
 	recentSlots = graph.MaxTokenSlots / 2
-	// maxUnresolved is the number of pending inverse edges that writes accumulate before one of them
-	// spends a round trip on resolving them.
+	// maxUnresolved is the number of pending inverse edges that WaitForward writes accumulate before
+	// one of them spends a round trip on resolving them.
 	maxUnresolved = graph.MaxTokenSlots / 4
 
 	// These timeouts limit how long an unavailable shard can delay a response. An unresolved token
@@ -33,19 +33,19 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	if result.IsEmpty() {
 		result = &graph.Token{Timeline: session.Timeline}
 	}
-	if result.Timeline != session.Timeline || write && result.Overflow {
-		session.Merge(result)
-		return
+	if result.Timeline != session.Timeline {
+		if session.Merge(result); result.Timeline != session.Timeline {
+			return
+		}
 	}
-	switch pending := len(session.Pending); {
-	case session.Overflow:
-		r.resolveOverflow(ctx, session)
-	case pending > 0 && (!write || pending+len(result.Pending) > maxUnresolved):
-		r.resolvePending(ctx, session)
+	// A write that did not wait for its inverse edges must not wait for them here either.
+	async := write && result.Undelivered
+	if async && !result.Overflow && (session.Overflow || len(session.Pending) >= maxUnresolved) {
+		r.resolve(ctx, session, write)
 	}
-	rest := *result
-	rest.Seen = nil
 	if write {
+		rest := *result
+		rest.Seen = nil
 		session.Merge(&rest)
 	}
 	newer := slices.DeleteFunc(slices.Clone(result.Seen), func(s graph.SlotPosition) bool {
@@ -55,6 +55,9 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 		for _, s := range newer {
 			observeRecent(session, s)
 		}
+	}
+	if !async {
+		r.resolve(ctx, session, write)
 	}
 	if old := len(session.Seen) - recentSlots; old > 0 {
 		r.raiseFloors(session, session.Seen[:old])
@@ -80,15 +83,28 @@ func (r *Router) raiseFloors(t *graph.Token, positions []graph.SlotPosition) {
 	}
 }
 
+// resolve replaces the entries of t that would make reads bypass caches.
+func (r *Router) resolve(ctx context.Context, t *graph.Token, write bool) {
+	switch {
+	case t.Overflow:
+		r.resolveOverflow(ctx, t)
+	case len(t.Pending) == 0:
+	case write: // Use the leaders, because followers may not have applied the write yet.
+		r.resolvePending(ctx, graph.Linearizable, t)
+	default:
+		r.resolvePending(ctx, graph.AtLeastAsFresh, t)
+	}
+}
+
 // resolvePending replaces the pending inverse edges that have arrived with positions.
-func (r *Router) resolvePending(ctx context.Context, t *graph.Token) {
+func (r *Router) resolvePending(ctx context.Context, level graph.ReadLevel, t *graph.Token) {
 	ctx, cancel := context.WithTimeout(ctx, resolvePendingTimeout)
 	defer cancel()
 	slots := make([]graph.Slot, len(t.Pending))
 	for i, p := range t.Pending {
 		slots[i] = p.Dst
 	}
-	for _, s := range r.positionsAfter(ctx, graph.AtLeastAsFresh, &graph.Token{Timeline: t.Timeline, Pending: t.Pending}, slots) {
+	for _, s := range r.positionsAfter(ctx, level, &graph.Token{Timeline: t.Timeline, Pending: t.Pending}, slots) {
 		t.Pending = slices.DeleteFunc(t.Pending, func(p graph.PendingInverse) bool { return p.Dst == s.Slot })
 		observeRecent(t, s)
 	}
@@ -103,7 +119,8 @@ func (r *Router) resolveOverflow(ctx context.Context, t *graph.Token) {
 	for i := range slots {
 		slots[i] = graph.Slot(i)
 	}
-	if positions := r.positionsAfter(ctx, graph.Linearizable, t, slots); len(positions) == len(slots) {
+	everything := graph.Token{Timeline: t.Timeline, Overflow: true, Undelivered: t.Undelivered}
+	if positions := r.positionsAfter(ctx, graph.Linearizable, &everything, slots); len(positions) == len(slots) {
 		*t = graph.Token{Timeline: t.Timeline}
 		r.raiseFloors(t, positions)
 	}

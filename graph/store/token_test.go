@@ -397,3 +397,32 @@ func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 		t.Errorf("got %v, want ErrNotFresh", err)
 	}
 }
+
+// After a split, a floor can span a shard that never reaches it. Reads of that shard must confirm
+// leadership instead of waiting, and reads of a shard that has reached the floor must not.
+func TestFloorAcrossSplit(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	graphtest.Must(t, node.Store.Replicas.Split(t.Context(), 0, 1, graphtest.HalfSlot))
+	storetest.Eventually(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
+	var refs [2]graph.CounterRef
+	refs[0] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: 1}
+	refs[1] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)}, Metric: 1}
+	for i := range int64(10) {
+		_, err := node.Store.SetCounter(t.Context(), refs[0], i, 0)
+		graphtest.Must(t, err)
+	}
+	token := graph.Token{Timeline: node.Store.Meta().Timeline()}
+	token.RaiseFloor(0, graph.NumSlots-1, lastChange(node, refs[0].Slot()))
+	session := graph.NewSession(token.Timeline) // The Redis protocol must keep floors too.
+	graphtest.Must(t, session.Join(token.Encode()))
+	for _, text := range []string{token.Encode(), session.Token(), session.TokenFor(refs[:])} {
+		before := node.Store.Replicas.Status()
+		_, _, err := node.Store.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: text}, refs[:])
+		graphtest.Must(t, err)
+		for i, after := range node.Store.Replicas.Status() {
+			if confirmed := after.Raft.ReadIndexRounds > before[i].Raft.ReadIndexRounds; confirmed != (i == 1) {
+				t.Errorf("shard %d confirmed leadership: %t, want %t", i, confirmed, i == 1)
+			}
+		}
+	}
+}

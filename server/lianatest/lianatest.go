@@ -1,6 +1,7 @@
 // Package lianatest starts a real Liana node inside a Go test.
 //
-//	srv := lianatest.Start(t)
+//	c := lianatest.Start(t)
+//	_, err := c.AddEdge(t.Context(), client.E(client.V("user", "42"), "like", client.V("note", "7")))
 //
 // The node runs the same code as lianad, without the Redis cache. It starts empty, listens on free
 // loopback ports and stops when the test ends. Nodes are independent, so tests may run in parallel.
@@ -13,14 +14,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/graph/client"
 	"github.com/lianadb/liana/server/node"
 )
 
 // startTimeout is generous, so that an overloaded machine does not fail tests.
 const startTimeout = time.Minute
 
-// Server is a running node.
+// Server is a running node, with a client that is connected to it.
 type Server struct {
+	*client.Client
 	// Addr, HTTPAddr and RESPAddr are the host:port addresses for gRPC, JSON and the Redis protocol.
 	Addr, HTTPAddr, RESPAddr string
 }
@@ -59,7 +62,10 @@ func Start(t testing.TB, opts ...Option) *Server {
 	t.Cleanup(func() { check(n.Close()) })
 	check(n.WaitReady(ctx))
 	info := n.Info()
-	return &Server{Addr: info.GRPCAddr, HTTPAddr: info.HTTPAddr, RESPAddr: info.RESPAddr}
+	c, err := client.New(client.Config{Addrs: []string{info.GRPCAddr}})
+	check(err)
+	t.Cleanup(func() { _ = c.Close() }) // The test may have closed it already.
+	return &Server{Client: c, Addr: info.GRPCAddr, HTTPAddr: info.HTTPAddr, RESPAddr: info.RESPAddr}
 }
 
 func nodeConfig(t testing.TB) node.Config {

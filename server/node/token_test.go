@@ -1,10 +1,13 @@
 package node_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -15,8 +18,10 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
+	"github.com/lianadb/liana/server/node"
 )
 
 // callForToken sends a request in JSON form to a unary or streaming method, and returns the token of
@@ -110,5 +115,58 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 	}
 	if call("Graph.GetVertices", "{%s}", feed).Overflow {
 		t.Error("a feed read started a session with an overflowed token")
+	}
+}
+
+// Concurrent calls of one session rotate over three nodes. The session must see each of its likes,
+// and end with a token that followers and caches can serve.
+func TestConcurrentSessionOnThreeNodes(t *testing.T) {
+	ctx, cfg := testContext(t), testConfig(t)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg.Shards, cfg.Cluster.Replication = 3, 3
+	nodes := []*node.Node{startNode(t, cfg)}
+	for range 2 {
+		cfg := testConfig(t)
+		cfg.Cluster.Join = nodes[0].Info().PeerAddr
+		nodes = append(nodes, startNode(t, cfg))
+	}
+	var addrs []string
+	for _, n := range nodes {
+		must(n.WaitReady(ctx))
+		addrs = append(addrs, n.Info().GRPCAddr)
+	}
+	c, err := client.New(client.Config{Addrs: addrs})
+	must(err)
+	defer c.Close()
+	session, likes := c.Session(""), client.List{Type: "like", Incoming: true}
+	notes := make([]client.Vertex, 120)
+	var group errgroup.Group
+	group.SetLimit(8)
+	for i := range notes {
+		notes[i] = client.V("note", fmt.Sprint(i))
+		group.Go(func() error {
+			_, likeErr := session.AddEdge(ctx, client.E(client.V("user", "0"), "like", notes[i]))
+			_, viewErr := session.Incr(ctx, client.Counter{Key: notes[i].ID}, 1)
+			counts, err := session.CountMany(ctx, likes, notes[i:i+1])
+			if err == nil && counts[0] != 1 {
+				err = fmt.Errorf("the session missed its like of note %d", i)
+			}
+			return errors.Join(likeErr, viewErr, err)
+		})
+	}
+	must(group.Wait())
+	for compact := false; !compact; {
+		counts, err := session.CountMany(ctx, likes, notes)
+		if err != nil || slices.Contains(counts, 0) {
+			t.Fatalf("got counts %v, %v; want all 1", counts, err)
+		}
+		token, err := graph.ParseToken(session.Token())
+		must(err)
+		compact = !token.Overflow && len(token.Pending) == 0
 	}
 }

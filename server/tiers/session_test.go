@@ -163,6 +163,13 @@ func TestLongSessionReturnsToCache(t *testing.T) {
 		if round%4 >= 2 { // This batch overflows the token.
 			s.toggle(wait, rng.Perm(len(s.liked))...)
 		}
+		if wait == graph.WaitBoth { // A cookie may store only the tokens of writes.
+			eventually(t, "a write returns a compact token", func() bool {
+				s.toggle(wait, rng.Perm(len(s.liked))[:10+round*10]...)
+				token, _ := parseTokens(s.token)
+				return !token.Overflow && len(token.Pending) == 0
+			})
+		}
 		s.checkFeed()
 		eventually(t, "the cache serves the whole feed", func() bool {
 			s.poll()

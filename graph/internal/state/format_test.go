@@ -202,6 +202,7 @@ func sampleEdits() []graph.CounterEdit {
 
 func sampleToken() graph.Token {
 	t := graph.Token{Timeline: 0x0123456789abcdef, Overflow: true}
+	t.RaiseFloor(1024, 2047, 300)
 	t.Observe(1, 100)
 	t.Observe(4095, 1<<40)
 	t.AddPending(graph.PendingInverse{Src: 3, Pos: 9, Dst: 4})

@@ -243,7 +243,7 @@ type IncrByResponse struct {
 	Value int64 `protobuf:"varint,1,opt,name=value,proto3" json:"value,omitempty"`
 	// False if the sum would have exceeded a bound in the request or the schema.
 	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -367,7 +367,7 @@ type IncrByBatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per increment, in request order.
 	Results []*IncrementResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -648,7 +648,7 @@ func (x *GetCounterRequest) GetConsistency() *Consistency {
 type GetCounterResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Counters []*Counter             `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -755,7 +755,7 @@ type BatchGetCountersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per requested counter, in request order.
 	Counters []*Counter `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -877,7 +877,7 @@ func (x *SetCounterRequest) GetToken() string {
 
 type SetCounterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -977,7 +977,7 @@ type DeleteCounterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the counter did not exist.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -298,7 +298,7 @@ type AddEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge already existed and was not modified.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// If return_count was set, the number of edges of this type that point to the destination. It is
 	// absent if the write succeeded but the count could not be read in time.
@@ -468,7 +468,7 @@ type DeleteEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge did not exist.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// If return_count was set, the number of edges of this type that point to the destination. It is
 	// absent if the write succeeded but the count could not be read in time.
@@ -612,7 +612,7 @@ type UpdateEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the edge already had this time and these properties.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// If return_count was set, the number of edges of this type that point to the destination. It is
 	// absent if the write succeeded but the count could not be read in time.
@@ -766,7 +766,7 @@ type ToggleEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// True if the call added the edge, and false if it deleted the edge.
 	Exists bool `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// If return_count was set, the number of edges of this type that point to the destination. It is
 	// absent if the write succeeded but the count could not be read in time.
@@ -1101,7 +1101,7 @@ type MutateEdgesResponse struct {
 	Outcomes []Outcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=liana.v1.Outcome" json:"outcomes,omitempty"`
 	// Details for the outcomes other than CHANGED and UNCHANGED.
 	Errors []*MutationError `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1236,7 +1236,7 @@ type StreamMutationsResponse struct {
 	Outcomes []Outcome `protobuf:"varint,2,rep,packed,name=outcomes,proto3,enum=liana.v1.Outcome" json:"outcomes,omitempty"`
 	// Details for the outcomes other than CHANGED and UNCHANGED.
 	Errors []*MutationError `protobuf:"bytes,3,rep,name=errors,proto3" json:"errors,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1372,7 +1372,7 @@ func (x *HasEdgeRequest) GetConsistency() *Consistency {
 type HasEdgeResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Exists bool                   `protobuf:"varint,1,opt,name=exists,proto3" json:"exists,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1535,7 +1535,7 @@ type HasEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per element of dst_ids, in request order.
 	Exists []bool `protobuf:"varint,1,rep,packed,name=exists,proto3" json:"exists,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1657,7 +1657,7 @@ func (x *GetEdgeRequest) GetConsistency() *Consistency {
 type GetEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Edge  *Edge                  `protobuf:"bytes,1,opt,name=edge,proto3" json:"edge,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1796,7 +1796,7 @@ func (x *CountEdgesRequest) GetPeerType() string {
 type CountEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2009,7 +2009,7 @@ type CountEdgesBatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// counts[i * len(lists) + j] is the count for vertex i and lists[j].
 	Counts []uint64 `protobuf:"varint,1,rep,packed,name=counts,proto3" json:"counts,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2186,7 +2186,7 @@ type ListEdgesResponse struct {
 	Edges []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2352,7 +2352,7 @@ type GetVerticesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per vertex, in request order.
 	Results []*VertexResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

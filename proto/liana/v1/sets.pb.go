@@ -320,7 +320,7 @@ type IntersectResponse struct {
 	OrderedBy SetSide `protobuf:"varint,2,opt,name=ordered_by,json=orderedBy,proto3,enum=liana.v1.SetSide" json:"ordered_by,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -496,7 +496,7 @@ type IntersectManyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per vertex, in request order.
 	Results []*IntersectManyResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -696,7 +696,7 @@ type DifferenceResponse struct {
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -848,7 +848,7 @@ type UnionResponse struct {
 	Members []*SetMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -379,7 +379,7 @@ type TraverseEnd struct {
 	Limit      int32   `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	MaxEdges   int32   `protobuf:"varint,4,opt,name=max_edges,json=maxEdges,proto3" json:"max_edges,omitempty"`
 	EdgesRead  uint64  `protobuf:"varint,5,opt,name=edges_read,json=edgesRead,proto3" json:"edges_read,omitempty"`
-	// A consistency token. A read that passes it sees at least the state of this response.
+	// The consistency token for the next call. It covers the request's token and any writes.
 	Token         string `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -42,15 +42,26 @@ func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRe
 	return &lianav1.CounterRef{Vertex: vertex, Metric: args[1]}, args[2:], nil
 }
 
-type incrFlags struct {
+// counterWriteFlags are the flags of every command that changes a counter.
+type counterWriteFlags struct {
 	keyFlag
+	token string
+}
+
+func (f *counterWriteFlags) register(cmd *cobra.Command) {
+	f.keyFlag.register(cmd)
+	cmd.Flags().StringVar(&f.token, "token", "", "previous consistency token; the returned token covers it and this write")
+}
+
+type incrFlags struct {
+	counterWriteFlags
 	quota               cli.QuotaFlag
 	min, max            int64
 	expireAt, requestID string
 }
 
 func (f *incrFlags) register(cmd *cobra.Command) {
-	f.keyFlag.register(cmd)
+	f.counterWriteFlags.register(cmd)
 	cmd.Flags().Int64Var(&f.min, "min", 0, "skip the increment if the result would be below this value")
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
 	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; ignored if the counter already has an expiration time")
@@ -81,7 +92,7 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	if increment.ExpireAt, err = parseExpiry(f.expireAt); err != nil {
 		return nil, err
 	}
-	return &lianav1.IncrByRequest{Increment: increment, RequestId: f.requestID}, nil
+	return &lianav1.IncrByRequest{Increment: increment, RequestId: f.requestID, Token: f.token}, nil
 }
 
 // parseExpiry parses --expire-at. It returns 0, meaning no expiration, for an empty value.
@@ -189,7 +200,7 @@ func printCounters(env *cli.Env, resp *lianav1.GetCounterResponse) error {
 }
 
 func newCounterSetCommand(env *cli.Env) *cobra.Command {
-	flags := new(keyFlag)
+	flags := new(counterWriteFlags)
 	var expireAt string
 	cmd := &cobra.Command{
 		Use:   "set VERTEX METRIC VALUE | --key KEY VALUE",
@@ -206,7 +217,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 			if len(rest) != 1 {
 				return cli.Usagef("VALUE: want one number, got %q", rest)
 			}
-			request := &lianav1.SetCounterRequest{Counter: counter}
+			request := &lianav1.SetCounterRequest{Counter: counter, Token: flags.token}
 			if request.Value, err = cli.ParseInt("VALUE", rest[0]); err != nil {
 				return err
 			}
@@ -226,7 +237,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 }
 
 func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
-	flags := new(keyFlag)
+	flags := new(counterWriteFlags)
 	cmd := &cobra.Command{
 		Use:   "delete VERTEX METRIC | --key KEY",
 		Short: "Delete a counter",
@@ -241,7 +252,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 			if len(rest) > 0 {
 				return cli.Usagef("unexpected arguments %q; want either VERTEX METRIC or --key KEY", rest)
 			}
-			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter})
+			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter, Token: flags.token})
 			return printWrite(env, resp, err)
 		},
 	}

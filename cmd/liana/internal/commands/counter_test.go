@@ -4,7 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/lianatest"
 )
 
 func TestCounterCommands(t *testing.T) {
@@ -58,5 +60,18 @@ func TestCounterCommands(t *testing.T) {
 	}
 	if got := mustRun(t, "counter", "incr", "note:7", "views", "100", "--max", "1", "--addr", addr); !strings.Contains(got, "limit reached") {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestWritesAccumulateTokens(t *testing.T) {
+	addr, token := lianatest.Start(t).Addr, ""
+	for i, line := range []string{
+		"edge add user:0 like note:0", "counter incr --key a", "counter set --key b 1", "counter delete --key a",
+	} {
+		output := strings.Fields(mustRun(t, append(strings.Fields(line), "--addr", addr, "--token="+token)...))
+		token = output[len(output)-1]
+		if parsed, err := graph.ParseToken(token); err != nil || len(parsed.Seen) != min(2+i, 4) {
+			t.Fatalf("%s: got token %+v, %v; want %d slots", line, parsed, err, min(2+i, 4))
+		}
 	}
 }
