@@ -60,8 +60,7 @@ func TestTutorialSurvivesNodeFailure(t *testing.T) {
 		id           func(int) string
 	}{{"integers", "", strconv.Itoa}, {"UUIDs", ", ids: string", uuid}} {
 		t.Run(test.name, func(t *testing.T) {
-			cache := startRedis(t)
-			tc := newEmptyCluster(t, "--redis", cache.addr)
+			tc := newEmptyCluster(t, "--redis", startRedis(t).addr)
 			tc.addNode("--replication", "3", "--shards", "4",
 				"--schema", testenv.WriteFile(t, "schema.yaml", fmt.Sprintf(tutorialSchema, test.option)))
 			tc.join()
@@ -82,18 +81,19 @@ func TestTutorialSurvivesNodeFailure(t *testing.T) {
 			case <-service.exited:
 				t.Fatal("the service exited")
 			}
-			victim := tc.node(tc.busiestLeader())
+			leader := tc.busiestLeader()
+			victim, survivor := tc.node(leader), tc.node((leader+1)%3)
 			run.replay(ratings[loaded:], func() { _ = victim.cmd.Process.Kill() })
 			if t.Failed() {
 				return
 			}
 			victim.wait()
 			run.verify()
-			hits := cache.stat("keyspace_hits")
+			hits := survivor.cacheMetric("redis", "hits_total", "")
 			if hits == 0 {
 				t.Error("Redis was not used")
 			}
-			t.Logf("%d requests, the slowest took %v; %d Redis hits", run.requests, run.slowest, hits)
+			t.Logf("%d requests, the slowest took %v; %v Redis hits on one node", run.requests, run.slowest, hits)
 		})
 	}
 }

@@ -327,7 +327,7 @@ func TestGetVerticesInACluster(t *testing.T) {
 	onePerNode := func(trips map[string]int) bool {
 		return len(trips) > 0 && trips[counter.redis] == 0 && slices.Max(slices.Collect(maps.Values(trips))) == 1
 	}
-	for _, size := range []int{20, 1000} {
+	for _, req := range []*pb.GetVerticesRequest{feedPage("note", 20), feedPage("note", 1000), feedPage("comment", 3)} {
 		for _, test := range []struct {
 			node    feedNode
 			level   pb.ReadLevel
@@ -340,13 +340,12 @@ func TestGetVerticesInACluster(t *testing.T) {
 			{cached, pb.ReadLevel_MINIMIZE_LATENCY, false, onlyRedis},
 			{cached, pb.ReadLevel_AT_LEAST_AS_FRESH, true, onlyRedis},
 		} {
-			req := feedPage("note", size)
 			req.EdgeDetails, req.Consistency = test.details, &pb.Consistency{Level: test.level, Token: m.token}
 			untilSuccess(t, func() error { // The first calls find the leaders and fill the cache.
 				counter.reset(m.token)
 				m.check(t, test.node, req)
 				if trips := counter.reset(""); !test.ok(trips) {
-					return fmt.Errorf("%d vertices, %v: unexpected round trips: %v (Redis is %s)", size, test.level, trips, counter.redis)
+					return fmt.Errorf("%d vertices, %v: unexpected round trips: %v (Redis is %s)", len(req.Vertices), test.level, trips, counter.redis)
 				}
 				return nil
 			})

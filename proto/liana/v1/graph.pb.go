@@ -2244,8 +2244,8 @@ func (x *ListEdgesResponse) GetToken() string {
 }
 
 // The vertices may have different types. A count, metric or viewer edge that does not apply to the
-// type of a vertex is zero for that vertex. To catch a forgotten direction, it is an error to count
-// outgoing edges if the vertices can only have incoming edges of that type.
+// type of a vertex is zero for that vertex. It is an error to omit the direction of a count if the
+// vertices can have only incoming edges of that type.
 //
 // A request may have 100 each of counts, metrics and viewer edges, and may read 10,000 values in
 // total. A count reads one value per destination type.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -38,12 +37,9 @@ func (s *graphService) GetVertices(ctx context.Context, req *pb.GetVerticesReque
 	}
 	token, results := opts.Token, make([]graph.LookupResult, len(plan.lookups))
 	if len(results) > 0 {
-		token, err = s.backend.Lookup(ctx, opts, plan.lookups, graph.AllTime(), results)
-	} else {
-		_, err = graph.ParseToken(token)
-	}
-	if err != nil {
-		return nil, readFields.rename(err)
+		if token, err = s.backend.Lookup(ctx, opts, plan.lookups, graph.AllTime(), results); err != nil {
+			return nil, readFields.rename(err)
+		}
 	}
 	rows, err := plan.encode(req, results)
 	if err != nil {
@@ -137,52 +133,29 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 	return nil
 }
 
-// listTypes returns the vertex types of the owner and of the peers of an edge list.
-func listTypes(def *graph.EdgeTypeDef, dir graph.Direction) (owner, peer graph.VertexType) {
-	if dir == graph.In {
-		return def.To, def.From
-	}
-	return def.From, def.To
-}
-
 func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, kind graph.LookupKind) error {
 	def, dir, err := p.sc.decodeDirectedType("type", name, graph.Out)
 	if err != nil {
 		return err
 	}
-	applies := false
-	for _, variant := range def.Variants() {
-		owner, peer := listTypes(variant, dir)
-		if owner != viewer.Type {
-			continue
-		}
-		applies = true
+	variants := def.Select(viewer.Type, dir, 0)
+	if len(variants) == 0 {
+		allowed := slices.Compact(graph.PeerTypes(def.Variants(), graph.In-dir))
+		return graph.Invalidf("viewer.type", p.sc.VertexTypeNames(allowed), "vertex type %q has no %q edges", p.sc.VertexTypeName(viewer.Type), name)
+	}
+	for _, variant := range variants {
 		for row, v := range p.vertices {
-			if v.Type != peer {
-				continue
-			}
-			src, dst := viewer.ID, v.ID
+			src, dst := viewer, v
 			if dir == graph.In {
 				src, dst = dst, src
 			}
-			list, id := variant.Locate(src, dst)
-			p.add(row, column, graph.Lookup{Kind: kind, List: list, Peer: id})
+			if src.Type == variant.From && dst.Type == variant.To {
+				list, peer := variant.Locate(src.ID, dst.ID)
+				p.add(row, column, graph.Lookup{Kind: kind, List: list, Peer: peer})
+			}
 		}
 	}
-	if !applies {
-		return graph.Invalidf("viewer.type", p.ownerNames(def, dir), "vertex type %q has no %q edges", p.sc.VertexTypeName(viewer.Type), name)
-	}
 	return nil
-}
-
-// ownerNames lists the vertex types that have edges of the given type and direction.
-func (p *feedPlan) ownerNames(def *graph.EdgeTypeDef, dir graph.Direction) string {
-	var names []string
-	for _, variant := range def.Variants() {
-		owner, _ := listTypes(variant, dir)
-		names = append(names, p.sc.VertexTypeName(owner))
-	}
-	return strings.Join(slices.Compact(names), ", ")
 }
 
 func (p *feedPlan) addMetric(column int, name string) error {
@@ -212,39 +185,26 @@ func (p *feedPlan) addMetric(column int, name string) error {
 	return unknownNameError(elementPath("metrics", column), name, "metric", slices.Compact(known))
 }
 
-func (p *feedPlan) addCount(column int, kind *pb.ListKind) error {
-	requested, err := decodeDirection("direction", kind.GetDirection())
+func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
+	k, err := p.sc.decodeListKind(req)
 	if err != nil {
 		return err
 	}
-	def, dir, err := p.sc.decodeDirectedType("type", kind.GetType(), requested)
-	if err != nil {
-		return err
-	}
-	before, selected, reversed := len(p.lookups), false, false
-	for _, variant := range def.Variants() {
-		owner, peer := listTypes(variant, dir)
-		if kind.GetPeerType() != "" && kind.GetPeerType() != p.sc.VertexTypeName(peer) {
-			continue
-		}
-		selected = true
-		for row, v := range p.vertices {
-			switch {
-			case v.Type != owner:
-				reversed = reversed || v.Type == peer
-			case dir == graph.In:
-				p.add(row, column, graph.Lookup{Kind: graph.LookupCount, List: variant.InverseList(v.ID)})
-			default:
-				p.add(row, column, graph.Lookup{Kind: graph.LookupCount, List: variant.ForwardList(v.ID)})
+	before := len(p.lookups)
+	for row, v := range p.vertices {
+		for _, variant := range k.def.Select(v.Type, k.dir, k.peer) {
+			list := variant.ForwardList(v.ID)
+			if k.dir == graph.In {
+				list = variant.InverseList(v.ID)
 			}
+			p.add(row, column, graph.Lookup{Kind: graph.LookupCount, List: list})
 		}
 	}
-	if !selected {
-		return graph.Invalidf("peer_type", p.ownerNames(def, graph.In-dir), "these edges do not lead to vertex type %.64q", kind.GetPeerType())
-	}
-	// OUT is the default, so this is almost certainly a forgotten direction. Zeros would hide it.
-	if len(p.lookups) == before && reversed && requested == graph.Out && dir == graph.Out {
-		return graph.Invalidf("direction", "IN", "none of the vertices has outgoing %q edges; use direction IN", def.Name)
+	// Zeros would hide a forgotten direction.
+	isDestination := func(v graph.Vertex) bool { return len(k.def.Select(v.Type, graph.In, 0)) > 0 }
+	if len(p.lookups) == before && k.dir == graph.Out && req.GetDirection() == pb.Direction_DIRECTION_UNSPECIFIED &&
+		slices.ContainsFunc(p.vertices, isDestination) {
+		return graph.Invalidf("direction", "IN or OUT", "none of the vertices has outgoing %q edges; use direction IN", k.def.Name)
 	}
 	return nil
 }

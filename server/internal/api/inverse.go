@@ -54,3 +54,11 @@ func (sc schemaCodec) decodeHasEdgesType(req *pb.HasEdgesRequest) (*graph.EdgeTy
 func reverseEdges(srcs, dsts []uint64) (newSrcs, newDsts []uint64) {
 	return dsts, slices.Repeat(srcs, len(dsts)/len(srcs))
 }
+
+// listTypes returns the vertex types of the owner and of the peers of an edge list.
+func listTypes(def *graph.EdgeTypeDef, dir graph.Direction) (owner, peer graph.VertexType) {
+	if dir == graph.In {
+		return def.To, def.From
+	}
+	return def.From, def.To
+}

@@ -96,7 +96,9 @@ func parseCountFlag(text string) (*lianav1.ListKind, error) {
 	switch {
 	case direction == "in":
 		kind.Direction = lianav1.Direction_IN
-	case hasDirection && direction != "out":
+	case direction == "out":
+		kind.Direction = lianav1.Direction_OUT
+	case hasDirection:
 		return nil, cli.Usagef("--count: want TYPE[:in|out[:PEER_TYPE]], such as like:in, got %q", text)
 	}
 	return kind, nil
