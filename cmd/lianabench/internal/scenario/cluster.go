@@ -168,23 +168,22 @@ func (r *clusterScenario) timeFailover(ctx context.Context, c *target.Cluster, r
 	return elapsed, errors.Join(err, c.RestartNode(ctx, victim))
 }
 
-// writeToAllShards adds one like per writer, retrying on errors, and returns the time until the
-// last one succeeded.
+// writeToAllShards adds one like per writer and returns the time until the last one succeeded.
 func (r *clusterScenario) writeToAllShards(
 	ctx context.Context, c *target.Cluster, gateway int, note uint64) (time.Duration, error,
 ) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
 	start := time.Now()
 	errs := make([]error, failoverWriters)
 	var wg sync.WaitGroup
 	for i := range failoverWriters {
 		wg.Go(func() {
-			errs[i] = target.Poll(ctx, 10*time.Millisecond, 30*time.Second, func(ctx context.Context) error {
-				session, err := c.SessionAt(ctx, gateway)
-				if err == nil {
-					_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: int64(note)})
-				}
-				return err
-			})
+			session, err := c.SessionAt(ctx, gateway)
+			if err == nil {
+				_, err = session.AddEdge(ctx, workload.Edge{Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: int64(note)})
+			}
+			errs[i] = err
 		})
 	}
 	wg.Wait()

@@ -47,6 +47,7 @@ type overloadPhase struct {
 }
 
 func (p *overloadPhase) run(ctx context.Context) (err error) {
+	p.h.Config.Liana.DisableRetries = true // The phase counts rejections and compares retry policies.
 	if _, p.cluster, err = p.h.StartCluster(ctx, "overload", 3, 3, p.h.Config.Liana.Shards); err != nil {
 		return err
 	}

@@ -47,12 +47,15 @@ Mixes:
   linkbench  the link operations and degree distribution of LinkBench
   celebrity  see "lianabench celebrity --help"
 
+The target liana-uuid is Liana with UUIDs as vertex IDs ("ids: string").
+
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured
 from the scheduled time (open loop).`,
 		Example: `  lianabench run --mix write --targets liana,redis-fsync,postgres --callers 64 --duration 10s
   lianabench run --mix has --targets liana,redis --callers 16 --users 8000
   lianabench run --mix write --batch 1000 --callers 16 --targets liana,liana-stream
+  lianabench run --mix feed --targets liana,liana-uuid --callers 32
   lianabench run --mix linkbench --rate 2000 --arrivals poisson -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/server/lianatest"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -54,6 +55,12 @@ func TestLianaSessionConforms(t *testing.T) {
 			testConformance(t, s, capabilities{lists: true, out: true})
 		})
 	}
+}
+
+func TestLianaWithUUIDsConforms(t *testing.T) {
+	addr := lianatest.Start(t, lianatest.WithSchema(uuidSchema)).Addr
+	s := startServer(t, "liana-uuid", Options{Liana: LianaOptions{Addr: addr, API: APIMutate, RequestIDs: true}})
+	testConformance(t, s, capabilities{lists: true, out: true})
 }
 
 func TestLianadConforms(t *testing.T) {

@@ -138,7 +138,7 @@ func (f *fakeGraph) list(v *lianav1.Vertex, d lianav1.Direction) []*lianav1.Edge
 	for key, at := range f.likes {
 		in := d == lianav1.Direction_IN && v.GetType() == "note" && key[1] == lianav1.IntID(v.GetId())
 		if in || d == lianav1.Direction_OUT && v.GetType() == "user" && key[0] == lianav1.IntID(v.GetId()) {
-			out = append(out, &lianav1.Edge{Src: userVertex(key[0]), Type: "like", Dst: noteVertex(key[1]), Time: at})
+			out = append(out, &lianav1.Edge{Src: idFormat{}.user(key[0]), Type: "like", Dst: idFormat{}.note(key[1]), Time: at})
 		}
 	}
 	sort.Slice(out, func(i, j int) bool { return out[i].Time > out[j].Time })

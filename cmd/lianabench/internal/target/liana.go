@@ -14,9 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
+	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -36,6 +34,12 @@ type LianaOptions struct {
 	WaitForward bool   // do not wait for inverse edges
 	// Linearizable selects linearizable reads.
 	Linearizable bool
+	// UUIDs makes sessions use UUIDs as vertex IDs. An external server needs a schema with string IDs.
+	UUIDs bool
+	// RequestIDs sends a request ID with each write, as applications do by default.
+	RequestIDs bool
+	// DisableRetries returns every rejected call to the scenario.
+	DisableRetries bool
 	// Args holds extra arguments for "lianad start".
 	Args []string
 }
@@ -52,7 +56,7 @@ type lianaServer struct {
 	resp        string // address of the Redis-protocol port
 	peer        string // address for the other nodes
 	shards      string // shard count from the startup message
-	conns       []*grpc.ClientConn
+	conns       []*client.Conn
 	roundRobin  atomic.Uint64
 }
 
@@ -91,6 +95,13 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	} else {
 		args = append(args, "--join", s.join)
 	}
+	if s.opts.UUIDs {
+		path := filepath.Join(s.dir, "schema.yaml")
+		if err := os.WriteFile(path, []byte(uuidSchema), 0o644); err != nil {
+			return err
+		}
+		args = append(args, "--schema", path)
+	}
 	args = append(args, s.opts.Args...)
 	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
 	proc, err := startProcess(s.opts.Binary, args, nil, line)
@@ -121,7 +132,9 @@ func (s *lianaServer) dataDir() string { return filepath.Join(s.dir, "data") }
 func (s *lianaServer) connect() error {
 	s.disconnect()
 	for range max(s.opts.Conns, 1) {
-		conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := client.Dial(client.Config{
+			Addrs: []string{s.addr}, FailFast: true, DisableRetries: s.opts.DisableRetries, DisableRequestIDs: !s.opts.RequestIDs,
+		})
 		if err != nil {
 			return fmt.Errorf("connect to %s: %w", s.addr, err)
 		}
@@ -152,6 +165,12 @@ func (s *lianaServer) Settings() []string {
 		s.opts.API)}
 	if s.opts.Linearizable {
 		settings = append(settings, "linearizable reads")
+	}
+	if s.opts.UUIDs {
+		settings = append(settings, "UUIDs as vertex IDs")
+	}
+	if s.opts.RequestIDs {
+		settings = append(settings, "writes have request IDs")
 	}
 	return settings
 }

@@ -10,10 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -96,7 +95,7 @@ func (c *Cluster) overview(ctx context.Context, node int) (*lianav1.GetClusterRe
 func (c *Cluster) withClient(ctx context.Context, node int, do func(context.Context, lianav1.ClusterClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	conn, err := grpc.NewClient(c.nodes[node].addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := client.Dial(client.Config{Addrs: []string{c.nodes[node].addr}, FailFast: true})
 	if err != nil {
 		return err
 	}

@@ -9,18 +9,14 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	"google.golang.org/grpc/status"
-
+	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// RetryDelay returns the delay in the RetryInfo of err, and whether err has one.
+// RetryDelay returns the delay that the server suggested in err, and whether there is one.
 func RetryDelay(err error) (time.Duration, bool) {
-	for _, d := range status.Convert(err).Details() {
-		if info, ok := d.(*errdetails.RetryInfo); ok {
-			return info.GetRetryDelay().AsDuration(), true
-		}
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return e.RetryAfter, e.RetryAfter > 0
 	}
 	return 0, false
 }
@@ -32,7 +28,7 @@ func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
 	conn := node.conns[node.roundRobin.Add(1)%uint64(len(node.conns))]
 	out, in := &lianav1.Step{Type: likeType, PeerType: noteType}, &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
 	stream, err := lianav1.NewGraphClient(conn).Traverse(ctx, &lianav1.TraverseRequest{
-		Start: userVertex(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
+		Start: idFormat{}.user(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
 	})
 	for err == nil {
 		_, err = stream.Recv()

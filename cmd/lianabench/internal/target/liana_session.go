@@ -21,6 +21,7 @@ const (
 
 type lianaSession struct {
 	graph       lianav1.GraphClient
+	ids         idFormat
 	api         string
 	wait        lianav1.Wait
 	consistency *lianav1.Consistency
@@ -33,7 +34,7 @@ type lianaSession struct {
 }
 
 func newLianaSession(graph lianav1.GraphClient, o LianaOptions) *lianaSession {
-	s := &lianaSession{graph: graph, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1)}
+	s := &lianaSession{graph: graph, ids: idFormat{o.UUIDs}, api: o.API, wait: lianav1.Wait_BOTH, source: make([]uint64, 1)}
 	if o.WaitForward {
 		s.wait = lianav1.Wait_FORWARD
 	}
@@ -58,30 +59,23 @@ func (s *lianaSession) Close() error {
 	return nil
 }
 
-func userVertex(id uint64) *lianav1.Vertex {
-	return &lianav1.Vertex{Type: userType, Id: lianav1.FormatID(id)}
-}
-func noteVertex(id uint64) *lianav1.Vertex {
-	return &lianav1.Vertex{Type: noteType, Id: lianav1.FormatID(id)}
-}
-
-func protoEdge(e workload.Edge) *lianav1.Edge {
-	return &lianav1.Edge{Src: userVertex(e.Src), Type: likeType, Dst: noteVertex(e.Dst), Time: e.Time}
+func (s *lianaSession) edge(e workload.Edge) *lianav1.Edge {
+	return &lianav1.Edge{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Time: e.Time}
 }
 
 func (s *lianaSession) AddEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	r, err := s.graph.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: protoEdge(e), Wait: s.wait})
+	r, err := s.graph.AddEdge(ctx, &lianav1.AddEdgeRequest{Edge: s.edge(e), Wait: s.wait})
 	return r.GetChanged(), err
 }
 
 func (s *lianaSession) DeleteEdge(ctx context.Context, e workload.Edge) (bool, error) {
 	r, err := s.graph.DeleteEdge(ctx,
-		&lianav1.DeleteEdgeRequest{Src: userVertex(e.Src), Type: likeType, Dst: noteVertex(e.Dst), Wait: s.wait})
+		&lianav1.DeleteEdgeRequest{Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Wait: s.wait})
 	return r.GetChanged(), err
 }
 
 func (s *lianaSession) UpdateEdge(ctx context.Context, e workload.Edge) (bool, error) {
-	r, err := s.graph.UpdateEdge(ctx, &lianav1.UpdateEdgeRequest{Edge: protoEdge(e), Wait: s.wait})
+	r, err := s.graph.UpdateEdge(ctx, &lianav1.UpdateEdgeRequest{Edge: s.edge(e), Wait: s.wait})
 	if status.Code(err) == codes.NotFound {
 		return false, nil
 	}
@@ -94,7 +88,7 @@ func (s *lianaSession) AddEdges(ctx context.Context, edges []workload.Edge) (int
 	}
 	batch := s.mutations[:len(edges)]
 	for i, e := range edges {
-		batch[i].SrcId, batch[i].DstId, batch[i].Time = lianav1.FormatID(e.Src), lianav1.FormatID(e.Dst), e.Time
+		batch[i].SrcId, batch[i].DstId, batch[i].Time = s.ids.format(e.Src), s.ids.format(e.Dst), e.Time
 	}
 	if s.api == APIStream {
 		return s.sendBatch(ctx, batch)
@@ -163,8 +157,10 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 
 func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error {
 	s.source[0] = src
-	r, err := s.graph.HasEdges(ctx,
-		&lianav1.HasEdgesRequest{Type: likeType, PackedSrcIds: s.source, PackedDstIds: dsts, Consistency: s.consistency})
+	req := &lianav1.HasEdgesRequest{Type: likeType, Consistency: s.consistency}
+	req.SrcIds, req.PackedSrcIds = s.ids.batch(s.source)
+	req.DstIds, req.PackedDstIds = s.ids.batch(dsts)
+	r, err := s.graph.HasEdges(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -176,8 +172,9 @@ func (s *lianaSession) HasEdges(ctx context.Context, src uint64, dsts []uint64, 
 }
 
 func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
+	texts, packed := s.ids.batch(ids)
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
-		VertexType: vertexOf(List{In: in}).GetType(), PackedVertexIds: ids,
+		VertexType: s.vertexOf(List{In: in}).GetType(), VertexIds: texts, PackedVertexIds: packed,
 		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in), PeerType: peerType(in)}}, Consistency: s.consistency,
 	})
 	if err != nil {
@@ -190,11 +187,11 @@ func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	return nil
 }
 
-func vertexOf(l List) *lianav1.Vertex {
+func (s *lianaSession) vertexOf(l List) *lianav1.Vertex {
 	if l.In {
-		return noteVertex(l.Vertex)
+		return s.ids.note(l.Vertex)
 	}
-	return userVertex(l.Vertex)
+	return s.ids.user(l.Vertex)
 }
 
 // peerType restricts the likes of a user to notes, which is all that the other targets store.
@@ -214,7 +211,7 @@ func direction(in bool) lianav1.Direction {
 
 func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
 	r, err := s.graph.ListEdges(ctx, &lianav1.ListEdgesRequest{
-		Vertex: vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In), Order: lianav1.Order_NEWEST_FIRST,
+		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In), Order: lianav1.Order_NEWEST_FIRST,
 		PageSize: int32(limit), Skip: uint64(skip), Consistency: s.consistency,
 	})
 	if err != nil {
@@ -225,14 +222,18 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 		if l.In {
 			peer = e.GetSrc()
 		}
-		page = append(page, Peer{ID: lianav1.IntID(peer.GetId()), Time: e.GetTime()})
+		id, err := s.ids.parse(peer.GetId())
+		if err != nil {
+			return page, err
+		}
+		page = append(page, Peer{ID: id, Time: e.GetTime()})
 	}
 	return page, nil
 }
 
 func (s *lianaSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
 	r, err := s.graph.CountEdges(ctx, &lianav1.CountEdgesRequest{
-		Vertex: vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In),
+		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In),
 		Window: &lianav1.Window{Since: &since, Until: &until}, Consistency: s.consistency,
 	})
 	return r.GetCount(), err

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/graph/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -24,13 +22,13 @@ type LikeWatcher interface {
 
 // WatchLikes implements LikeWatcher.
 func (s *lianaServer) WatchLikes(ctx context.Context, onLikes func(times []int64)) error {
-	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.ForceCodec(timesCodec{})))
+	// The scenario measures when the server drops a watcher, so the stream must not resume.
+	conn, err := client.Dial(client.Config{Addrs: []string{s.addr}, DisableRetries: true})
 	if err != nil {
 		return fmt.Errorf("connect to %s: %w", s.addr, err)
 	}
 	defer conn.Close()
-	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, lianav1.Changes_Watch_FullMethodName)
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, lianav1.Changes_Watch_FullMethodName, grpc.ForceCodec(timesCodec{}))
 	if err != nil {
 		return err
 	}
@@ -101,10 +99,6 @@ func eachField(b []byte, want protowire.Number, do func([]byte, uint64) error) e
 // IsSlowWatcherError reports whether the server disconnected a watcher for not reading, and
 // supplied a resume token.
 func IsSlowWatcherError(err error) bool {
-	for _, d := range status.Convert(err).Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info.GetReason() == "SLOW_WATCHER" && info.GetMetadata()["resume_token"] != ""
-		}
-	}
-	return false
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Reason == "SLOW_WATCHER" && e.Metadata["resume_token"] != ""
 }

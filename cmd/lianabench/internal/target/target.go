@@ -91,7 +91,7 @@ type Options struct {
 
 // Names returns the system names that Start accepts.
 func Names() []string {
-	return []string{"liana", "liana-stream", "redis-fsync", "redis", "redis-bitmap", "postgres"}
+	return []string{"liana", "liana-stream", "liana-uuid", "redis-fsync", "redis", "redis-bitmap", "postgres"}
 }
 
 // Start starts the named system with its data in dir, which must exist.
@@ -103,6 +103,9 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 		s, err = startLiana(ctx, name, dir, o.Liana)
 	case "liana-stream":
 		o.Liana.API = APIStream
+		s, err = startLiana(ctx, name, dir, o.Liana)
+	case "liana-uuid":
+		o.Liana.UUIDs = true
 		s, err = startLiana(ctx, name, dir, o.Liana)
 	case "redis-fsync":
 		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists})
