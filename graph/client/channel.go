@@ -137,7 +137,6 @@ func (ch *channel) checkSockets() (probes int) {
 	idle := ch.calls.Load() == 0 && ch.idleTicks.Add(1) > idleAfterTicks
 	responding := false
 	for _, s := range sockets {
-		s.silentTicks++
 		if s.received.Swap(false) || idle || len(sockets) == 1 {
 			s.silentTicks, responding = 0, true
 		}
@@ -146,12 +145,13 @@ func (ch *channel) checkSockets() (probes int) {
 		if s.silentTicks >= probeAfterTicks {
 			probes = len(sockets)
 		}
-		if !responding {
-			// The local network may be down. When it recovers, all nodes need time to respond.
-			s.silentTicks = min(s.silentTicks, closeAfterTicks-probeAfterTicks)
-		}
 		if s.silentTicks >= closeAfterTicks {
 			_ = s.Close()
+		}
+		// If no node responds, the local network may be down. The count then stops early, so that all
+		// nodes have time to respond when the network recovers.
+		if responding || s.silentTicks < closeAfterTicks-probeAfterTicks {
+			s.silentTicks++
 		}
 	}
 	return probes

@@ -73,7 +73,7 @@ func incrementError(r *pb.IncrementResult) *Error {
 	if r.ErrorReason == "" {
 		return nil
 	}
-	return itemError(r.ErrorReason, r.ErrorMessage, r.Retryable)
+	return itemError(r.ErrorReason, r.ErrorMessage, r.Retryable).withLimit(r.Limit, r.ResetAt)
 }
 
 // CounterValue is the state of a counter.

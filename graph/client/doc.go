@@ -20,6 +20,6 @@
 // had no effect. If a write fails and any attempt may have been applied, the error matches
 // [ErrOutcomeUnknown].
 //
-// Failed items of a batch are retried too, unless that would reorder the writes to one edge list
+// Failed items of a batch are retried too, unless that would reorder the writes of one source vertex
 // or counter.
 package client

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"strconv"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -130,6 +131,12 @@ func (e *Error) ambiguous() bool {
 	return false
 }
 
+// storedWithID reports whether the server stores this rejection under the request ID. All other
+// attempts with that ID then have the same result.
+func (e *Error) storedWithID() bool {
+	return e.Reason == "QUOTA_EXCEEDED" || e.Reason == "DEGREE_LIMIT_EXCEEDED" || e.Reason == "EDGE_NOT_FOUND"
+}
+
 // fromStatus converts a non-nil gRPC error.
 func fromStatus(err error) *Error {
 	st := status.Convert(err)
@@ -169,6 +176,23 @@ func itemError(reason, message string, retryable bool) *Error {
 		e.Metadata = map[string]string{"retryable": "true"}
 	}
 	return e
+}
+
+// withLimit adds the limit of a rejected batch item under the keys that a single write uses.
+func (e *Error) withLimit(limit, resetAt int64) *Error {
+	if limit != 0 {
+		e.Metadata = map[string]string{"limit": strconv.FormatInt(limit, 10)}
+		if resetAt != 0 {
+			e.Metadata["reset_at"] = strconv.FormatInt(resetAt, 10)
+		}
+	}
+	return e
+}
+
+// intMetadata returns a numeric metadata value, or 0 if there is none.
+func (e *Error) intMetadata(key string) int64 {
+	n, _ := strconv.ParseInt(e.Metadata[key], 10, 64)
+	return n
 }
 
 // errMalformed means that a response does not have one result per item of the request.

@@ -91,7 +91,7 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 		if err == nil {
 			return nil
 		}
-		state.record(err, sent)
+		w.record(&state, err, sent)
 		if !w.canRetry(state) || !w.wait(ctx, err) {
 			return state.result()
 		}
@@ -113,8 +113,8 @@ func (w *writeCall) canRetry(s writeState) bool {
 	return s.last.temporary() || s.last.Reason == reasonUnknown || s.last.Reason == reasonPending
 }
 
-// progress is what the client knows about a write. It never decreases, because a rejected attempt
-// does not undo an earlier one.
+// progress is what the client knows about a write. A failed attempt does not lower it, unless the
+// error is known to be the result of every attempt.
 type progress uint8
 
 const (
@@ -131,14 +131,16 @@ type writeState struct {
 	pending  *Error // the error that reported inversePending
 }
 
-// record adds the result of an attempt. A nil error means success.
-func (s *writeState) record(err *Error, sent bool) {
+// record adds the result of an attempt to s. A nil error means success.
+func (w *writeCall) record(s *writeState, err *Error, sent bool) {
 	s.last = err
 	switch {
 	case err == nil:
 		s.progress = applied
 	case err.Reason == reasonPending:
 		s.progress, s.pending = max(s.progress, inversePending), err
+	case w.hasID && s.progress == maybeApplied && err.storedWithID():
+		s.progress = notApplied
 	case sent && err.ambiguous():
 		s.progress = max(s.progress, maybeApplied)
 	}

@@ -25,12 +25,12 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 	var whole writeState
 	for {
 		items, sent, err := send(indexes)
-		whole.record(err, sent)
+		w.record(&whole, err, sent)
 		for j, i := range indexes {
 			if err != nil {
-				states[i].record(err, sent)
+				w.record(&states[i], err, sent)
 			} else {
-				states[i].record(items[j], true)
+				w.record(&states[i], items[j], true)
 			}
 		}
 		retry, reorders := w.itemsToRetry(states, key)
@@ -77,9 +77,8 @@ func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (r
 func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest, reply *pb.MutateEdgesResponse) error {
 	all := req.Mutations
 	states, outcomes := make([]writeState, len(all)), make([]pb.Outcome, len(all))
-	// Only the schema knows the source's vertex type. The edge type implies it, and mutations of
-	// different edge types never affect the same list.
-	key := func(i int) orderKey { return orderKey{all[i].GetType(), all[i].GetSrcId()} }
+	// Only the schema knows the source's vertex type. Treating equal IDs as one source is safe.
+	key := func(i int) orderKey { return orderKey{all[i].GetSrcId()} }
 	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
 		req.Mutations = selectItems(all, indexes)
 		if sent, err := w.attempt(ctx, req, reply); err != nil {
@@ -112,8 +111,10 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 			outcomes[i] = pb.Outcome_INVERSE_PENDING
 		}
 		e := s.result()
-		reply.Errors = append(reply.Errors,
-			&pb.MutationError{Index: uint32(i), Reason: e.Reason, Message: e.Message, Retryable: e.temporary()})
+		reply.Errors = append(reply.Errors, &pb.MutationError{
+			Index: uint32(i), Reason: e.Reason, Message: e.Message, Retryable: e.temporary(),
+			Limit: e.intMetadata("limit"), ResetAt: e.intMetadata("reset_at"),
+		})
 	}
 	return nil
 }
@@ -129,7 +130,7 @@ func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 		switch d := details[i]; outcome {
 		case pb.Outcome_CHANGED, pb.Outcome_UNCHANGED:
 		case pb.Outcome_FAILED:
-			errs[i] = itemError(cmp.Or(d.GetReason(), "UNREACHABLE"), d.GetMessage(), d.GetRetryable())
+			errs[i] = itemError(cmp.Or(d.GetReason(), "UNREACHABLE"), d.GetMessage(), d.GetRetryable()).withLimit(d.GetLimit(), d.GetResetAt())
 		case pb.Outcome_INVERSE_PENDING:
 			errs[i] = itemError(reasonPending, d.GetMessage(), false)
 		default:
@@ -155,16 +156,12 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 			return nil, true, fromStatus(errMalformed)
 		}
 		req.Token = cmp.Or(reply.Token, req.Token) // The next token also covers this attempt.
-		errs := make([]*Error, len(indexes))
 		for j, r := range reply.Results {
-			if r.ErrorReason != "" {
-				errs[j] = itemError(r.ErrorReason, r.ErrorMessage, r.Retryable)
-			}
 			if i := indexes[j]; states[i].progress != applied {
 				results[i] = r
 			}
 		}
-		return errs, true, nil
+		return convert(reply.Results, incrementError), true, nil
 	})
 	if err != nil {
 		return err

@@ -1,0 +1,152 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/server/lianatest"
+)
+
+func newClient(t *testing.T, cfg Config) *Client {
+	c := must(New(cfg))
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func want(t *testing.T, text string, values ...any) {
+	t.Helper()
+	if got := fmt.Sprintln(values...); got != text+"\n" {
+		t.Errorf("got %swant %s", got, text)
+	}
+}
+
+func wantError(t *testing.T, err, target error) {
+	t.Helper()
+	if !errors.Is(err, target) {
+		t.Errorf("got error %v, want %v", err, target)
+	}
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func collect[T any](seq iter.Seq2[T, error]) (all []T) {
+	for v, err := range seq {
+		all = append(all, must(v, err))
+	}
+	return all
+}
+
+func TestAPI(t *testing.T) {
+	t.Parallel()
+	srv := lianatest.Start(t, lianatest.WithSchema(`
+vertices: [{name: user, ids: string}, {name: note, metrics: [{name: views}]}, {name: comment}]
+edges:
+  - {name: like, from: user, to: [note, comment], inverse: liked_by}
+  - {name: follow, from: user, to: user, inverse: followed_by, max_out_degree: 1}`))
+	c := newClient(t, Config{Addrs: []string{srv.Addr}})
+	t.Run("edges", func(t *testing.T) { testEdges(t, c.Session("")) })
+	t.Run("lists", func(t *testing.T) { testLists(t, c.Session("")) })
+	t.Run("counters", func(t *testing.T) { testCounters(t, c.Session("")) })
+	t.Run("cookie", func(t *testing.T) { testCookie(t, c) })
+}
+
+func testEdges(t *testing.T, s *Session) {
+	ctx, ann := t.Context(), V("user", "ann")
+	e := E(ann, "like", V("comment", "1"))
+	wantError(t, errorOf(s.UpdateEdge(ctx, e)), ErrNotFound)
+	for range 2 {
+		want(t, "{true true 1}", must(s.AddEdge(ctx, e, ReturnCount(), WithRequestID("first"))))
+	}
+	want(t, "{false false -1}", must(s.AddEdge(ctx, e, ForwardOnly())))
+	e.Time, e.Properties = time.Unix(5, 0).UTC(), map[string]string{"emoji": "heart"}
+	want(t, "{true false -1} {false false -1}", must(s.UpsertEdge(ctx, e)), must(s.UpdateEdge(ctx, e)))
+	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, E(e.Src, e.Type, e.Dst))))
+	want(t, "true [true false]", must(s.HasEdge(ctx, e)), must(s.HasEdges(ctx, []Edge{e, E(V("user", "x"), "like", e.Dst)})))
+	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, ReturnCount())), must(s.ToggleEdge(ctx, e)))
+	wantError(t, errorOf(s.DeleteEdge(ctx, e, WithQuota(Quota{Limit: 1}))), ErrInvalid)
+	wantError(t, errorOf(s.AddEdge(ctx, E(ann, "like", V("note", "x")))), ErrInvalid)
+
+	changed, err := s.Mutate(ctx, []Mutation{
+		{Op: Add, Edge: E(ann, "follow", V("user", "x"))}, {Op: Add, Edge: E(ann, "follow", V("user", "y"))}, {Op: Delete, Edge: e},
+	})
+	wantError(t, err, ErrListFull)
+	want(t, "[true false true] 1", changed, err.(*BatchError).Items[1].(*Error).Metadata["limit"])
+
+	must(s.HideVertex(ctx, ann))
+	wantError(t, errorOf(s.AddEdge(ctx, e)), ErrVertexInactive)
+	want(t, "user:ann user:ann user:ann",
+		must(s.GetJob(ctx, ann)).Vertex, must(s.RestoreVertex(ctx, ann)).Vertex, must(s.DeleteVertex(ctx, ann)).Vertex)
+	must(s.ListJobs(ctx))
+}
+
+func testLists(t *testing.T, s *Session) {
+	ctx, bob, eve, note := t.Context(), V("user", "bob"), V("user", "eve"), V("note", "1")
+	batch := []Mutation{{Op: Add, Edge: E(eve, "like", note)}, {Op: Add, Edge: E(eve, "like", V("comment", "2"))}}
+	for i := int64(1); i <= 150; i++ {
+		batch = append(batch, Mutation{Op: Add, Edge: Edge{Src: bob, Type: "like", Dst: V("note", fmt.Sprint(i)), Time: time.Unix(i, 0)}})
+	}
+	must(s.Mutate(ctx, batch))
+	a, b := bob.Out("like"), eve.Out("like")
+	all := collect(s.Edges(ctx, a, OldestFirst))
+	want(t, "150 note:150", len(all), all[149].Dst)
+	page, next, err := s.ListEdges(ctx, a, Page{Size: 1, Skip: 2})
+	want(t, "note:148 true", must(page, err)[0].Dst, next != "")
+	want(t, "3 2", must(s.Count(ctx, List{Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0)})),
+		must(s.Count(ctx, note.Out("liked_by"))))
+	want(t, "[0 1]", must(s.CountMany(ctx, List{Type: "like", PeerType: "comment"}, []Vertex{bob, eve})))
+	want(t, "note:1 149 151", collect(s.Intersect(ctx, a, b))[0].Vertex, len(collect(s.Difference(ctx, a, b))), len(collect(s.Union(ctx, a, b))))
+	want(t, "note:1", must(s.IntersectMany(ctx, a, List{Type: "like"}, []Vertex{eve}, 3))[0].Members[0].Vertex)
+	reached, truncated, err := s.Traverse(ctx, Traversal{Start: eve, Steps: []Step{{Edges: Out("like")}, {Edges: In("like")}}})
+	want(t, "[{user:bob note:1 2}] false", must(reached, err)[2:], truncated)
+	for _, err = range s.Edges(ctx, bob.Out("unknown"), NewestFirst) {
+	}
+	wantError(t, err, ErrInvalid)
+}
+
+func testCounters(t *testing.T, s *Session) {
+	ctx, views, key := t.Context(), V("note", "1").Metric("views"), Counter{Key: "k"}
+	expiry := time.Now().Add(time.Hour).Truncate(time.Second)
+	want(t, "{2 true} <nil>", must(s.Incr(ctx, views, 2)), s.SetCounter(ctx, key, 7, expiry))
+	results, err := s.IncrBatch(ctx, []Increment{
+		{Counter: views, Delta: 1}, {Counter: key, Delta: 1, Max: new(int64(7))},
+		{Counter: key, Delta: 2, Quota: Quota{Name: "q", Limit: 1, Period: time.Hour}},
+	})
+	wantError(t, err, ErrQuotaExceeded)
+	want(t, "[{3 true} {7 false}] map[views:3]", results[:2], must(s.Metrics(ctx, views.Vertex)))
+	want(t, "true", must(s.GetCounters(ctx, []Counter{key}))[0].ExpireAt.Equal(expiry))
+	want(t, "true 0", must(s.DeleteCounter(ctx, key)), must(s.GetCounter(ctx, key)))
+}
+
+// The cookie covers concurrent writes whose inverse edges may still be pending.
+func testCookie(t *testing.T, c *Client) {
+	w, r, note := httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil), V("note", "999")
+	r.AddCookie(&http.Cookie{Name: CookieName, Value: "damaged"})
+	http.SetCookie(w, &http.Cookie{Name: "login", Value: "1"})
+	s := c.HTTPSession(w, r)
+	var wg sync.WaitGroup
+	for i := range 40 {
+		wg.Go(func() { must(s.AddEdge(t.Context(), E(V("user", strconv.Itoa(i)), "like", note), ForwardOnly())) })
+	}
+	wg.Wait()
+	cookies := w.Result().Cookies()
+	want(t, "2 true <nil>", len(cookies), cookies[1].Value == s.Token(), s.Close())
+	w, r = httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)
+	r.AddCookie(cookies[1])
+	next := c.HTTPSession(w, r)
+	want(t, s.Token(), next.Token())
+	want(t, "40 map[]", must(next.Count(t.Context(), note.In("like"))), w.Header())
+}

@@ -1,0 +1,269 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/graph/consistency"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+type fakeNode struct {
+	addr   string
+	health *health.Server
+}
+
+// serve starts a server that passes every call to handle, one at a time.
+func serve[Req any](t *testing.T, handle func(*Req, grpc.ServerStream) error, opts ...grpc.ServerOption) fakeNode {
+	var mu sync.Mutex
+	srv := grpc.NewServer(append(opts, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+		req := new(Req)
+		if err := s.RecvMsg(req); err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		return handle(req, s)
+	}))...)
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	n := fakeNode{listener.Addr().String(), health.NewServer()}
+	healthpb.RegisterHealthServer(srv, n.health)
+	go func() { _ = srv.Serve(listener) }()
+	t.Cleanup(srv.Stop)
+	return n
+}
+
+// scripted returns the error for a letter of a test script, or nil for the letters C (changed) and N
+// (not changed).
+func scripted(letter byte) *Error {
+	return map[byte]*Error{
+		'R': itemError("NO_LEADER", "", true), 'U': itemError(reasonUnknown, "", false), 'P': itemError(reasonPending, "", false),
+		'F': itemError("FORBIDDEN", "", false), 'Q': itemError("QUOTA_EXCEEDED", "", false),
+		'L': itemError(reasonConnectionLost, "", true), 'T': fromStatus(status.Error(codes.Unavailable, "connection reset")),
+	}[letter]
+}
+
+func reasonOf(err error) string {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Reason
+	}
+	return "OK"
+}
+
+func TestWriteRetries(t *testing.T) {
+	for _, tc := range []struct {
+		script string // one letter per expected attempt
+		noIDs  bool
+		want   string
+	}{
+		{"RUTC", false, "OK"}, {"LPC", false, "OK"}, {"RF", false, "FORBIDDEN"},
+		{"UF", false, reasonUnknown}, {"TRF", false, reasonUnknown}, {"PUF", false, reasonPending},
+		{"UQ", false, "QUOTA_EXCEEDED"},
+		{"RC", true, "OK"}, {"U", true, reasonUnknown}, {"T", true, reasonUnknown}, {"L", true, reasonUnknown}, {"P", true, reasonPending},
+	} {
+		t.Run(tc.script, func(t *testing.T) {
+			ids := make(chan string, 10)
+			n := serve(t, func(req *pb.ToggleEdgeRequest, s grpc.ServerStream) error {
+				ids <- req.RequestId
+				if err := scripted((tc.script + "C")[len(ids)-1]); err != nil {
+					return err
+				}
+				return s.SendMsg(&pb.ToggleEdgeResponse{})
+			})
+			req := &pb.ToggleEdgeRequest{}
+			_, err := newClient(t, Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).graph.ToggleEdge(t.Context(), req)
+			want(t, tc.want+" true true", reasonOf(err), len(ids) == len(tc.script), req.RequestId == "")
+			for first := <-ids; len(ids) > 0; {
+				want(t, "true true", <-ids == first, first == "" == tc.noIDs)
+			}
+		})
+	}
+}
+
+func TestBatchRetries(t *testing.T) {
+	outcomes := map[byte]pb.Outcome{
+		'C': pb.Outcome_CHANGED, 'N': pb.Outcome_UNCHANGED, 'U': pb.Outcome_OUTCOME_UNKNOWN, 'R': pb.Outcome_FAILED, 'F': pb.Outcome_FAILED,
+	}
+	for _, tc := range []struct {
+		name     string
+		noIDs    bool
+		attempts string // "sources:results" per attempt; a leading ! fails the whole call
+		want     string
+	}{
+		{"with an ID, the whole batch is repeated", false, "abb:CRR abb:RUU abb:NCN", "[CHANGED CHANGED UNCHANGED] +++"},
+		{"without an ID, failed items are repeated", true, "abab:CRFR bb:CR b:N", "[CHANGED CHANGED FAILED UNCHANGED] +++"},
+		{"an overtaken item is not repeated", true, "aab:RCR b:C", "[FAILED CHANGED CHANGED] ++"},
+		{"an overtaken item stops a batch with an ID", false, "aab:RCR", "[FAILED CHANGED FAILED] +"},
+		{"a failure keeps an unknown outcome", false, "ab:!T ab:CF", "[CHANGED OUTCOME_UNKNOWN] +"},
+		{"a failed call keeps earlier results", false, "abc:CUR abc:!F", "[CHANGED OUTCOME_UNKNOWN FAILED] +"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			attempts := strings.Fields(tc.attempts + " none:!F")
+			n := serve(t, func(req *pb.MutateEdgesRequest, s grpc.ServerStream) error {
+				sources, results, _ := strings.Cut(attempts[0], ":")
+				attempts = attempts[1:]
+				want(t, sources, strings.Join(convert(req.Mutations, (*pb.Mutation).GetSrcId), ""))
+				if results[0] == '!' {
+					return scripted(results[1])
+				}
+				resp := &pb.MutateEdgesResponse{Token: req.Token + "+"}
+				for i, letter := range []byte(results) {
+					resp.Outcomes = append(resp.Outcomes, outcomes[letter])
+					if e := scripted(letter); e != nil {
+						resp.Errors = append(resp.Errors, &pb.MutationError{Index: uint32(i), Reason: e.Reason, Retryable: e.temporary()})
+					}
+				}
+				return s.SendMsg(resp)
+			})
+			sources, _, _ := strings.Cut(tc.attempts, ":")
+			req := &pb.MutateEdgesRequest{Mutations: convert(strings.Split(sources, ""), func(id string) *pb.Mutation { return &pb.Mutation{SrcId: id} })}
+			resp := must(newClient(t, Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).graph.MutateEdges(t.Context(), req))
+			want(t, tc.want, resp.Outcomes, resp.Token)
+		})
+	}
+}
+
+func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {
+	n := serve(t, func(req *pb.IncrByBatchRequest, s grpc.ServerStream) error {
+		results := []*pb.IncrementResult{{Value: req.Increments[0].Delta}}
+		if len(req.Increments) == 3 {
+			results = append(results, &pb.IncrementResult{ErrorReason: reasonConnectionLost, Retryable: true},
+				&pb.IncrementResult{ErrorReason: "BUSY", Retryable: true})
+		}
+		return s.SendMsg(&pb.IncrByBatchResponse{Results: results})
+	})
+	c := newClient(t, Config{Addrs: []string{n.addr}, DisableRequestIDs: true})
+	results, err := c.IncrBatch(t.Context(), []Increment{{Delta: 1}, {Delta: 2}, {Delta: 3, Counter: Counter{Key: "other"}}})
+	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, convert(err.(*BatchError).Items, reasonOf))
+}
+
+func TestCanceledAndUnsentWrites(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	n := serve(t, func(_ *pb.SetCounterRequest, s grpc.ServerStream) error {
+		cancel()
+		<-s.Context().Done()
+		return nil
+	})
+	err := newClient(t, Config{Addrs: []string{n.addr}}).SetCounter(ctx, Counter{}, 1, time.Time{})
+	wantError(t, err, ErrOutcomeUnknown)
+	wantError(t, err, context.Canceled)
+	for _, cfg := range []Config{{FailFast: true}, {DisableRetries: true}, {RetryTimeout: 50 * time.Millisecond}} {
+		cfg.Addrs = []string{"127.0.0.1:1"}
+		wantError(t, newClient(t, cfg).SetCounter(t.Context(), Counter{}, 1, time.Time{}), ErrUnavailable)
+	}
+}
+
+func TestUnreadyNodesAreALastResort(t *testing.T) {
+	node := func(ready bool) string {
+		n := serve(t, func(_ *pb.HasEdgeRequest, s grpc.ServerStream) error {
+			return s.SendMsg(&pb.HasEdgeResponse{Exists: ready})
+		})
+		if !ready {
+			n.health.Shutdown()
+		}
+		return n.addr
+	}
+	mixed, unready := newClient(t, Config{Addrs: []string{node(false), node(true)}}), newClient(t, Config{Addrs: []string{node(false)}, FailFast: true})
+	for range 10 {
+		want(t, "true false", must(mixed.HasEdge(t.Context(), Edge{})), must(unready.HasEdge(t.Context(), Edge{})))
+	}
+}
+
+func TestSlowCallIsNotInterrupted(t *testing.T) {
+	t.Parallel()
+	var started atomic.Bool
+	handle := func(_ *pb.SetCounterRequest, s grpc.ServerStream) error {
+		want(t, "false", started.Swap(true))
+		time.Sleep((closeAfterTicks + 4) * monitorTick)
+		return s.SendMsg(&pb.SetCounterResponse{})
+	}
+	c := newClient(t, Config{Addrs: []string{serve(t, handle).addr, serve(t, handle).addr}})
+	wantError(t, c.SetCounter(t.Context(), Counter{}, 1, time.Time{}), nil)
+}
+
+func TestSilentSocketIsClosedOnlyIfAnotherResponds(t *testing.T) {
+	ch := &channel{}
+	left, right := net.Pipe()
+	a, b := &socket{Conn: left, channel: ch}, &socket{Conn: right, channel: ch}
+	ch.sockets = map[*socket]struct{}{a: {}, b: {}}
+	ch.beginCall()
+	for range 3 * closeAfterTicks {
+		ch.checkSockets()
+	}
+	want(t, "2", ch.checkSockets())
+	for i := range closeAfterTicks {
+		a.received.Store(i%2 == 0)
+		ch.checkSockets()
+	}
+	_, open := ch.sockets[a]
+	want(t, "1 true", len(ch.sockets), open)
+}
+
+func TestWatchResumesAfterTheLastToken(t *testing.T) {
+	n := serve(t, func(req *pb.WatchRequest, s grpc.ServerStream) error {
+		_ = s.SendMsg(&pb.WatchResponse{ResumeToken: req.ResumeToken + "+"})
+		_ = s.SendMsg(&pb.WatchResponse{}) // part of an unfinished batch
+		return []error{scripted('T'), itemError("SLOW_WATCHER", "", false), itemError("CHANGES_TRIMMED", "", false)}[len(req.ResumeToken)]
+	})
+	var tokens []string
+	var last error
+	for batch, err := range newClient(t, Config{Addrs: []string{n.addr}}).Watch(t.Context(), WatchQuery{}) {
+		tokens, last = append(tokens, batch.ResumeToken), err
+	}
+	want(t, "[+ + ++ ++ +++ +++ +++]", tokens)
+	wantError(t, last, ErrChangesTrimmed)
+}
+
+func TestSessionDiscardsTokenFromBeforeRestore(t *testing.T) {
+	old := consistency.Token{Timeline: 1}
+	old.Observe(1, 1)
+	sent := make(chan string, 10)
+	n := serve(t, func(req *pb.HasEdgeRequest, s grpc.ServerStream) error {
+		if sent <- req.Consistency.GetToken(); req.Consistency.GetToken() != "" {
+			return itemError("OLD_TIMELINE", "", false)
+		}
+		return s.SendMsg(&pb.HasEdgeResponse{Exists: true})
+	})
+	s := newClient(t, Config{Addrs: []string{n.addr}}).Session(old.Encode())
+	want(t, "true true true", must(s.HasEdge(t.Context(), Edge{})), <-sent == old.Encode(), s.Token() == "")
+}
+
+func TestAPIKeyRequiresTLSOrLoopback(t *testing.T) {
+	cfg := Config{Addrs: []string{"localhost:1", "[::1]:1", "192.0.2.1:1"}, APIKey: "secret"}
+	wantError(t, cfg.validate(), ErrInsecureAPIKey)
+	cfg.AllowInsecureAPIKey = true
+	wantError(t, cfg.validate(), nil)
+
+	handle := func(_ *pb.HasEdgeRequest, s grpc.ServerStream) error {
+		want(t, "[Bearer secret]", metadata.ValueFromIncomingContext(s.Context(), "authorization"))
+		return s.SendMsg(&pb.HasEdgeResponse{})
+	}
+	must(newClient(t, Config{Addrs: []string{serve(t, handle).addr}, APIKey: "secret"}).HasEdge(t.Context(), Edge{}))
+
+	https := httptest.NewTLSServer(nil) // It supplies a certificate for 127.0.0.1.
+	defer https.Close()
+	n := serve(t, handle, grpc.Creds(credentials.NewServerTLSFromCert(&https.TLS.Certificates[0])))
+	// Each node is verified against its own name, not against that of the first address.
+	cfg = Config{Addrs: []string{"127.0.0.2:1", n.addr}, APIKey: "secret", FailFast: true}
+	cfg.TLS = https.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
+	must(newClient(t, cfg).HasEdge(t.Context(), Edge{}))
+	cfg.TLS.RootCAs = nil
+	wantError(t, errorOf(newClient(t, cfg).HasEdge(t.Context(), Edge{})), ErrUnavailable)
+}
