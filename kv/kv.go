@@ -14,6 +14,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // Errors returned by storage engines. Test for them with errors.Is.
@@ -26,7 +28,7 @@ var (
 	ErrLocked = errors.New("kv: directory is in use by another process")
 	// ErrCorruption indicates malformed or inconsistent stored data. It stops the affected shard,
 	// but not the process.
-	ErrCorruption = errors.New("kv: corruption")
+	ErrCorruption = wire.ErrCorruption
 	// ErrTooLarge is returned for a write that would exceed MaxKeySize or MaxBatchSize. The batch
 	// is unchanged.
 	ErrTooLarge = errors.New("kv: too large")

@@ -29,7 +29,8 @@ type layer struct {
 // layers is the import table, from the lowest layer up. It must cover every package.
 var layers = []layer{
 	{"edgelist", nil},
-	{"kv", nil},
+	{"kv/wire", nil},
+	{"kv", []string{"kv/wire"}},
 	{"kv/localpath", nil},
 	{"kv/shard/internal/golden", nil},
 	{"kv/counter", []string{"kv"}},
@@ -37,7 +38,6 @@ var layers = []layer{
 	{"kv/kvtest", []string{"kv"}},
 	{"kv/shard/internal/ids", []string{"kv"}},
 	{"kv/statemachine", []string{"kv"}},
-	{"kv/wire", []string{"kv"}},
 	{"kv/backup", []string{"kv", "kv/datadir", "kv/wire"}},
 	{"kv/catalog", []string{"kv", "kv/statemachine", "kv/wire"}},
 	{"kv/pebblekv", []string{"kv", "kv/wire"}},
@@ -59,7 +59,7 @@ var layers = []layer{
 	{"graph/calltrace", nil},
 	{"graph/internal/wait", nil},
 	{"graph/background", []string{"graph/internal/wait"}},
-	{"graph/consistency", []string{"kv", "kv/wire"}},
+	{"graph/consistency", []string{"kv/wire"}},
 	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire"}},
 	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph"}},

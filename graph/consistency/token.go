@@ -10,8 +10,6 @@ package consistency
 
 import (
 	"slices"
-
-	"github.com/lianadb/liana/kv"
 )
 
 const (
@@ -20,7 +18,8 @@ const (
 	// MaxTextBytes limits an encoded token, so that it fits in a cookie.
 	MaxTextBytes = 1000
 
-	numSlots = kv.NumSlots
+	// numSlots equals kv.NumSlots, which the client must not import.
+	numSlots = 4096
 )
 
 // Slot is a hash slot: 0 to 4,095.

@@ -5,7 +5,15 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/lianadb/liana/kv"
 )
+
+func TestNumSlotsMatchesStorage(t *testing.T) {
+	if numSlots != kv.NumSlots {
+		t.Errorf("numSlots is %d, want %d", numSlots, kv.NumSlots)
+	}
+}
 
 func roundTrip(t *testing.T, token *Token) *Token {
 	t.Helper()

@@ -5,9 +5,13 @@ package wire
 
 import (
 	"encoding/binary"
-
-	"github.com/lianadb/liana/kv"
+	"errors"
+	"fmt"
 )
+
+// ErrCorruption is the value of kv.ErrCorruption. It is defined here so that the Go client can decode
+// tokens without linking storage code.
+var ErrCorruption = errors.New("kv: corruption")
 
 // AppendBytes appends s to b as a length-prefixed byte string.
 func AppendBytes[T ~string | ~[]byte](b []byte, s T) []byte {
@@ -28,13 +32,13 @@ func CutBytes(b []byte) (s, rest []byte, ok bool) {
 // callers need to check only the result of Finish.
 type Decoder struct {
 	Rest []byte // unread input
-	Err  error  // first error; wraps kv.ErrCorruption
+	Err  error  // first error; wraps ErrCorruption
 }
 
 // Failf records a corruption error, unless there already is an error, and discards the input.
 func (d *Decoder) Failf(format string, args ...any) {
 	if d.Err == nil {
-		d.Err = kv.Corruptionf(format, args...)
+		d.Err = fmt.Errorf("%w: %w", ErrCorruption, fmt.Errorf(format, args...))
 	}
 	d.Rest = nil
 }

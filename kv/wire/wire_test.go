@@ -7,8 +7,6 @@ import (
 	"math"
 	"strings"
 	"testing"
-
-	"github.com/lianadb/liana/kv"
 )
 
 // message has one field of each type.
@@ -44,7 +42,7 @@ func TestRoundTripAndTruncation(t *testing.T) {
 	}
 	for n := range b {
 		d := Decoder{Rest: b[:n]}
-		if readMessage(&d); !errors.Is(d.Finish(), kv.ErrCorruption) {
+		if readMessage(&d); !errors.Is(d.Finish(), ErrCorruption) {
 			t.Errorf("first %d bytes: got %v, want ErrCorruption", n, d.Err)
 		}
 	}
@@ -65,7 +63,7 @@ func TestDecoderKeepsFirstError(t *testing.T) {
 	} {
 		d := Decoder{Rest: []byte(c.input)}
 		got, err := c.read(&d), d.Finish()
-		if got != 0 || !errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), c.want) {
+		if got != 0 || !errors.Is(err, ErrCorruption) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q: got %d, %v; want 0 and ErrCorruption containing %q", c.input, got, err, c.want)
 		}
 		if m := readMessage(&d); m != (message{}) || d.Err != err {
@@ -91,7 +89,7 @@ func FuzzDecoder(f *testing.F) {
 			t.Fatalf("Count = %d for %d bytes of input", m.count, len(b))
 		}
 		if err := d.Finish(); err != nil {
-			if !errors.Is(err, kv.ErrCorruption) {
+			if !errors.Is(err, ErrCorruption) {
 				t.Fatalf("got %v, want ErrCorruption", err)
 			}
 			return
