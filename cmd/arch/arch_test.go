@@ -33,7 +33,7 @@ var layers = []layer{
 	{"kv", []string{"kv/wire"}},
 	{"kv/localpath", nil},
 	{"kv/shard/internal/golden", nil},
-	{"kv/counter", []string{"kv"}},
+	{"kv/counter", []string{"kv", "kv/wire"}},
 	{"kv/datadir", []string{"kv"}},
 	{"kv/kvtest", []string{"kv"}},
 	{"kv/shard/internal/ids", []string{"kv"}},

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"errors"
@@ -11,11 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/graph/client"
 	"github.com/lianadb/liana/server/lianatest"
 )
 
-func newClient(t *testing.T, cfg Config) *Client {
-	c := must(New(cfg))
+func newClient(t *testing.T, cfg client.Config) *client.Client {
+	c := must(client.New(cfg))
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -57,89 +58,97 @@ vertices: [{name: user, ids: string}, {name: note, metrics: [{name: views}]}, {n
 edges:
   - {name: like, from: user, to: [note, comment], inverse: liked_by}
   - {name: follow, from: user, to: user, inverse: followed_by, max_out_degree: 1}`))
-	c := newClient(t, Config{Addrs: []string{srv.Addr}})
+	c := newClient(t, client.Config{Addrs: []string{srv.Addr}})
 	t.Run("edges", func(t *testing.T) { testEdges(t, c.Session("")) })
 	t.Run("lists", func(t *testing.T) { testLists(t, c.Session("")) })
 	t.Run("counters", func(t *testing.T) { testCounters(t, c.Session("")) })
 	t.Run("cookie", func(t *testing.T) { testCookie(t, c) })
 }
 
-func testEdges(t *testing.T, s *Session) {
-	ctx, ann := t.Context(), V("user", "ann")
-	e := E(ann, "like", V("comment", "1"))
-	wantError(t, errorOf(s.UpdateEdge(ctx, e)), ErrNotFound)
+func testEdges(t *testing.T, s *client.Session) {
+	ctx, ann := t.Context(), client.V("user", "ann")
+	e := client.E(ann, "like", client.V("comment", "1"))
+	wantError(t, errorOf(s.UpdateEdge(ctx, e)), client.ErrNotFound)
 	for range 2 {
-		want(t, "{true true 1}", must(s.AddEdge(ctx, e, ReturnCount(), WithRequestID("first"))))
+		want(t, "{true true 1}", must(s.AddEdge(ctx, e, client.ReturnCount(), client.WithRequestID("first"))))
 	}
-	want(t, "{false false -1}", must(s.AddEdge(ctx, e, ForwardOnly())))
+	want(t, "{false false -1}", must(s.AddEdge(ctx, e, client.ForwardOnly())))
 	e.Time, e.Properties = time.Unix(5, 0).UTC(), map[string]string{"emoji": "heart"}
 	want(t, "{true false -1} {false false -1}", must(s.UpsertEdge(ctx, e)), must(s.UpdateEdge(ctx, e)))
-	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, E(e.Src, e.Type, e.Dst))))
-	want(t, "true [true false]", must(s.HasEdge(ctx, e)), must(s.HasEdges(ctx, []Edge{e, E(V("user", "x"), "like", e.Dst)})))
-	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, ReturnCount())), must(s.ToggleEdge(ctx, e)))
-	wantError(t, errorOf(s.DeleteEdge(ctx, e, WithQuota(Quota{Limit: 1}))), ErrInvalid)
-	wantError(t, errorOf(s.AddEdge(ctx, E(ann, "like", V("note", "x")))), ErrInvalid)
+	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, client.E(e.Src, e.Type, e.Dst))))
+	want(t, "true [true false]", must(s.HasEdge(ctx, e)),
+		must(s.HasEdges(ctx, []client.Edge{e, client.E(client.V("user", "x"), "like", e.Dst)})))
+	want(t, "{true false 0} {true true -1}", must(s.DeleteEdge(ctx, e, client.ReturnCount())), must(s.ToggleEdge(ctx, e)))
+	wantError(t, errorOf(s.DeleteEdge(ctx, e, client.WithQuota(client.Quota{Limit: 1}))), client.ErrInvalid)
+	wantError(t, errorOf(s.AddEdge(ctx, client.E(ann, "like", client.V("note", "x")))), client.ErrInvalid)
 
-	changed, err := s.Mutate(ctx, []Mutation{
-		{Op: Add, Edge: E(ann, "follow", V("user", "x"))}, {Op: Add, Edge: E(ann, "follow", V("user", "y"))}, {Op: Delete, Edge: e},
+	changed, err := s.Mutate(ctx, []client.Mutation{
+		{Op: client.Add, Edge: client.E(ann, "follow", client.V("user", "x"))},
+		{Op: client.Add, Edge: client.E(ann, "follow", client.V("user", "y"))}, {Op: client.Delete, Edge: e},
 	})
-	wantError(t, err, ErrListFull)
-	want(t, "[true false true] 1", changed, err.(*BatchError).Items[1].(*Error).Metadata["limit"])
+	wantError(t, err, client.ErrListFull)
+	want(t, "[true false true] 1", changed, err.(*client.BatchError).Items[1].(*client.Error).Metadata["limit"])
 
 	must(s.HideVertex(ctx, ann))
-	wantError(t, errorOf(s.AddEdge(ctx, e)), ErrVertexInactive)
+	wantError(t, errorOf(s.AddEdge(ctx, e)), client.ErrVertexInactive)
 	want(t, "user:ann user:ann user:ann",
 		must(s.GetJob(ctx, ann)).Vertex, must(s.RestoreVertex(ctx, ann)).Vertex, must(s.DeleteVertex(ctx, ann)).Vertex)
 	must(s.ListJobs(ctx))
 }
 
-func testLists(t *testing.T, s *Session) {
-	ctx, bob, eve, note := t.Context(), V("user", "bob"), V("user", "eve"), V("note", "1")
-	batch := []Mutation{{Op: Add, Edge: E(eve, "like", note)}, {Op: Add, Edge: E(eve, "like", V("comment", "2"))}}
+func testLists(t *testing.T, s *client.Session) {
+	ctx, bob, eve, note := t.Context(), client.V("user", "bob"), client.V("user", "eve"), client.V("note", "1")
+	batch := []client.Mutation{{Op: client.Add, Edge: client.E(eve, "like", note)},
+		{Op: client.Add, Edge: client.E(eve, "like", client.V("comment", "2"))}}
 	for i := int64(1); i <= 150; i++ {
-		batch = append(batch, Mutation{Op: Add, Edge: Edge{Src: bob, Type: "like", Dst: V("note", fmt.Sprint(i)), Time: time.Unix(i, 0)}})
+		batch = append(batch, client.Mutation{Op: client.Add,
+			Edge: client.Edge{Src: bob, Type: "like", Dst: client.V("note", fmt.Sprint(i)), Time: time.Unix(i, 0)}})
 	}
 	must(s.Mutate(ctx, batch))
 	a, b := bob.Out("like"), eve.Out("like")
-	all := collect(s.Edges(ctx, a, OldestFirst))
+	all := collect(s.Edges(ctx, a, client.OldestFirst))
 	want(t, "150 note:150", len(all), all[149].Dst)
-	page, next, err := s.ListEdges(ctx, a, Page{Size: 1, Skip: 2})
+	page, next, err := s.ListEdges(ctx, a, client.Page{Size: 1, Skip: 2})
 	want(t, "note:148 true", must(page, err)[0].Dst, next != "")
-	want(t, "3 2", must(s.Count(ctx, List{Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0)})),
+	want(t, "3 2", must(s.Count(ctx, client.List{Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0)})),
 		must(s.Count(ctx, note.Out("liked_by"))))
-	want(t, "[0 1]", must(s.CountMany(ctx, List{Type: "like", PeerType: "comment"}, []Vertex{bob, eve})))
-	want(t, "note:1 149 151", collect(s.Intersect(ctx, a, b))[0].Vertex, len(collect(s.Difference(ctx, a, b))), len(collect(s.Union(ctx, a, b))))
-	want(t, "note:1", must(s.IntersectMany(ctx, a, List{Type: "like"}, []Vertex{eve}, 3))[0].Members[0].Vertex)
-	reached, truncated, err := s.Traverse(ctx, Traversal{Start: eve, Steps: []Step{{Edges: Out("like")}, {Edges: In("like")}}})
+	want(t, "[0 1]", must(s.CountMany(ctx, client.List{Type: "like", PeerType: "comment"}, []client.Vertex{bob, eve})))
+	want(t, "note:1 149 151", collect(s.Intersect(ctx, a, b))[0].Vertex, len(collect(s.Difference(ctx, a, b))),
+		len(collect(s.Union(ctx, a, b))))
+	want(t, "note:1", must(s.IntersectMany(ctx, a, client.List{Type: "like"}, []client.Vertex{eve}, 3))[0].Members[0].Vertex)
+	reached, truncated, err := s.Traverse(ctx, client.Traversal{Start: eve,
+		Steps: []client.Step{{Edges: client.Out("like")}, {Edges: client.In("like")}}})
 	want(t, "[{user:bob note:1 2}] false", must(reached, err)[2:], truncated)
-	for _, err = range s.Edges(ctx, bob.Out("unknown"), NewestFirst) {
+	for _, err = range s.Edges(ctx, bob.Out("unknown"), client.NewestFirst) {
 	}
-	wantError(t, err, ErrInvalid)
+	wantError(t, err, client.ErrInvalid)
 }
 
-func testCounters(t *testing.T, s *Session) {
-	ctx, views, key := t.Context(), V("note", "1").Metric("views"), Counter{Key: "k"}
+func testCounters(t *testing.T, s *client.Session) {
+	ctx, views, key := t.Context(), client.V("note", "1").Metric("views"), client.Counter{Key: "k"}
 	expiry := time.Now().Add(time.Hour).Truncate(time.Second)
 	want(t, "{2 true} <nil>", must(s.Incr(ctx, views, 2)), s.SetCounter(ctx, key, 7, expiry))
-	results, err := s.IncrBatch(ctx, []Increment{
+	results, err := s.IncrBatch(ctx, []client.Increment{
 		{Counter: views, Delta: 1}, {Counter: key, Delta: 1, Max: new(int64(7))},
-		{Counter: key, Delta: 2, Quota: Quota{Name: "q", Limit: 1, Period: time.Hour}},
+		{Counter: key, Delta: 2, Quota: client.Quota{Name: "q", Limit: 1, Period: time.Hour}},
 	})
-	wantError(t, err, ErrQuotaExceeded)
+	wantError(t, err, client.ErrQuotaExceeded)
 	want(t, "[{3 true} {7 false}] map[views:3]", results[:2], must(s.Metrics(ctx, views.Vertex)))
-	want(t, "true", must(s.GetCounters(ctx, []Counter{key}))[0].ExpireAt.Equal(expiry))
+	want(t, "true", must(s.GetCounters(ctx, []client.Counter{key}))[0].ExpireAt.Equal(expiry))
 	want(t, "true 0", must(s.DeleteCounter(ctx, key)), must(s.GetCounter(ctx, key)))
 }
 
 // The cookie covers concurrent writes whose inverse edges may still be pending.
-func testCookie(t *testing.T, c *Client) {
-	w, r, note := httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil), V("note", "999")
-	r.AddCookie(&http.Cookie{Name: CookieName, Value: "damaged"})
+func testCookie(t *testing.T, c *client.Client) {
+	w, r, note := httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil), client.V("note", "999")
+	r.AddCookie(&http.Cookie{Name: client.CookieName, Value: "damaged"})
 	http.SetCookie(w, &http.Cookie{Name: "login", Value: "1"})
 	s := c.HTTPSession(w, r)
 	var wg sync.WaitGroup
 	for i := range 40 {
-		wg.Go(func() { must(s.AddEdge(t.Context(), E(V("user", strconv.Itoa(i)), "like", note), ForwardOnly())) })
+		wg.Go(func() {
+			must(s.AddEdge(t.Context(), client.E(client.V("user", strconv.Itoa(i)), "like", note), client.ForwardOnly()))
+		})
 	}
 	wg.Wait()
 	cookies := w.Result().Cookies()

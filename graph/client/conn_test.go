@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"context"
@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/graph/client"
 	"github.com/lianadb/liana/graph/consistency"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -51,16 +51,17 @@ func serve[Req any](t *testing.T, handle func(*Req, grpc.ServerStream) error, op
 
 // scripted returns the error for a letter of a test script, or nil for the letters C (changed) and N
 // (not changed).
-func scripted(letter byte) *Error {
-	return map[byte]*Error{
-		'R': itemError("NO_LEADER", "", true), 'U': itemError(reasonUnknown, "", false), 'P': itemError(reasonPending, "", false),
-		'F': itemError("FORBIDDEN", "", false), 'Q': itemError("QUOTA_EXCEEDED", "", false),
-		'L': itemError(reasonConnectionLost, "", true), 'T': fromStatus(status.Error(codes.Unavailable, "connection reset")),
+func scripted(letter byte) *client.Error {
+	return map[byte]*client.Error{
+		'R': client.ItemError("NO_LEADER", "", true), 'U': client.ItemError("OUTCOME_UNKNOWN", "", false),
+		'P': client.ItemError("INVERSE_PENDING", "", false),
+		'F': client.ItemError("FORBIDDEN", "", false), 'Q': client.ItemError("QUOTA_EXCEEDED", "", false),
+		'L': client.ItemError("CONNECTION_LOST", "", true), 'T': {Code: codes.Unavailable},
 	}[letter]
 }
 
 func reasonOf(err error) string {
-	if e, ok := errors.AsType[*Error](err); ok {
+	if e, ok := errors.AsType[*client.Error](err); ok {
 		return e.Reason
 	}
 	return "OK"
@@ -73,9 +74,10 @@ func TestWriteRetries(t *testing.T) {
 		want   string
 	}{
 		{"RUTC", false, "OK"}, {"LPC", false, "OK"}, {"RF", false, "FORBIDDEN"},
-		{"UF", false, reasonUnknown}, {"TRF", false, reasonUnknown}, {"PUF", false, reasonPending},
+		{"UF", false, "OUTCOME_UNKNOWN"}, {"TRF", false, "OUTCOME_UNKNOWN"}, {"PUF", false, "INVERSE_PENDING"},
 		{"UQ", false, "QUOTA_EXCEEDED"},
-		{"RC", true, "OK"}, {"U", true, reasonUnknown}, {"T", true, reasonUnknown}, {"L", true, reasonUnknown}, {"P", true, reasonPending},
+		{"RC", true, "OK"}, {"U", true, "OUTCOME_UNKNOWN"}, {"T", true, "OUTCOME_UNKNOWN"}, {"L", true, "OUTCOME_UNKNOWN"},
+		{"P", true, "INVERSE_PENDING"},
 	} {
 		t.Run(tc.script, func(t *testing.T) {
 			ids := make(chan string, 10)
@@ -87,7 +89,7 @@ func TestWriteRetries(t *testing.T) {
 				return s.SendMsg(&pb.ToggleEdgeResponse{})
 			})
 			req := &pb.ToggleEdgeRequest{}
-			_, err := newClient(t, Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).graph.ToggleEdge(t.Context(), req)
+			_, err := newClient(t, client.Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).Stub().ToggleEdge(t.Context(), req)
 			want(t, tc.want+" true true", reasonOf(err), len(ids) == len(tc.script), req.RequestId == "")
 			for first := <-ids; len(ids) > 0; {
 				want(t, "true true", <-ids == first, first == "" == tc.noIDs)
@@ -118,7 +120,7 @@ func TestBatchRetries(t *testing.T) {
 			n := serve(t, func(req *pb.MutateEdgesRequest, s grpc.ServerStream) error {
 				sources, results, _ := strings.Cut(attempts[0], ":")
 				attempts = attempts[1:]
-				want(t, sources, strings.Join(convert(req.Mutations, (*pb.Mutation).GetSrcId), ""))
+				want(t, sources, strings.Join(client.Convert(req.Mutations, (*pb.Mutation).GetSrcId), ""))
 				if results[0] == '!' {
 					return scripted(results[1])
 				}
@@ -126,14 +128,15 @@ func TestBatchRetries(t *testing.T) {
 				for i, letter := range []byte(results) {
 					resp.Outcomes = append(resp.Outcomes, outcomes[letter])
 					if e := scripted(letter); e != nil {
-						resp.Errors = append(resp.Errors, &pb.MutationError{Index: uint32(i), Reason: e.Reason, Retryable: e.temporary()})
+						resp.Errors = append(resp.Errors, &pb.MutationError{Index: uint32(i), Reason: e.Reason, Retryable: letter == 'R'})
 					}
 				}
 				return s.SendMsg(resp)
 			})
 			sources, _, _ := strings.Cut(tc.attempts, ":")
-			req := &pb.MutateEdgesRequest{Mutations: convert(strings.Split(sources, ""), func(id string) *pb.Mutation { return &pb.Mutation{SrcId: id} })}
-			resp := must(newClient(t, Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).graph.MutateEdges(t.Context(), req))
+			req := &pb.MutateEdgesRequest{Mutations: client.Convert(strings.Split(sources, ""),
+				func(id string) *pb.Mutation { return &pb.Mutation{SrcId: id} })}
+			resp := must(newClient(t, client.Config{Addrs: []string{n.addr}, DisableRequestIDs: tc.noIDs}).Stub().MutateEdges(t.Context(), req))
 			want(t, tc.want, resp.Outcomes, resp.Token)
 		})
 	}
@@ -143,14 +146,15 @@ func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {
 	n := serve(t, func(req *pb.IncrByBatchRequest, s grpc.ServerStream) error {
 		results := []*pb.IncrementResult{{Value: req.Increments[0].Delta}}
 		if len(req.Increments) == 3 {
-			results = append(results, &pb.IncrementResult{ErrorReason: reasonConnectionLost, Retryable: true},
+			results = append(results, &pb.IncrementResult{ErrorReason: "CONNECTION_LOST", Retryable: true},
 				&pb.IncrementResult{ErrorReason: "BUSY", Retryable: true})
 		}
 		return s.SendMsg(&pb.IncrByBatchResponse{Results: results})
 	})
-	c := newClient(t, Config{Addrs: []string{n.addr}, DisableRequestIDs: true})
-	results, err := c.IncrBatch(t.Context(), []Increment{{Delta: 1}, {Delta: 2}, {Delta: 3, Counter: Counter{Key: "other"}}})
-	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, convert(err.(*BatchError).Items, reasonOf))
+	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableRequestIDs: true})
+	results, err := c.IncrBatch(t.Context(), []client.Increment{{Delta: 1}, {Delta: 2},
+		{Delta: 3, Counter: client.Counter{Key: "other"}}})
+	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, client.Convert(err.(*client.BatchError).Items, reasonOf))
 }
 
 func TestCanceledAndUnsentWrites(t *testing.T) {
@@ -161,12 +165,12 @@ func TestCanceledAndUnsentWrites(t *testing.T) {
 		<-s.Context().Done()
 		return nil
 	})
-	err := newClient(t, Config{Addrs: []string{n.addr}}).SetCounter(ctx, Counter{}, 1, time.Time{})
-	wantError(t, err, ErrOutcomeUnknown)
+	err := newClient(t, client.Config{Addrs: []string{n.addr}}).SetCounter(ctx, client.Counter{}, 1, time.Time{})
+	wantError(t, err, client.ErrOutcomeUnknown)
 	wantError(t, err, context.Canceled)
-	for _, cfg := range []Config{{FailFast: true}, {DisableRetries: true}, {RetryTimeout: 50 * time.Millisecond}} {
+	for _, cfg := range []client.Config{{FailFast: true}, {DisableRetries: true}, {RetryTimeout: 50 * time.Millisecond}} {
 		cfg.Addrs = []string{"127.0.0.1:1"}
-		wantError(t, newClient(t, cfg).SetCounter(t.Context(), Counter{}, 1, time.Time{}), ErrUnavailable)
+		wantError(t, newClient(t, cfg).SetCounter(t.Context(), client.Counter{}, 1, time.Time{}), client.ErrUnavailable)
 	}
 }
 
@@ -180,9 +184,10 @@ func TestUnreadyNodesAreALastResort(t *testing.T) {
 		}
 		return n.addr
 	}
-	mixed, unready := newClient(t, Config{Addrs: []string{node(false), node(true)}}), newClient(t, Config{Addrs: []string{node(false)}, FailFast: true})
+	mixed, unready := newClient(t, client.Config{Addrs: []string{node(false), node(true)}}),
+		newClient(t, client.Config{Addrs: []string{node(false)}, FailFast: true})
 	for range 10 {
-		want(t, "true false", must(mixed.HasEdge(t.Context(), Edge{})), must(unready.HasEdge(t.Context(), Edge{})))
+		want(t, "true false", must(mixed.HasEdge(t.Context(), client.Edge{})), must(unready.HasEdge(t.Context(), client.Edge{})))
 	}
 }
 
@@ -191,44 +196,27 @@ func TestSlowCallIsNotInterrupted(t *testing.T) {
 	var started atomic.Bool
 	handle := func(_ *pb.SetCounterRequest, s grpc.ServerStream) error {
 		want(t, "false", started.Swap(true))
-		time.Sleep((closeAfterTicks + 4) * monitorTick)
+		time.Sleep(client.UnresponsiveAfter * 3 / 2)
 		return s.SendMsg(&pb.SetCounterResponse{})
 	}
-	c := newClient(t, Config{Addrs: []string{serve(t, handle).addr, serve(t, handle).addr}})
-	wantError(t, c.SetCounter(t.Context(), Counter{}, 1, time.Time{}), nil)
-}
-
-func TestSilentSocketIsClosedOnlyIfAnotherResponds(t *testing.T) {
-	ch := &channel{}
-	left, right := net.Pipe()
-	a, b := &socket{Conn: left, channel: ch}, &socket{Conn: right, channel: ch}
-	ch.sockets = map[*socket]struct{}{a: {}, b: {}}
-	ch.beginCall()
-	for range 3 * closeAfterTicks {
-		ch.checkSockets()
-	}
-	want(t, "2", ch.checkSockets())
-	for i := range closeAfterTicks {
-		a.received.Store(i%2 == 0)
-		ch.checkSockets()
-	}
-	_, open := ch.sockets[a]
-	want(t, "1 true", len(ch.sockets), open)
+	c := newClient(t, client.Config{Addrs: []string{serve(t, handle).addr, serve(t, handle).addr}})
+	wantError(t, c.SetCounter(t.Context(), client.Counter{}, 1, time.Time{}), nil)
 }
 
 func TestWatchResumesAfterTheLastToken(t *testing.T) {
 	n := serve(t, func(req *pb.WatchRequest, s grpc.ServerStream) error {
 		_ = s.SendMsg(&pb.WatchResponse{ResumeToken: req.ResumeToken + "+"})
 		_ = s.SendMsg(&pb.WatchResponse{}) // part of an unfinished batch
-		return []error{scripted('T'), itemError("SLOW_WATCHER", "", false), itemError("CHANGES_TRIMMED", "", false)}[len(req.ResumeToken)]
+		return []error{scripted('T'), client.ItemError("SLOW_WATCHER", "", false),
+			client.ItemError("CHANGES_TRIMMED", "", false)}[len(req.ResumeToken)]
 	})
 	var tokens []string
 	var last error
-	for batch, err := range newClient(t, Config{Addrs: []string{n.addr}}).Watch(t.Context(), WatchQuery{}) {
+	for batch, err := range newClient(t, client.Config{Addrs: []string{n.addr}}).Watch(t.Context(), client.WatchQuery{}) {
 		tokens, last = append(tokens, batch.ResumeToken), err
 	}
 	want(t, "[+ + ++ ++ +++ +++ +++]", tokens)
-	wantError(t, last, ErrChangesTrimmed)
+	wantError(t, last, client.ErrChangesTrimmed)
 }
 
 func TestSessionDiscardsTokenFromBeforeRestore(t *testing.T) {
@@ -237,33 +225,33 @@ func TestSessionDiscardsTokenFromBeforeRestore(t *testing.T) {
 	sent := make(chan string, 10)
 	n := serve(t, func(req *pb.HasEdgeRequest, s grpc.ServerStream) error {
 		if sent <- req.Consistency.GetToken(); req.Consistency.GetToken() != "" {
-			return itemError("OLD_TIMELINE", "", false)
+			return client.ItemError("OLD_TIMELINE", "", false)
 		}
 		return s.SendMsg(&pb.HasEdgeResponse{Exists: true})
 	})
-	s := newClient(t, Config{Addrs: []string{n.addr}}).Session(old.Encode())
-	want(t, "true true true", must(s.HasEdge(t.Context(), Edge{})), <-sent == old.Encode(), s.Token() == "")
+	s := newClient(t, client.Config{Addrs: []string{n.addr}}).Session(old.Encode())
+	want(t, "true true true", must(s.HasEdge(t.Context(), client.Edge{})), <-sent == old.Encode(), s.Token() == "")
 }
 
 func TestAPIKeyRequiresTLSOrLoopback(t *testing.T) {
-	cfg := Config{Addrs: []string{"localhost:1", "[::1]:1", "192.0.2.1:1"}, APIKey: "secret"}
-	wantError(t, cfg.validate(), ErrInsecureAPIKey)
+	cfg := client.Config{Addrs: []string{"localhost:1", "[::1]:1", "192.0.2.1:1"}, APIKey: "secret"}
+	wantError(t, errorOf(client.New(cfg)), client.ErrInsecureAPIKey)
 	cfg.AllowInsecureAPIKey = true
-	wantError(t, cfg.validate(), nil)
+	newClient(t, cfg)
 
 	handle := func(_ *pb.HasEdgeRequest, s grpc.ServerStream) error {
 		want(t, "[Bearer secret]", metadata.ValueFromIncomingContext(s.Context(), "authorization"))
 		return s.SendMsg(&pb.HasEdgeResponse{})
 	}
-	must(newClient(t, Config{Addrs: []string{serve(t, handle).addr}, APIKey: "secret"}).HasEdge(t.Context(), Edge{}))
+	must(newClient(t, client.Config{Addrs: []string{serve(t, handle).addr}, APIKey: "secret"}).HasEdge(t.Context(), client.Edge{}))
 
 	https := httptest.NewTLSServer(nil) // It supplies a certificate for 127.0.0.1.
 	defer https.Close()
 	n := serve(t, handle, grpc.Creds(credentials.NewServerTLSFromCert(&https.TLS.Certificates[0])))
 	// Each node is verified against its own name, not against that of the first address.
-	cfg = Config{Addrs: []string{"127.0.0.2:1", n.addr}, APIKey: "secret", FailFast: true}
+	cfg = client.Config{Addrs: []string{"127.0.0.2:1", n.addr}, APIKey: "secret", FailFast: true}
 	cfg.TLS = https.Client().Transport.(*http.Transport).TLSClientConfig.Clone()
-	must(newClient(t, cfg).HasEdge(t.Context(), Edge{}))
+	must(newClient(t, cfg).HasEdge(t.Context(), client.Edge{}))
 	cfg.TLS.RootCAs = nil
-	wantError(t, errorOf(newClient(t, cfg).HasEdge(t.Context(), Edge{})), ErrUnavailable)
+	wantError(t, errorOf(newClient(t, cfg).HasEdge(t.Context(), client.Edge{})), client.ErrUnavailable)
 }

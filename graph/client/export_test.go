@@ -1,0 +1,13 @@
+package client
+
+import pb "github.com/lianadb/liana/proto/liana/v1"
+
+// UnresponsiveAfter is how long a socket may be silent.
+const UnresponsiveAfter = closeAfterTicks * monitorTick
+
+var ItemError = itemError
+
+func Convert[In, Out any](in []In, f func(In) Out) []Out { return convert(in, f) }
+
+// Stub returns the generated stub on the client's connection.
+func (c *Client) Stub() pb.GraphClient { return c.graph }
