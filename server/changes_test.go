@@ -235,7 +235,7 @@ func TestInvalidWatchReportsField(t *testing.T) {
 		"kinds[1]":        {Kinds: []pb.ChangeKind{pb.ChangeKind_EDGE_ADDED, 0}},
 		"edge_types[0]":   {EdgeTypes: []string{"x"}},
 		"vertex_types[0]": {VertexTypes: []string{"x"}},
-		"vertex.id":       {Vertex: user(0)},
+		"vertex.id":       {Vertex: user(graph.MaxID + 1)},
 		"vertex.type":     {Vertex: &pb.Vertex{Type: "x", Id: "1"}},
 	} {
 		s, err := c.Watch(ctx, req)

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -123,7 +124,7 @@ func TestTraverse(t *testing.T) {
 	for field, req := range map[string]*pb.TraverseRequest{
 		"steps":              {Start: user(1)},
 		"start.type":         {Start: &pb.Vertex{Type: "x", Id: "1"}, Steps: []*pb.Step{{Type: "follow"}}},
-		"start.id":           {Start: user(0), Steps: []*pb.Step{{Type: "follow"}}},
+		"start.id":           {Start: user(graph.MaxID + 1), Steps: []*pb.Step{{Type: "follow"}}},
 		"steps[1].type":      {Start: user(1), Steps: []*pb.Step{{Type: "like"}, {Type: "follow"}}},
 		"steps[0].order":     {Start: user(1), Steps: []*pb.Step{{Type: "like", Order: 77}}},
 		"steps[0].direction": {Start: user(1), Steps: []*pb.Step{{Type: "like", Direction: 77}}},
@@ -142,7 +143,7 @@ func TestTraverse(t *testing.T) {
 		"a.type":        call(nil, good),
 		"b.type":        call(good, edgeList(user(1), "like", pb.Direction_OUT)),
 		"b.vertex.type": call(good, edgeList(note(1), "follow", pb.Direction_OUT)),
-		"b.vertex.id":   call(good, edgeList(user(0), "follow", pb.Direction_OUT)),
+		"b.vertex.id":   call(good, edgeList(user(graph.MaxID+1), "follow", pb.Direction_OUT)),
 		"a.direction":   call(edgeList(user(1), "follow", 9), good),
 	} {
 		wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field)

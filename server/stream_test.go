@@ -124,7 +124,7 @@ func TestRejectedBatchEndsStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	sendBatch(t, stream, 1, like(1, 1))
-	sendBatch(t, stream, 2, like(1, 2), like(1, 0))
+	sendBatch(t, stream, 2, like(1, 2), like(1, graph.MaxID+1))
 	sendBatch(t, stream, 3, like(1, 3))
 	if resp, err := stream.Recv(); err != nil || resp.Sequence != 1 {
 		t.Fatalf("first response = %v, %v; want sequence 1", resp, err)

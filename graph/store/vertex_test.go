@@ -220,7 +220,7 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 	for _, bad := range []struct {
 		op graph.VertexOp
 		v  graph.Vertex
-	}{{graph.VertexDelete, graph.Vertex{Type: 99, ID: 1}}, {graph.VertexHide, graph.Vertex{Type: 1, ID: 0}}, {9, note}} {
+	}{{graph.VertexDelete, graph.Vertex{Type: 99, ID: 1}}, {graph.VertexHide, graph.Vertex{Type: 1, ID: graph.MaxID + 1}}, {9, note}} {
 		var invalid *graph.InvalidError
 		if _, err := r.VertexJob(context.Background(), bad.op, bad.v); !errors.As(err, &invalid) {
 			t.Errorf("operation %d on %v: %v", bad.op, bad.v, err)

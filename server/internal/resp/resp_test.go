@@ -66,7 +66,7 @@ func testCommands(t *testing.T, _ *testServer, c *client) {
 		{"DEL note:7 note:8", ":1"}, {"HGETALL note:7", "[]"}, {"TYPE note:7", "+none"},
 		{"GET note:7", "nil"}, {"INCR note:7", ":1"}, {"SET note:7 1", "+OK"},
 		{"INCR note:07", ":1"}, {"INCR note:x", ":1"}, {"INCR nosuch:7", ":1"}, {"INCR note:0", ":1"}, {"INCR note:18446744073709551615", ":1"},
-		{"HINCRBY note:0 views 2", ":2"}, {"HGET note:0 views", "2"}, {"HSET note:00 views 1", "-" + errNoVertex},
+		{"HINCRBY note:0 views 2", ":2"}, {"HGET note:0 views", "$2"}, {"HSET note:00 views 1", "-" + errNoVertex},
 		{"HGET note:07 views", "-" + errWrongType}, {"HSET plain views 1", "-" + errNoVertex}, {"HGET plain views", "nil"}, {"HGETALL plain", "[]"}, {"HLEN plain", ":0"},
 		{"HMGET plain a b", "[nil nil]"}, {"HDEL plain a", ":0"},
 		{"NOSUCH a b", "-ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' "}, {"GET", "-ERR wrong number of arguments for 'get' command"},
