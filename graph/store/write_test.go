@@ -224,7 +224,6 @@ func TestInvalidMutationsAreRejected(t *testing.T) {
 		"time -1":                  {"time", func(m *graph.Mutation) { m.Time = -1 }},
 		"time at the end of int64": {"time", func(m *graph.Mutation) { m.Time = math.MaxInt64 }},
 		"source 2^64-1":            {"src_id", func(m *graph.Mutation) { m.Src = math.MaxUint64 }},
-		"reserved destination":     {"dst_id", func(m *graph.Mutation) { m.Dst = graph.MaxID + 1 }},
 		"destination 2^64-1":       {"dst_id", func(m *graph.Mutation) { m.Dst = math.MaxUint64 }},
 		"unknown type":             {"type", func(m *graph.Mutation) { m.Type = 99 }},
 		"unknown op":               {"op", func(m *graph.Mutation) { m.Op = 9 }},

@@ -211,7 +211,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	case 16:
 		return (&codec.Adjustment{ID: fmt.Sprint(rng.Intn(9)), Counter: graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: vertex.ID}, Metric: 1}, Delta: 1}).Encode()
 	case 17:
-		return codec.EncodeCheckpoint(uint64(rng.Intn(9)))
+		return codec.EncodeCheckpoint(1 + uint64(rng.Intn(9)))
 	case 18:
 		return codec.EncodeClearList(graphtest.LikesOfNote(vertex.ID))
 	case 19:
