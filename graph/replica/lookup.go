@@ -46,6 +46,17 @@ func (s *Set) Group(id uint32) (*shard.Shard, error) {
 	return group, s.WithLeaderHint(id, err)
 }
 
+// InitializedGroup is like Group, but returns kv.ErrNotLeader until the shard has applied its init
+// command. A write that precedes that command in the log would fail every replica.
+func (s *Set) InitializedGroup(id uint32) (*shard.Shard, error) {
+	if r := s.Get(id); r != nil {
+		if v := r.Views.Peek(); v != nil && v.Schema == nil {
+			return nil, s.WithLeaderHint(id, fmt.Errorf("shard %d is not initialized yet: %w", id, kv.ErrNotLeader))
+		}
+	}
+	return s.Group(id)
+}
+
 // View returns a view for scanning a shard. The caller must release it.
 func (s *Set) View(id uint32) (*view.View, error) {
 	r, err := s.Lookup(id)

@@ -43,7 +43,7 @@ func (w *Writer) execute(ctx context.Context, slot graph.Slot, deleting bool, cm
 		return 0, nil, err
 	}
 	id = w.meta.ShardOf(slot)
-	group, err := w.replicas.Group(id)
+	group, err := w.replicas.InitializedGroup(id)
 	if err == nil {
 		res, err = group.Propose(ctx, cmd)
 	}
@@ -74,7 +74,7 @@ type shardBatch struct {
 
 // propose submits the command. It calls encode only if this node runs the shard.
 func (b *shardBatch) propose(ctx context.Context, replicas *replica.Set, encode func() []byte) {
-	group, err := replicas.Group(b.shard)
+	group, err := replicas.InitializedGroup(b.shard)
 	if err == nil {
 		b.proposal, err = group.Submit(ctx, encode(), shard.Client)
 	}

@@ -352,3 +352,20 @@ func TestCanceledWritesStayConsistent(t *testing.T) {
 	})
 	node.Check()
 }
+
+// A new shard has a leader shortly before it is initialized. Writes must not enter its log until then.
+func TestWriteBeforeInitializationIsRetryable(t *testing.T) {
+	for range 3 {
+		node := &storetest.Node{T: t, Dir: t.TempDir(), InMemory: true}
+		node.Config = store.Config{Shards: 1, Timeline: storetest.Timeline, PageKey: graphtest.PageKey}
+		graphtest.Must(t, node.TryOpen())
+		t.Cleanup(node.Close)
+		storetest.Eventually(t, "a write succeeds", func() bool {
+			_, err := node.Store.SetCounter(t.Context(), graph.CounterRef{Key: "k"}, 1, 0)
+			if err != nil && !errors.Is(err, kv.ErrNotLeader) {
+				t.Fatal(err)
+			}
+			return err == nil
+		})
+	}
+}
