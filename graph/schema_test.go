@@ -11,7 +11,7 @@ import (
 
 func TestSchemaSuccessor(t *testing.T) {
 	parse := func(text string) *graph.Schema {
-		s, err := graph.ParseSchema([]byte("vertices: [{name: a, id: 1}]\nedges: [" + text + "]\n"))
+		s, err := graph.ParseSchema([]byte("version: 1\nvertices: [{name: a, id: 1}]\nedges: [" + text + "]\n"))
 		graphtest.Must(t, err)
 		return s
 	}
@@ -27,9 +27,9 @@ func TestSchemaSuccessor(t *testing.T) {
 			t.Errorf("%v, %v", got, err)
 		}
 	}
-	for _, invalid := range []*graph.Schema{other, one} { // One reuses an ID, and the other removes a type.
-		if _, err := current.Successor(invalid); !errors.Is(err, graph.ErrSchema) {
-			t.Errorf("%v", err)
+	for _, stale := range []*graph.Schema{other, one} { // One renames a type, and the other drops it.
+		if _, err := current.Successor(stale); !errors.Is(err, graph.ErrSchema) {
+			t.Errorf("got %v, want the file of version 1 to be rejected", err)
 		}
 	}
 }

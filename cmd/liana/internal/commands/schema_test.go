@@ -1,0 +1,208 @@
+package commands
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph/client"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+)
+
+const clipSchema = `vertices:
+- {name: user, metrics: [{name: total, derived: {sum: like, over: wrote}}]}
+- {name: note, metrics: [{name: views}, {name: shares}]}
+- {name: clip, ids: string}
+edges:
+- {name: like, from: user, to: [note, clip], inverse: liked_by}
+- {name: wrote, from: user, to: [note, clip]}
+`
+
+// schemaNode runs commands against an in-process node.
+type schemaNode struct {
+	*node.Node
+	t   *testing.T
+	cfg node.Config
+}
+
+func clipSchemaFile(t *testing.T, oldNew ...string) string {
+	path := filepath.Join(t.TempDir(), "schema.yaml")
+	if err := os.WriteFile(path, []byte(strings.NewReplacer(oldNew...).Replace(clipSchema)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func startSchemaNode(t *testing.T, configure func(*node.Config)) *schemaNode {
+	const anyPort = "127.0.0.1:0"
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.Shards, cfg.LogLevel, cfg.Disk.ReserveBytes = t.TempDir(), 2, "error", 0
+	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
+	cfg.Host.Logger = node.NewLogger(cfg, t.Output())
+	configure(&cfg)
+	n, err := node.Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = n.Close() })
+	if err := n.WaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return &schemaNode{n, t, cfg}
+}
+
+func (n *schemaNode) try(command, pattern string) (string, bool) {
+	r := liana(append([]string{"--addr", n.Info().GRPCAddr}, strings.Fields(command)...)...)
+	if r.code != 0 {
+		return r.stderr, strings.HasPrefix(pattern, "error:") && regexp.MustCompile(pattern).MatchString("error: "+r.stderr)
+	}
+	return r.stdout, regexp.MustCompile(pattern).MatchString(r.stdout)
+}
+
+// want checks the output of a command. A pattern that starts with "error:" expects a failure.
+func (n *schemaNode) want(command, pattern string) string {
+	n.t.Helper()
+	out, ok := n.try(command, pattern)
+	if !ok {
+		n.t.Errorf("liana %s: got %q, want %q", command, out, pattern)
+	}
+	return out
+}
+
+func (n *schemaNode) await(command, pattern string) {
+	n.t.Helper()
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		if _, ok := n.try(command, pattern); ok {
+			return
+		}
+	}
+	n.want(command, pattern)
+	n.t.FailNow()
+}
+
+func (n *schemaNode) addClipData() {
+	for _, edge := range []string{"user:9 wrote note:1", "user:9 wrote clip:5", "user:1 like clip:5", "user:2 like clip:5", "user:1 like note:1"} {
+		n.want("edge add "+edge, "")
+	}
+	n.want("counter incr note:1 views", "1")
+	n.await("counter get user:9 total", `\b3\b`)
+}
+
+// firstEdgeChange returns the oldest retained change of an edge type.
+func (n *schemaNode) firstEdgeChange(edgeType string) *lianav1.Edge {
+	conn, err := client.Dial(client.Config{Addrs: []string{n.Info().GRPCAddr}})
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
+	defer cancel()
+	stream, err := lianav1.NewChangesClient(conn).Watch(ctx, &lianav1.WatchRequest{Start: lianav1.WatchStart_OLDEST, EdgeTypes: []string{edgeType}})
+	for err == nil {
+		var resp *lianav1.WatchResponse
+		if resp, err = stream.Recv(); len(resp.GetChanges()) > 0 {
+			return resp.GetChanges()[0].GetEdge()
+		}
+	}
+	n.t.Fatal(err)
+	return nil
+}
+
+func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
+	t.Parallel()
+	storage := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
+	n := startSchemaNode(t, func(c *node.Config) { c.Cluster.Join, c.Role = storage.Info().PeerAddr, "gateway" })
+	n.addClipData()
+	backup, edges := t.TempDir(), n.want("export edges", "clip:5")
+	n.want("backup create "+backup, "")
+
+	n.want("schema put "+clipSchemaFile(t, "{name: views}, ", ""), "error:.*note.views.*--yes")
+	n.want("schema put "+clipSchemaFile(t, ", {name: shares}", ""), "- drop metric note.shares\nschema version 2")
+	drop := "schema put " + clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "", "{name: views}, ", "")
+	n.want(drop+" --dry-run", "(?s)- drop vertex type clip.*needs --yes.*still version 2")
+	n.want(drop, "error:.*--yes")
+	n.want(drop+" --yes --if-version 1", "error:.*if_version")
+	n.want(drop+" --yes", "version 3")
+	n.want("export edges --type liked_by", `^src.*\nuser:1,like,note:1.*\n$`)
+	n.await("counter get user:9 total", `\b1\b`)
+	n.await("vertex jobs", `^.*\n$`)
+	if e := n.firstEdgeChange("liked_by"); e.GetDst().GetType() != "note" {
+		t.Errorf("Watch returned %v, want the like of the note", e)
+	}
+
+	// Types with the old names start empty, and the derived counter covers an appended destination type.
+	n.want("schema put "+clipSchemaFile(t, "[note, clip]}", "note}"), "version 4")
+	n.await("edge count user:1 like", `^1\n`)
+	n.await("counter get note:1 views", `\b0\b`)
+	n.await("edge add user:3 like clip:5", "")
+	n.want("schema put "+clipSchemaFile(t), "version 5")
+	n.await("edge add user:9 wrote clip:5", "")
+	n.await("counter get user:9 total", `\b2\b`)
+	n.want("check --cluster", "clean")
+
+	n.want("restore --yes "+backup, "")
+	n.want("export edges", "^"+regexp.QuoteMeta(edges)+"$")
+	n.await("counter get user:9 total", `\b3\b`)
+	n.want("schema put "+clipSchemaFile(t), "unchanged")
+	n.want("check --cluster", "clean")
+}
+
+func TestBackupDuringDropRestoresIntoOtherSchema(t *testing.T) {
+	t.Parallel()
+	n := startSchemaNode(t, func(c *node.Config) { c.Schema, c.Storage.JobEdgesPerSecond = clipSchemaFile(t), 1 })
+	n.addClipData()
+	for i := range 60 { // The rate limit makes the drop take a minute.
+		n.want("edge add user:1 like clip:c"+strconv.Itoa(i), "")
+	}
+	n.want("schema put --yes "+clipSchemaFile(t, "[note, clip]", "note", "- {name: clip, ids: string}\n", "", "{name: total, derived: {sum: like, over: wrote}}", ""), "")
+	n.await("vertex jobs", `vertex type clip +dropping +[1-9]`)
+	n.want("check --cluster", "clean")
+	backup := t.TempDir()
+	n.want("backup create "+backup, "")
+
+	other := startSchemaNode(t, func(*node.Config) {})
+	other.want("restore --yes "+backup, "")
+	other.want("export edges", `^src.*\n(.*note:1.*\n){2}$`)
+	other.await("vertex jobs", `^.*\n$`)
+	other.want("check --cluster", "clean")
+}
+
+func TestInverseNamesAndRenames(t *testing.T) {
+	t.Parallel()
+	n := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
+	n.addClipData()
+	n.want("edge count clip:5 liked_by", `^2\n`)
+	n.want("edge count user:2 liked_by --in", `^1\n`)
+	n.want("edge list note:1 liked_by", `user:1 +like +note:1`)
+	n.want("edge get clip:5 liked_by user:2", `user:2 +like +clip:5`)
+	n.want("edge has clip:5 liked_by user:2", "yes")
+	n.want("edge has clip:5 liked_by user:3 user:2", "(?s)no.*yes")
+	n.want("edge add note:1 liked_by user:3", `error:.*inverse name.*use "like"`)
+
+	keyFlag := func(args string) string {
+		path := filepath.Join(t.TempDir(), "key")
+		secret := regexp.MustCompile(`liana_\w+`).FindString(n.want("auth create-key "+args, "liana_"))
+		if err := os.WriteFile(path, []byte(secret), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return " --api-key-file " + path
+	}
+	admin := keyFlag("--name ops --role admin")
+	app := keyFlag("--name app --role read --edge-type like" + admin)
+	rename := []string{"name: like", "name: love, renamed_from: like", "sum: like", "sum: love"}
+	n.want("schema put "+clipSchemaFile(t, rename...)+admin, "~ rename edge type like")
+	if err := n.Close(); err != nil {
+		t.Fatal(err)
+	}
+	n = startSchemaNode(t, func(c *node.Config) { *c = n.cfg }) // Its schema file has the old name.
+	n.want("schema put "+clipSchemaFile(t, append(rename, "edges:", "edges:\n- {name: like, from: user, to: note}")...)+admin, "version 3")
+	n.want("edge count user:1 love"+app, `^2\n`)
+	n.want("edge count note:1 liked_by"+app, `^1\n`)
+	n.want("edge count user:1 like"+app, "error:.*limited to the edge types love")
+}
