@@ -238,7 +238,7 @@ edges: [{name: like, id: 1, from: user, to: note}, {name: follow, id: 2, from: u
 		t.Error("the stored schema was lost in a restart")
 	}
 	for _, bad := range []string{
-		base,
+		"version: 1\n" + base, // An outdated file must not drop a type.
 		`{vertices: [{name: user, id: 1}, {name: note, id: 2}], edges: [{name: like, id: 1, from: user, to: user}, {name: follow, id: 2, from: user, to: user}]}`,
 	} {
 		if _, err := node.Store.Meta().Schema().Successor(parse(bad)); !errors.Is(err, graph.ErrSchema) {

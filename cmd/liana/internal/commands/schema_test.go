@@ -117,7 +117,7 @@ func (n *schemaNode) firstEdgeChange(edgeType string) *lianav1.Edge {
 func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	t.Parallel()
 	storage := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	n := startSchemaNode(t, func(c *node.Config) { c.Cluster.Join, c.Role = storage.Info().PeerAddr, "gateway" })
+	n := startSchemaNode(t, func(c *node.Config) { c.Cluster.Join, c.Cluster.Roles = storage.Info().PeerAddr, node.RoleGateway })
 	n.addClipData()
 	backup, edges := t.TempDir(), n.want("export edges", "clip:5")
 	n.want("backup create "+backup, "")
@@ -191,10 +191,10 @@ func TestInverseNamesAndRenames(t *testing.T) {
 		if err := os.WriteFile(path, []byte(secret), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return " --api-key-file " + path
+		return " --key-file " + path
 	}
-	admin := keyFlag("--name ops --role admin")
-	app := keyFlag("--name app --role read --edge-type like" + admin)
+	admin := keyFlag("ops --role admin")
+	app := keyFlag("app --role read --edge-type like" + admin)
 	rename := []string{"name: like", "name: love, renamed_from: like", "sum: like", "sum: love"}
 	n.want("schema put "+clipSchemaFile(t, rename...)+admin, "~ rename edge type like")
 	if err := n.Close(); err != nil {
