@@ -91,7 +91,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 // readType fills in the results for the destinations of one type. It passes on the token of the
 // previous type, so that the last token covers all results.
 func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, out *lianav1.HasEdgesResponse) error {
-	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcIds: []string{m.src.Id}, DstType: dstType, Consistency: m.consistency}
+	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcType: m.src.Type, SrcIds: []string{m.src.Id}, DstType: dstType, Consistency: m.consistency}
 	if out.Token != "" {
 		request.Consistency = &lianav1.Consistency{Level: m.consistency.GetLevel(), Token: out.Token}
 	}

@@ -117,7 +117,9 @@ func (n *schemaNode) firstEdgeChange(edgeType string) *lianav1.Edge {
 func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	t.Parallel()
 	storage := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
-	n := startSchemaNode(t, func(c *node.Config) { c.Cluster.Join, c.Cluster.Roles = storage.Info().PeerAddr, node.RoleGateway })
+	n := startSchemaNode(t, func(c *node.Config) {
+		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, storage.Info().PeerAddr, node.RoleGateway
+	})
 	n.addClipData()
 	backup, edges := t.TempDir(), n.want("export edges", "clip:5")
 	n.want("backup create "+backup, "")
