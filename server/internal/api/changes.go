@@ -138,6 +138,9 @@ type encodedChange []byte
 const changesField = 1
 
 func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
+	if sc.ChangeDropped(c) {
+		return encodedChange(nil), nil // Every filter rejects the change.
+	}
 	out, err := sc.encodeChange(c)
 	if err != nil {
 		return nil, err
