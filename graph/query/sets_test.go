@@ -158,7 +158,7 @@ func TestInvalidSetQueriesAreRejected(t *testing.T) {
 	for field, q := range map[string]query.SetQuery{
 		"op":          {A: a, B: a},
 		"b.type":      {Op: query.Intersect, A: a, B: liked},
-		"a.vertex.id": {Op: query.Intersect, A: query.SetSide{List: graph.ListKey{Type: g.Follow, Vertex: graph.Vertex{Type: a.List.Vertex.Type}}}, B: a},
+		"a.vertex.id": {Op: query.Intersect, A: query.SetSide{List: graph.ListKey{Type: g.Follow, Vertex: graph.Vertex{Type: a.List.Vertex.Type, ID: graph.MaxID + 1}}}, B: a},
 		"a.window":    {Op: query.Union, A: window, B: a},
 		"page_size":   {Op: query.Union, A: a, B: a, PageSize: graph.MaxPageSize + 1},
 		"max_edges":   {Op: query.Union, A: a, B: a, MaxEdges: -1},

@@ -203,7 +203,7 @@ func TestInvalidTraversalsAreRejected(t *testing.T) {
 	user := g.Vertex("user", 1)
 	for field, q := range map[string]query.TraverseQuery{
 		"steps":          {Start: user},
-		"start.id":       {Start: graph.Vertex{Type: user.Type}, Steps: []query.Step{follow}},
+		"start.id":       {Start: graph.Vertex{Type: user.Type, ID: graph.MaxID + 1}, Steps: []query.Step{follow}},
 		"start.type":     {Start: g.Vertex("note", 1), Steps: []query.Step{follow}},
 		"steps[1].type":  {Start: user, Steps: []query.Step{like, follow}},
 		"steps[0].type":  {Start: user, Steps: []query.Step{like}, Depth: 2},
