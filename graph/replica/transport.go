@@ -137,6 +137,9 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 	if err != nil {
 		return nil, err
 	}
+	if _, err := t.replicas.InitializedGroup(to); err != nil {
+		return nil, err
+	}
 	return r.Propose(cmd)
 }
 
