@@ -314,3 +314,15 @@ func decodeCompleteReport(t *testing.T, data []byte) *report.Report {
 	}
 	return &r
 }
+
+func TestFeedMixWithUUIDs(t *testing.T) {
+	binary := os.Getenv("LIANAD")
+	if binary == "" {
+		t.Skip("set LIANAD to the path of a lianad binary")
+	}
+	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary, "--request-ids", "--callers", "2",
+		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--users", "200", "--notes", "1000")
+	if cell := r.Loads[0].Cells[0]; cell.Rate.Median == 0 {
+		t.Errorf("no call succeeded: %+v", cell)
+	}
+}
