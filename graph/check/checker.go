@@ -50,7 +50,8 @@ func (c *Checker) Check(ctx context.Context, progress func(Progress)) (Report, e
 	replicas := c.host.Replicas()
 	if len(replicas) == 0 {
 		// A node without replicas verifies nothing, so every shard counts as skipped.
-		return Report{Skipped: uint64(len(c.meta.Owners()))}, nil
+		shards := uint64(len(c.meta.Owners()))
+		return Report{Skipped: shards, CrossNode: shards}, nil
 	}
 	s := newScan(progress)
 	if err := s.checkOutboxes(ctx, replicas); err != nil {
