@@ -63,6 +63,12 @@ func (s *Schema) ChangesDefaultDestination(old *Schema) bool {
 func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 	next, err := s.successor(file)
 	if err == nil && len(next.dropped) == len(s.dropped) && !s.revivedBy(next) {
+		// Matching IDs are no evidence of a rename here, because the file may belong to another cluster.
+		for _, r := range next.retired[len(s.retired):] {
+			if !file.source.hasRenamedFrom(r.Name) {
+				return nil, schemaErrorf("id %d belongs to %s; to rename it at startup, add renamed_from", r.ID, s.describe(r.declaration))
+			}
+		}
 		return s.Successor(file)
 	}
 	wasRetired := map[[2]string]bool{} // has an entry for each known kind and name
@@ -85,6 +91,15 @@ func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 		return nil, fmt.Errorf("%w: the cluster has version %d", ErrSchemaOutdated, s.Version)
 	}
 	return nil, err
+}
+
+func (doc *schemaDoc) hasRenamedFrom(name string) bool {
+	for _, v := range doc.Vertices {
+		if v.RenamedFrom == name || slices.ContainsFunc(v.Metrics, func(m metricDoc) bool { return m.RenamedFrom == name }) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(doc.Edges, func(e edgeDoc) bool { return e.RenamedFrom == name })
 }
 
 // revivedBy reports whether next brings back a name that s has renamed or dropped.

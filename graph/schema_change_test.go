@@ -133,6 +133,9 @@ func TestStartupFileNeverUndoesChanges(t *testing.T) {
 	if _, err := base.SuccessorAtStartup(schemaFile(t, "follow", "fan")); err == nil || errors.Is(err, graph.ErrSchemaOutdated) {
 		t.Errorf("an addition with a drop: got %v, want a rejection", err)
 	}
+	if _, err := base.SuccessorAtStartup(schemaFile(t, "follow", "fan, id: 3")); err == nil {
+		t.Error("a rename without renamed_from was applied")
+	}
 	if s, err := base.SuccessorAtStartup(schemaFile(t, "follow", "fan, renamed_from: follow")); err != nil || s.Version != 2 {
 		t.Errorf("a rename was not applied: %v", err)
 	}

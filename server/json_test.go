@@ -207,7 +207,7 @@ func TestInvalidJSONReportsField(t *testing.T) {
 		{"GET", edgePath, "", 404, "EDGE_NOT_FOUND", ""},
 		{"GET", "/v1/nothing", "", 404, "ROUTE_NOT_FOUND", ""},
 		{"POST", "/v1/nothing", "{}", 404, "ROUTE_NOT_FOUND", ""},
-		{"POST", "/v1/schema", "{}", 405, "ROUTE_NOT_FOUND", ""},
+		{"DELETE", "/v1/schema", "", 405, "ROUTE_NOT_FOUND", ""},
 		{"DELETE", "/v1/edges", "", 405, "ROUTE_NOT_FOUND", ""},
 	} {
 		got := doHTTP(t, r.Server, c.method, c.path, c.body)

@@ -177,7 +177,7 @@ edges:
 	d.wantExit(exitOK)
 
 	renamed := testenv.WriteFile(t, "renamed.yaml", strings.Replace(schema, "name: like", "name: likes", 1))
-	launch(t, startArgs(dir, "--schema", renamed)...).wantExit(exitFailed, "edge type like (id 1) cannot be removed")
+	launch(t, startArgs(dir, "--schema", renamed)...).wantExit(exitFailed, "id 1 belongs to edge type like")
 	broken := testenv.WriteFile(t, "broken.yaml", schema+"colour: red\n")
 	launch(t, startArgs(dir, "--schema", broken)...).wantExit(exitUsage, "colour", "broken.yaml")
 	launch(t, startArgs(dir, "--schema", "/does/not/exist.yaml")...).wantExit(exitUsage, "/does/not/exist.yaml")

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -26,6 +27,9 @@ func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []gra
 // the timeline in which the results are valid.
 func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error) {
 	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
+		if v.Schema.VertexTypeDropped(vertices[i].Type) {
+			return fmt.Errorf("the caller has not learned that a vertex type was dropped: %w", graph.ErrNotFresh)
+		}
 		texts[i], err = v.StringID(vertices[i])
 		return err
 	})

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -60,7 +61,7 @@ func startSchemaNode(t *testing.T, configure func(*node.Config)) *schemaNode {
 func (n *schemaNode) try(command, pattern string) (string, bool) {
 	r := liana(append([]string{"--addr", n.Info().GRPCAddr}, strings.Fields(command)...)...)
 	if r.code != 0 {
-		return r.stderr, strings.HasPrefix(pattern, "error:") && regexp.MustCompile(pattern).MatchString("error: "+r.stderr)
+		return r.stdout + r.stderr, strings.HasPrefix(pattern, "error:") && regexp.MustCompile(pattern).MatchString("error: "+r.stderr)
 	}
 	return r.stdout, regexp.MustCompile(pattern).MatchString(r.stdout)
 }
@@ -186,6 +187,12 @@ func TestInverseNamesAndRenames(t *testing.T) {
 	n.want("edge has clip:5 liked_by user:2", "yes")
 	n.want("edge has clip:5 liked_by user:3 user:2", "(?s)no.*yes")
 	n.want("edge add note:1 liked_by user:3", `error:.*inverse name.*use "like"`)
+
+	resp, err := http.Post("http://"+n.Info().HTTPAddr+"/v1/schema", "application/json",
+		strings.NewReader(`{"dry_run": true, "yaml": `+strconv.Quote(clipSchema)+`}`))
+	if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
+		t.Errorf("POST /v1/schema: got %v, %v", resp, err)
+	}
 
 	keyFlag := func(args string) string {
 		path := filepath.Join(t.TempDir(), "key")
