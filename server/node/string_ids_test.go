@@ -8,17 +8,21 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 const stringIDSchema = `
@@ -96,11 +100,46 @@ func (m likeModel) likers(note string) (users []string) {
 	return users
 }
 
-func TestStringIDsWithHashCollisions(t *testing.T) {
+func stringIDConfig(t *testing.T) node.Config {
 	cfg := testConfig(t)
 	cfg.Shards, cfg.Schema = 2, filepath.Join(t.TempDir(), "schema.yaml")
 	checked(0, os.WriteFile(cfg.Schema, []byte(stringIDSchema), 0o600))(t)
-	storage := startStringNode(t, cfg)
+	return cfg
+}
+
+func TestStringIDsInRedisCacheAndSink(t *testing.T) {
+	ctx, port := testContext(t), fmt.Sprint(freeport.Port())
+	server := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
+	checked(0, server.Start())(t)
+	t.Cleanup(func() { _ = server.Wait() })
+	cfg := stringIDConfig(t)
+	cfg.Shards, cfg.Redis.Addrs, cfg.Sink.Redis.Addrs = 1, "127.0.0.1:"+port, "127.0.0.1:"+port
+	n := startStringNode(t, cfg)
+	n.add(t, userOf("did:a"), "like", noteOf("at://b"))
+	rdb := redis.NewClient(&redis.Options{Addr: cfg.Redis.Addrs})
+	defer rdb.Close()
+	var entries []redis.XMessage
+	var hot []*pb.HotKey
+	for ; len(entries) == 0 || len(hot) == 0; time.Sleep(time.Millisecond) {
+		for id, want := range map[string]uint64{"at://b": 1, "at://c": 0} {
+			req := &pb.CountEdgesRequest{Vertex: noteOf(id), Type: "like", Direction: pb.Direction_IN}
+			if got := checked(n.CountEdges(ctx, req))(t).GetCount(); got != want {
+				t.Fatalf("note %s has %d likes, want %d", id, got, want)
+			}
+		}
+		hot = checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t).GetKeys()
+		entries = rdb.XRange(ctx, cfg.Sink.Stream+":0", "-", "+").Val()
+	}
+	if e := entries[0].Values; e["src"] != "user:did:a" || e["dst"] != "note:at://b" {
+		t.Errorf("got stream entry %v, want the string IDs", e)
+	}
+	for _, key := range hot {
+		sameIDs(t, "hot key", []string{key.Vertex.Id}, []string{"at://b"})
+	}
+}
+
+func TestStringIDsWithHashCollisions(t *testing.T) {
+	storage := startStringNode(t, stringIDConfig(t))
 	gatewayConfig := testConfig(t)
 	gatewayConfig.Cluster.Join, gatewayConfig.Cluster.Roles = storage.Info().PeerAddr, node.RoleGateway
 	gateway := startStringNode(t, gatewayConfig)
