@@ -198,7 +198,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 			return codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: 4}.Encode()
 		}
 	case 12:
-		return codec.EncodeInit(77, withFriendsAndFavorites(r.t), 2)
+		return codec.EncodeInit(77, grownSchema(r.t), 2)
 	case 13:
 		step, ok, err := view.NextBackfill(2, 100)
 		if graphtest.Must(r.t, err); ok {
@@ -224,6 +224,10 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 		if peer != m.Config().ID {
 			return codec.Skip{From: peer, Epoch: m.Epoch(), To: 1}.Encode()
 		}
+	case 27:
+		id := graph.StringID{Type: stringVertexType, Text: fmt.Sprint(rng.Intn(9)), Hash: uint64(rng.Intn(2)) << 63}
+		colliding := graph.StringID{Type: id.Type, Text: fmt.Sprint(rng.Intn(9)), Hash: id.Hash}
+		return codec.EncodeIntern([]graph.StringID{id, colliding}, []int{0, 1})
 	default:
 		var ms []graph.Mutation
 		for range 12 {
@@ -236,9 +240,15 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	return nil
 }
 
-func withFriendsAndFavorites(t *testing.T) *graph.Schema {
+const stringVertexType = 9
+
+// grownSchema adds friends, a derived counter and a vertex type with string IDs.
+func grownSchema(t *testing.T) *graph.Schema {
 	const version = 3
 	s, err := graphtest.ExtendedSchema(version, true, true)
+	graphtest.Must(t, err)
+	tag := fmt.Sprintf(`"vertices":[{"name":"tag","id":%d,"ids":"string"},`, stringVertexType)
+	s, err = graph.DecodeSchema([]byte(strings.Replace(string(s.Encode()), `"vertices":[`, tag, 1)))
 	graphtest.Must(t, err)
 	return s
 }
