@@ -260,6 +260,22 @@ func (tx *readTxn) requiredFreshness(id uint32, slot graph.Slot) view.Freshness 
 	return f
 }
 
+// errSchemaDiffers is returned for a list that the requesting node's schema has, but this node's
+// does not. It is retryable, because an ordinary read of an edge type includes a destination type
+// that was just added or dropped.
+var errSchemaDiffers = fmt.Errorf("a schema change has not reached all nodes yet: %w", graph.ErrNotFresh)
+
+// resolveList is like Schema.Resolve, but returns errSchemaDiffers for an unknown edge type.
+func resolveList(schema *graph.Schema, key graph.ListKey) (graph.ListKey, error) {
+	key, err := schema.Resolve(key)
+	if err != nil {
+		if _, known := schema.EdgeTypeByID(key.Type); !known {
+			err = errSchemaDiffers
+		}
+	}
+	return key, err
+}
+
 func (tx *readTxn) openList(ctx context.Context, key graph.ListKey) (*edgelist.List, error) {
 	v, err := tx.slotView(ctx, graph.SlotOf(key.Vertex))
 	if err != nil {
@@ -289,7 +305,7 @@ func (r *Reader) forEachList(
 	defer tx.close()
 	schema := r.meta.Schema()
 	for i, key := range keys {
-		if key, err = schema.Resolve(key); err != nil {
+		if key, err = resolveList(schema, key); err != nil {
 			return "", err
 		}
 		list, err := tx.openList(ctx, key)

@@ -119,7 +119,7 @@ func (tx *readTxn) openVariants(
 		if len(peerTypes) > 0 {
 			part.Tag = uint16(peerTypes[i])
 			if key, err = tx.reader.meta.Schema().VariantList(key, peerTypes[i]); err != nil {
-				return nil, 0, err
+				return nil, 0, errSchemaDiffers
 			}
 		}
 		if part.List, err = v.List(key); err != nil {
@@ -187,7 +187,7 @@ func (r *Reader) ReadLists(ctx context.Context, opts graph.ReadOptions, reads []
 		if err := ctx.Err(); err != nil {
 			return "", err
 		}
-		key, err := schema.Resolve(reads[i].List)
+		key, err := resolveList(schema, reads[i].List)
 		if err != nil {
 			return "", err
 		}

@@ -48,7 +48,7 @@ func (b *lookupBatch) read(ctx context.Context, q *graph.Lookup) (graph.LookupRe
 	}
 	if b.list == nil || b.key != q.List {
 		b.list, b.key = nil, q.List
-		key, err := b.schema.Resolve(q.List)
+		key, err := resolveList(b.schema, q.List)
 		if err != nil {
 			return graph.LookupResult{}, err
 		}

@@ -329,7 +329,7 @@ func TestDestinationTypesThroughCachedGateway(t *testing.T) {
 	cfg.Redis.Addrs = "127.0.0.1:" + port
 	gateway := testConfig(t)
 	gateway.Cluster.Join, gateway.Cluster.Roles = m.start(cfg).Info().PeerAddr, node.RoleGateway
-	gateway.Redis, gateway.Cache.RedisTimeout = cfg.Redis, time.Second
+	gateway.Redis, gateway.Cache.RedisTimeout = cfg.Redis, 250*time.Millisecond
 	m.start(gateway)
 	m.fill()
 	warm := func(user int) {

@@ -226,3 +226,16 @@ func TestOverflowedTokenBypassesCache(t *testing.T) {
 		t.Error("options() allowed a cached read, want a bypass")
 	}
 }
+
+// A gateway can learn of a destination type before the storage node does.
+func TestReadOfUnknownVariantIsRetryable(t *testing.T) {
+	g, _ := open(t)
+	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
+	_, listErr := g.ListEdges(t.Context(), graph.ReadOptions{}, graph.ListQuery{List: list, PeerTypes: []graph.VertexType{2, 9}})
+	list.Type = 9
+	_, countErr := g.Lookup(t.Context(), graph.ReadOptions{}, []graph.Lookup{{Kind: graph.LookupCount, List: list}},
+		graph.AllTime(), make([]graph.LookupResult, 1))
+	if !graph.CanRetryRead(listErr) || !graph.CanRetryRead(countErr) {
+		t.Errorf("got %v and %v, want retryable errors", listErr, countErr)
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/query"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -68,5 +69,18 @@ func TestEncodeCounterSanitizesInvalidUTF8(t *testing.T) {
 		if utf8.ValidString(key) != (ref.Key == key) {
 			t.Errorf("key %q became %q, want a change only for invalid UTF-8", key, ref.Key)
 		}
+	}
+}
+
+func TestSetMembersFitClientLimit(t *testing.T) {
+	sc := schemaCodec{Schema: longNameSchema(t)}
+	members := make([]query.SetMember, 100_000)
+	for i := range members {
+		members[i] = query.SetMember{Type: 1, ID: graph.MaxID, InA: true, InB: true, TimeA: -1, TimeB: -1}
+	}
+	n := sc.fittingMembers(members, maxMemberBytes)
+	size := proto.Size(&pb.IntersectManyResult{Members: new(idCodec).encoder(sc, n).encodeMembers(members[:n])})
+	if size > maxMemberBytes || size < clientLimit*9/10 {
+		t.Errorf("%d members take %d bytes, want slightly less than %d", n, size, maxMemberBytes)
 	}
 }

@@ -59,15 +59,14 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// printHasEdges prints whether each edge exists. It always calls HasEdge first, because HasEdges
-// takes only source IDs and so cannot detect a wrong source type.
+// printHasEdges prints whether each edge exists.
 func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
-	one, err := env.Graph().HasEdge(ctx, &lianav1.HasEdgeRequest{
-		Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
-	if err != nil {
-		return err
-	}
 	if len(m.dsts) == 1 {
+		one, err := env.Graph().HasEdge(ctx, &lianav1.HasEdgeRequest{
+			Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
+		if err != nil {
+			return err
+		}
 		return env.Out.Message(one, func(w io.Writer) { fmt.Fprintln(w, yesNo(one.GetExists())) })
 	}
 	many := &lianav1.HasEdgesResponse{Exists: make([]bool, len(m.dsts))}
@@ -91,7 +90,9 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 // readType fills in the results for the destinations of one type. It passes on the token of the
 // previous type, so that the last token covers all results.
 func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, out *lianav1.HasEdgesResponse) error {
-	request := &lianav1.HasEdgesRequest{Type: m.edgeType, SrcType: m.src.Type, SrcIds: []string{m.src.Id}, DstType: dstType, Consistency: m.consistency}
+	request := &lianav1.HasEdgesRequest{
+		Type: m.edgeType, SrcType: m.src.Type, SrcIds: []string{m.src.Id}, DstType: dstType, Consistency: m.consistency,
+	}
 	if out.Token != "" {
 		request.Consistency = &lianav1.Consistency{Level: m.consistency.GetLevel(), Token: out.Token}
 	}

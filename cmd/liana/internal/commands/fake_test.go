@@ -227,6 +227,11 @@ func (f *fakeServer) HasEdge(_ context.Context, r *lianav1.HasEdgeRequest) (*lia
 }
 
 func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*lianav1.HasEdgesResponse, error) {
+	if r.GetSrcType() != "" {
+		if err := checkEdgeType(&lianav1.Vertex{Type: r.GetSrcType()}, r.GetType(), &lianav1.Vertex{Type: r.GetDstType()}); err != nil {
+			return nil, err
+		}
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	resp := &lianav1.HasEdgesResponse{Token: f.token()}

@@ -3,6 +3,7 @@ package commands
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/lianatest"
 )
 
 // These fake methods record their requests and return fixed responses.
@@ -88,5 +90,31 @@ func TestInvalidQueriesAreUsageErrors(t *testing.T) {
 		"intersect user:1 follow note:7 note:8 like:in --page-token x", "union user:1 follow user:2 follow --since -1d",
 	} {
 		liana(strings.Fields(line)...).expect(t, exitUsage, "--help")
+	}
+}
+
+func TestCommandsWithSeveralDestinationTypes(t *testing.T) {
+	addr := lianatest.Start(t).Addr
+	run := func(line string) string { return mustRun(t, append(strings.Fields(line), "--addr", addr)...) }
+	run("edge add user:1 like note:7")
+	run("edge add user:1 like comment:8")
+	results := regexp.MustCompile(`(note|comment):\d|\b(yes|no)\b|^\d+`)
+	for line, want := range map[string]string{
+		"edge has user:1 like note:8 comment:8 note:7 comment:7":    "note:8 no comment:8 yes note:7 yes comment:7 no",
+		"edge has comment:8 liked_by user:2 user:1":                 "no yes",
+		"edge list user:1 like":                                     "comment:8 note:7",
+		"edge list user:1 like --peer-type note":                    "note:7",
+		"edge count user:1 like":                                    "2",
+		"edge count user:1 like --peer-type comment":                "1",
+		"edge count comment:8 like --in":                            "1",
+		"traverse user:1 like published:in":                         "comment:8 note:7",
+		"traverse user:1 like like:in --peer-type comment,":         "comment:8",
+		"difference user:1 like user:1 favorite":                    "comment:8 note:7",
+		"union user:2 like user:1 like --peer-type comment":         "comment:8",
+		"intersect user:1 like user:1 user:2 like --peer-type note": "note:7",
+	} {
+		if out := run(line + " --linearizable"); strings.Join(results.FindAllString(out, -1), " ") != want {
+			t.Errorf("%s printed\n%swant %s", line, out, want)
+		}
 	}
 }
