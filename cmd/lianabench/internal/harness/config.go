@@ -62,7 +62,7 @@ func defaultLianad() string {
 	return filepath.Join("bin", "lianad")
 }
 
-// Validate checks the shared flags, makes the lianad path absolute and returns the parsed --ids.
+// Validate checks the shared flags, makes the paths absolute and returns the parsed --ids.
 func (c *Config) Validate() (workload.IDs, error) {
 	if c.Output != "table" && c.Output != "json" {
 		return workload.IDs{}, fmt.Errorf("--output: unknown format %q (allowed: table, json)", c.Output)
@@ -90,5 +90,8 @@ func (c *Config) Validate() (workload.IDs, error) {
 		return workload.IDs{}, fmt.Errorf("--lianad: %w", err)
 	}
 	c.Liana.Binary = binary
+	if c.WorkDir, err = filepath.Abs(c.WorkDir); err != nil { // Servers run in another directory.
+		return workload.IDs{}, fmt.Errorf("--work-dir: %w", err)
+	}
 	return workload.ParseIDs(c.IDs)
 }
