@@ -40,6 +40,8 @@ func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
 			}
 			r.runSteps(100)
 			r.compareStores()
+			r.dropTypes()
+			r.compareStores()
 			ran++
 		})
 	}
@@ -105,6 +107,7 @@ func replicatedState(m *state.Machine) string {
 	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %d\n", m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor, m.Recoveries())
 	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n", m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
 	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n", m.Applied().Backfills, m.Marks(), m.Applied().Jobs, m.RestoreRow())
+	fmt.Fprintln(&b, "purge", m.Applied().Purge)
 	for _, s := range m.Streams() {
 		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {
 			fmt.Fprintln(&b, "stream", s.Peer, "out", s.Trimmed, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
@@ -238,6 +241,21 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 		return graphtest.MutateCommand(ms...)
 	}
 	return nil
+}
+
+// dropTypes drops most types in one shard after another, and purges them between random commands.
+func (r *reopenTest) dropTypes() {
+	schema, err := grownSchema(r.t).Successor(onlyFollows(r.t))
+	graphtest.Must(r.t, err)
+	s := r.running
+	for _, id := range s.ids() {
+		m := s.machines[id]
+		s.apply(m, true, codec.EncodeInit(77, schema, 2))
+		step := nextPurgeStep(r.t, m)
+		r.runSteps(5)
+		s.apply(m, false, step)
+		r.runSteps(5)
+	}
 }
 
 const stringVertexType = 9

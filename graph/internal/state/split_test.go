@@ -116,7 +116,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 		s.apply(s.machines[1], true, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: kind, Src: graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), Dst: hot, Time: 1}))
 	}
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2), codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
-	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}), codec.EncodeInit(77, onlyFollows(t), 2))
+	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 9}))
 	s.apply(s.machines[0], true, []byte{codec.CmdRecover})
 	s.split(1, 2, graphtest.ThreeQuarterSlot)
 	s.updateOwners(0)
@@ -125,6 +125,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 			t.Fatal(res.Rejected)
 		}
 	}
+	s.apply(s.machines[0], true, codec.EncodeInit(77, onlyFollows(t), 2))
 	m, families := s.machines[0], map[byte]bool{}
 	it, err := s.store.NewIter(kv.Span{})
 	graphtest.Must(t, err)
