@@ -158,7 +158,7 @@ func TestJSONErrorListsEnumValues(t *testing.T) {
 		{"GET", "/v1/vertices/note/7/edges/like?consistency.level=NONE", "", "level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE"},
 		{"GET", "/v1/changes:watch?kinds=LIKED", "", "kinds", "EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED, COUNTER_CHANGED"},
 		{"POST", "/v1/edges", `{"wait": "SOMETIME"}`, "wait", "BOTH, FORWARD"},
-		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "add"}]}`, "op", "ADD, DELETE, UPDATE"},
+		{"POST", "/v1/edges:mutate", `{"mutations": [{"op": "add"}]}`, "op", "ADD, DELETE, UPDATE, UPSERT"},
 	} {
 		got := doHTTP(t, r.Server, c.method, c.path, c.body)
 		wantHTTPError(t, got, 400, "INVALID_FIELD", c.field)

@@ -24,7 +24,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/GetHeatMap Activity/ListLongest Activity/GetListShape`,
-		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge
+		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
 			Counters/IncrBy Counters/Set Counters/Delete`,
 		{auth.Write, pb.MethodPolicy_BATCH_MUTATION}:  `Graph/MutateEdges Counters/IncrByBatch`,
 		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
