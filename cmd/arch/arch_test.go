@@ -171,7 +171,6 @@ var layers = []layer{
 		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",
 		"server/internal/tracing", "server/internal/web",
 	}},
-	{"docs/examples/go", []string{"proto/liana/v1"}},
 	{"docs/examples/likes", []string{"graph/client"}},
 	{"cmd/arch", nil},
 	{"server/node/...", []string{"..."}},
