@@ -34,10 +34,10 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	if want := golden(t, "manifest.v2"); !bytes.Equal(file, want) {
+	if want := golden(t, "manifest.v3"); !bytes.Equal(file, want) {
 		t.Errorf("encoded manifest:\n%q, want\n%q", file, want)
 	}
-	m, err := decodeManifest(golden(t, "manifest.v2"))
+	m, err := decodeManifest(golden(t, "manifest.v3"))
 	if err != nil || m.Shards[0].Blocks[0].Digest != DigestOf(goldenContent) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}
@@ -93,9 +93,9 @@ func TestOlderFormatIsRejected(t *testing.T) {
 	defer d.Close()
 	_, _, err = d.Put(goldenContent)
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(d.path, goldenManifest.Name), golden(t, "manifest.v1"), 0o600))
+	must(t, os.WriteFile(filepath.Join(d.path, goldenManifest.Name), golden(t, "manifest.v2"), 0o600))
 	_, err = d.Load(goldenManifest.Name)
-	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 1, written by an older") {
+	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 2, written by an older") {
 		t.Errorf("Load: got %v, want ErrFormat for an older version", err)
 	}
 	if p, err := d.Prune(1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {

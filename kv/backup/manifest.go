@@ -49,7 +49,7 @@ type Block struct {
 
 const (
 	manifestMagic      = "LIANABAK"
-	manifestFormat     = 2 // also covers the encoding of the rows in the blocks
+	manifestFormat     = 3 // also covers the encoding of the rows in the blocks
 	manifestHeaderSize = len(manifestMagic) + 1
 	// maxManifest limits the size of a manifest. It allows about a million blocks.
 	maxManifest = 256 << 20

@@ -9,7 +9,7 @@ package catalog
 const (
 	// MinLevel is the oldest level that this binary is compatible with. Lower levels belong to
 	// pre-release builds.
-	MinLevel = 12
+	MinLevel = 13
 	// CurrentLevel is the level of this binary.
 	CurrentLevel = MinLevel
 	// MaxLevel is the largest level that can be encoded.

@@ -25,7 +25,7 @@ func TestGoldenIdentity(t *testing.T) {
 		Shards:    4,
 		Created:   identityTime,
 	}
-	golden, err := os.ReadFile(filepath.Join("testdata", "LIANA.v2"))
+	golden, err := os.ReadFile(filepath.Join("testdata", "LIANA.v3"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func readFiles(t *testing.T, path string) map[string]string {
 }
 
 func TestOlderFormatIsRejectedUntouched(t *testing.T) {
-	old, err := os.ReadFile(filepath.Join("testdata", "LIANA.v1"))
+	old, err := os.ReadFile(filepath.Join("testdata", "LIANA.v2"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestOlderFormatIsRejectedUntouched(t *testing.T) {
 		before := readFiles(t, path)
 		check := func(call string, err error) {
 			t.Helper()
-			for _, want := range []string{path, "format 1, written by an older version", "liana export"} {
+			for _, want := range []string{path, "format 2, written by an older version", "liana export"} {
 				if !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), want) {
 					t.Errorf("%s: got %v, want ErrFormat containing %q", call, err, want)
 				}
