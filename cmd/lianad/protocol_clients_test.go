@@ -61,7 +61,7 @@ type vertexName struct {
 
 func (v vertexName) String() string { return fmt.Sprintf("%s:%d", v.kind, v.id) }
 
-func (v vertexName) ref() *pb.Vertex { return &pb.Vertex{Type: v.kind, Id: pb.FormatID(v.id)} }
+func (v vertexName) ref() *pb.Vertex { return &pb.Vertex{Type: v.kind, Id: v.publicID()} }
 
 func (v vertexName) path() string { return fmt.Sprintf("/v1/vertices/%s/%d", v.kind, v.id) }
 

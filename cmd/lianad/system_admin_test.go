@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/csv"
 	"errors"
 	"fmt"
 	"maps"
@@ -36,9 +38,10 @@ func systemAdminOps() []adminOp {
 	cluster := systemConfig{cluster: true}
 	return []adminOp{
 		{name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup", run: (*s).backup},
-		{name: "restore", rpcs: "Backup.BeginRestore Backup.StageRestore Backup.CommitRestore Backup.GetRestore", run: (*s).restore, replacesState: true},
+		{name: "restore", rpcs: "Backup.BeginRestore Backup.StageRestore Backup.CommitRestore Backup.GetRestore", before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true},
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
-		{name: "schema change", rpcs: "Admin.PutSchema", run: (*s).changeSchema},
+		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
+		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
 		{name: "import", run: (*s).importEdges},
 		{name: "verify --repair", run: (*s).repairFromSource},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
@@ -83,7 +86,7 @@ func (s *systemRun) pauseClients() (resume func()) {
 
 func (s *systemRun) backup(rng *rand.Rand) error {
 	defer s.pauseClients()()
-	s.restoreModels = nil
+	s.restoreModels, s.backupSchema = nil, s.schema
 	for _, c := range s.clients {
 		s.restoreModels = append(s.restoreModels, c.model.snapshot())
 	}
@@ -99,9 +102,12 @@ func (s *systemRun) restore(rng *rand.Rand) error {
 	if err := s.runCLI(rng, "restore", "backups", "--yes"); err != nil {
 		return err
 	}
+	if err := s.awaitRestoredSchema(rng); err != nil {
+		return err
+	}
 	for i, c := range s.clients {
 		s.restoreModels[i]()
-		c.token = ""
+		c.token, c.replays = "", nil
 	}
 	if err := s.resolveCounters(rng); err != nil {
 		return err
@@ -133,14 +139,6 @@ func (s *systemRun) split(rng *rand.Rand) error {
 	})
 }
 
-func (s *systemRun) changeSchema(rng *rand.Rand) error {
-	s.schema++
-	return s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
-		_, err := d.admin.PutSchema(ctx, &pb.PutSchemaRequest{Yaml: s.schema.yaml()})
-		return err
-	})
-}
-
 // recordToolWrites applies the writes of a CLI command to the model. The command may have retried any of them.
 func (c *systemClient) recordToolWrites(ms []edgeMutation) {
 	c.logf("  written by the command: %v", ms)
@@ -151,19 +149,31 @@ func (c *systemClient) recordToolWrites(ms []edgeMutation) {
 	c.token = ""
 }
 
+// drawToolEdgeType prefers likes of posts, which combine string IDs and several destination types.
+func (s *systemRun) drawToolEdgeType(rng *rand.Rand) modelEdgeType {
+	t := drawFrom(rng, s.schema.variants("like")[1], drawFrom(rng, s.schema.unlimitedEdgeTypes()...))
+	s.count(fmt.Sprintf("tool on %s:%s:%s", t.from, t.name, t.to))
+	return t
+}
+
 func (s *systemRun) importEdges(rng *rand.Rand) error {
 	defer s.pauseClients()()
-	c, t := drawFrom(rng, s.clients...), drawFrom(rng, s.schema.edgeTypes()...)
-	ms := slices.DeleteFunc(c.drawMutations(80, t), func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD })
-	var rows []byte
-	for i, m := range c.encodeMutations(ms) {
+	c, t := drawFrom(rng, s.clients...), s.drawToolEdgeType(rng)
+	ms := slices.DeleteFunc(c.drawMutations(80, s.schema.variants(t.name)...), func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD })
+	var rows [][]string
+	for i, m := range ms {
 		ms[i].value.tag = ""
-		rows = fmt.Appendf(rows, "%s,%s,%d\n", m.SrcId, m.DstId, m.Time)
+		rows = append(rows, []string{m.src.Id, m.dst.Type, m.dst.Id, fmt.Sprint(m.value.time)})
 	}
-	if err := os.WriteFile(filepath.Join(s.dir, "edges.csv"), rows, 0o600); err != nil || len(ms) == 0 {
+	var file bytes.Buffer
+	if err := csv.NewWriter(&file).WriteAll(rows); err != nil || len(ms) == 0 {
 		return err
 	}
-	err := s.runCLI(rng, "import", "edges", "edges.csv", "--type", t.name, "--from", t.from, "--to", t.to, "--columns", "src,dst,time_us", "--batch", "8")
+	if err := os.WriteFile(filepath.Join(s.dir, "edges.csv"), file.Bytes(), 0o600); err != nil {
+		return err
+	}
+	err := s.runCLI(rng, "import", "edges", "edges.csv", "--type", t.name, "--from", t.from,
+		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", "src,dst_type,dst,time_us", "--batch", "8")
 	c.recordToolWrites(ms)
 	return err
 }
@@ -172,7 +182,7 @@ func (s *systemRun) importEdges(rng *rand.Rand) error {
 // there, and has `liana verify --repair` make the same changes in the cluster.
 func (s *systemRun) repairFromSource(rng *rand.Rand) error {
 	defer s.pauseClients()()
-	t, prefix := drawFrom(rng, s.schema.edgeTypes()...), fmt.Sprintf("source%d:", rng.Int63())
+	t, prefix := s.drawToolEdgeType(rng), fmt.Sprintf("source%d:", rng.Int63())
 	source := s.source.client()
 	defer source.Close()
 	pipe, changes := source.Pipeline(), map[*systemClient][]edgeMutation{}
@@ -216,7 +226,7 @@ func (s *systemRun) checkAndRepair(rng *rand.Rand) error {
 }
 
 func (s *systemRun) warmAndDropCache(rng *rand.Rand) error {
-	v := vertexName{"note", drawFrom(rng, s.clients...).model.ids["note"][0]}
+	v := drawFrom(rng, s.clients...).model.vertices(drawFrom(rng, "note", "post"))[0]
 	return s.retry(rng, func(ctx context.Context, d *daemon) error {
 		_, warmErr := d.cache.WarmCache(ctx, &pb.WarmCacheRequest{})
 		_, dropErr := d.cache.DropCached(ctx, &pb.DropCachedRequest{Vertex: v.ref()})

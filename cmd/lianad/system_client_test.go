@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/lianadb/liana/graph/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -32,9 +34,14 @@ type systemClient struct {
 	model *systemModel
 	rng   *rand.Rand
 
-	token   string       // consistency token of the last write
+	token   string       // consistency token of the session
 	covered map[any]bool // the edges, lists and counters that the token covers
 	recent  []modelEdge  // the edges of the last edge write, which reads prefer
+	replays []replay
+
+	conn        *client.Conn
+	connAddrs   []string
+	connRetries int
 
 	// inDoubt holds the edges, counters and vertices for which a failed write attempt may still be in transit.
 	// They are not written again in this round, because the delayed attempt could undo the newer write.
@@ -48,37 +55,72 @@ func (c *systemClient) logf(format string, args ...any) {
 	c.s.logf("  "+c.name+": "+format, args...)
 }
 
-// call retries a request on random nodes. A quarter of the requests use JSON instead of gRPC.
+// call retries a request on random nodes, using gRPC, JSON or the Go client.
 func (c *systemClient) call(do nodeCall) error {
-	useJSON := c.rng.Intn(4) == 0
+	protocol := drawFrom(c.rng, "gRPC", "gRPC", "JSON", "Go client")
 	return c.s.retry(c.rng, func(ctx context.Context, d *daemon) error {
-		if useJSON {
-			conn, copied := jsonConn{d.conn, "http://" + d.info["http"]}, *d
-			copied.graph, copied.counters = pb.NewGraphClient(conn), pb.NewCountersClient(conn)
-			d = &copied
+		var conn grpc.ClientConnInterface = d.conn
+		switch protocol {
+		case "JSON":
+			conn = jsonConn{d.conn, "http://" + d.info["http"]}
+		case "Go client":
+			if err := c.connect(); err != nil {
+				return err
+			}
+			conn = c.conn
 		}
-		err := do(ctx, d)
-		c.logf("  via %s, JSON %t: error %v", d.info["peer"], useJSON, err)
+		copied := *d
+		copied.graph, copied.counters = pb.NewGraphClient(conn), pb.NewCountersClient(conn)
+		err := do(ctx, &copied)
+		c.logf("  via %s, %s: error %v", d.info["peer"], protocol, err)
 		return err
 	})
 }
 
+// connect gives the Go client the addresses of all nodes, including stopped ones. A node gets
+// another port when it restarts.
+func (c *systemClient) connect() (err error) {
+	var addrs []string
+	for _, p := range *c.s.nodes.Load() {
+		p.mu.Lock()
+		addrs = append(addrs, p.d.info["grpc"])
+		p.mu.Unlock()
+	}
+	if !slices.Equal(addrs, c.connAddrs) {
+		c.disconnect()
+		c.connAddrs = addrs
+		c.conn, err = client.Dial(client.Config{Addrs: addrs, OnRetry: func(error) { c.connRetries++ }})
+	}
+	return err
+}
+
+func (c *systemClient) disconnect() {
+	if c.conn != nil {
+		_ = c.conn.Close()
+	}
+}
+
 // write retries an idempotent write of some edges, counters or vertices. repeated is true if an
 // earlier attempt may have been applied, in which case the last one may report no change.
+// The do callback must send c.token. If it returns no token, the session ends.
 func (c *systemClient) write(keys []any, do func(context.Context, *daemon) (token string, err error)) (repeated bool, err error) {
+	if c.token == "" || c.rng.Intn(12) == 0 {
+		c.token, c.covered = "", map[any]bool{}
+	}
+	token, retries := "", c.connRetries
 	err = c.call(func(ctx context.Context, d *daemon) (err error) {
-		c.token, err = do(ctx, d)
-		repeated = repeated || isTransient(err) && !nothingChanged(err)
+		token, err = do(ctx, d)
+		repeated = repeated || c.connRetries != retries || isTransient(err) && !nothingChanged(err)
 		return err
 	})
-	c.covered = map[any]bool{}
+	c.token = token
 	for _, key := range keys {
 		c.covered[key] = true
 		if repeated {
 			c.inDoubt[key] = true
 		}
 	}
-	return repeated, err
+	return repeated, cmp.Or(err, checkOneOf("the token fits in a cookie", len(token) <= 1000, true))
 }
 
 // read retries a read at a random consistency level. The do callback sends it and checks it against the model.
@@ -132,14 +174,17 @@ func (c *systemClient) drawEdge(types ...modelEdgeType) modelEdge {
 // drawRecentEdge returns a random edge. It prefers those just written, whose reads are most likely to be stale.
 func (c *systemClient) drawRecentEdge() modelEdge {
 	if len(c.recent) > 0 && c.rng.Intn(5) > 0 {
-		return drawFrom(c.rng, c.recent...)
+		if e := drawFrom(c.rng, c.recent...); slices.Contains(c.model.schema.edgeTypes(), e.kind) {
+			return e
+		}
 	}
 	return c.drawEdge()
 }
 
 func (c *systemClient) drawList() modelList {
 	e := c.drawRecentEdge()
-	if c.rng.Intn(3) == 0 {
+	if c.rng.Intn(2) == 0 {
+		e.kind.to = drawFrom(c.rng, "", "", e.kind.to)
 		return modelList{e.kind, e.src, false}
 	}
 	return modelList{e.kind, e.dst, true}
@@ -231,7 +276,7 @@ func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ..
 		flattenFields(body.ProtoReflect(), "", query)
 		for field := range query {
 			if before, after, ok := strings.Cut(path, "{"+field+"}"); ok {
-				path = before + url.PathEscape(query.Get(field)) + after
+				path = before + strings.ReplaceAll(url.PathEscape(query.Get(field)), ":", "%3A") + after
 				query.Del(field)
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -13,77 +12,6 @@ import (
 
 // This file is the model of TestWholeSystem. It follows docs/api.md and shares no code with the
 // server.
-
-type modelEdgeType struct {
-	name, from, to string
-	symmetric      bool
-}
-
-type modelMetric struct {
-	vertex, name string
-	limit        int64  // if positive, the schema restricts values to [-limit, limit]
-	sum, over    string // if derived: the edge type counted, and the type linking owner to items
-}
-
-// modelSchema is the number of schema changes that have been applied. Each change adds an edge
-// type and a derived metric that has to be backfilled.
-type modelSchema int
-
-func (s modelSchema) edgeTypes() []modelEdgeType {
-	types := []modelEdgeType{
-		{"like", "user", "note", false}, {"published", "user", "note", false},
-		{"follow", "user", "user", false}, {"friend", "user", "user", true},
-	}
-	for i := range int(s) {
-		types = append(types, modelEdgeType{fmt.Sprint("link", i), "note", "note", i%2 == 0})
-	}
-	return types
-}
-
-func (s modelSchema) edgeType(name string) modelEdgeType {
-	types := s.edgeTypes()
-	return types[slices.IndexFunc(types, func(t modelEdgeType) bool { return t.name == name })]
-}
-
-func (s modelSchema) metrics() []modelMetric {
-	metrics := []modelMetric{
-		{vertex: "note", name: "views"}, {vertex: "user", name: "credit", limit: 10},
-		{vertex: "user", name: "likes_received", sum: "like", over: "published"},
-	}
-	for i := range int(s) {
-		metrics = append(metrics, modelMetric{vertex: "user", name: fmt.Sprint("authors_liked", i), sum: "published", over: "like"})
-	}
-	return metrics
-}
-
-func (s modelSchema) yaml() string {
-	var b strings.Builder
-	b.WriteString("vertices:\n")
-	for i, v := range [][2]string{{"user", "sparse"}, {"note", "dense"}} {
-		fmt.Fprintf(&b, "- name: %s\n  id: %d\n  ids: %s\n  metrics:\n", v[0], i+1, v[1])
-		for j, m := range s.metrics() {
-			options := ""
-			switch {
-			case m.vertex != v[0]:
-				continue
-			case m.sum != "":
-				options = fmt.Sprintf(", derived: {sum: %s, over: %s}", m.sum, m.over)
-			case m.limit > 0:
-				options = fmt.Sprintf(", min: %d, max: %d", -m.limit, m.limit)
-			}
-			fmt.Fprintf(&b, "  - {name: %s, id: %d%s}\n", m.name, j+1, options)
-		}
-	}
-	b.WriteString("edges:\n")
-	for i, t := range s.edgeTypes() {
-		option := "inverse: " + t.name + "_by"
-		if t.symmetric {
-			option = "symmetric: true"
-		}
-		fmt.Fprintf(&b, "- {name: %s, id: %d, from: %s, to: %s, %s}\n", t.name, i+1, t.from, t.to, option)
-	}
-	return b.String()
-}
 
 // modelEdge identifies an edge. The source of a symmetric edge is the smaller ID.
 type modelEdge struct {
@@ -98,7 +26,9 @@ func (t modelEdgeType) edge(src, dst uint64) modelEdge {
 	return modelEdge{t, src, dst}
 }
 
-func (e modelEdge) String() string          { return fmt.Sprintf("%d-%s-%d", e.src, e.kind.name, e.dst) }
+func (e modelEdge) String() string {
+	return fmt.Sprintf("%v-%s-%v", e.source(), e.kind.name, e.destination())
+}
 func (e modelEdge) source() vertexName      { return vertexName{e.kind.from, e.src} }
 func (e modelEdge) destination() vertexName { return vertexName{e.kind.to, e.dst} }
 
@@ -107,7 +37,7 @@ func (e modelEdge) lists() []modelList {
 	return []modelList{{e.kind, e.src, false}, {e.kind, e.dst, !e.kind.symmetric}}
 }
 
-// modelList identifies an edge list.
+// modelList identifies an edge list. An outgoing list with an empty kind.to has all destination types.
 type modelList struct {
 	kind modelEdgeType
 	id   uint64
@@ -115,7 +45,7 @@ type modelList struct {
 }
 
 func (l modelList) String() string {
-	return fmt.Sprintf("%v/%s/%v", l.vertex(), l.kind.name, l.direction())
+	return fmt.Sprintf("%v/{%v}", l.vertex(), l.selector())
 }
 
 func (l modelList) vertex() vertexName {
@@ -125,25 +55,23 @@ func (l modelList) vertex() vertexName {
 	return vertexName{l.kind.from, l.id}
 }
 
-func (l modelList) peerType() string {
-	if l.in {
-		return l.kind.from
+// selector returns the request fields that select the list. Some lists use the inverse name.
+func (l modelList) selector() *pb.ListKind {
+	switch {
+	case !l.in:
+		return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_OUT, PeerType: l.kind.to}
+	case l.id%3 == 1 && !l.kind.symmetric:
+		return &pb.ListKind{Type: l.kind.inverse()}
 	}
-	return l.kind.to
+	return &pb.ListKind{Type: l.kind.name, Direction: pb.Direction_IN}
 }
 
-func (l modelList) direction() pb.Direction {
+func (l modelList) edge(peer vertexName) modelEdge {
 	if l.in {
-		return pb.Direction_IN
+		return l.kind.edge(peer.id, l.id)
 	}
-	return pb.Direction_OUT
-}
-
-func (l modelList) edge(peer uint64) modelEdge {
-	if l.in {
-		return l.kind.edge(peer, l.id)
-	}
-	return l.kind.edge(l.id, peer)
+	l.kind.to = peer.kind
+	return l.kind.edge(l.id, peer.id)
 }
 
 // edgeValue is the time and the only property of an edge. The zero value means "no edge".
@@ -213,18 +141,30 @@ type systemModel struct {
 	hidden   map[vertexName]bool
 	visible  map[modelEdge]revisions[edgeValue] // edge histories; edges of hidden vertices count as absent
 	counters map[counterName]revisions[counterValue]
+	quotas   map[quotaName]int64 // the amounts used
 }
+
+// quotaName identifies a quota. Its owner is a vertexName or a counterName.
+type quotaName struct {
+	owner any
+	name  string
+}
+
+// clientIDRange is the size of the ID range of a client.
+const clientIDRange = 100
 
 func newSystemModel(base uint64) *systemModel {
 	m := &systemModel{
 		ids: map[string][]uint64{}, stored: map[modelEdge]edgeValue{}, hidden: map[vertexName]bool{},
 		visible: map[modelEdge]revisions[edgeValue]{}, counters: map[counterName]revisions[counterValue]{},
+		quotas: map[quotaName]int64{},
 	}
 	// Use few vertices so that operations collide, but more than the 32 that fit in a consistency token.
 	for i := range uint64(40) {
 		m.ids["note"] = append(m.ids["note"], base+i)
 	}
 	m.ids["user"] = m.ids["note"][:10]
+	m.ids[stringVertexType] = m.ids["note"][:len(stringIDFormats())]
 	return m
 }
 
@@ -245,16 +185,53 @@ func (m *systemModel) setEdge(e modelEdge, v edgeValue, both bool) {
 	m.visible[e] = append(m.visible[e], r)
 }
 
-// mutate applies a mutation and reports whether it changed the edge.
-func (m *systemModel) mutate(mu edgeMutation, both bool) bool {
-	old := m.stored[mu.edge]
-	v := old
-	if mu.op == pb.MutationOp_DELETE || mu.op == pb.MutationOp_ADD && !old.exists() ||
-		mu.op == pb.MutationOp_UPDATE && m.visible[mu.edge].latest().exists() {
-		v = mu.value
+func (m *systemModel) exceedsQuota(owner any, q *pb.Quota, cost int64) bool {
+	return q != nil && m.quotas[quotaName{owner, q.Name}]+cost > q.Limit
+}
+
+func (m *systemModel) consumeQuota(owner any, q *pb.Quota, cost int64) {
+	if q != nil {
+		m.quotas[quotaName{owner, q.Name}] += cost
+	}
+}
+
+// exceededLimits returns the error reasons of all limits that reject a mutation.
+func (m *systemModel) exceededLimits(mu edgeMutation) (reasons []string) {
+	if !mu.mayCreate() || m.stored[mu.edge].exists() {
+		return nil
+	}
+	if m.exceedsQuota(mu.edge.source(), mu.quota, 1) {
+		reasons = append(reasons, "QUOTA_EXCEEDED")
+	}
+	if free := mu.edge.kind.maxOutDegree; free > 0 {
+		for e, v := range m.stored {
+			if e.src == mu.edge.src && e.kind.name == mu.edge.kind.name && v.exists() {
+				free--
+			}
+		}
+		if free <= 0 {
+			reasons = append(reasons, "DEGREE_LIMIT_EXCEEDED")
+		}
+	}
+	return reasons
+}
+
+// mutate applies a mutation that exceeds no limit.
+func (m *systemModel) mutate(mu edgeMutation, both bool) (r edgeResult) {
+	old, v := m.stored[mu.edge], mu.value
+	switch {
+	case mu.op == pb.MutationOp_ADD && old.exists():
+		v = old
+	case mu.op == mutationToggle && old.exists():
+		v = edgeValue{}
+	case mu.op == pb.MutationOp_UPDATE && !m.visible[mu.edge].latest().exists():
+		v, r.rejection = old, "EDGE_NOT_FOUND"
 	}
 	m.setEdge(mu.edge, v, both)
-	return v != old
+	if r.changed, r.created = v != old, v.exists() && !old.exists(); r.created {
+		m.consumeQuota(mu.edge.source(), mu.quota, 1)
+	}
+	return r
 }
 
 func (m *systemModel) setCounter(n counterName, v counterValue) {
@@ -308,9 +285,9 @@ func (m *systemModel) inversesDelivered() {
 // snapshot returns a function that restores the current state. The restore is recorded like a
 // write, because a stale read may still return what preceded it.
 func (m *systemModel) snapshot() (restore func()) {
-	stored, hidden, counters := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters)
+	stored, hidden, counters, quotas := maps.Clone(m.stored), maps.Clone(m.hidden), maps.Clone(m.counters), maps.Clone(m.quotas)
 	return func() {
-		m.hidden = maps.Clone(hidden)
+		m.hidden, m.quotas = maps.Clone(hidden), maps.Clone(quotas)
 		for e := range m.stored {
 			m.setEdge(e, stored[e], true)
 		}
@@ -323,6 +300,16 @@ func (m *systemModel) snapshot() (restore func()) {
 			}
 		}
 	}
+}
+
+// vertices returns the client's vertices of the given types.
+func (m *systemModel) vertices(types ...string) (all []vertexName) {
+	for _, kind := range types {
+		for _, id := range m.ids[kind] {
+			all = append(all, vertexName{kind, id})
+		}
+	}
+	return all
 }
 
 // listsLike returns the lists of all vertices that have the edge type and the direction of l.
@@ -354,9 +341,10 @@ func (m *systemModel) derivedCounters() map[counterName]int64 {
 			continue
 		}
 		for _, owner := range m.listsLike(modelList{kind: m.schema.edgeType(metric.over)}) {
+			owner.kind.to = ""
 			sum := 0
-			for _, id := range v.peers(owner, nil).must {
-				sum += len(v.peers(modelList{m.schema.edgeType(metric.sum), id, true}, nil).must)
+			for _, item := range v.peers(owner, nil).must {
+				sum += len(v.peersAt(item, modelList{kind: m.schema.edgeType(metric.sum), in: true}, nil).must)
 			}
 			values[counterName{vertex: owner.vertex(), metric: metric.name}] = int64(sum)
 		}
@@ -378,9 +366,10 @@ func (m *systemModel) converged() modelView { return modelView{systemModel: m, e
 
 // edgeValues returns the values that the edge to peer may have in a list. An edge outside the
 // window counts as absent.
-func (v modelView) edgeValues(l modelList, peer uint64, w *pb.Window) (values []edgeValue) {
+func (v modelView) edgeValues(l modelList, peer vertexName, w *pb.Window) (values []edgeValue) {
 	l.in = l.in && !l.kind.symmetric
 	e := l.edge(peer)
+	l.kind = e.kind
 	switch h, inverse := v.visible[e], l.in || l.id != e.src; {
 	case v.exact || v.covered[e]:
 		values = []edgeValue{h.latest()}
@@ -405,10 +394,10 @@ func (v modelView) counterValues(n counterName) []counterValue {
 }
 
 // idBounds bounds an expected set of IDs. The must field lists the required IDs, and may lists all allowed IDs.
-type idBounds struct{ must, may []uint64 }
+type idBounds struct{ must, may []vertexName }
 
 func (v modelView) peers(l modelList, w *pb.Window) (b idBounds) {
-	for _, peer := range v.ids[l.peerType()] {
+	for _, peer := range v.vertices(v.schema.peerTypes(l)...) {
 		values := v.edgeValues(l, peer, w)
 		if slices.ContainsFunc(values, edgeValue.exists) {
 			b.may = append(b.may, peer)
@@ -420,11 +409,23 @@ func (v modelView) peers(l modelList, w *pb.Window) (b idBounds) {
 	return b
 }
 
+// peersAt returns the members of the list of owner that corresponds to l. The result is empty if the
+// type of owner has no such list.
+func (v modelView) peersAt(owner vertexName, l modelList, w *pb.Window) idBounds {
+	if l.id = owner.id; l.in && !l.kind.symmetric {
+		l.kind.to = owner.kind
+	}
+	if l.vertex() != owner {
+		return idBounds{}
+	}
+	return v.peers(l, w)
+}
+
 // stable reports whether the view allows only one state of each list. If it allows several, an edge
 // may move between the pages of a paginated read.
 func (v modelView) stable(lists ...modelList) bool {
 	for _, l := range lists {
-		for _, peer := range v.ids[l.peerType()] {
+		for _, peer := range v.vertices(v.schema.peerTypes(l)...) {
 			if len(slices.Compact(v.edgeValues(l, peer, nil))) > 1 {
 				return false
 			}
@@ -433,8 +434,8 @@ func (v modelView) stable(lists ...modelList) bool {
 	return true
 }
 
-func idsWithout(a, b []uint64) []uint64 {
-	return slices.DeleteFunc(slices.Clone(a), func(id uint64) bool { return slices.Contains(b, id) })
+func idsWithout(a, b []vertexName) []vertexName {
+	return slices.DeleteFunc(slices.Clone(a), func(id vertexName) bool { return slices.Contains(b, id) })
 }
 
 func (b idBounds) difference(o idBounds) idBounds {
@@ -449,9 +450,9 @@ func (b idBounds) union(o idBounds) idBounds {
 	return idBounds{append(idsWithout(b.must, o.must), o.must...), append(idsWithout(b.may, o.may), o.may...)}
 }
 
-func (b idBounds) check(what any, got []uint64) error {
+func (b idBounds) check(what any, got []vertexName) error {
 	missing, extra := idsWithout(b.must, got), idsWithout(got, b.may)
-	if len(missing)+len(extra) > 0 || len(slices.Compact(slices.Sorted(slices.Values(got)))) != len(got) {
+	if len(missing)+len(extra) > 0 || len(b.may)-len(idsWithout(b.may, got)) != len(got) {
 		return fmt.Errorf("%v: got %v, want no duplicates; missing %v, unexpected %v", what, got, missing, extra)
 	}
 	return nil

@@ -17,6 +17,7 @@ func systemReads() []clientOp {
 		{"Graph.HasEdges", 2, (*systemClient).hasEdges},
 		{"Graph.CountEdges", 2, (*systemClient).countEdges},
 		{"Graph.CountEdgesBatch", 5, (*systemClient).countEdgesBatch},
+		{"Graph.GetVertices", 4, (*systemClient).getVertices},
 		{"Graph.ListEdges", 3, (*systemClient).listEdges},
 		{"Graph.Intersect Graph.Difference Graph.Union", 3, (*systemClient).combineLists},
 		{"Graph.IntersectMany", 2, (*systemClient).intersectMany},
@@ -30,21 +31,29 @@ func systemReads() []clientOp {
 // onePage is a page size that exceeds the length of every list.
 const onePage = 1000
 
+// drawEdgeArgs returns the arguments of a read of e, some of which use the inverse name.
+func (c *systemClient) drawEdgeArgs(e modelEdge) (src *pb.Vertex, name string, dst *pb.Vertex) {
+	if src, dst = c.drawEnds(e); !e.kind.symmetric && c.rng.Intn(3) == 0 {
+		return dst, e.kind.inverse(), src
+	}
+	return src, e.kind.name, dst
+}
+
 func (c *systemClient) getEdge() error {
 	e := c.drawRecentEdge()
-	src, dst := c.drawEnds(e)
+	src, name, dst := c.drawEdgeArgs(e)
 	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
-		resp, err := d.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: src, Type: e.kind.name, Dst: dst, Consistency: v.consistency})
+		resp, err := d.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
 		if err != nil && !hasReason(err, "EDGE_NOT_FOUND") {
 			return err
 		}
-		return checkOneOf(e, edgeValueOf(resp.GetEdge()), v.edgeValues(e.lists()[0], e.dst, nil)...)
+		return checkOneOf(e, edgeValueOf(resp.GetEdge()), v.edgeValues(e.lists()[0], e.destination(), nil)...)
 	})
 }
 
 func (v modelView) checkExists(e modelEdge, got bool) error {
 	var allowed []bool
-	for _, value := range v.edgeValues(e.lists()[0], e.dst, nil) {
+	for _, value := range v.edgeValues(e.lists()[0], e.destination(), nil) {
 		allowed = append(allowed, value.exists())
 	}
 	return checkOneOf(e, got, allowed...)
@@ -52,26 +61,29 @@ func (v modelView) checkExists(e modelEdge, got bool) error {
 
 func (c *systemClient) hasEdge() error {
 	e := c.drawRecentEdge()
-	src, dst := c.drawEnds(e)
+	src, name, dst := c.drawEdgeArgs(e)
 	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
-		resp, err := d.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: src, Type: e.kind.name, Dst: dst, Consistency: v.consistency})
+		resp, err := d.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
 		return cmp.Or(err, v.checkExists(e, resp.GetExists()))
 	})
 }
 
 func (c *systemClient) hasEdges() error {
 	e, oneSource := c.drawRecentEdge(), c.rng.Intn(2) == 0
-	req := &pb.HasEdgesRequest{Type: e.kind.name, DstIds: pb.FormatIDs(shuffledCopy(c.rng, c.model.ids[e.kind.to]))}
+	req := &pb.HasEdgesRequest{Type: e.kind.name, DstType: e.kind.to}
 	var edges []modelEdge
-	for _, dst := range req.DstIds {
+	for _, dst := range shuffledCopy(c.rng, c.model.vertices(e.kind.to)) {
 		src := e.src
-		if !oneSource && dst != pb.FormatID(e.dst) {
+		if !oneSource && dst.id != e.dst {
 			src = c.drawID(e.kind.from)
 		}
-		req.SrcIds, edges = append(req.SrcIds, pb.FormatID(src)), append(edges, e.kind.edge(src, pb.IntID(dst)))
+		req.SrcIds = append(req.SrcIds, vertexName{e.kind.from, src}.publicID())
+		req.DstIds, edges = append(req.DstIds, dst.publicID()), append(edges, e.kind.edge(src, dst.id))
 	}
 	if oneSource {
 		req.SrcIds = req.SrcIds[:1]
+	} else if !e.kind.symmetric && c.rng.Intn(2) == 0 {
+		req = &pb.HasEdgesRequest{Type: e.kind.inverse(), SrcType: e.kind.to, SrcIds: req.DstIds, DstIds: req.SrcIds}
 	}
 	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency
@@ -86,7 +98,8 @@ func (c *systemClient) hasEdges() error {
 func (c *systemClient) countEdges() error {
 	l, w := c.drawList(), c.drawWindow()
 	return c.read(l, func(ctx context.Context, d *daemon, v modelView) error {
-		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: l.vertex().ref(), Type: l.kind.name, Direction: l.direction(), Window: w, Consistency: v.consistency})
+		k := l.selector()
+		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: w, Consistency: v.consistency})
 		return cmp.Or(err, v.peers(l, w).checkCount(l, resp.GetCount()))
 	})
 }
@@ -98,12 +111,12 @@ func (c *systemClient) countEdgesBatch() error {
 
 // checkCounts fetches the lengths of lists of one edge type and direction, and compares them with the model.
 func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList, w *pb.Window) error {
-	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{{Type: lists[0].kind.name, Direction: lists[0].direction()}}, Window: w, Consistency: v.consistency}
+	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{lists[0].selector()}, Window: w, Consistency: v.consistency}
 	for _, l := range lists {
 		if lists[0].id%2 == 0 { // Exercise both ways of naming vertices in the request.
 			req.Vertices = append(req.Vertices, l.vertex().ref())
 		} else {
-			req.VertexType, req.VertexIds = l.vertex().kind, append(req.VertexIds, pb.FormatID(l.id))
+			req.VertexType, req.VertexIds = l.vertex().kind, append(req.VertexIds, l.vertex().publicID())
 		}
 	}
 	resp, err := d.graph.CountEdgesBatch(ctx, req)
@@ -129,7 +142,8 @@ func (c *systemClient) listEdges() error {
 
 // checkList reads all pages of a list with the options in req, and compares the edges with the model.
 func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *pb.ListEdgesRequest) error {
-	req.Vertex, req.Type, req.Direction, req.Consistency = l.vertex().ref(), l.kind.name, l.direction(), v.consistency
+	k := l.selector()
+	req.Vertex, req.Type, req.Direction, req.PeerType, req.Consistency = l.vertex().ref(), k.Type, k.Direction, k.PeerType, v.consistency
 	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
 		return d.graph.ListEdges(ctx, req)
@@ -137,24 +151,29 @@ func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *p
 	if err != nil {
 		return err
 	}
-	var peers []uint64
+	var peers []vertexName
 	var sortKeys []int64
 	for _, e := range edges {
-		peer := e.GetDst().GetId()
+		owner, peer := vertexOf(e.GetSrc()), vertexOf(e.GetDst())
 		if l.in {
-			peer = e.GetSrc().GetId()
+			owner, peer = peer, owner
 		}
+		err = errors.Join(err, checkOneOf(e, owner, l.vertex()), checkOneOf(e, e.GetType(), l.kind.name))
 		key := -e.GetTime()
 		switch req.Order {
 		case pb.Order_OLDEST_FIRST:
 			key = e.GetTime()
 		case pb.Order_ID_ASCENDING:
-			key = int64(pb.IntID(peer))
+			key = int64(peer.id)
 		case pb.Order_ID_DESCENDING:
-			key = -int64(pb.IntID(peer))
+			key = -int64(peer.id)
 		}
-		peers, sortKeys = append(peers, pb.IntID(peer)), append(sortKeys, key)
-		err = errors.Join(err, checkOneOf(l.edge(pb.IntID(peer)), edgeValueOf(e), v.edgeValues(l, pb.IntID(peer), req.Window)...))
+		peers = append(peers, peer)
+		byID := req.Order == pb.Order_ID_ASCENDING || req.Order == pb.Order_ID_DESCENDING
+		if !byID || peer.kind != stringVertexType { // The order of string IDs is arbitrary.
+			sortKeys = append(sortKeys, key)
+		}
+		err = errors.Join(err, checkOneOf(l.edge(peer), edgeValueOf(e), v.edgeValues(l, peer, req.Window)...))
 	}
 	if !slices.IsSorted(sortKeys) {
 		return fmt.Errorf("%v is not in order %v: %v", l, req.Order, edges)
@@ -162,22 +181,27 @@ func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *p
 	return errors.Join(err, v.peers(l, req.Window).check(l, peers))
 }
 
-// drawListPair returns two lists whose members have the same vertex type.
+// drawListPair returns two lists that have a peer type in common.
 func (c *systemClient) drawListPair() (a, b modelList) {
 	for b = c.drawList(); ; {
-		if a = drawFrom(c.rng, c.drawEdge().lists()...); a.peerType() == b.peerType() {
+		a = drawFrom(c.rng, c.drawEdge().lists()...)
+		if slices.Contains(c.model.schema.peerTypes(b), c.model.schema.peerTypes(a)[0]) {
+			if !a.in {
+				a.kind.to = drawFrom(c.rng, "", a.kind.to)
+			}
 			return a, b
 		}
 	}
 }
 
 func (l modelList) operand(w *pb.Window) *pb.EdgeList {
-	return &pb.EdgeList{Vertex: l.vertex().ref(), Type: l.kind.name, Direction: l.direction(), Window: w}
+	k := l.selector()
+	return &pb.EdgeList{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: w}
 }
 
-func setMemberIDs(members []*pb.SetMember) (ids []uint64) {
+func setMemberIDs(members []*pb.SetMember) (ids []vertexName) {
 	for _, m := range members {
-		ids = append(ids, pb.IntID(m.GetId()))
+		ids = append(ids, vertexOf(&pb.Vertex{Type: m.GetType(), Id: m.GetId()}))
 	}
 	return ids
 }
@@ -191,7 +215,7 @@ func (c *systemClient) combineLists() error {
 		if v.stable(a, b) {
 			size = 4
 		}
-		var got []uint64
+		var got []vertexName
 		var want idBounds
 		var resp interface {
 			GetMembers() []*pb.SetMember
@@ -219,8 +243,11 @@ func (c *systemClient) combineLists() error {
 
 func (c *systemClient) intersectMany() error {
 	a, b := c.drawListPair()
+	if !b.in {
+		b.kind.to = "" // The request has no peer type for these lists.
+	}
 	lists := shuffledCopy(c.rng, c.model.listsLike(b))
-	req := &pb.IntersectManyRequest{A: a.operand(nil), Type: b.kind.name, Direction: b.direction(), Window: c.drawWindow(), Limit: onePage}
+	req := &pb.IntersectManyRequest{A: a.operand(nil), Type: b.selector().Type, Direction: b.selector().Direction, Window: c.drawWindow(), Limit: onePage}
 	for _, l := range lists {
 		req.Vertices = append(req.Vertices, l.vertex().ref())
 	}
@@ -239,33 +266,75 @@ func (c *systemClient) intersectMany() error {
 func (c *systemClient) traverse() error {
 	hops := []modelList{c.drawList()}
 	for depth := 1 + c.rng.Intn(3); len(hops) < depth; {
-		if l := c.drawList(); l.vertex().kind == hops[len(hops)-1].peerType() {
+		if l := c.drawList(); slices.Contains(c.model.schema.peerTypes(hops[len(hops)-1]), l.vertex().kind) {
 			hops = append(hops, l)
 		}
 	}
 	start := hops[0].vertex()
 	req := &pb.TraverseRequest{Start: start.ref()}
 	for _, l := range hops {
-		req.Steps = append(req.Steps, &pb.Step{Type: l.kind.name, Direction: l.direction(), Window: c.drawWindow()})
+		k := l.selector()
+		req.Steps = append(req.Steps, &pb.Step{Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: c.drawWindow()})
 	}
 	return c.read(hops, func(ctx context.Context, d *daemon, v modelView) error {
 		req.Consistency = v.consistency
 		messages, err := receiveAll(d.graph.Traverse(ctx, req))
-		byDepth := map[int][]uint64{0: {start.id}}
+		byDepth := map[int][]vertexName{0: {start}}
 		for _, m := range messages {
 			for _, r := range m.GetVertices() {
-				byDepth[int(r.GetDepth())] = append(byDepth[int(r.GetDepth())], pb.IntID(r.GetVertex().GetId()))
+				byDepth[int(r.GetDepth())] = append(byDepth[int(r.GetDepth())], vertexOf(r.GetVertex()))
 			}
 		}
-		visited := map[string][]uint64{start.kind: {start.id}}
+		visited := []vertexName{start}
 		for i, l := range hops {
 			var want idBounds
-			for _, id := range byDepth[i] {
-				want = want.union(v.peers(modelList{l.kind, id, l.in}, req.Steps[i].Window))
+			for _, from := range byDepth[i] {
+				want = want.union(v.peersAt(from, l, req.Steps[i].Window))
 			}
-			old := visited[l.peerType()]
-			err = cmp.Or(err, want.difference(idBounds{old, old}).check(fmt.Sprint("depth ", i+1), byDepth[i+1]))
-			visited[l.peerType()] = append(old, byDepth[i+1]...)
+			err = cmp.Or(err, want.difference(idBounds{visited, visited}).check(fmt.Sprint("depth ", i+1), byDepth[i+1]))
+			visited = append(visited, byDepth[i+1]...)
+		}
+		return err
+	})
+}
+
+// getVertices reads a feed page with vertices of all types.
+func (c *systemClient) getVertices() error {
+	e, n, lists := c.drawRecentEdge(), c.drawRecentCounter(), []modelList{c.drawList(), c.drawList()}
+	vertices := shuffledCopy(c.rng, c.model.vertices("user", "note", "post"))[:c.rng.Intn(20)]
+	vertices = append(vertices, e.destination(), lists[0].vertex(), lists[1].vertex())
+	req := &pb.GetVerticesRequest{
+		Counts: []*pb.ListKind{lists[0].selector(), lists[1].selector()},
+		Viewer: e.source().ref(), ViewerEdges: []string{e.kind.name}, EdgeDetails: c.rng.Intn(2) == 0,
+	}
+	if n.key == "" {
+		vertices, req.Metrics = append(vertices, n.vertex), []string{n.metric}
+	}
+	for _, vertex := range vertices {
+		req.Vertices = append(req.Vertices, vertex.ref())
+	}
+	return c.read(req, func(ctx context.Context, d *daemon, v modelView) error {
+		req.Consistency = v.consistency
+		resp, err := d.graph.GetVertices(ctx, req)
+		err = cmp.Or(err, checkOneOf("number of results", len(resp.GetResults()), len(vertices)))
+		for i := 0; i < len(vertices) && err == nil; i++ {
+			vertex, got := vertices[i], resp.Results[i]
+			own, edge := e.lists()[0].edge(vertex), got.ViewerEdges[0]
+			allowed := []edgeValue{{}}
+			if req.EdgeDetails {
+				allowed = v.edgeValues(own.lists()[0], own.destination(), nil)
+			}
+			err = errors.Join(v.checkExists(own, edge.Exists), checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
+			for j, l := range lists {
+				err = errors.Join(err, v.peersAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, got.Counts[j]))
+			}
+			for j, metric := range req.Metrics {
+				name, values := counterName{vertex: vertex, metric: metric}, []int64{}
+				for _, value := range v.counterValues(name) {
+					values = append(values, value.value)
+				}
+				err = errors.Join(err, checkOneOf(name, got.Metrics[j], values...))
+			}
 		}
 		return err
 	})
@@ -275,7 +344,7 @@ func counterValueOf(c *pb.Counter) counterValue {
 	return counterValue{c.GetExists(), c.GetValue(), c.GetExpireAt()}
 }
 
-// drawRecentCounter returns a random counter, preferring those that the last write touched.
+// drawRecentCounter returns a random counter, preferring those that the session wrote.
 func (c *systemClient) drawRecentCounter() counterName {
 	names := shuffledCopy(c.rng, c.model.writableCounters())
 	return names[max(0, slices.IndexFunc(names, func(n counterName) bool { return c.covered[n] }))]

@@ -76,12 +76,16 @@ const (
 
 // systemRun holds the state of one run of TestWholeSystem with one random seed.
 type systemRun struct {
-	t      *testing.T
-	rng    *rand.Rand // used by the test's goroutine only
-	rounds []systemRound
-	ctx    context.Context
-	abort  context.CancelCauseFunc // ends the run with its first failure
-	steps  lockedBuffer
+	t       *testing.T
+	rng     *rand.Rand // used by the test's goroutine only
+	rounds  []systemRound
+	ctx     context.Context
+	abort   context.CancelCauseFunc // ends the run with its first failure
+	steps   lockedBuffer
+	started time.Time
+
+	countsMu sync.Mutex
+	counts   map[string]int // how often the run reached cases that depend on chance
 
 	cluster       *testCluster
 	nodes         atomic.Pointer[[]*clusterNode] // a copy of cluster.nodes for other goroutines
@@ -92,6 +96,8 @@ type systemRun struct {
 	operating     sync.RWMutex // held for reading during each client step
 	watcher       *systemWatcher
 	schema        modelSchema
+	schemaVersion uint64
+	backupSchema  modelSchema
 	restoreModels []func() // reset each client's model to the latest backup
 	gateway       *clusterNode
 	draining      *clusterNode
@@ -100,6 +106,7 @@ type systemRun struct {
 func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	config, rounds := systemPlan(seed)
 	s := &systemRun{t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, cli: cli, dir: t.TempDir(), source: startRedis(t)}
+	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
 	s.ctx, s.abort = context.WithCancelCause(t.Context())
 	t.Cleanup(func() { s.report(seed) })
 
@@ -124,8 +131,9 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 	s.cache.nodes = s.cluster
 	s.publishNodes()
 	for i := range 2 {
-		base := uint64(100 * (1 + 50*i + s.rng.Intn(49)))
+		base := uint64(i * clientIDRange * (1 + s.rng.Intn(99))) // The first client owns ID 0.
 		s.clients = append(s.clients, &systemClient{s: s, name: fmt.Sprint("client", i), model: newSystemModel(base), inDoubt: map[any]bool{}})
+		t.Cleanup(s.clients[i].disconnect)
 	}
 	return s
 }
@@ -332,8 +340,16 @@ func (s *systemRun) logf(format string, args ...any) {
 	}
 }
 
+// count records that the run has reached a case. The totals appear in the test's log.
+func (s *systemRun) count(name string) {
+	s.countsMu.Lock()
+	defer s.countsMu.Unlock()
+	s.counts[name]++
+}
+
 // report prints the last steps of a failed run and saves all of them.
 func (s *systemRun) report(seed int64) {
+	s.t.Logf("cases reached: %v", s.counts)
 	if !s.t.Failed() {
 		return
 	}

@@ -63,7 +63,7 @@ func (s *systemRun) onEveryNode(rng *rand.Rand, check nodeCall) error {
 // awaitBackgroundWork waits for schema changes, jobs and outboxes. Clients then use the new schema.
 func (s *systemRun) awaitBackgroundWork(rng *rand.Rand) error {
 	for _, c := range s.clients {
-		c.model.schema = s.schema
+		c.model.setSchema(s.schema)
 	}
 	return s.onEveryNode(rng, func(ctx context.Context, d *daemon) error {
 		schema, schemaErr := d.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
@@ -75,7 +75,8 @@ func (s *systemRun) awaitBackgroundWork(rng *rand.Rand) error {
 			}
 		}
 		return errors.Join(schemaErr, jobsErr, err,
-			checkOneOf("schema version", schema.GetVersion(), uint64(s.schema)+1),
+			checkOneOf("schema version", schema.GetVersion(), s.schemaVersion),
+			checkOneOf("drop job", jobs.GetDrop(), nil),
 			checkOneOf("running jobs", len(jobs.GetVertices())+len(jobs.GetBackfills()), 0))
 	})
 }
@@ -105,7 +106,14 @@ func (s *systemRun) checkReplicas(rng *rand.Rand) error {
 		checks := []nodeCall{v.checkAllCounters}
 		for _, t := range s.schema.edgeTypes() {
 			for _, in := range slices.Compact([]bool{false, !t.symmetric}) {
-				lists := v.listsLike(modelList{kind: t, in: in})
+				kind := t
+				if !in {
+					if t != s.schema.edgeType(t.name) {
+						continue
+					}
+					kind.to = "" // One list covers all destination types.
+				}
+				lists := v.listsLike(modelList{kind: kind, in: in})
 				checks = append(checks, func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
 				for _, l := range lists {
 					if len(v.peers(l, nil).must) == 0 && (len(s.cache.servers) == 0 || rng.Intn(4) > 0) {
@@ -144,15 +152,40 @@ func (v modelView) checkAllCounters(ctx context.Context, d *daemon) error {
 	return err
 }
 
-// dataCopy maps the names of visible edges to an edgeValue, and those of counters to an int64.
-type dataCopy map[string]any
+// dataCopy maps visible edges to an edgeValue, and counters to an int64.
+type dataCopy map[copiedName]any
 
-func copiedEdgeName(e *pb.Edge) string {
-	return modelEdge{modelEdgeType{name: e.GetType()}, pb.IntID(e.GetSrc().GetId()), pb.IntID(e.GetDst().GetId())}.String()
+// copiedName identifies an edge or a counter.
+type copiedName struct {
+	src, dst vertexName
+	name     string // an edge type, a metric or a key
 }
 
-func copiedCounterName(key string, v *pb.Vertex, metric string) string {
-	return counterName{key, vertexName{v.GetType(), pb.IntID(v.GetId())}, metric}.String()
+func (e modelEdge) copiedName() copiedName {
+	return copiedName{e.source(), e.destination(), e.kind.name}
+}
+
+func (n counterName) copiedName() copiedName {
+	return copiedName{src: n.vertex, name: n.key + n.metric}
+}
+
+func copiedEdgeName(e *pb.Edge) copiedName {
+	return copiedName{vertexOf(e.GetSrc()), vertexOf(e.GetDst()), e.GetType()}
+}
+
+func copiedCounterName(key string, v *pb.Vertex, metric string) copiedName {
+	if key != "" {
+		return copiedName{name: key}
+	}
+	return copiedName{src: vertexOf(v), name: metric}
+}
+
+// renamedTo replaces any name that the renamed type and metric have had.
+func (n copiedName) renamedTo(name string) copiedName {
+	if strings.HasPrefix(n.name, renamedPrefix) {
+		n.name = name
+	}
+	return n
 }
 
 // expectedData returns the data of all clients, without derived counters.
@@ -161,12 +194,12 @@ func (s *systemRun) expectedData() dataCopy {
 	for _, c := range s.clients {
 		for e, h := range c.model.visible {
 			if h.latest().exists() {
-				data[e.String()] = h.latest()
+				data[e.copiedName()] = h.latest()
 			}
 		}
 		for n, h := range c.model.counters {
 			if h.latest().exists {
-				data[n.String()] = h.latest().value
+				data[n.copiedName()] = h.latest().value
 			}
 		}
 	}
@@ -178,7 +211,7 @@ func (s *systemRun) checkCopy(got dataCopy) (err error) {
 	maps.Copy(names, want)
 	for _, c := range s.clients {
 		for n := range c.model.derivedCounters() {
-			delete(names, n.String())
+			delete(names, n.copiedName())
 		}
 	}
 	for n := range names {
@@ -219,6 +252,8 @@ type systemWatcher struct {
 	stop func()
 	mu   sync.Mutex
 	data dataCopy
+	// renamed is the name of the renamed type in data. Watch may report it under any of its names.
+	renamed string
 }
 
 // startWatcher starts a systemWatcher whose initial data is copied from the model. No client may be writing.
@@ -238,7 +273,7 @@ func (s *systemRun) startWatcher(rng *rand.Rand) error {
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	var done sync.WaitGroup
-	w := &systemWatcher{data: s.expectedData(), stop: func() { cancel(); done.Wait() }}
+	w := &systemWatcher{data: s.expectedData(), renamed: s.schema.renamed(), stop: func() { cancel(); done.Wait() }}
 	s.watcher, rng = w, forkRand(rng)
 	done.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(retryInterval) {
@@ -264,6 +299,7 @@ func (w *systemWatcher) follow(ctx context.Context, d *daemon, req *pb.WatchRequ
 			if c := change.GetCounter(); c != nil {
 				key, value = copiedCounterName(c.GetKey(), c.GetVertex(), c.GetMetric()), change.GetValue()
 			}
+			key = key.renamedTo(w.renamed)
 			w.data[key] = value
 			if change.GetDeleted() || change.GetKind() == pb.ChangeKind_EDGE_DELETED {
 				delete(w.data, key)
@@ -279,7 +315,15 @@ func (s *systemRun) checkWatcher(rng *rand.Rand) error {
 	return s.eventually(rng, func(context.Context, *daemon) error {
 		s.watcher.mu.Lock()
 		defer s.watcher.mu.Unlock()
-		return s.checkCopy(s.watcher.data)
+		data := dataCopy{}
+		for n, value := range s.watcher.data {
+			// Watch reports no deletions for a dropped type.
+			if !strings.HasPrefix(n.name, droppedPrefix) || n.name == s.schema.dropped() {
+				data[n.renamedTo(s.schema.renamed())] = value
+			}
+		}
+		s.watcher.data, s.watcher.renamed = data, s.schema.renamed()
+		return s.checkCopy(data)
 	})
 }
 

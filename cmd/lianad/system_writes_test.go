@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,8 @@ type clientOp struct {
 
 func systemWrites() []clientOp {
 	return []clientOp{
-		{"Graph.AddEdge Graph.UpdateEdge Graph.DeleteEdge", 24, (*systemClient).mutateEdge},
+		{"Graph.AddEdge Graph.UpdateEdge Graph.DeleteEdge Graph.ToggleEdge", 24, (*systemClient).mutateEdge},
+		{"replay a request ID", 4, (*systemClient).replayWrite},
 		{"read your write", 8, (*systemClient).readYourWrite},
 		{"Graph.MutateEdges", 6, (*systemClient).mutateEdges},
 		{"Graph.StreamMutations", 2, (*systemClient).streamMutations},
@@ -36,182 +38,11 @@ func systemWrites() []clientOp {
 	}
 }
 
-type edgeMutation struct {
-	op    pb.MutationOp
-	edge  modelEdge
-	value edgeValue
-}
-
-func (m edgeMutation) String() string { return fmt.Sprintf("%v %v %v", m.op, m.edge, m.value) }
-
-func (c *systemClient) mayWrite(e modelEdge) bool {
-	return !c.inDoubt[e] && !c.inDoubt[e.source()] && !c.inDoubt[e.destination()]
-}
-
-// drawMutations returns up to n mutations. Their edges differ, which makes a batch idempotent.
-func (c *systemClient) drawMutations(n int, types ...modelEdgeType) (ms []edgeMutation) {
-	for range n {
-		m := edgeMutation{
-			op:    drawFrom(c.rng, pb.MutationOp_ADD, pb.MutationOp_ADD, pb.MutationOp_DELETE, pb.MutationOp_UPDATE),
-			edge:  c.drawEdge(types...),
-			value: edgeValue{time: c.drawTime()},
-		}
-		if n == 1 && c.rng.Intn(3) == 0 {
-			m.edge = c.drawRecentEdge()
-		}
-		if m.edge.dst%4 == 0 { // Only some edges get properties, because such lists bypass the cache.
-			m.value.tag = drawFrom(c.rng, "", "a", "b")
-		}
-		if m.op == pb.MutationOp_DELETE {
-			m.value = edgeValue{}
-		}
-		duplicate := slices.ContainsFunc(ms, func(o edgeMutation) bool { return o.edge == m.edge })
-		if !duplicate && c.mayWrite(m.edge) && (m.op != pb.MutationOp_ADD || !c.model.isHidden(m.edge)) {
-			ms = append(ms, m)
-		}
-	}
-	return ms
-}
-
-// writeEdges sends mutations with a random wait mode and checks which of them changed an edge.
-func (c *systemClient) writeEdges(ms []edgeMutation, send func(context.Context, *daemon, pb.Wait) (changed []bool, token string, err error)) error {
-	if len(ms) == 0 {
-		return nil
-	}
-	wait := drawFrom(c.rng, pb.Wait_WAIT_UNSPECIFIED, pb.Wait_BOTH, pb.Wait_FORWARD, pb.Wait_FORWARD)
-	c.logf("  %v %v", wait, ms)
-	var keys []any
-	c.recent = nil
-	for _, m := range ms {
-		keys, c.recent = append(keys, m.edge), append(c.recent, m.edge)
-	}
-	var changed []bool
-	repeated, err := c.write(keys, func(ctx context.Context, d *daemon) (token string, err error) {
-		changed, token, err = send(ctx, d, wait)
-		return token, err
-	})
-	if err != nil || len(changed) != len(ms) {
-		return errors.Join(err, checkOneOf("outcomes", len(changed), len(ms)))
-	}
-	for i, m := range ms {
-		want := c.model.mutate(m, wait != pb.Wait_FORWARD && c.token != "")
-		err = errors.Join(err, checkOneOf(m.String()+": changed", changed[i], want, want && !repeated))
-		if want && !c.model.isHidden(m.edge) {
-			// A read that sees this change also sees the earlier changes of both lists.
-			for _, l := range m.edge.lists() {
-				c.covered[l] = true
-			}
-		}
-	}
-	return err
-}
-
-func (c *systemClient) mutateEdge() error {
-	ms := c.drawMutations(1)
-	return c.writeEdges(ms, func(ctx context.Context, d *daemon, wait pb.Wait) (_ []bool, _ string, err error) {
-		m := ms[0]
-		src, dst := c.drawEnds(m.edge)
-		e := &pb.Edge{Src: src, Type: m.edge.kind.name, Dst: dst, Time: m.value.time, Properties: m.value.properties()}
-		var resp interface {
-			GetChanged() bool
-			GetToken() string
-		}
-		switch m.op {
-		case pb.MutationOp_ADD:
-			resp, err = d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e, Wait: wait})
-		case pb.MutationOp_DELETE:
-			resp, err = d.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: src, Type: e.Type, Dst: dst, Wait: wait})
-		default:
-			resp, err = d.graph.UpdateEdge(ctx, &pb.UpdateEdgeRequest{Edge: e, Wait: wait})
-			if missing := hasReason(err, "EDGE_NOT_FOUND"); missing || err == nil {
-				err = checkOneOf("edge found", !missing, c.model.visible[m.edge].latest().exists())
-			}
-		}
-		return []bool{resp.GetChanged()}, resp.GetToken(), err
-	})
-}
-
-func (c *systemClient) encodeMutations(ms []edgeMutation) (out []*pb.Mutation) {
-	for _, m := range ms {
-		src, dst := c.drawEnds(m.edge)
-		out = append(out, &pb.Mutation{Op: m.op, Type: m.edge.kind.name, SrcId: src.Id, DstId: dst.Id, Time: m.value.time, Properties: m.value.properties()})
-	}
-	return out
-}
-
-// batchOutcomes returns which mutations changed an edge, or an error if any did not complete.
-func batchOutcomes(outcomes []pb.Outcome, failures []*pb.MutationError, err error) (changed []bool, _ error) {
-	for _, f := range failures {
-		if outcomes[f.GetIndex()] == pb.Outcome_FAILED && !f.GetRetryable() && f.GetReason() != "DEADLINE_EXCEEDED" && f.GetReason() != "CANCELED" {
-			return nil, fmt.Errorf("mutation failed: %v", f)
-		}
-		err = fmt.Errorf("%w: %v", errTransient, f)
-	}
-	for _, o := range outcomes {
-		changed = append(changed, o == pb.Outcome_CHANGED)
-	}
-	return changed, err
-}
-
-func (c *systemClient) mutateEdges() error {
-	return c.sendBatch(c.drawMutations(drawFrom(c.rng, 3, 12, 120)))
-}
-
-func (c *systemClient) sendBatch(ms []edgeMutation) error {
-	return c.writeEdges(ms, func(ctx context.Context, d *daemon, wait pb.Wait) ([]bool, string, error) {
-		resp, err := d.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: c.encodeMutations(ms), Wait: wait})
-		changed, err := batchOutcomes(resp.GetOutcomes(), resp.GetErrors(), err)
-		return changed, resp.GetToken(), err
-	})
-}
-
-// readYourWrite follows a write at once with a batch read that carries its token. The read races
-// with replication and with the delivery of the inverse edges.
-func (c *systemClient) readYourWrite() error {
-	if err := c.sendBatch(c.drawMutations(drawFrom(c.rng, 4, 10, 60), c.model.schema.edgeType("like"))); err != nil {
-		return err
-	}
-	lists := shuffledCopy(c.rng, c.model.listsLike(modelList{kind: c.model.schema.edgeType("like"), in: true}))
-	v := c.view(pb.ReadLevel_AT_LEAST_AS_FRESH)
-	c.logf("  count all likes {%v}", v.consistency)
-	return c.call(func(ctx context.Context, d *daemon) error { return v.checkCounts(ctx, d, lists, nil) })
-}
-
-// streamMutations sends the same batch twice on one stream. The second batch must change nothing.
-func (c *systemClient) streamMutations() error {
-	ms := c.drawMutations(8)
-	return c.writeEdges(ms, func(ctx context.Context, d *daemon, wait pb.Wait) (_ []bool, token string, _ error) {
-		stream, err := d.graph.StreamMutations(ctx)
-		if err != nil {
-			return nil, "", err
-		}
-		var changed [2][]bool
-		for i := range changed {
-			// Recv reports why a send failed.
-			_ = stream.Send(&pb.StreamMutationsRequest{Sequence: uint64(i), Mutations: c.encodeMutations(ms), Wait: wait})
-		}
-		for i := range changed {
-			resp, err := stream.Recv()
-			if changed[i], err = batchOutcomes(resp.GetOutcomes(), resp.GetErrors(), err); isTransient(err) {
-				// Drop the status: it describes one batch, and the other may have been applied.
-				return nil, "", fmt.Errorf("%w: %s", errTransient, err.Error())
-			}
-			if err := errors.Join(err, checkOneOf("sequence", resp.GetSequence(), uint64(i))); err != nil {
-				return nil, "", err
-			}
-			token = resp.GetToken()
-		}
-		return changed[0], token, checkOneOf("repeated batch changed an edge", slices.Contains(changed[1], true), false)
-	})
-}
-
 // drawVertex returns a random vertex. It prefers hidden ones, so that they are soon restored or deleted.
 func (c *systemClient) drawVertex() vertexName {
-	for _, kind := range []string{"user", "note"} {
-		for _, id := range c.model.ids[kind] {
-			if v := (vertexName{kind, id}); c.model.hidden[v] && c.rng.Intn(3) == 0 {
-				return v
-			}
+	for _, v := range c.model.vertices("user", "note", "post") {
+		if c.model.hidden[v] && c.rng.Intn(3) == 0 {
+			return v
 		}
 	}
 	return c.drawList().vertex()
@@ -307,33 +138,63 @@ func (c *systemClient) increment() error {
 			Counter: n.ref(), Delta: drawFrom[int64](c.rng, -7, -1, 1, 2, 6), ExpireAt: c.drawExpiry(),
 			Min: drawFrom(c.rng, nil, nil, proto.Int64(-5)), Max: drawFrom(c.rng, nil, nil, proto.Int64(5)),
 		})
+		if in := req.Increments[len(keys)-1]; in.Delta > 0 && isPermanent(n.metric) {
+			in.Quota = c.drawQuota(10)
+		}
 	}
 	c.logf("  %v", req)
-	var results []*pb.IncrementResult
-	_, err := c.write(keys, func(ctx context.Context, d *daemon) (string, error) {
-		if len(names) == 1 {
-			resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId})
-			results = []*pb.IncrementResult{{Value: resp.GetValue(), Changed: resp.GetChanged()}}
-			return resp.GetToken(), err
-		}
-		resp, err := d.counters.IncrByBatch(ctx, req)
-		results = resp.GetResults()
-		for _, r := range results {
-			if r.GetErrorReason() != "" {
-				err = fmt.Errorf("%w: %v", errTransient, r)
-			}
-		}
+	var resp *pb.IncrByBatchResponse
+	_, err := c.write(keys, func(ctx context.Context, d *daemon) (_ string, err error) {
+		resp, err = c.sendIncrements(ctx, d, req)
 		return resp.GetToken(), err
 	})
 	if err != nil {
 		return err
 	}
 	for i, n := range names {
-		want, changed := c.model.incremented(n, req.Increments[i])
-		c.model.setCounter(n, want)
-		err = errors.Join(err, checkOneOf(n, results[i].GetValue(), want.value), checkOneOf(n, results[i].GetChanged(), changed))
+		err = errors.Join(err, c.applyIncrement(n, req.Increments[i], resp.Results[i]))
 	}
+	c.replays = append(c.replays, replay{req.RequestId, time.Now(), func(ctx context.Context, d *daemon) error {
+		again, err := c.sendIncrements(ctx, d, req)
+		return cmp.Or(err, checkOneOf(req, fmt.Sprint(again.GetResults()), fmt.Sprint(resp.Results)))
+	}})
 	return err
+}
+
+// sendIncrements uses IncrBy for a batch of one.
+func (c *systemClient) sendIncrements(ctx context.Context, d *daemon, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
+	if len(req.Increments) == 1 {
+		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId, Token: c.token})
+		result := &pb.IncrementResult{Value: resp.GetValue(), Changed: resp.GetChanged()}
+		if reason, _ := reasonOf(err); isLimitReason(reason) {
+			result.ErrorReason, err = reason, nil
+		}
+		return &pb.IncrByBatchResponse{Results: []*pb.IncrementResult{result}, Token: resp.GetToken()}, err
+	}
+	req.Token = c.token
+	resp, err := d.counters.IncrByBatch(ctx, req)
+	for _, r := range resp.GetResults() {
+		if r.ErrorReason != "" && !isLimitReason(r.ErrorReason) {
+			err = fmt.Errorf("%w: %v", errTransient, r)
+		}
+		r.ErrorMessage = "" // The wording may differ in a replay.
+	}
+	return resp, err
+}
+
+// applyIncrement applies an increment to the model and compares its result with the response.
+func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.IncrementResult) error {
+	want, changed := c.model.incremented(n, in)
+	// If the increment exceeds both a bound and its quota, the server may report either.
+	if c.model.exceedsQuota(n, in.Quota, in.Delta) && (changed || got.ErrorReason != "") {
+		c.s.count("counter QUOTA_EXCEEDED")
+		delete(c.covered, n)
+		return checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED")
+	}
+	if c.model.setCounter(n, want); changed {
+		c.model.consumeQuota(n, in.Quota, in.Delta)
+	}
+	return errors.Join(checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, want.value), checkOneOf(n, got.Changed, changed))
 }
 
 func (c *systemClient) setCounter() (err error) {
@@ -341,7 +202,7 @@ func (c *systemClient) setCounter() (err error) {
 		v := counterValue{true, c.rng.Int63n(10), c.drawExpiry()}
 		c.logf("  %v = %v", n, v)
 		_, err = c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {
-			resp, err := d.counters.Set(ctx, &pb.SetCounterRequest{Counter: n.ref(), Value: v.value, ExpireAt: v.expireAt})
+			resp, err := d.counters.Set(ctx, &pb.SetCounterRequest{Counter: n.ref(), Value: v.value, ExpireAt: v.expireAt, Token: c.token})
 			return resp.GetToken(), err
 		})
 		c.model.setCounter(n, v)
@@ -358,7 +219,7 @@ func (c *systemClient) deleteCounter() error {
 	c.logf("  %v", n)
 	var resp *pb.DeleteCounterResponse
 	repeated, err := c.write([]any{n}, func(ctx context.Context, d *daemon) (_ string, err error) {
-		resp, err = d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: n.ref()})
+		resp, err = d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: n.ref(), Token: c.token})
 		return resp.GetToken(), err
 	})
 	existed := c.model.counters[n].latest().exists
@@ -371,14 +232,14 @@ func respCommandOn(n counterName, command string, args ...string) []string {
 	if n.key != "" {
 		return append([]string{command, n.key}, args...)
 	}
-	return append([]string{"H" + command, n.vertex.String(), n.metric}, args...)
+	return append([]string{"H" + command, n.vertex.kind + ":" + n.vertex.publicID(), n.metric}, args...)
 }
 
 // writeRESP writes a random counter over RESP. It does not retry, because RESP has no request IDs.
 // After a failure, the model allows both the old and the new value until the round ends.
 func (c *systemClient) writeRESP() error {
 	names := c.drawCounters(1)
-	if len(names) == 0 {
+	if len(names) == 0 || !isPermanent(names[0].metric) { // A restore must be able to resolve the outcome.
 		return nil
 	}
 	n := names[0]
@@ -389,7 +250,11 @@ func (c *systemClient) writeRESP() error {
 	}
 	c.logf("  %v", command)
 	_, err := c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {
-		replies, err := respCommands(ctx, d, command, []string{"LIANA.TOKEN"})
+		commands := [][]string{command, {"LIANA.TOKEN"}}
+		if c.token != "" {
+			commands = slices.Insert(commands, 0, []string{"LIANA.TOKEN", c.token})
+		}
+		replies, err := respCommands(ctx, d, commands...)
 		if isTransient(err) {
 			c.logf("  outcome unknown: %v", err)
 			c.model.counters[n] = append(c.model.counters[n], revision[counterValue]{value: want})
@@ -399,7 +264,7 @@ func (c *systemClient) writeRESP() error {
 			return "", err
 		}
 		c.model.setCounter(n, want)
-		if want.exists {
+		if replies = replies[len(replies)-2:]; want.exists {
 			err = checkOneOf(n, replies[0].text, fmt.Sprint(want.value))
 		}
 		return replies[1].text, err
