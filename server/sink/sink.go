@@ -268,6 +268,7 @@ func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64
 	if err := w.cfg.Source.AnnotateChanges(ctx, timeline, changes); err != nil {
 		return last, err
 	}
+	latest := w.cfg.Source.Schema() // A type that was dropped in the meantime has received no string IDs.
 	tl := formatTimeline(timeline)
 	at := entryID{}
 	var out []entry
@@ -277,7 +278,7 @@ func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64
 		if c.Position != at.pos {
 			at = entryID{c.Position, 1}
 		}
-		if !at.after(last) {
+		if !at.after(last) || latest.ChangeDropped(c) {
 			continue
 		}
 		fields, err := n.fields(c)

@@ -467,3 +467,34 @@ type storeSource struct {
 func sourceOf(s *store.Store) Source {
 	return storeSource{s.Reader, s.Meta(), s.Replicas, router.New(router.Config{Local: s}).Dictionary()}
 }
+
+// droppingSource installs a new schema after the sink has read a batch of changes.
+type droppingSource struct {
+	Source
+	drop func()
+}
+
+func (d droppingSource) AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error {
+	d.drop()
+	return d.Source.AnnotateChanges(ctx, timeline, changes)
+}
+
+// Changes of a dropped type get no string IDs, so they must not be published.
+func TestSkipsTypeDroppedDuringBatch(t *testing.T) {
+	g, c := openGraph(t, graph.Retention{}), startRedis(t)
+	write(t, g, rand.New(rand.NewSource(1)), 10)
+	next, err := graph.ParseSchema([]byte("{vertices: [{name: user}], edges: [{name: follow, from: user, to: user}]}"))
+	if err == nil {
+		next, err = g.Meta().Schema().Successor(next)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	run(t, Config{Source: droppingSource{sourceOf(g), func() { g.Meta().ObserveSchema(next) }}, Client: c})
+	eventually(t, "both streams exist", func() bool { return c.Exists(t.Context(), "s:0", "s:1").Val() == 2 })
+	for id := range uint32(2) {
+		if got, want := streamEntries(t, c, id), expectedEntries(t, g, id); !slices.Equal(got, want) {
+			t.Errorf("shard %d: got %d entries, want the %d counter changes", id, len(got), len(want))
+		}
+	}
+}
