@@ -65,7 +65,19 @@ func directionName(d graph.Direction) string {
 }
 
 func listName(s *graph.Schema, l graph.ListKey) string {
-	return fmt.Sprintf("list of %s %s edges of %s", directionName(l.Dir), edgeTypeName(s, l.Type), s.DescribeVertex(l.Vertex))
+	name := fmt.Sprintf("list of %s %s edges of %s", directionName(l.Dir), edgeTypeName(s, l.Type), s.DescribeVertex(l.Vertex))
+	if l.IsInverse() {
+		return name // The vertex is the destination.
+	}
+	return name + variantSuffix(s, l.Type)
+}
+
+// variantSuffix names the destination type if the edge type has several.
+func variantSuffix(s *graph.Schema, t graph.EdgeType) string {
+	if to := s.VariantLabel(graph.ListKey{Type: t, Dir: graph.Out}); to != "" {
+		return " (to " + to + ")"
+	}
+	return ""
 }
 
 // describeTotals lists the directions in which the stored edge total is wrong. deltas holds the
@@ -80,8 +92,8 @@ func describeTotals(s *graph.Schema, t graph.EdgeType, deltas [4]int64) string {
 		if delta < 0 {
 			how, delta = "high", -delta
 		}
-		parts = append(parts, fmt.Sprintf("the stored total of %s %s edges is too %s by %d",
-			directionName(graph.Direction(dir)), edgeTypeName(s, t), how, delta))
+		parts = append(parts, fmt.Sprintf("the stored total of %s %s edges%s is too %s by %d",
+			directionName(graph.Direction(dir)), edgeTypeName(s, t), variantSuffix(s, t), how, delta))
 	}
 	return strings.Join(parts, "; ")
 }
