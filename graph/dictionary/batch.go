@@ -79,7 +79,8 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 	return changed, nil
 }
 
-// load returns the internal ID of each miss. It tries the cheapest source first.
+// load returns the internal ID of each miss. It tries the cheapest source first. A read takes
+// at most one round of calls to other nodes.
 func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, error) {
 	ids, internal := make([]graph.StringID, len(b.misses)), make([]uint64, len(b.misses))
 	for i, m := range b.misses {
@@ -87,16 +88,18 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 	}
 	store := b.dict.store
 	unknown := func(i int) bool { return graph.Vertex{Type: ids[i].Type, ID: internal[i]}.IsPlaceholder() }
-	lookup := func(level graph.ReadLevel) error {
-		return fetch(ids, internal, unknown, func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
+	lookup := func(level graph.ReadLevel, wanted func(int) bool) error {
+		return fetch(ids, internal, wanted, func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
 	}
-	if err := lookup(min(opts.Level, graph.AtLeastAsFresh)); err != nil {
+	confirm := opts.Level == graph.Linearizable || opts.Token != ""
+	tryStale := func(i int) bool { return !confirm || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
+	if err := lookup(min(opts.Level, graph.AtLeastAsFresh), tryStale); err != nil {
 		return nil, err
 	}
 	err := fetch(ids, internal, func(i int) bool { return b.misses[i].create && unknown(i) },
 		func(part []graph.StringID) ([]uint64, error) { return store.InternIDs(ctx, part) })
-	if err == nil && (opts.Level == graph.Linearizable || opts.Token != "") {
-		err = lookup(graph.Linearizable)
+	if err == nil && confirm {
+		err = lookup(graph.Linearizable, unknown)
 	}
 	return internal, err
 }

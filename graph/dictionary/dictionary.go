@@ -10,9 +10,11 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Store accesses the dictionary rows of all shards. Its methods return one result per item. If they
-// find that a backup was restored, they update the timeline in the metadata before they return.
+// Store accesses the dictionary rows of all shards. Lookups and writes return one result per item.
+// If they find that a backup was restored, they update the timeline in the metadata before they return.
 type Store interface {
+	// IsLocal reports whether this node can look up a slot at level AtLeastAsFresh without a round trip.
+	IsLocal(graph.Slot) bool
 	// LookupIDs returns the placeholder for an unknown ID.
 	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error)
 	// LookupStrings returns "" for a vertex without a row.

@@ -16,7 +16,10 @@ type laggingStore struct {
 	rows   map[graph.Vertex]string
 	calls  int
 	onCall func()
+	remote bool
 }
+
+func (s *laggingStore) IsLocal(graph.Slot) bool { return !s.remote }
 
 func (s *laggingStore) probe(ids []graph.StringID, current, create bool) (internal []uint64, _ error) {
 	if s.calls++; s.onCall != nil {
@@ -84,6 +87,20 @@ func TestStaleMissIsConfirmedIfRequired(t *testing.T) {
 	}
 	if texts, err := s.newNode().Strings(t.Context(), 1, []graph.Vertex{alice, alice}); fmt.Sprint(texts) != "[alice alice]" {
 		t.Errorf("Strings: got %q, %v", texts, err)
+	}
+}
+
+func TestUnknownIDTakesOneRoundTrip(t *testing.T) {
+	s := &laggingStore{rows: map[graph.Vertex]string{}, remote: true}
+	alice := resolve(t, s.newNode(), "alice", true, graph.ReadOptions{})
+	for i, opts := range []graph.ReadOptions{{}, {Token: "any"}, {Level: graph.Linearizable}} {
+		s.calls = 0
+		if v := resolve(t, s.newNode(), "bob", false, opts); !v.IsPlaceholder() || s.calls != 1 {
+			t.Errorf("%+v: got %v after %d calls, want a placeholder after one", opts, v, s.calls)
+		}
+		if v := resolve(t, s.newNode(), "alice", false, opts); i > 0 && v != alice {
+			t.Errorf("%+v: got %v, want %v", opts, v, alice)
+		}
 	}
 }
 

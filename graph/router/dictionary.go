@@ -14,6 +14,11 @@ func (r *Router) Dictionary() *dictionary.Dictionary { return r.dictionary }
 // dictionaryStore implements dictionary.Store.
 type dictionaryStore struct{ router *Router }
 
+func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
+	local, shard := d.router.cfg.Local, d.router.meta.ShardOf(slot)
+	return local.IsLeader(shard) || local.CanServeStale(shard)
+}
+
 func (d dictionaryStore) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {
 	return routeDictionary(ctx, d.router, readKind(graph.ReadOptions{Level: level}), ids, graph.StringID.Slot,
 		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (uint64, error) {
