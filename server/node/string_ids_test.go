@@ -107,17 +107,23 @@ func stringIDConfig(t *testing.T) node.Config {
 	return cfg
 }
 
-func TestStringIDsInRedisCacheAndSink(t *testing.T) {
-	ctx, port := testContext(t), fmt.Sprint(freeport.Port())
+// startWithCacheAndSink returns a node with one shard, its Redis server and the key of its stream.
+func startWithCacheAndSink(t *testing.T) (stringNode, *redis.Client, string) {
+	port := fmt.Sprint(freeport.Port())
 	server := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
 	checked(0, server.Start())(t)
 	t.Cleanup(func() { _ = server.Wait() })
 	cfg := stringIDConfig(t)
 	cfg.Shards, cfg.Redis.Addrs, cfg.Sink.Redis.Addrs = 1, "127.0.0.1:"+port, "127.0.0.1:"+port
-	n := startStringNode(t, cfg)
-	n.add(t, userOf("did:a"), "like", noteOf("at://b"))
 	rdb := redis.NewClient(&redis.Options{Addr: cfg.Redis.Addrs})
-	defer rdb.Close()
+	t.Cleanup(func() { _ = rdb.Close() })
+	return startStringNode(t, cfg), rdb, cfg.Sink.Stream + ":0"
+}
+
+func TestStringIDsInRedisCacheAndSink(t *testing.T) {
+	ctx := testContext(t)
+	n, rdb, stream := startWithCacheAndSink(t)
+	n.add(t, userOf("did:a"), "like", noteOf("at://b"))
 	var entries []redis.XMessage
 	var hot []*pb.HotKey
 	for ; len(entries) == 0 || len(hot) == 0; time.Sleep(time.Millisecond) {
@@ -128,7 +134,7 @@ func TestStringIDsInRedisCacheAndSink(t *testing.T) {
 			}
 		}
 		hot = checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t).GetKeys()
-		entries = rdb.XRange(ctx, cfg.Sink.Stream+":0", "-", "+").Val()
+		entries = rdb.XRange(ctx, stream, "-", "+").Val()
 	}
 	if e := entries[0].Values; e["src"] != "user:did:a" || e["dst"] != "note:at://b" {
 		t.Errorf("got stream entry %v, want the string IDs", e)
@@ -352,4 +358,42 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 	n.add(t, userOf("7"), "like", noteOf("end"))
 	_, err = n.MutateEdges(ctx, batch)
 	wantError(err, "collides with too many other IDs")
+}
+
+func TestDropWithRedisCacheAndSink(t *testing.T) {
+	ctx := testContext(t)
+	n, rdb, stream := startWithCacheAndSink(t)
+	wantLikes := func(want ...string) {
+		t.Helper()
+		var got []string
+		for _, e := range checked(n.ListEdges(ctx, &pb.ListEdgesRequest{Vertex: userOf("a"), Type: "like"}))(t).GetEdges() {
+			got = append(got, e.Dst.Id)
+		}
+		sameIDs(t, "likes", got, want)
+		if got := checked(n.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: userOf("a"), Type: "like"}))(t).GetCount(); int(got) != len(want) {
+			t.Fatalf("got %d likes, want %d", got, len(want))
+		}
+		checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t)
+	}
+	put := func(oldNew ...string) {
+		req := &pb.PutSchemaRequest{Yaml: strings.NewReplacer(oldNew...).Replace(stringIDSchema), Confirm: true}
+		checked(pb.NewAdminClient(n.conn).PutSchema(ctx, req))(t)
+	}
+	n.add(t, userOf("a"), "like", noteOf("old"))
+	n.add(t, userOf("a"), "like", &pb.Vertex{Type: "comment", Id: "0"})
+	for hot := 0; hot == 0 || rdb.XLen(ctx, stream).Val() < 2; time.Sleep(time.Millisecond) {
+		wantLikes("old", "0")
+		hot = len(checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t).GetKeys())
+	}
+	put("[note, comment]", "comment", "- {name: note", "# ")
+	wantLikes("0")
+	put("[note, comment]", "[comment, note]")
+	n.add(t, userOf("b"), "like", noteOf("old"))
+	wantLikes("0")
+	for checked(rdb.XLen(ctx, stream).Result())(t) < 3 {
+		time.Sleep(time.Millisecond)
+	}
+	if e := rdb.XRange(ctx, stream, "-", "+").Val()[2].Values; e["src"] != "user:b" || e["dst"] != "note:old" {
+		t.Errorf("got stream entry %v, want the like of the new note", e)
+	}
 }
