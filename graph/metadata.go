@@ -90,6 +90,35 @@ func TimelineFrom(ctx context.Context) uint64 {
 	return t
 }
 
+type schemaVersionKey struct{}
+
+// WithSchemaVersion returns a context for writes whose type IDs come from the given schema version.
+// After a restore has replaced that schema, shard leaders reject them with ErrNotFresh. WithTimeline
+// is not enough, because a node can learn of the new timeline before it receives the new schema.
+func WithSchemaVersion(ctx context.Context, version uint64) context.Context {
+	return context.WithValue(ctx, schemaVersionKey{}, version)
+}
+
+// SchemaVersionFrom returns the version that WithSchemaVersion has set, or 0.
+func SchemaVersionFrom(ctx context.Context) uint64 {
+	version, _ := ctx.Value(schemaVersionKey{}).(uint64)
+	return version
+}
+
+// RequireCurrentIDs returns the retryable ErrNotFresh if a restore has invalidated the timeline or
+// the schema version that ctx is bound to.
+func (md *Metadata) RequireCurrentIDs(ctx context.Context) error {
+	if s := md.Schema(); s != nil && s.ReplacedAt != 0 {
+		if version := SchemaVersionFrom(ctx); version != 0 && version < s.ReplacedAt {
+			return fmt.Errorf("a restore replaced the schema during the request: %w", ErrNotFresh)
+		}
+	}
+	if t := TimelineFrom(ctx); t != 0 {
+		return md.RequireTimeline(t)
+	}
+	return nil
+}
+
 // Owners returns the latest known owners of all slots. The caller must not modify them.
 func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 

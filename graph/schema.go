@@ -11,6 +11,9 @@ type Schema struct {
 	Version uint64
 	// Replaces marks the schema of a backup that replaces the cluster's when the restore takes effect.
 	Replaces bool
+	// ReplacedAt is the version of the latest schema with Replaces set, or 0. The type IDs of earlier
+	// versions may have had another meaning.
+	ReplacedAt uint64
 
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef

@@ -37,7 +37,7 @@ func (s *Schema) successor(file *Schema) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	next.Version, next.Replaces = s.Version, s.Replaces
+	next.Version, next.Replaces, next.ReplacedAt = s.Version, s.Replaces, s.ReplacedAt
 	if bytes.Equal(next.Encode(), s.Encode()) {
 		return s, nil
 	}
@@ -154,7 +154,7 @@ const replacementVersionGap = 1000
 // result has Replaces set. The rows cannot be renumbered instead, because type IDs determine their slots.
 func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 	restored := *backup
-	restored.Replaces = false
+	restored.Replaces, restored.ReplacedAt = false, s.ReplacedAt
 	switch {
 	case s.Extends(backup) == nil:
 		return s, &restored
@@ -163,6 +163,7 @@ func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 		return &restored, &restored
 	}
 	restored.Version, restored.Replaces = max(s.Version, backup.Version)+replacementVersionGap, true
+	restored.ReplacedAt = restored.Version
 	// Keep the names of s without their IDs, so that SuccessorAtStartup recognizes a file that uses them.
 	replaced := s.declarations()
 	for _, r := range s.retired {

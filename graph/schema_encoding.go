@@ -11,11 +11,12 @@ import (
 // schemaDoc is the serialized form of a schema. Users write it as YAML, and shards store it as
 // JSON.
 type schemaDoc struct {
-	Version  uint64        `yaml:"version,omitempty" json:"version,omitempty"`
-	Replaces bool          `yaml:"-" json:"replaces,omitempty"`
-	Retired  []retiredName `yaml:"-" json:"retired,omitempty"`
-	Vertices []vertexDoc   `yaml:"vertices" json:"vertices"`
-	Edges    []edgeDoc     `yaml:"edges" json:"edges"`
+	Version    uint64        `yaml:"version,omitempty" json:"version,omitempty"`
+	Replaces   bool          `yaml:"-" json:"replaces,omitempty"`
+	ReplacedAt uint64        `yaml:"-" json:"replaced_at,omitempty"`
+	Retired    []retiredName `yaml:"-" json:"retired,omitempty"`
+	Vertices   []vertexDoc   `yaml:"vertices" json:"vertices"`
+	Edges      []edgeDoc     `yaml:"edges" json:"edges"`
 }
 
 type vertexDoc struct {
@@ -113,7 +114,7 @@ func DecodeSchema(b []byte) (*Schema, error) {
 }
 
 func (s *Schema) doc() schemaDoc {
-	doc := schemaDoc{Version: s.Version, Replaces: s.Replaces, Retired: s.retired}
+	doc := schemaDoc{Version: s.Version, Replaces: s.Replaces, ReplacedAt: s.ReplacedAt, Retired: s.retired}
 	for _, v := range s.vertices {
 		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID), IDs: v.idKind()}
 		for _, m := range v.Metrics {

@@ -22,7 +22,7 @@ var ErrSchema = errors.New("schema")
 
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
-		Version: max(doc.Version, 1), Replaces: doc.Replaces, source: doc,
+		Version: max(doc.Version, 1), Replaces: doc.Replaces, ReplacedAt: doc.ReplacedAt, source: doc,
 		edgeByInverse: map[string]*EdgeTypeDef{},
 		vertexByName:  map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
 		edgeByName: map[string]*EdgeTypeDef{}, edgeByID: map[EdgeType]*EdgeTypeDef{},

@@ -23,15 +23,13 @@ type Writer struct {
 }
 
 // admit blocks while a backup has paused writes. It returns an error if the disk has no space
-// for the write, or if the write is bound to another timeline.
+// for the write, or if a restore has invalidated its IDs.
 func (w *Writer) admit(ctx context.Context, deleting bool) error {
 	if err := w.barrier.Wait(ctx); err != nil {
 		return err
 	}
-	if t := graph.TimelineFrom(ctx); t != 0 {
-		if err := w.meta.RequireTimeline(t); err != nil {
-			return err
-		}
+	if err := w.meta.RequireCurrentIDs(ctx); err != nil {
+		return err
 	}
 	return w.checkDisk(deleting)
 }

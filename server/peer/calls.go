@@ -57,7 +57,7 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 		if t := req.GetTimeline(); t != 0 {
 			ctx = graph.WithTimeline(ctx, t)
 		}
-		return serveWrite(ctx, s.local, req)
+		return serveWrite(graph.WithSchemaVersion(ctx, req.GetSchemaVersion()), s.local, req)
 	case peerv1.Request_CONTROL:
 		return serveControl(ctx, s.local, req)
 	}

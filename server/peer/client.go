@@ -46,7 +46,7 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 // as kv.ErrOutcomeUnknown.
 func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {
 	if write {
-		req.Timeline = graph.TimelineFrom(ctx)
+		req.Timeline, req.SchemaVersion = graph.TimelineFrom(ctx), graph.SchemaVersionFrom(ctx)
 	}
 	pending, err := c.batch.prepare(ctx, req)
 	if err != nil {

@@ -31,6 +31,9 @@ type Config struct {
 	// OnTimeline is called before a view is published. It receives the cluster history ID, which
 	// changes when a backup is restored.
 	OnTimeline func(timeline uint64)
+	// OnSchemaReplaced, if non-nil, is called before each view is published once a restore has
+	// replaced the schema. It must not block.
+	OnSchemaReplaced func(*graph.Schema)
 	// OnCorrupt is called when the replica finds a fault. It reports whether it stopped the replica.
 	OnCorrupt func(error) (stopped bool)
 	// OnMismatch is called when a change conflicts with an inverse list, such as an add of an edge

@@ -194,6 +194,8 @@ type Request struct {
 	Options     *ReadOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
 	// If not 0, a write is valid only in this timeline.
 	Timeline uint64 `protobuf:"fixed64,43,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	// If not 0, the schema version from which a write took its type IDs.
+	SchemaVersion uint64 `protobuf:"varint,60,opt,name=schema_version,json=schemaVersion,proto3" json:"schema_version,omitempty"`
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Request_HasEdges
@@ -291,6 +293,13 @@ func (x *Request) GetOptions() *ReadOptions {
 func (x *Request) GetTimeline() uint64 {
 	if x != nil {
 		return x.Timeline
+	}
+	return 0
+}
+
+func (x *Request) GetSchemaVersion() uint64 {
+	if x != nil {
+		return x.SchemaVersion
 	}
 	return 0
 }
@@ -4575,14 +4584,15 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\bcanceled\x18\x02 \x03(\x04R\bcanceled\"Z\n" +
 	"\rBatchResponse\x12/\n" +
 	"\tresponses\x18\x01 \x03(\v2\x11.peer.v1.ResponseR\tresponses\x12\x18\n" +
-	"\aclosing\x18\x02 \x01(\bR\aclosing\"\x89\r\n" +
+	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xb0\r\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12%\n" +
 	"\x0etimeout_micros\x18\x03 \x01(\x04R\rtimeoutMicros\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
 	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12\x1a\n" +
-	"\btimeline\x18+ \x01(\x06R\btimeline\x127\n" +
+	"\btimeline\x18+ \x01(\x06R\btimeline\x12%\n" +
+	"\x0eschema_version\x18< \x01(\x04R\rschemaVersion\x127\n" +
 	"\thas_edges\x18\x06 \x01(\v2\x18.peer.v1.HasEdgesRequestH\x00R\bhasEdges\x120\n" +
 	"\x06lookup\x18\a \x01(\v2\x16.peer.v1.LookupRequestH\x00R\x06lookup\x12:\n" +
 	"\n" +

@@ -37,6 +37,7 @@ func (c idCodec) write(
 	ctx context.Context, decode func(schemaCodec) error, validate func(*graph.Metadata) error,
 ) (context.Context, error) {
 	sc := c.codec()
+	ctx = graph.WithSchemaVersion(ctx, sc.Version)
 	if err := decode(sc); err != nil || sc.stringIDs == nil || len(sc.stringIDs.IDs()) == 0 {
 		return ctx, err
 	}

@@ -154,7 +154,7 @@ func (b *batch) chunkEnd(from, last int) int {
 }
 
 func (b *batch) write(ctx context.Context, backend Backend, s *graph.Session, from, to int) {
-	res, err := backend.EditCounters(ctx, b.edits[from:to])
+	res, err := backend.EditCounters(graph.WithSchemaVersion(ctx, b.schema.Version), b.edits[from:to])
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}

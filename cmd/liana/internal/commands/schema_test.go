@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -123,7 +124,9 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	})
 	n.addClipData()
 	backup, edges := t.TempDir(), n.want("export edges", "clip:5")
-	n.want("backup create "+backup, "")
+	// Any node can serve any call of a backup or restore, so the calls may be spread over both.
+	both := " --addr " + n.Info().GRPCAddr + "," + storage.Info().GRPCAddr
+	n.want("backup create "+backup+both, "")
 
 	n.want("schema put "+clipSchemaFile(t, "{name: views}, ", ""), "error:.*note.views.*--yes")
 	n.want("schema put "+clipSchemaFile(t, ", {name: shares}", ""), "- drop metric note.shares\nschema version 2")
@@ -149,7 +152,8 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	n.await("counter get user:9 total", `\b2\b`)
 	n.want("check --cluster", "clean")
 
-	n.want("restore --yes "+backup, "")
+	n.want("restore --yes "+backup+both, "")
+	n.await("schema show", `version: \d{4}`)
 	n.want("export edges", "^"+regexp.QuoteMeta(edges)+"$")
 	n.await("counter get user:9 total", `\b3\b`)
 	n.want("schema put "+clipSchemaFile(t), "unchanged")
@@ -186,6 +190,12 @@ func TestInverseNamesAndRenames(t *testing.T) {
 	n.want("edge get clip:5 liked_by user:2", `user:2 +like +clip:5`)
 	n.want("edge has clip:5 liked_by user:2", "yes")
 	n.want("edge has clip:5 liked_by user:3 user:2", "(?s)no.*yes")
+	n.want("intersect clip:5 liked_by note:1 liked_by", `^.*\nuser:1 .*\n$`)
+	n.want("difference clip:5 liked_by note:1 like:in", `^.*\nuser:2 .*\n$`)
+	n.want("union user:2 liked_by:in user:3 like", `^.*\nclip:5 .*\n$`)
+	n.want("intersect note:1 liked_by clip:5 clip:6 liked_by", `clip:5 .*user:1`)
+	n.want("traverse user:9 wrote liked_by", `user:2 .*clip:5`)
+	n.want("export edges --type liked_by --format jsonl", `"type": ?"clip", ?"id": ?"5"`)
 	n.want("edge add note:1 liked_by user:3", `error:.*inverse name.*use "like"`)
 
 	resp, err := http.Post("http://"+n.Info().HTTPAddr+"/v1/schema", "application/json",
@@ -214,4 +224,31 @@ func TestInverseNamesAndRenames(t *testing.T) {
 	n.want("edge count user:1 love"+app, `^2\n`)
 	n.want("edge count note:1 liked_by"+app, `^1\n`)
 	n.want("edge count user:1 like"+app, "error:.*limited to the edge types love")
+}
+
+func TestWritesDuringRestoreKeepTheirType(t *testing.T) {
+	t.Parallel()
+	source := startSchemaNode(t, func(c *node.Config) {
+		c.Schema = clipSchemaFile(t, "name: like", "name: wrote", "name: wrote", "name: like") // This swaps the IDs.
+	})
+	backup := t.TempDir()
+	source.want("backup create "+backup, "")
+	storage := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
+	gateway := startSchemaNode(t, func(c *node.Config) {
+		c.Shards, c.Cluster.Join, c.Cluster.Roles = 0, storage.Info().PeerAddr, node.RoleGateway
+	})
+	ctx, stop := context.WithCancel(t.Context())
+	var writers sync.WaitGroup
+	for _, n := range []*schemaNode{storage, gateway} {
+		writers.Go(func() {
+			for ctx.Err() == nil {
+				n.try("edge add user:1 like note:1", "")
+			}
+		})
+	}
+	storage.want("restore --yes "+backup, "")
+	stop()
+	writers.Wait()
+	gateway.await("edge add user:1 like note:1", "")
+	storage.want("export edges", `^src.*\nuser:1,like,note:1.*\n$`)
 }
