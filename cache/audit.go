@@ -12,9 +12,9 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Auditor compares a sample of cached entries with storage. It detects what the cache protocol
-// cannot: bugs and manual edits in Redis. It wraps the top tier, so it sees the entries that are
-// actually served.
+// Auditor compares a sample of cached entries with storage. It detects wrong data that staleness
+// checks cannot, such as data from bugs or manual edits in Redis. It wraps the top cache tier, so
+// it sees the entries that are actually served.
 //
 // Storage keeps no old versions to compare with, so the Auditor skips a sampled entry if the
 // entry's slot has had newer writes.
@@ -39,7 +39,7 @@ type AuditStats struct {
 	Mismatches atomic.Uint64
 	Skipped    atomic.Uint64 // samples whose slot changed or could not be read from storage
 	Samples    atomic.Uint64
-	// StalenessSum is the sum of the samples' staleness upper bounds, in nanoseconds.
+	// StalenessSum adds up, in nanoseconds, an upper bound on how stale each sampled entry was.
 	StalenessSum atomic.Uint64
 }
 
@@ -114,8 +114,9 @@ func (a *Auditor) audit(ctx context.Context, s *sample, onMismatch func(Key, err
 	a.stats.Matches.Add(1)
 }
 
-// loadStored loads the sampled key from storage. It returns false if the load fails or the slot
-// changed after the sampled entry's position, because the two entries are then not comparable.
+// loadStored loads the sampled key from storage. It returns false if the load fails. It also
+// returns false if the key's slot has writes newer than the sampled entry, because the cached and
+// stored entries may then legitimately differ.
 func (a *Auditor) loadStored(ctx context.Context, s *sample) (Entry, bool) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -169,7 +170,7 @@ func (w *Window) verify(stored *Window) error {
 	if w.Total != stored.Total {
 		return fmt.Errorf("cached list has %d edges, but storage has %d", w.Total, stored.Total)
 	}
-	// Either window may be longer, so compare only the newest n edges.
+	// The cache and storage may hold different numbers of edges, so compare only the newest n.
 	got, want := w.Edges, stored.Edges
 	n := min(len(got), len(want))
 	got, want = got[len(got)-n:], want[len(want)-n:]

@@ -2,18 +2,20 @@ package cache
 
 import "sync/atomic"
 
-// minLongWindowEdges is the number of edges at which a Window takes as many bytes as a Chunk bitmap.
+// minLongWindowEdges is the length at which a cached edge list (Window) takes as many bytes as a
+// cached bitmap (Chunk).
 const minLongWindowEdges = ChunkBytes / 16
 
-// chunkRetryInterval is how many Window reads occur between attempts to load a Chunk that was missing.
+// chunkRetryInterval is how often a bitmap (Chunk) that was missing is requested again: once per
+// this many queries that read the cached edge list (Window) instead.
 const chunkRetryInterval = 64
 
 // chunkHints remembers whether a HasEdge query is cheaper to serve from a Chunk (a bitmap) or a Window
 // (the newest edges). Hints only affect which entry is tried first, so they may be wrong or lost.
 type chunkHints struct {
-	// Each cell holds the hash of a chunk key, with the lowest bit set if the chunk is preferred.
-	// The table is large (1 MiB) because a collision overwrites a hint. A query without its hint may
-	// fetch a 16 KiB Window and then need another round trip for the Chunk.
+	// Each table cell holds one hint: the hash of a Chunk's key, with the lowest bit set if queries should
+	// try the Chunk before the Window. The table is large (1 MiB) because a collision overwrites a hint. A
+	// query whose hint was lost may fetch a 16 KiB Window and then need another round trip for the Chunk.
 	table   [1 << 17]atomic.Uint64
 	retries atomic.Uint64 // counts Window reads made because the Chunk was missing
 }
@@ -24,7 +26,8 @@ func (h *chunkHints) cell(hash uint64) *atomic.Uint64 {
 
 func (h *chunkHints) preferChunk(hash uint64) bool { return h.cell(hash).Load() == hash|1 }
 
-// observe updates the hint for the chunk with the given key hash after a HasEdge query loaded e.
+// observe uses e, the entry that a HasEdge query just loaded, to record whether later queries
+// should try the bitmap (Chunk) first. hash is the hash of the Chunk's key.
 func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
 	if kind == KindWindow && (e.IsZero() || len(e.Window.Edges) < minLongWindowEdges && e.Window.Complete()) {
 		return

@@ -35,7 +35,7 @@ type Position struct {
 	Number   uint64
 }
 
-// Covers reports whether p is at or after required on the same timeline.
+// Covers reports whether p has the same Timeline as required and an equal or higher Number.
 func (p Position) Covers(required Position) bool {
 	return p.Timeline == required.Timeline && p.Number >= required.Number
 }
@@ -72,12 +72,12 @@ func WindowKey(s graph.Slot, l graph.ListKey) Key {
 	return Key{Slot: s, Kind: KindWindow, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}
 }
 
-// ChunkKey returns the key of the list's membership bitmap whose ID range includes peer.
+// ChunkKey returns the key of the cached bitmap that records whether list l has an edge to peer.
 func ChunkKey(s graph.Slot, l graph.ListKey, peer uint64) Key {
 	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir, Chunk: peer / ChunkPeers}
 }
 
-// List returns the list that a window or chunk belongs to.
+// List returns the edge list that k refers to. It applies to keys of kind KindWindow or KindChunk.
 func (k Key) List() graph.ListKey { return graph.ListKey{Vertex: k.Vertex, Type: k.Type, Dir: k.Dir} }
 
 func (k Key) String() string {

@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// entryTable is a lock-free, set-associative cache of entries with CLOCK eviction. A read writes to
-// shared memory only if the item's reference bit is clear.
+// entryTable is a lock-free, set-associative cache of entries with CLOCK eviction. To limit
+// contention, a lookup sets an item's reference bit only if the bit is not already set.
 type entryTable struct {
 	maxBytes int64
 	bytes    atomic.Int64
@@ -123,8 +123,9 @@ func (e Entry) detach() Entry {
 	return e
 }
 
-// readCounter approximates recent reads per key in fixed memory. A colliding key decrements the
-// count in a cell and takes the cell over when the count runs out.
+// readCounter estimates recent reads per key in a fixed-size hash table. Each cell counts one key.
+// Reading a different key that hashes to the same cell decrements the count, and that key takes
+// over the cell when the count reaches zero.
 type readCounter [1 << 14]atomic.Uint64
 
 const readCountBits = 8 // a cell holds the count in its low bits and the key's hash in the rest

@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// MemoryTier caches frequently read entries in process memory. Like every tier, it serves an entry
-// only if it is at or after the request's minimum position, so it adds no staleness.
+// MemoryTier caches frequently read entries in process memory. It adds no staleness because, like
+// every cache tier, it serves only entries that include all changes up to Request.Min.
 type MemoryTier struct {
 	flights       *SingleFlight
 	top           *TopK
@@ -30,14 +30,15 @@ type MemoryStats struct {
 	Stale  atomic.Uint64 // the entry was older than the required position
 }
 
-// memoryTTL limits how long a gateway keeps serving an entry if an operator's request to drop the
-// entry never reaches that gateway. Consistency does not depend on this limit.
+// memoryTTL is how long an entry stays in a gateway's memory cache. It ensures that the entry is dropped
+// even if the gateway misses an operator's invalidation request. Consistency does not depend on this limit.
 const memoryTTL = 10 * time.Second
 
-// NewMemoryTier returns a MemoryTier that loads from next. It caches an entry after admitAfter
-// recent misses and holds up to maxBytes. If maxBytes is 0, it only tracks hot keys.
+// NewMemoryTier returns a MemoryTier that loads missing entries from next. It caches an entry once
+// the entry's recent misses reach admitAfter, and holds up to maxBytes. If maxBytes is 0, it only
+// tracks hot keys.
 //
-// A nonzero loadTimeout limits the wait for next; see FallbackTimeout. Loading an entry needs the
+// A nonzero loadTimeout limits each load from next; see FallbackTimeout. Loading an entry needs the
 // shard leader. If the leader is down, the timeout leaves time to query a follower instead.
 func NewMemoryTier(next Source, top *TopK, admitAfter, maxBytes uint64, loadTimeout time.Duration) *MemoryTier {
 	m := &MemoryTier{flights: NewSingleFlight(next), top: top, now: time.Now, reads: new(readCounter), admitAfter: admitAfter, loadTimeout: loadTimeout}

@@ -8,11 +8,11 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// maxPollHistory is the number of polls kept per slot. It exceeds pollsPerBound so that polls
-// normally expire before they are overwritten.
+// maxPollHistory is the number of poll results kept per slot. It exceeds the number of polls per staleness
+// bound (pollsPerBound), so a result is normally overwritten only after it is too old to use.
 const maxPollHistory = 8
 
-// poll records the position that a leader returned and when the request was sent.
+// poll records the change log position that a shard leader reported and when the request for it was sent.
 type poll struct {
 	sent monoTime
 	at   Position
@@ -41,8 +41,8 @@ type Poller struct {
 
 const slotsPerBlock = 64
 
-// slotPolls is the poll history of a slot. The fields that reads access come first so that they
-// share a cache line.
+// slotPolls holds the recent poll results for a slot. The fields used on the read path come first
+// so that they share a CPU cache line.
 type slotPolls struct {
 	lastRead monoTime // approximate time of the slot's last read, or 0 if never read
 	n        int
@@ -90,9 +90,9 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 	return &(*block)[slot%slotsPerBlock]
 }
 
-// setMinPositions uses the poll history to set, for each query, the change log position that a
-// cache entry must have reached. A query bypasses the cache if its slot has no poll within the
-// staleness bound. The slots are marked as recently read.
+// setMinPositions sets, for each query, the oldest change log position at which a cache entry is
+// still fresh enough. A query bypasses the cache if its slot was not polled within the staleness
+// bound. setMinPositions also marks the slots as recently read, so that they are polled.
 func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -119,7 +119,9 @@ func (p *Poller) setMinPositions(qs []Query, states []queryState) {
 	}
 }
 
-// minPosition returns the position from the oldest poll within the staleness bound, if any.
+// minPosition returns the change log position that a cache entry must have reached to be fresh
+// enough. That is the position reported by the oldest poll whose age is within bound. It returns
+// false if there is no such poll.
 func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 	if s.lastRead == 0 || now-s.lastRead > bound/pollsPerBound { // Write rarely to avoid cache line contention.
 		s.lastRead = now
@@ -137,8 +139,9 @@ func (s *slotPolls) minPosition(now, bound monoTime) (Position, bool) {
 	return s.history[0].at, true
 }
 
-// positionAtFloor is like minPosition, but considers only the polls that found the shard at or past a
-// token's floor. Requiring the floor itself would reject the valid entries of slots that rarely change.
+// positionAtFloor returns the slot's change log position from the oldest poll at which the whole shard had
+// reached floor, a position required by a consistency token. Cache entries are compared with this result
+// instead of floor, because an up-to-date entry of a rarely written slot can be far behind floor.
 func (s *slotPolls) positionAtFloor(floor uint64) (Position, bool) {
 	for _, p := range s.history[:s.n] {
 		if p.head >= floor {
@@ -162,7 +165,8 @@ func (p *Poller) maxStaleness(slot graph.Slot, at Position) time.Duration {
 	return p.bound
 }
 
-// Polling rates, relative to the staleness bound.
+// These constants set the polling schedule relative to the staleness bound, the maximum time by
+// which a cached read may lag.
 const (
 	pollsPerBound = 4
 	// idleBounds is how long a slot is polled after its last read, in multiples of the staleness bound.

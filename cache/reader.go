@@ -25,8 +25,8 @@ func NewReader(storage Storage, source Source, poller *Poller) *Reader {
 // Stats returns the reader's counters.
 func (r *Reader) Stats() *Stats { return &r.stats }
 
-// Read executes qs and stores the result of qs[i] in results[i]. It returns opt.Token, extended
-// with the positions that were read.
+// Read executes qs and stores the result of qs[i] in results[i]. It returns a consistency token
+// that covers both opt.Token and the data that was read.
 func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error) {
 	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch)}
 	defer b.release()
@@ -35,7 +35,8 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 }
 
 // ReadCached is like Read, but does not send queries to storage. If the cache cannot serve all of
-// them, it returns false and counts one storage read, which the caller is expected to make.
+// them, it returns false and increments Stats.StorageReads, on the assumption that the caller then
+// reads from storage.
 func (r *Reader) ReadCached(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, bool) {
 	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch)}
 	defer b.release()
@@ -97,8 +98,8 @@ type queryState struct {
 	done       bool
 }
 
-// setMinPositions sets each query's minimum position to the later of the polled position and the
-// token's position.
+// setMinPositions sets, for each query, the change log position that a cache entry must have
+// reached to satisfy both the staleness bound and the request's consistency token.
 func (b *batch) setMinPositions() {
 	t, bypassed := &b.opt.Token, uint64(0)
 	if len(t.Floors) > 0 {
@@ -118,14 +119,15 @@ func (b *batch) setMinPositions() {
 	b.r.stats.FreshnessUnknown.Add(bypassed)
 }
 
-// key returns the entry to try for query i, if any. Read makes two passes over the cache, so that a
-// HasEdge query can try both the list's window and its chunk. first is true in the first pass.
+// key returns the cache key to look up for query i, if any. Read makes two passes over the cache,
+// so that a HasEdge query can try both the list's newest edges (Window) and its bitmap (Chunk).
+// first is true in the first pass.
 func (b *batch) key(i int, first bool) (Key, bool) {
 	q := &b.qs[i]
 	switch q.Kind {
 	case HasEdge:
-		// The forward edge decides whether an edge exists. An inverse list is updated
-		// asynchronously, so even an up-to-date copy of it can be missing the edge.
+		// Only the source vertex's outgoing list is authoritative for whether an edge exists. Incoming
+		// lists are updated asynchronously, so even a freshly cached one can be missing the edge.
 		switch {
 		case q.List.Dir == graph.In || !first && !q.Dense:
 			return Key{}, false
@@ -185,7 +187,8 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 	err := b.r.source.Load(ctx, reqs, got)
 	var hits, notCovered uint64
 	for i := range b.qs {
-		// Use partial results after an error, to avoid adding load to storage while it is failing.
+		// Even if the load failed, use the entries that it did return, so that fewer queries fall back
+		// to storage while storage is failing.
 		if j := b.states[i].request; j >= 0 && (err == nil || !got[j].IsZero()) {
 			b.resolve(i, &reqs[j], &got[j], &hits, &notCovered)
 		}
@@ -225,8 +228,8 @@ func (b *batch) readFromStorage(ctx context.Context) (graph.Token, error) {
 	}
 	b.r.stats.StorageReads.Add(uint64(len(qs)))
 	results := make([]Result, len(qs))
-	// Pass the request's token. b.token also covers the cache hits, so it would make storage wait for
-	// writes that the caller did not require.
+	// Pass the request's original token, not b.token. b.token has advanced to include the data read
+	// from the cache, so it would make storage wait for writes that the caller did not require.
 	t, err := b.r.storage.Read(ctx, *b.opt, qs, results)
 	if err != nil {
 		return graph.Token{}, err

@@ -23,8 +23,8 @@ func DefaultRebuildLimits() RebuildLimits {
 
 const maxRebuildKeys = 65536
 
-// RebuildLimiter applies RebuildLimits per key. Without it, an entry that is repeatedly evicted or
-// rejected would cost storage more than uncached queries do.
+// RebuildLimiter limits how often each cache entry is loaded from storage. Without a limit, reloading an
+// entry that the cache keeps evicting or rejecting would put more load on storage than uncached queries do.
 type RebuildLimiter struct {
 	limits RebuildLimits
 	now    func() time.Time
@@ -98,7 +98,8 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
 	return b
 }
 
-// prune removes keys whose limits have expired. If too many keys remain, it removes all of them.
+// prune stops tracking keys that are neither blocked nor recently loaded. If too many keys remain,
+// it clears the whole map.
 func (r *RebuildLimiter) prune(now time.Time) {
 	for k, b := range r.byKey {
 		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > r.limits.Window {

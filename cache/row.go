@@ -83,8 +83,8 @@ func fieldAt(b []byte) Field {
 	return Field(n)
 }
 
-// Field is a counter value. The two lowest values are reserved, so counters with those values are
-// not cached.
+// Field is a counter value in a Row. The two lowest int64 values are reserved for Unknown and
+// Absent, so a counter with either value is not cached.
 type Field int64
 
 // Reserved Field values.
@@ -124,16 +124,17 @@ func (r *Row) field(i int) Field {
 	return Unknown
 }
 
-// A Chunk is a bitmap of ChunkPeers peer IDs. It takes ChunkBytes bytes, which is small enough to fetch
-// in order to test one bit. A Chunk with fewer than MinChunkEdges bits set is not worth caching.
+// A Chunk is a bitmap that covers a range of ChunkPeers vertex IDs. Its size, ChunkBytes, is small
+// enough that fetching the whole bitmap to test one bit is cheap. A Chunk with fewer than
+// MinChunkEdges bits set is not worth caching.
 const (
 	ChunkPeers    = 2048
 	ChunkBytes    = ChunkPeers / 8
 	MinChunkEdges = 20
 )
 
-// Chunk is a membership bitmap for a range of peer IDs in a list. Bit i, counted from the most
-// significant bit of the first byte, represents peer Key.Chunk*ChunkPeers + i.
+// Chunk is a bitmap that records which vertex IDs in a fixed range appear in an edge list. Bit i,
+// counted from the most significant bit of the first byte, represents ID Key.Chunk*ChunkPeers + i.
 type Chunk struct {
 	Bits []byte // length ChunkBytes
 }

@@ -8,9 +8,9 @@ import (
 
 const flightStripes = 64
 
-// SingleFlight is a Source that deduplicates concurrent loads of the same key. A caller accepts a
-// shared result only if it satisfies that caller's minimum position, because a load that started
-// before a write can finish after it.
+// SingleFlight is a Source that deduplicates concurrent loads of the same key. A load already in
+// progress may have started before a write that a later caller needs to see. Each caller therefore
+// accepts a shared result only if it satisfies that caller's Request.Min.
 type SingleFlight struct {
 	next    Source
 	seed    maphash.Seed
@@ -43,8 +43,8 @@ func (f *SingleFlight) stripe(k Key) *flightStripe {
 	return &f.stripes[maphash.Comparable(f.seed, k)%flightStripes]
 }
 
-// maxJoinAttempts is the number of failed or stale shared loads after which a caller loads the
-// entry itself.
+// maxJoinAttempts is how many times a caller waits for another caller's load. If every attempt
+// fails or returns a stale entry, the caller loads the entry itself.
 const maxJoinAttempts = 3
 
 // Load implements Source.
@@ -69,8 +69,9 @@ func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, re
 	return loadSubset(ctx, f.next, reqs, got, remaining)
 }
 
-// loadOrJoin joins the loads already in progress and loads the other entries in one call. It
-// returns the indexes whose shared load failed or was stale. A nil shared lets all requests share.
+// loadOrJoin waits for the entries that other callers are already loading, and loads the rest in
+// one call. It returns the indexes of the requests for which another caller's load failed or was
+// stale. If shared is nil, every request may use another caller's load.
 func (f *SingleFlight) loadOrJoin(ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool) (retry []int, err error) {
 	var own, joined []int
 	var flights, others []*flight
@@ -122,8 +123,8 @@ func (f *SingleFlight) join(req *Request) (fl *flight, isOwner bool) {
 	return fl, true
 }
 
-// loadOwned loads the requests whose indexes are in own and wakes the callers that wait for them.
-// flights is parallel to own; a nil element marks a load that is not shared.
+// loadOwned loads the requests whose indexes are listed in own, and wakes the callers waiting for those
+// entries. flights[j] tracks the load of request own[j], or is nil if no other caller can wait for it.
 func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entry, own []int, flights []*flight) error {
 	defer func() { // Release the waiters even if the source panics.
 		for j, i := range own {

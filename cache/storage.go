@@ -14,9 +14,10 @@ type Request struct {
 
 // Source provides entries. A cache tier is a Source that wraps another Source.
 type Source interface {
-	// Load sets got[i] to an entry at or after reqs[i].Min, or leaves it zero to make the query
-	// fall back to storage. An empty list or a missing counter yields a nonzero entry, so it can be
-	// cached. got must be zeroed and as long as reqs, and Load must not retain either slice.
+	// Load sets got[i] to an entry that includes all changes up to reqs[i].Min, or leaves it zero to
+	// make the query fall back to storage. An empty list or a missing counter yields a nonzero entry,
+	// so that the absence can be cached. got must be zeroed and have the same length as reqs. Load
+	// must not retain either slice.
 	//
 	// Errors come only from storage. A failing cache tier leaves entries zero instead.
 	Load(ctx context.Context, reqs []Request, got []Entry) error
@@ -24,12 +25,12 @@ type Source interface {
 
 // Storage is the source of truth behind the cache.
 type Storage interface {
-	// Load must read each entry from a single snapshot and label it with the shard's position in
-	// that snapshot. Windows hold the newest WindowEdges edges. Chunks with fewer than
-	// MinChunkEdges edges are left zero.
+	// Source.Load must read each entry from a single snapshot and set Entry.At to the shard's change
+	// log position in that snapshot. A Window must hold the list's newest edges, up to WindowEdges.
+	// For a Chunk with fewer than MinChunkEdges edges, Load must leave the entry zero.
 	Source
-	// Read executes queries with the consistency that opt requires. It returns opt.Token, extended
-	// with the positions that were read.
+	// Read executes queries with the consistency that opt requires. It returns a consistency token
+	// that covers both opt.Token and the data that was read.
 	Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error)
 	Leaders
 }
@@ -37,30 +38,33 @@ type Storage interface {
 // WindowEdges is the maximum number of a list's newest edges that a Window caches.
 const WindowEdges = 1000
 
-// One Load call on the Redis tier loads at most MaxLoads missing entries and returns at most MaxWindows
-// windows. A Window takes up to 16 KB, so fetching more of them is slower than querying storage.
+// These constants limit one Load call on the Redis tier. MaxLoads limits the missing entries loaded
+// from storage. MaxWindows limits the cached edge lists returned. Each list takes up to 16 KB, so
+// fetching more would be slower than querying storage.
 const (
 	MaxLoads   = 1000
 	MaxWindows = 128
 )
 
-// PollFunc receives the polled position of a slot. head is a position of the slot's shard such that
-// the slot has no change after at and at or before head.
+// PollFunc receives the result of polling one slot. The argument at is the slot's change log position, and
+// head is a position that the whole shard has reached. The slot has no changes in the range (at, head].
 type PollFunc func(slot graph.Slot, at Position, head uint64)
 
 // Leaders queries shard leaders for the current change log positions of slots.
 type Leaders interface {
-	// Poll calls emit, possibly concurrently, with a position at or after each slot's last change.
-	// It must be linearizable: the positions include every write acknowledged before the call.
-	// Slots whose leader does not respond in time are omitted.
+	// Poll calls emit, possibly concurrently, for each slot. It passes a change log position that is
+	// at or after the slot's last change. Poll must be linearizable: the positions include every
+	// write acknowledged before the call. Slots whose leader does not respond in time are omitted.
 	Poll(ctx context.Context, slots []graph.Slot, emit PollFunc) error
 }
 
 // Options specifies the consistency of a read. Linearizable reads must not use the cache.
 type Options struct {
-	// AllowStale lets storage use any state that satisfies Token, even beyond the staleness bound.
+	// AllowStale lets storage return data that is older than the staleness limit, as long as the data
+	// includes the writes that Token requires.
 	AllowStale bool
-	// Token holds the minimum positions that the read must observe. Its Overflow field must be false.
+	// Token holds the change log positions that the data must have reached before it is read.
+	// Token.Overflow must be false.
 	Token graph.Token
 }
 
@@ -76,7 +80,7 @@ const (
 	ListPage   = GetEdge + 1                   // a page of List
 )
 
-// Query is a read of one list or metric.
+// Query is a read of one edge list or one vertex counter.
 type Query struct {
 	Kind   QueryKind
 	Slot   graph.Slot
@@ -102,14 +106,15 @@ type Result struct {
 
 // Log gives a rediscache.Feeder access to the change logs of the shards that this node leads.
 type Log interface {
-	// LeaderShards returns the shards that this node leads. Bounds and Changes fail if a shard's
-	// slot range has changed since the last call.
+	// LeaderShards returns the shards that this node leads. The Bounds and Changes methods fail if a
+	// shard's slot range has changed since the last call to LeaderShards.
 	LeaderShards() []Shard
-	// Bounds returns the range of committed positions that can be read.
+	// Bounds returns the range of committed positions that can be read from the shard's change log.
 	Bounds(shard uint32) (Bounds, error)
-	// Changes calls emit in order for about limit changes following position after, and returns the
-	// position it has read through. Positions may have gaps. Changes that share a position are
-	// never split across calls. Changes fails if the range has been trimmed.
+	// Changes calls emit, in order, for the changes whose position is greater than after. It stops
+	// after about limit changes and returns the last position that it has read. Positions may have
+	// gaps. Changes that share a position are never split across calls. Changes fails if the
+	// requested part of the log has been trimmed.
 	Changes(ctx context.Context, shard uint32, after uint64, limit int, emit func(*Change)) (through uint64, err error)
 }
 
@@ -137,15 +142,15 @@ const (
 	EdgeUpdated // the edge's time or properties changed
 	MetricSet
 	MetricDeleted // the counter was deleted or has expired
-	// SlotInvalidated is a change that the log does not describe edge by edge, such as a list
-	// repair. All entries of the slot must be invalidated.
+	// SlotInvalidated is a change that the log does not describe edge by edge, such as the repair of
+	// an edge list. All cache entries of the hash slot must be invalidated.
 	SlotInvalidated
-	// UncachedChange advances the slot's position without affecting any entry. It is used for
-	// counters that are identified by a string key instead of a vertex.
+	// UncachedChange advances the slot's change log position without affecting any cache entry. It is
+	// used for counters that are identified by a string key instead of a vertex.
 	UncachedChange
 )
 
-// Change is a change log record for a list or metric.
+// Change is a change log record for an edge list or a vertex counter.
 type Change struct {
 	Kind     ChangeKind
 	Number   uint64

@@ -35,14 +35,14 @@ const (
 	topHalfLife = time.Second
 )
 
-// NewTopK returns a TopK that tracks about size keys. A key is hot once the lower bound of its
-// count reaches threshold. With a high threshold, reads are sampled.
+// NewTopK returns a TopK that tracks about size keys. A key is hot once its read count, minus the possible
+// overestimate, reaches threshold. If threshold is high, only a sample of the reads is recorded.
 func NewTopK(size int, threshold uint64) *TopK {
 	buckets := 1 << bits.Len(uint(max(size-1, 1)/topWays))
 	return &TopK{threshold: threshold, weight: max(1, threshold/minHotSamples), now: time.Now, buckets: make([]topBucket, buckets)}
 }
 
-// minHotSamples is the minimum number of samples that make a key hot when reads are sampled.
+// minHotSamples is the minimum number of sampled reads that a key needs before it is considered hot.
 const minHotSamples = 8
 
 // touch records a read of each requested key.
@@ -119,7 +119,7 @@ func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
 	return hot
 }
 
-// HotKey is a key with a lower bound on its decayed read count.
+// HotKey is a frequently read key. Count is a lower bound on its read count, which halves every second.
 type HotKey struct {
 	Key   Key
 	Count uint64

@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// warmBatch is the number of entries that Warm loads per call.
+// warmBatch is the number of cache entries that Warm loads in one batch.
 const warmBatch = MaxWindows
 
 // Positions returns the position of each slot's last change. It omits slots whose leader did not

@@ -6,7 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// Window holds the newest edges of a list: all edges at or above Floor, and no others.
+// Window is the cached part of an edge list. It holds exactly the newest edges, those that sort at
+// or after Floor.
 type Window struct {
 	Edges    []Edge // oldest first
 	Total    uint64 // length of the whole list
@@ -36,10 +37,12 @@ func (q PageQuery) AllTime() PageQuery {
 
 func (q *PageQuery) isAllTime() bool { return q.Since == math.MinInt64 && q.Until == math.MaxInt64 }
 
-// lookupsBeforeSet is the number of linear searches that cost about as much as building a peerSet.
+// lookupsBeforeSet is the number of linear searches of a window after which a peerSet is built.
+// That many searches cost about as much as building the set.
 const lookupsBeforeSet = 8
 
-// has reports whether the list contains peer. If a partial window lacks peer, known is false.
+// has reports whether the list has an edge to peer. known is false if the edge was not found and w
+// holds only part of the list.
 func (w *Window) has(peer uint64) (found, known bool) {
 	if set := w.peers.Load(); set != nil {
 		found = set.has(peer)
@@ -56,7 +59,8 @@ func (w *Window) has(peer uint64) (found, known bool) {
 	return false, w.Complete()
 }
 
-// get is like has, but also returns the edge's time. If the edge may have properties, known is false.
+// get is like has, but also returns the edge's time. Properties are not cached, so known is false
+// if the edge may have any.
 func (w *Window) get(peer uint64) (time int64, found, known bool) {
 	if found, known = w.has(peer); !found {
 		return 0, false, known
@@ -86,7 +90,8 @@ func (w *Window) covers(since int64) bool {
 	return w.Complete() || Edge{Time: since}.Compare(w.Floor) >= 0
 }
 
-// count returns the number of edges in a time range, if the window covers that range.
+// count returns the number of the list's edges in a time range. known is false if w caches too
+// little of the list to determine that number.
 func (w *Window) count(since, until int64) (n uint64, known bool) {
 	if since == math.MinInt64 && until == math.MaxInt64 {
 		return w.Total, true
@@ -95,8 +100,8 @@ func (w *Window) count(since, until int64) (n uint64, known bool) {
 	return uint64(to - from), w.covers(since)
 }
 
-// page returns a page and whether another follows. If the page extends beyond the window, known is
-// false.
+// page returns the edges that q selects and whether more edges follow. known is false if the page
+// extends beyond the cached edges.
 func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
 	if w.HasProps || q.Limit <= 0 {
 		return nil, false, false

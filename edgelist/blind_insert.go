@@ -5,11 +5,10 @@ import (
 	"slices"
 )
 
-// AppendInsert appends to dst a merge operand that inserts edges into a list without reading it (a
-// blind write) and sets the list's version. The caller must know that the list is absent or stored
-// in a single page. The list must not already have an edge to any of the peers, because that edge
-// would be overwritten. The list may grow beyond Options.SplitEntries until a Writer next modifies
-// it.
+// AppendInsert appends to dst a merge operand that inserts edges into a list and sets the list's version,
+// without reading the list. The caller must ensure that the list is absent or stored in a single page. The
+// list must not already contain any of the edges, because they would be overwritten. The page may grow
+// beyond Options.SplitEntries; it is not split until a Writer next modifies it.
 func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	var puts, drops table
 	puts.reserve(kindPacked, len(edges))

@@ -13,18 +13,18 @@ type Stats struct {
 	MaxPageBytes, MaxLeafEntries, MaxBranchEntries int
 }
 
-// TreeStats describes the by-id or by-time B+ tree of a list.
+// TreeStats describes one of a list's two B+ trees, which are ordered by ID and by time.
 type TreeStats struct {
 	Height           int // branch levels above the leaves
 	Leaves, Branches int
 }
 
-// Check reads a whole list and verifies its invariants: key order, separator bounds, edge counts,
-// property totals, page sizes, and that both trees contain the same edges. A violation is returned
-// as ErrCorrupt. Check reads each page once and keeps only page IDs in memory.
+// Check reads a whole list and verifies its invariants: key order, separator bounds, edge counts, property
+// totals, page sizes, and that the ID-ordered and time-ordered B+ trees contain the same edges. A violation
+// is returned as ErrCorrupt. Check reads each page once and keeps only page IDs in memory.
 //
-// If pages is non-nil, it must list every stored page of the list (the head is optional). Check
-// then also detects orphaned pages.
+// If pages is non-nil, Check also detects orphaned pages. pages must return the ID of every stored
+// page of the list, but may omit the head page.
 func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 	l, err := Open(src)
 	if err != nil {
@@ -208,10 +208,10 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// checkTreesMatch verifies that both trees contain the same edges. It compares checksums, because
-// looking up every edge would cost a page read each. On a mismatch it does the lookups to identify
-// the edge. Looking up the by-id edges in the by-time tree is enough, because the trees have equal
-// counts and no duplicates.
+// checkTreesMatch verifies that the ID-ordered and time-ordered trees contain the same edges. It
+// compares checksums to avoid a page read per edge. If they differ, it finds the offending edge by
+// looking up each edge of the ID-ordered tree in the other tree. One direction is enough, because
+// the trees have equal counts and no duplicates.
 func (c *checker) checkTreesMatch() error {
 	if c.checksums[ByID] == c.checksums[ByTime] {
 		return nil

@@ -17,7 +17,7 @@ const (
 	kindTimeBranch kind = 6
 )
 
-// Bits of the first byte of a page or operand.
+// These flags are stored in the first byte of an encoded page or merge operand.
 const (
 	flagOperand = 0x80
 	flagProps   = 0x40
@@ -30,8 +30,8 @@ const (
 	leafRowBytes   = 8 + 8         // id, time
 	branchRowBytes = 8 + 8 + 4 + 8 // id, time, child, count
 	propsRowBytes  = 4             // end offset of an edge's properties
-	// pageOverhead is the maximum size of a page's metadata: the kind byte, three varints (weight,
-	// version and row count), four column headers and the width of the property offsets.
+	// pageOverhead is the maximum size of a page's metadata: the kind byte, three varints (change count,
+	// version and row count), four column headers and one byte for the width of the property offsets.
 	pageOverhead = 1 + 3*binary.MaxVarintLen64 + 4*9 + 1
 )
 
@@ -107,8 +107,8 @@ func (r *row) col(c uint8) uint64 {
 	return r.count
 }
 
-// column locates a column in a block. Its values start at off, take width bytes each, and are
-// stored relative to min.
+// column describes how one column of a block is encoded. off is the byte offset of the first value,
+// and width is the size of each value in bytes. Each value is stored as its difference from min.
 type column struct {
 	min   uint64
 	off   uint32
@@ -146,7 +146,7 @@ func readUint(b []byte) uint64 {
 	return v
 }
 
-// keyAt returns the key of row i in order o.
+// keyAt returns the sort key of row i for sort order o.
 func (b *block) keyAt(o Order, i int) Key {
 	if o == ByID {
 		return Key{ID: b.at(colID, i)}
@@ -220,7 +220,7 @@ func (b *block) lowerBound(o Order, k Key) int {
 	return lo
 }
 
-// reader decodes values from buf. A read past the end sets failed, which stays set.
+// reader decodes values from buf. Reading past the end sets the failed flag, which is never cleared.
 type reader struct {
 	buf    []byte
 	off    int
@@ -269,7 +269,8 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 		}
 		return b, nil
 	}
-	// Keys are distinct, so a block needs at least one byte per row.
+	// Rows have distinct keys, so each row takes at least one byte to encode. A larger row count
+	// indicates corruption.
 	if n > uint64(len(r.buf)) {
 		return b, corruptf("%d entries cannot fit in %d bytes", n, len(r.buf))
 	}

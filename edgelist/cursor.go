@@ -1,8 +1,8 @@
 package edgelist
 
-// cursor iterates over the live entries of a page by merging its base rows and deltas. It is
-// positioned between entries: everything before baseIdx and deltaIdx sorts before everything at or
-// after them. It can therefore change direction at any point.
+// cursor iterates over a page's entries by merging the encoded rows (indexed by baseIdx) with the
+// changes made since they were encoded (indexed by deltaIdx). Both indexes always mark the same
+// point between two entries, so the cursor can change direction at any time.
 type cursor struct {
 	p                 *Page
 	baseIdx, deltaIdx int
@@ -31,10 +31,11 @@ func (p *Page) after(k Key) cursor {
 	return c
 }
 
-// atRank returns a cursor before the entry with zero-based rank r, or at the end of the page if
-// there is no such entry.
+// atRank returns a cursor before the entry at zero-based index r in key order, or at the end of the
+// page if there is no such entry.
 func (p *Page) atRank(r int) cursor {
-	// An entry's rank differs from its index in the base rows by the net number of rows that earlier deltas add.
+	// An entry's position in the page is its index in the encoded rows, adjusted for the rows that
+	// p.deltas inserts or deletes before it.
 	shift := 0 // rows inserted minus rows deleted by the deltas seen so far
 	for i := range p.deltas {
 		d := &p.deltas[i]
@@ -128,7 +129,7 @@ func (c *cursor) rank() int {
 	return n
 }
 
-// appendRows appends the entries of p to t, with p's deltas applied.
+// appendRows appends the current entries of p to t, including the changes in p.deltas.
 func (p *Page) appendRows(t *table) {
 	i := 0
 	for j := range p.deltas {

@@ -2,7 +2,7 @@ package edgelist
 
 import "slices"
 
-// delta is an insert, update or delete that overlays a page's encoded base rows. It contains no
+// delta is an insert, update or delete made after a page's rows were encoded. It contains no
 // pointers, so slices of deltas are cheap to copy.
 type delta struct {
 	id    uint64
@@ -50,8 +50,8 @@ func (p *Page) deltaBound(o Order, k Key) int {
 	return lo
 }
 
-// location holds the indexes of a key in a page's base rows and deltas. If the key is absent, they
-// are its insertion points.
+// location holds a key's index in a page's encoded rows (baseIdx) and in the page's later changes
+// (deltaIdx). If either lacks the key, that index is where the key would be inserted.
 type location struct {
 	baseIdx, deltaIdx int
 	inBase, inDelta   bool
@@ -141,8 +141,9 @@ func (p *Page) countUnflushed() int {
 	return n
 }
 
-// markFlushed marks all deltas as stored. It discards deletions of keys that are not in the base
-// rows, because each one only cancels an insert from an earlier merge operand.
+// markFlushed marks all changes in p.deltas as written to storage. It discards deletions of keys
+// that are not in the page's encoded rows. Such a deletion only cancels an insert in an earlier
+// merge operand, so it is not needed once it has been written.
 func (p *Page) markFlushed() {
 	hasNoOp, inUse := false, 0
 	for i := range p.deltas {

@@ -12,7 +12,7 @@ const MaxProps = 1<<10 + 128
 
 // Errors returned by this package. Test for them with errors.Is.
 var (
-	// ErrCorrupt indicates a malformed page or operand, or pages that are inconsistent.
+	// ErrCorrupt indicates a malformed page or merge operand, or pages that contradict each other.
 	ErrCorrupt = errors.New("edgelist: corrupt")
 	// ErrPropsTooLarge is returned if an edge's properties exceed MaxProps. The list is unchanged.
 	ErrPropsTooLarge = errors.New("edgelist: properties too large")
@@ -31,7 +31,8 @@ type Edge struct {
 	Props []byte // opaque, at most MaxProps bytes; nil if empty
 }
 
-// Order is a sort order of edges. It also identifies the tree that stores that order.
+// Order is a sort order of edges. A large list has one B+ tree per order, so an Order also
+// identifies a tree.
 type Order uint8
 
 // The supported sort orders.
@@ -54,7 +55,7 @@ type Key struct {
 	ID   uint64
 }
 
-// minKey returns the smallest key in both orders.
+// minKey returns the smallest possible key, whether edges are sorted by ID or by time.
 func minKey() Key { return Key{Time: math.MinInt64} }
 
 // key returns the sort key of (t, id) in order o.
@@ -81,8 +82,8 @@ func (o Order) compare(a, b Key) int {
 	return 0
 }
 
-// PageID identifies a page within its list. The zero value is the head. Tree pages are numbered
-// from 1, and numbers are unique across both trees.
+// PageID identifies a page within its list. The zero value identifies the head page, the list's
+// entry point. B+ tree pages are numbered from 1, and the list's two trees never share a number.
 type PageID struct {
 	Order Order
 	Num   uint32
@@ -96,20 +97,20 @@ func (id PageID) String() string {
 	return fmt.Sprintf("%s/%d", id.Order, id.Num)
 }
 
-// pack encodes the ID as an integer that sorts in flush order: the head, the by-id pages, then the
-// by-time pages.
+// pack encodes the ID as an integer that sorts in the order in which pages are written: the head
+// page, the pages of the ByID tree, then the pages of the ByTime tree.
 func (id PageID) pack() uint64 { return uint64(id.Order)<<32 | uint64(id.Num) }
 
 func unpack(v uint64) PageID { return PageID{Order: Order(v >> 32), Num: uint32(v)} }
 
-// Source reads the pages of a list. Page returns nil, nil for an absent page. This package never
-// modifies the returned pages, and passes errors on to its caller.
+// Source reads the pages of a list. Its Page method returns nil, nil for an absent page. This package never
+// modifies a page that it gets from a Source, and propagates any error that the Source returns.
 type Source interface {
 	Page(id PageID) (*Page, error)
 }
 
-// Sink receives the modified pages of a list. The argument p is the updated page, which may be
-// cached. The sink takes ownership of value and operand.
+// Sink receives the modified pages of a list. In Put and Merge, p is the updated page, which the
+// Sink may cache. The Sink takes ownership of the byte slices passed to it.
 type Sink interface {
 	// Put stores value as the whole page.
 	Put(id PageID, p *Page, value []byte) error

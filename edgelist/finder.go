@@ -1,11 +1,12 @@
 package edgelist
 
-// Finder looks up many peers in one list. It caches the current leaf, so lookups in ascending order
-// cost about as much as merging two sorted lists. Any other order works too.
+// Finder looks up many edges of one list by peer ID. It caches the last B+ tree leaf that it read,
+// so lookups in ascending ID order cost about as much as merging two sorted lists. Lookups in any
+// other order are also correct.
 type Finder struct {
 	list *List
 	leaf *Page
-	// leaf covers the peers in [lower, upper). upper is valid only if hasUpper is set.
+	// The cached leaf page covers peer IDs in [lower, upper). upper is valid only if hasUpper is set.
 	lower, upper uint64
 	hasUpper     bool
 }

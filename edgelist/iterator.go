@@ -7,14 +7,15 @@ import "math"
 type Query struct {
 	Order      Order
 	Descending bool
-	// From, if non-nil, is an exclusive starting key. The edge need not exist.
+	// From, if non-nil, is the key after which iteration starts. The list need not have an edge with
+	// that key.
 	From *Key
-	// Skip is the number of edges to skip. In tree form it costs O(log n), unless ByID is combined
-	// with a time window.
+	// Skip is the number of edges to skip. If the list has been split into B+ tree pages, skipping
+	// costs O(log n), unless Order is ByID and Since or Until is set.
 	Skip uint64
-	// Since and Until select edges with Since <= Time < Until. If both are 0 there is no window. An
-	// Until of math.MaxInt64 means no upper bound. ByTime reads only the window, whereas ByID scans
-	// and filters the whole list.
+	// Since and Until select edges with Since <= Time < Until. If both are 0, edges are not filtered
+	// by time. An Until of math.MaxInt64 means no upper bound. A query in ByTime order reads only the
+	// matching range, whereas one in ByID order scans and filters the whole list.
 	Since, Until int64
 	// OmitProps allows the iterator to skip properties, which cost an extra lookup per edge in ByTime order.
 	OmitProps bool
@@ -99,8 +100,8 @@ func (it *Iterator) Next() bool {
 	return true
 }
 
-// start positions the iterator before the first edge. It seeks by key, or by rank if the query
-// skips edges.
+// start positions the iterator before the first edge to return. It seeks by key or, if the query
+// skips edges, by index.
 func (it *Iterator) start() error {
 	if it.q.windowed() && it.q.Since >= it.q.Until && it.q.Until != math.MaxInt64 ||
 		it.lo.compare(it.q.Order, it.hi) >= 0 || it.q.Skip >= it.list.Count() && it.q.Skip > 0 {
@@ -125,7 +126,7 @@ func (it *Iterator) start() error {
 	if err != nil {
 		return err
 	}
-	// Skip is less than the count, so the sum does not overflow.
+	// Skip was checked above to be less than the list's edge count, so the sum cannot overflow.
 	target := rank + it.q.Skip
 	if it.q.Descending {
 		target = rank - it.q.Skip
@@ -159,7 +160,7 @@ func (it *Iterator) seek(g gap) error {
 	return it.skipFiltered()
 }
 
-// seekRank positions the iterator so that the number of edges that sort before it equals rank.
+// seekRank positions the iterator before the edge whose zero-based index in ascending order is rank.
 func (it *Iterator) seekRank(rank uint64) error {
 	p, level, err := it.root()
 	for ; level > 0 && err == nil; level-- {
@@ -192,7 +193,8 @@ func (it *Iterator) root() (*Page, uint8, error) {
 	return p, root.height, err
 }
 
-// skipFiltered applies Query.Skip one edge at a time. A ByID query that filters by time cannot seek by count.
+// skipFiltered applies Query.Skip one edge at a time. This is needed for a ByID query with a time filter,
+// because the subtree counts normally used for skipping include edges that the filter excludes.
 func (it *Iterator) skipFiltered() error {
 	for range it.q.Skip {
 		if ok, err := it.step(); err != nil || !ok {
@@ -274,7 +276,8 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 	return c.next(r)
 }
 
-// fetchProps looks up the current edge's properties, which are stored only in by-id order.
+// fetchProps looks up the current edge by peer ID to get its properties, because the time-ordered
+// index does not store them.
 func (it *Iterator) fetchProps() error {
 	head := it.list.head
 	if it.q.OmitProps || head.tree == nil && head.propBytes == 0 || head.tree != nil && head.tree.withProps == 0 {

@@ -5,14 +5,15 @@ import (
 	"math"
 )
 
-// List reads an edge list. It loads the head when it is opened and other pages on demand, so its
-// Source must be a consistent snapshot. A List is safe for concurrent use if its Source is.
+// List reads an edge list. Open loads only the head page, and other pages are loaded on demand, so
+// the Source must be a consistent snapshot. A List is safe for concurrent use if its Source is.
 type List struct {
 	src  Source
 	head *Page // the head page; empty rather than nil if the list does not exist
 }
 
-// Open reads the head of a list. If the head is absent, the list is empty.
+// Open opens the list stored in src by reading its head page. If that page does not exist, the list
+// is empty.
 func Open(src Source) (*List, error) {
 	head, _, err := readHead(src)
 	if err != nil {
@@ -21,7 +22,8 @@ func Open(src Source) (*List, error) {
 	return &List{src: src, head: head}, nil
 }
 
-// readHead returns the head page, or an empty packed page if the head is not stored.
+// readHead returns the list's head page. If none is stored, it returns a page that represents an
+// empty list.
 func readHead(src Source) (head *Page, stored bool, err error) {
 	switch head, err = src.Page(PageID{}); {
 	case err != nil:
@@ -42,8 +44,8 @@ func (l *List) Count() uint64 {
 	return uint64(l.head.live)
 }
 
-// CountFromHead returns the number of edges of the list that has the given head page, without
-// opening the list. A nil page is an empty list. If the page is not a head page, ok is false.
+// CountFromHead returns a list's edge count using only its head page. It returns 0 for a nil page.
+// If the page is not a head page, ok is false.
 func CountFromHead(head *Page) (n uint64, ok bool) {
 	if head == nil {
 		return 0, true
@@ -143,7 +145,8 @@ func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 	return p, err
 }
 
-// loadNode loads a tree page and verifies that its kind matches its order and level.
+// loadNode loads a B+ tree page and verifies that it is the kind of page expected at the given
+// level of the tree sorted by o.
 func (l *List) loadNode(o Order, num uint32, level uint8) (*Page, error) {
 	id := PageID{Order: o, Num: num}
 	p, err := l.src.Page(id)

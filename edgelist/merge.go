@@ -8,8 +8,8 @@ type Part struct {
 	Tag  uint16
 }
 
-// MergeIterator iterates over several lists as if they were one. The tag of a list is the last
-// component of the sort key of its edges, so the order is total even if lists have equal keys.
+// MergeIterator iterates over several lists as if they were one. Edges from different lists that
+// have equal sort keys are ordered by Part.Tag.
 type MergeIterator struct {
 	current mergeInput   // the input that holds the current edge
 	waiting []mergeInput // the other inputs, each positioned at an edge that was not returned yet
@@ -21,9 +21,9 @@ type mergeInput struct {
 	tag uint16
 }
 
-// Merge returns an iterator positioned before the first edge that q selects from the lists. fromTag
-// is the tag that belongs to q.From. For k nonempty lists, q.Skip costs O(k² log q.Skip) seeks. If
-// only one list has edges, the cost is that of List.Iter.
+// Merge returns an iterator positioned before the first edge that q selects from the lists. fromTag is the
+// Part.Tag of the list that q.From came from; it breaks ties between equal keys. For k nonempty lists,
+// q.Skip costs O(k² log q.Skip) seeks. If only one list has edges, the cost is that of List.Iter.
 func Merge(parts []Part, q Query, fromTag uint16) MergeIterator {
 	var m MergeIterator
 	for _, p := range parts {
@@ -52,11 +52,13 @@ func Merge(parts []Part, q Query, fromTag uint16) MergeIterator {
 	return m
 }
 
-// distributeSkip divides skip among inputs that have not started. It returns false if the inputs
-// have fewer than skip edges, or on an error.
+// distributeSkip computes how many edges each input must skip so that the total skipped in merged
+// order equals skip. The inputs must not have been advanced yet. It returns false if they have too
+// few edges, or on an error.
 //
-// Each round looks step edges ahead in all k inputs and selects the earliest of these edges. At most
-// k × (step - 1) edges precede it, which is less than skip, so its input can skip step edges.
+// Each round picks a step size s, examines the next s-th edge of each of the k inputs, and selects
+// the earliest. At most k × (s - 1) edges precede that edge, which is fewer than remain to be
+// skipped. The selected input can therefore safely skip s edges.
 func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 	for _, in := range inputs {
 		in.q.Skip = 0
@@ -82,13 +84,14 @@ func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 	return true
 }
 
-// before reports whether the edge of a precedes that of b in the order of iteration.
+// before reports whether input a's current edge precedes input b's in iteration order.
 func (a mergeInput) before(b mergeInput) bool {
 	c := a.q.Order.compare(Key{Time: a.edge.Time, ID: a.edge.Peer}, Key{Time: b.edge.Time, ID: b.edge.Peer})
 	return (cmp.Or(c, cmp.Compare(a.tag, b.tag)) > 0) == a.q.Descending
 }
 
-// advance moves an input to its next edge. An input that fails becomes the current one.
+// advance moves an input to its next edge. On an error, it stores the input in m.current so that
+// Tag identifies the list that failed.
 func (m *MergeIterator) advance(in mergeInput) bool {
 	ok := in.Next()
 	if in.err != nil {

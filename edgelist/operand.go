@@ -75,7 +75,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 	return op, nil
 }
 
-// edit refers to one put or drop in a sequence of operands.
+// edit refers to one row write or deletion in a sequence of merge operands.
 type edit struct {
 	key  Key
 	op   int32
@@ -83,7 +83,8 @@ type edit struct {
 	drop bool
 }
 
-// edits is the combined effect of a page's operands: the newest edit of each key, in key order.
+// edits is the combined effect of a page's merge operands: the newest write or deletion of each
+// key, in key order.
 type edits struct {
 	kind    kind
 	weight  int
@@ -124,7 +125,7 @@ func (e *edits) add(op int32, b *block, drop bool) {
 	}
 }
 
-// sort orders the edits and keeps the newest of each key.
+// sort orders the edits by key and keeps only the newest edit for each key.
 func (e *edits) sort() error {
 	o := e.kind.order()
 	slices.SortFunc(e.list, func(a, b edit) int {
@@ -150,9 +151,9 @@ func (e *edits) sort() error {
 // rowOf returns the row that c inserts or updates.
 func (e *edits) rowOf(c *edit) row { return e.ops[c.op].puts.rowAt(int(c.row)) }
 
-// Combine merges operands of one page, oldest first, into a single equivalent operand. The result
-// has no more entries than the inputs, and each takes at most 28 bytes plus its properties. Combine
-// returns ErrCorrupt for a malformed operand.
+// Combine turns the merge operands of one page, given oldest first, into a single equivalent
+// operand. The result has no more entries than the inputs, and each entry takes at most 28 bytes
+// plus its properties. Combine returns ErrCorrupt for a malformed operand.
 func Combine(operands [][]byte) ([]byte, error) {
 	if len(operands) == 0 {
 		return nil, corruptf("no operands to combine")
@@ -175,9 +176,9 @@ func Combine(operands [][]byte) ([]byte, error) {
 	return appendOperand(nil, all.kind, all.weight, all.version, &puts, &drops), nil
 }
 
-// Fold applies operands, oldest first, to an encoded page and returns the new page. A nil base is
-// an empty page. The result does not depend on how the operands were combined earlier. Fold returns
-// ErrCorrupt if an input is malformed or the kinds do not match.
+// Fold applies merge operands, oldest first, to the encoded page base and returns the new page. A nil base
+// is an empty page. The result is the same whether or not some operands were first joined by Combine. Fold
+// returns ErrCorrupt if an input is malformed or the inputs are for different kinds of page.
 func Fold(base []byte, operands [][]byte) ([]byte, error) {
 	var p Page
 	if base != nil {

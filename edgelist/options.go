@@ -23,7 +23,7 @@ const (
 	maxPageBytes    = 1 << 20
 )
 
-// DefaultOptions returns the default options. BenchmarkThresholds compares alternatives.
+// DefaultOptions returns the default options. Run BenchmarkThresholds to compare them with other values.
 func DefaultOptions() Options {
 	return Options{SplitEntries: 512, MaxPageBytes: 16 << 10, MaxDeltas: 128, MaxChildren: 256}
 }

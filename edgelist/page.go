@@ -6,9 +6,9 @@ import (
 	"unsafe"
 )
 
-// Page is one page of a list. It consists of encoded base rows, which are searched in place, and a
-// small sorted set of deltas, which mirror the merge operands stored on top of them. A page is
-// immutable once it has been passed to a Sink.
+// Page is one page of an edge list. It consists of encoded rows (the base rows), which are searched
+// without being decoded, and a small sorted set of later changes (deltas). On disk, the deltas are
+// stored as merge operands. A page is immutable once it has been passed to a Sink.
 type Page struct {
 	kind      kind
 	block             // the base rows
@@ -37,8 +37,8 @@ type root struct {
 	height uint8
 }
 
-// maxHeight limits the branch levels of a tree. Even a binary tree runs out of page numbers before
-// it exceeds this height.
+// maxHeight limits the number of branch levels in a tree. A valid tree cannot be taller: even with
+// only two children per branch, it would run out of 32-bit page numbers.
 const maxHeight = 32
 
 // maxEncodedBytes limits the size of a page or operand, so that offsets and row indexes fit in
@@ -48,8 +48,8 @@ const maxEncodedBytes = 1<<(32-numDeltaFlags) - 1
 // IsOperand reports whether b is a merge operand rather than a page.
 func IsOperand(b []byte) bool { return len(b) > 0 && b[0]&flagOperand != 0 }
 
-// DecodePage parses an encoded page. The page retains b, which the caller must not modify.
-// DecodePage returns ErrCorrupt for an invalid header or length. Only Check verifies key order.
+// DecodePage parses an encoded page. The page retains b, which the caller must not modify. DecodePage
+// returns ErrCorrupt for an invalid header or length. It does not verify key order; use Check for that.
 func DecodePage(b []byte) (*Page, error) {
 	p := new(Page)
 	if err := p.decode(b); err != nil {
@@ -191,7 +191,7 @@ func (p *Page) MemSize() int {
 	return n
 }
 
-// clone returns a modifiable copy of p that shares the base rows.
+// clone returns a modifiable copy of p. The copy shares p's encoded rows, which are immutable.
 func (p *Page) clone() *Page {
 	c := *p
 	c.deltas = make([]delta, len(p.deltas), len(p.deltas)+4)

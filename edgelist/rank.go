@@ -42,8 +42,8 @@ func (c *cursor) edgesBefore() uint64 {
 	return n
 }
 
-// sumTo sums the counts of rows [i, j), stopping before the sum would reach limit. It returns the
-// sum and the index of the first row that it did not include.
+// sumTo sums the count column of rows [i, j), stopping before the sum would reach limit. It returns
+// the sum and the index of the first row that it did not include.
 func (b *block) sumTo(i, j int, limit uint64) (sum uint64, stop int) {
 	col := b.cols[colCount]
 	for ; i < j; i++ {
@@ -81,8 +81,8 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 	return before + uint64(c.rank()), nil
 }
 
-// childAtRank finds the child of a branch that contains the given rank. It returns a cursor before
-// that child and the rank relative to the child.
+// childAtRank finds the child of branch page p that holds a given edge. rank is the edge's index among all
+// edges under p. It returns a cursor before that child and the edge's index within the child's subtree.
 func (p *Page) childAtRank(rank uint64) (cursor, uint64) {
 	c := p.first()
 	for {

@@ -11,8 +11,8 @@ type pathStep struct {
 	last  bool // the page is the last of its level
 }
 
-// splitBias selects the split point of an overfull page. Most lists grow at one end, and even
-// splits would leave all their pages half empty.
+// splitBias selects where an overfull page is split. Most lists grow at one end, so always
+// splitting in the middle would leave their pages permanently half empty.
 type splitBias uint8
 
 const (
@@ -168,9 +168,9 @@ func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 	return w.replaceChildren(o, depth, left.key(o), []uint32{left.child, right.child}, parts)
 }
 
-// replaceChildren writes parts in place of the pages nums and adds them to the parent of
-// w.path[depth]. The first part keeps the separator sep. The caller must already have removed the
-// parent's entries for the other pages.
+// replaceChildren replaces the pages whose numbers are in nums with one page per element of parts, and adds
+// the new pages to the parent of w.path[depth]. The first new page reuses the separator key sep. The caller
+// must already have removed the parent's entries for all replaced pages except the first.
 func (w *Writer) replaceChildren(o Order, depth int, sep Key, nums []uint32, parts []table) error {
 	children, err := w.writePages(o, sep, nums, parts)
 	if err != nil {
@@ -183,8 +183,9 @@ func (w *Writer) replaceChildren(o Order, depth int, sep Key, nums []uint32, par
 	return nil
 }
 
-// writePages writes each part as a page and returns the branch entries that point to them. It
-// reuses the page numbers nums first, and removes those that are left over.
+// writePages writes each element of parts as a page and returns the branch entries that point to
+// those pages. It reuses the page numbers in nums before allocating new ones, and deletes any page
+// in nums that it does not reuse.
 func (w *Writer) writePages(o Order, sep Key, nums []uint32, parts []table) ([]row, error) {
 	children := make([]row, 0, len(parts))
 	for i := range parts {
@@ -241,7 +242,8 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 	var parts []table
 	from, propBytes := 0, 0
 	if rows.kind.isBranch() {
-		// Split evenly, because every branch needs at least two children.
+		// Distribute the children evenly, so that the last branch page is not left with fewer than the
+		// required two.
 		for n := (rows.n + w.opt.MaxChildren - 1) / w.opt.MaxChildren; n > 1; n-- {
 			size := (rows.n - from) / n
 			parts = append(parts, rows.slice(from, from+size))
@@ -260,8 +262,9 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 	return append(parts, rows.slice(from, rows.n))
 }
 
-// splitIndex returns the index at which to split rows. Each row is weighted by its share of both
-// the entry limit and the byte limit. Each half of a branch gets at least two children.
+// splitIndex returns the index at which to split rows. Pages limit both entry count and bytes, so
+// it measures each row by how much of both limits the row uses. If a branch page is split, each
+// side gets at least two children.
 func (w *Writer) splitIndex(rows *table, bias splitBias) int {
 	weigh := func(i int) int {
 		return w.opt.MaxPageBytes + w.opt.SplitEntries*(leafRowBytes+propsRowBytes+rows.propsLenAt(i))

@@ -2,8 +2,8 @@ package edgelist
 
 import "encoding/binary"
 
-// table holds decoded entries in columns, sorted by key. It is the reusable buffer from which pages
-// are encoded. Only the columns of its kind are filled.
+// table is a reusable buffer for building a page. It holds decoded entries column by column, sorted
+// by key. Only the columns that this kind of page stores are filled.
 type table struct {
 	kind  kind
 	n     int
@@ -180,7 +180,7 @@ func (t *table) sorted() (int, bool) {
 	return 0, true
 }
 
-// appendTo appends the table as a block of the given columns.
+// appendTo encodes the given columns of t as a block and appends the result to dst.
 func (t *table) appendTo(dst []byte, cols columns) []byte {
 	dst = binary.AppendUvarint(dst, uint64(t.n))
 	if t.n == 0 {
@@ -226,8 +226,8 @@ func (t *table) appendPropsTo(dst []byte) []byte {
 	return dst
 }
 
-// appendValues appends each value minus min in width bytes. dst must have capacity for the values
-// plus eight bytes.
+// appendValues subtracts min from each value and appends the difference as an integer of width
+// bytes. dst must have capacity for the encoded values plus eight bytes.
 func appendValues(dst []byte, values []uint64, min uint64, width int) []byte {
 	if width == 0 {
 		return dst

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// treeInsert adds r to both trees unless an edge to its peer exists.
+// treeInsert adds r to the list's by-ID and by-time B+ trees, unless the list already has an edge to r.id.
 func (w *Writer) treeInsert(r row) (bool, error) {
 	at, err := w.descend(ByID, Key{ID: r.id})
 	if err != nil {
@@ -40,7 +40,7 @@ func (w *Writer) timeInsert(r row) error {
 	return w.modifyLeaf(ByTime, at, 1, func(p *Page) { p.put(at, r) })
 }
 
-// treeDelete removes the edge to peer from both trees.
+// treeDelete removes the edge to peer from the list's by-ID and by-time B+ trees.
 func (w *Writer) treeDelete(peer uint64) (row, bool, error) {
 	k := Key{ID: peer}
 	at, err := w.descend(ByID, k)
@@ -138,7 +138,7 @@ func (w *Writer) promote() error {
 	return w.buildTree(ByTime, &rows)
 }
 
-// buildTree builds tree o from rows, which must be sorted in that order.
+// buildTree builds the B+ tree for sort order o. rows must already be sorted in that order.
 func (w *Writer) buildTree(o Order, rows *table) error {
 	w.head.tree.roots[o] = root{}
 	parts := w.partition(rows, splitEven)
@@ -149,8 +149,8 @@ func (w *Writer) buildTree(o Order, rows *table) error {
 	return w.buildBranches(o, children)
 }
 
-// buildBranches adds branch levels above the pages in top until a single root remains. Those pages
-// must be at the height of the current root.
+// buildBranches adds levels of branch pages to a B+ tree until it has a single root. top must list
+// the pages of the tree's current highest level.
 func (w *Writer) buildBranches(o Order, top []row) error {
 	r := &w.head.tree.roots[o]
 	for len(top) > 1 {

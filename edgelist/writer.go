@@ -220,8 +220,8 @@ func (w *Writer) setHead(p *Page) {
 	w.headState = pageState{page: p, mutable: true, dirty: true, needsPut: true}
 }
 
-// mutablePage marks a tree page dirty and returns a modifiable version of it. p must be the
-// writer's current version of the page.
+// mutablePage marks a B+ tree page dirty and returns a version of it that may be modified. p must
+// be the page that w currently returns for id.
 func (w *Writer) mutablePage(id PageID, p *Page) *Page {
 	s := w.pages[id.pack()]
 	if s == nil {
@@ -257,7 +257,7 @@ func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 	return p, nil
 }
 
-// encode builds a page without deltas from rows.
+// encode builds a fully compacted page from rows.
 func (w *Writer) encode(version uint64, rows *table) (*Page, error) {
 	w.buf = appendPage(w.buf[:0], 0, version, rows)
 	p, err := DecodePage(bytes.Clone(w.buf))
@@ -277,9 +277,9 @@ func (w *Writer) remove(id PageID) {
 	*s = pageState{removed: true, dirty: !s.unstored, unstored: s.unstored}
 }
 
-// Flush passes every modified page to sink once, in PageID order. Those pages become immutable, and
-// later modifications work on copies. Changes are written as a merge operand unless the page is
-// small, was restructured, or has accumulated MaxDeltas changes.
+// Flush passes every modified page to sink once, in PageID order. Those pages become immutable, and later
+// modifications work on copies. Flush normally writes only a page's changes, as a merge operand. It writes
+// the whole page if the page is small, was restructured, or has accumulated MaxDeltas changes.
 func (w *Writer) Flush(sink Sink) error {
 	if w.err != nil {
 		return w.err
@@ -374,8 +374,8 @@ func (w *Writer) loadRows(p *Page) *table {
 	return &w.rows
 }
 
-// collectChanges fills w.puts and w.drops with the unflushed changes of p. It returns the merge
-// operand's weight, which is the number of changes but at least 1.
+// collectChanges fills w.puts and w.drops with the unflushed changes of p. It returns the number of
+// changes, but at least 1, for use as the weight of the merge operand.
 func (w *Writer) collectChanges(p *Page) int {
 	w.puts.reset(p.kind)
 	w.drops.reset(p.kind)
@@ -393,8 +393,9 @@ func (w *Writer) collectChanges(p *Page) int {
 	return max(1, w.puts.n+w.drops.n)
 }
 
-// A page is written in full if it is at most putRatio times the size of its merge operand, because
-// full pages are cheaper to read. Pages of up to smallPage bytes are always written in full.
+// A modified page is written in full, instead of as a merge operand, if the page is at most
+// putRatio times as large as the operand. Full pages are cheaper to read. Pages of up to smallPage
+// bytes are always written in full.
 const (
 	putRatio  = 2
 	smallPage = pageOverhead + 2*leafRowBytes

@@ -17,15 +17,16 @@ const (
 	EdgeDeleted
 	EdgeUpdated // the time or the properties changed
 	CounterChanged
-	// SlotsMoved records a split. Later changes of the moved slots are in the child shard's log.
+	// SlotsMoved records that a shard split moved hash slots to a new shard. Later changes to those
+	// slots are in the new shard's change log.
 	SlotsMoved
-	// ListRepaired records that an inverse list was corrected to match a forward edge. Earlier
-	// reads of the slot may have been wrong.
+	// ListRepaired records that the inverse copy of an edge was corrected to match the forward copy.
+	// Earlier reads of the affected hash slot may have returned wrong data.
 	ListRepaired
 )
 
-// Change is a decoded change log record. Writing an edge changes two lists, and each change is
-// logged by the shard that stores the list.
+// Change is a decoded change log record. Writing an edge changes the edge lists of both its source
+// and its destination. Each of the two changes is logged by the shard that stores that list.
 type Change struct {
 	// Position is the change's sequence number in its shard. The numbers increase but may have
 	// gaps.
@@ -41,8 +42,9 @@ type Change struct {
 	Deleted bool // the counter was removed
 	Expires bool // the counter has an expiry time; expiration itself is not logged
 
-	// StringID and PeerStringID are the string IDs of the vertex and of Edge.Peer, if their types have
-	// them. They are not stored in the log. Package dictionary sets them for watches and sinks.
+	// StringID and PeerStringID are the string IDs of the changed vertex and of Edge.Peer, if those
+	// vertex types use string IDs. They are not stored in the log. The dictionary package fills them
+	// in before the change is sent to a watch or sink.
 	StringID, PeerStringID string
 
 	Child     uint32 // for SlotsMoved, the new shard
@@ -67,8 +69,8 @@ type ChangeBounds struct {
 	Floor, Last uint64
 }
 
-// Covers returns ErrNotFresh if c refers to an edge type or metric that s does not declare. A shard
-// can receive a new schema shortly before this node does.
+// Covers returns ErrNotFresh if c refers to an edge type or metric that s does not declare. That can happen
+// briefly after a schema change, if the shard that logged c received the new schema before this node.
 func (s *Schema) Covers(c *Change) error {
 	known := true
 	switch c.Kind {
@@ -120,10 +122,11 @@ type ChangeRows struct {
 	Timeline uint64
 	Owners   []ShardDescriptor // the owners of all slots, as known to the shard
 	Origin   *SplitOrigin      // nil unless a split created the shard
-	// Floor is the sequence number up to which the log is trimmed. Rows is empty if the request starts
-	// before it.
+	// Floor is the sequence number up to which the log has been trimmed. Rows is empty if the
+	// requested start position is less than Floor.
 	Floor uint64
-	// Through is the sequence number up to which Rows is complete.
+	// Through is the last sequence number that this response covers. Rows includes every requested
+	// change up to that number.
 	Through uint64
 	Rows    [][]byte // the first row may include changes before the requested position
 }

@@ -2,7 +2,7 @@ package graph
 
 import "github.com/lianadb/liana/kv/counter"
 
-// CounterRef identifies a free-form counter if Key is set, and a metric of a vertex otherwise.
+// CounterRef identifies a counter, by Key if it is set, and otherwise by Vertex and Metric.
 type CounterRef struct {
 	Vertex Vertex
 	Metric Metric
@@ -26,7 +26,7 @@ type CounterValue struct {
 	ExpireAt int64
 }
 
-// Increment adds Delta to a counter, unless the sum would leave [Min, Max].
+// Increment adds Delta to a counter, unless the new value would be outside [Min, Max].
 type Increment struct {
 	Counter        CounterRef
 	Delta          int64

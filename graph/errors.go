@@ -36,11 +36,12 @@ var (
 	ErrDegreeLimit = errors.New("the source vertex has too many edges; nothing was changed")
 	// ErrDiskFull means that free disk space is below the configured reserve.
 	ErrDiskFull = errors.New("free disk space is below the reserve; nothing was changed")
-	// ErrTrimmed means that changes were removed by retention. See TrimmedError.
+	// ErrTrimmed means that the requested changes were deleted from the change log by its retention
+	// limits. See TrimmedError.
 	ErrTrimmed = errors.New("the requested changes are no longer in the change log")
 	// ErrDeleting means that a write involves a vertex whose deletion is in progress.
 	ErrDeleting = errors.New("the vertex is being deleted; nothing was changed")
-	// ErrHidden means that an endpoint of a new edge is hidden.
+	// ErrHidden means that the source or destination vertex of a new edge is hidden.
 	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
 	// ErrTooManyJobs means that a shard already runs the maximum number of vertex jobs.
 	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden or unhidden")
@@ -105,8 +106,8 @@ func Invalidf(field, limit, format string, args ...any) error {
 type MovedError struct {
 	Shard  uint32
 	Leader string // ID of the leader's node, or "" if it is unknown
-	// Owners is set if the shard does not own the requested slot. It holds the shard's descriptors
-	// for all slots, from which the caller learns the new owner.
+	// Owners is set if the shard does not own the requested slot. It is the shard's copy of the slot
+	// ownership table, in which the caller can find the new owner.
 	Owners []ShardDescriptor
 }
 
@@ -123,12 +124,13 @@ func (e *MovedError) Error() string {
 // Unwrap returns kv.ErrNotLeader.
 func (e *MovedError) Unwrap() error { return kv.ErrNotLeader }
 
-// LeaderTimeout is how long a request waits for a shard to have a reachable leader, even if its deadline is later.
-// It is long enough for an ordinary election and short enough to report a lost quorum within 3 seconds.
+// LeaderTimeout is the longest that a request waits for a shard to have a reachable leader, even if
+// the request's deadline is later. It is long enough for an ordinary election and short enough to
+// report a lost quorum within 3 seconds.
 const LeaderTimeout = 2500 * time.Millisecond
 
-// IsWrongReplica reports whether err means that the replica proposed nothing and that another node
-// may lead the shard.
+// IsWrongReplica reports whether err means that the request was never proposed to Raft and that
+// another node may be the shard's leader.
 func IsWrongReplica(err error) bool {
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
 		return false

@@ -9,7 +9,7 @@ import (
 // FillKind selects the data to read for a fill, which is a read that populates one cache entry.
 type FillKind uint8
 
-// Fill kinds.
+// These are the kinds of data that can be read to populate a cache entry.
 const (
 	FillCounts FillKind = iota + 1 // all metrics of a vertex, and the lengths of its lists
 	FillNewest                     // the newest edges of a list
@@ -28,8 +28,8 @@ type FillRequest struct {
 	Kind        FillKind
 	List        ListKey // FillCounts uses only the vertex
 	MinPosition uint64  // the shard must have reached this position
-	// First and Span select the peer IDs [First, First+Span) for FillPeers. Span is a multiple of
-	// 8. The fill is omitted if the list contains fewer than MinPeers of these IDs.
+	// First and Span apply to FillPeers, and select the neighbor IDs in [First, First+Span). Span is a
+	// multiple of 8. No data is returned if the list has fewer than MinPeers neighbors in that range.
 	First          uint64
 	Span, MinPeers uint64
 	Edges          int // number of edges for FillNewest

@@ -17,12 +17,13 @@ type ReplicaHealth struct {
 	Failed bool
 	// SlowDisk describes a slow or stalled disk. It is empty otherwise.
 	SlowDisk string
-	// Stuck is one of the replica's stuck outbox streams, or nil.
+	// Stuck describes a queue of updates that this replica is failing to deliver to another shard, or
+	// is nil if there is none.
 	Stuck *StuckOutbox
 }
 
-// StuckOutbox describes an outbox stream whose pending changes do not reach their destination shard.
-// Inverse edges and derived counters there are out of date.
+// StuckOutbox describes a queue of updates that are not reaching their destination shard. That
+// shard's inverse edges and derived counters are out of date.
 type StuckOutbox struct {
 	To       uint32        // destination shard
 	For      time.Duration // time without progress

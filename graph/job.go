@@ -25,7 +25,7 @@ func (s VertexState) HidesEdges() bool { return s == VertexHiding || s == Vertex
 // VertexOp is an operation on a whole vertex.
 type VertexOp uint8
 
-// Operations.
+// These are the operations on a whole vertex.
 const (
 	VertexGet VertexOp = iota // returns the state without changing it
 	VertexDelete

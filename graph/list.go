@@ -9,15 +9,15 @@ import (
 // Direction selects one of the lists that a vertex has for an edge type.
 type Direction uint8
 
-// Directions that clients can read.
+// Clients can read edge lists in these directions.
 const (
 	Out Direction = iota // outgoing edges
 	In                   // incoming edges
 )
 
-// The edges of a hidden vertex move to separate lists, so reads, counts and derived counters need
-// no filter. A hidden forward edge has a flag byte before its properties that records which
-// endpoints hide it. It becomes visible again when neither does.
+// The edges of a hidden vertex move to separate lists, so reads and counts do not have to filter them out.
+// Each edge in a HiddenOut list has a flag byte before its properties that records whether its source, its
+// destination or both are hidden. The edge becomes visible again when neither vertex is hidden.
 const (
 	HiddenOut Direction = In + 1 // hidden forward edges
 	HiddenIn  Direction = In + 2 // hidden inverse edges, stored without properties
@@ -34,7 +34,7 @@ type ListKey struct {
 	Dir    Direction
 }
 
-// IsInverse reports whether the list holds only inverse edges.
+// IsInverse reports whether l is a list of incoming edges, visible or hidden.
 func (l *ListKey) IsInverse() bool { return l.Dir == In || l.Dir == HiddenIn }
 
 // WithDir returns l with its direction set to d.
@@ -73,8 +73,9 @@ type ListQuery struct {
 	PageToken string
 	Skip      uint64
 	Window    Window
-	// PeerTypes, if not empty, merges the variants of List that hold these vertex types. The vertex
-	// type is then the last component of the sort key. PeerTypes may change between pages.
+	// PeerTypes, if not empty, selects the neighbor vertex types to return. Each type is stored in a
+	// separate list, and the query merges those lists, breaking ties by vertex type. PeerTypes may
+	// change between pages.
 	PeerTypes []VertexType
 }
 
@@ -84,7 +85,8 @@ type ListPage struct {
 	Edges []edgelist.Edge
 	Next  string
 	Token string
-	// PeerTypes is parallel to Edges. It is set only if the query has several PeerTypes.
+	// PeerTypes[i] is the vertex type of Edges[i].Peer. It is set only if the query requested more
+	// than one type.
 	PeerTypes []VertexType
 }
 
@@ -101,7 +103,8 @@ type ListRead struct {
 	Window Window
 	From   *edgelist.Key // exclusive start; nil is the start of the list
 	Limit  int           // number of edges, 1 to MaxRunEdges
-	// PeerTypes is as in ListQuery. If it is set, FromType is the vertex type of From.ID.
+	// PeerTypes selects the neighbor vertex types to return; see ListQuery.PeerTypes. If it is set,
+	// FromType is the vertex type of From.ID.
 	PeerTypes []VertexType
 	FromType  VertexType
 }
@@ -110,16 +113,17 @@ type ListRead struct {
 type ListRun struct {
 	Peers []uint64
 	Times []int64
-	// PeerTypes is parallel to Peers. It is set only if the read has several PeerTypes.
+	// PeerTypes[i] is the vertex type of Peers[i]. It is set only if the read requested more than one type.
 	PeerTypes []VertexType
 	// More is true if a limit ended the read before the end of the list.
 	More bool
-	// Done is false if this read was skipped because earlier reads in the request returned MaxRunEdges edges.
+	// Done reports whether this read was executed. A read is skipped once earlier reads in the same
+	// request have returned MaxRunEdges edges.
 	Done bool
 }
 
-// FoundPeers lists the requested peers that a list contains: their ascending indexes in the request
-// and the times of their edges.
+// FoundPeers reports which of the requested vertex IDs appear in an edge list. Indexes holds their
+// positions in the request, in ascending order. Times holds the corresponding edge timestamps.
 type FoundPeers struct {
 	Indexes []uint32
 	Times   []int64

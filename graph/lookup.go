@@ -11,8 +11,9 @@ const (
 	LookupEdge                         // like LookupExists, but also reads the time and properties
 )
 
-// Lookup is a read of a single value. A batch may mix all kinds, so that a feed page needs only one
-// request per node. Use [EdgeTypeDef.Locate] to find the List and Peer of an edge.
+// Lookup is a read of a single value. A batch may mix all kinds of lookup, so loading the data for
+// a page of a user's feed takes only one request per node. Use [EdgeTypeDef.Locate] to find the
+// List and Peer of an edge.
 type Lookup struct {
 	List   ListKey
 	Peer   uint64

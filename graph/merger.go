@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Merger returns the merge operator for list pages. The state store must be opened with it. Its
-// name is persisted and must not change.
+// Merger returns the merge operator for edge list pages. The state store must be opened with this
+// operator. The operator's name is persisted and must not change.
 func Merger() *kv.Merger {
 	return &kv.Merger{
 		Name:      "liana.edgelist.v1",

@@ -68,7 +68,8 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 	return ErrOldTimeline
 }
 
-// RequireTimeline returns the retryable ErrNotFresh unless t is the node's timeline.
+// RequireTimeline returns the retryable ErrNotFresh unless t equals the node's cluster history ID,
+// which changes when a backup is restored.
 func (md *Metadata) RequireTimeline(t uint64) error {
 	if t != md.Timeline() {
 		return fmt.Errorf("a restore took effect during the request: %w", ErrNotFresh)
@@ -78,13 +79,13 @@ func (md *Metadata) RequireTimeline(t uint64) error {
 
 type timelineKey struct{}
 
-// WithTimeline returns a context for writes that are valid only in timeline t. After a restore,
-// shard leaders reject them with ErrNotFresh.
+// WithTimeline returns a context whose writes are valid only while the cluster history ID is t.
+// Restoring a backup changes the ID, and shard leaders then reject those writes with ErrNotFresh.
 func WithTimeline(ctx context.Context, t uint64) context.Context {
 	return context.WithValue(ctx, timelineKey{}, t)
 }
 
-// TimelineFrom returns the timeline that WithTimeline has set, or 0.
+// TimelineFrom returns the cluster history ID that WithTimeline stored in ctx, or 0 if there is none.
 func TimelineFrom(ctx context.Context) uint64 {
 	t, _ := ctx.Value(timelineKey{}).(uint64)
 	return t
@@ -125,13 +126,14 @@ func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 // ShardOf returns the shard that owns a slot, as far as this node knows.
 func (md *Metadata) ShardOf(s Slot) uint32 { return md.owners.Load().OfSlot(s).Shard }
 
-// ObserveOwners is like ObserveDescriptors for owners that come from a shard's state.
+// ObserveOwners merges o into the node's slot-to-shard table. Unlike ObserveDescriptors, it returns
+// no error, because o comes from a shard's state and is already validated.
 func (md *Metadata) ObserveOwners(o Owners) {
 	_ = md.ObserveDescriptors(o) // The descriptors were validated when they were decoded.
 }
 
-// ObserveDescriptors merges descriptors into the known owners and ignores outdated ones. It returns
-// an error if a descriptor is out of range.
+// ObserveDescriptors merges descriptors into the node's slot-to-shard table and ignores outdated
+// ones. It returns an error if a descriptor is out of range.
 func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
 	if err := validateDescriptors(descriptors); err != nil {
 		return err
@@ -145,7 +147,7 @@ func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
 	}
 }
 
-// PageKey returns the key that signs page tokens.
+// PageKey returns the key that signs pagination tokens.
 func (md *Metadata) PageKey() []byte { return md.pageKey }
 
 // NowMicros returns the node's clock in Unix microseconds.

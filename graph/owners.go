@@ -22,7 +22,8 @@ func (d *ShardDescriptor) Owns(s Slot) bool { return d != nil && s >= d.First &&
 // Fraction returns the fraction of all slots that d covers.
 func (d *ShardDescriptor) Fraction() float64 { return float64(int(d.Last)-int(d.First)+1) / NumSlots }
 
-// Owners holds descriptors that cover all slots, in ascending order. It is immutable once shared.
+// Owners maps every slot to the shard that owns it. It is sorted by slot and must not be modified
+// once shared.
 type Owners []ShardDescriptor
 
 // slotRange returns the slots of shard id in a new cluster with n shards.
@@ -88,7 +89,7 @@ func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 	return out
 }
 
-// OlderThan reports whether any of the descriptors supersedes one in o.
+// OlderThan reports whether descriptors has newer ownership information than o for any slot.
 func (o Owners) OlderThan(descriptors []ShardDescriptor) bool {
 	for i := range descriptors {
 		d := &descriptors[i]
@@ -112,9 +113,8 @@ func validateDescriptors(descriptors []ShardDescriptor) error {
 	return nil
 }
 
-// SplitOrigin identifies the split that created a shard. Base is the parent's sequence number at
-// the split. Changes to the shard's slots up to that sequence number are in the parent's change
-// log.
+// SplitOrigin identifies the split that created a shard. Base is the parent shard's change sequence number
+// at the time of the split. The new shard's history up to Base is in the parent's change log.
 type SplitOrigin struct {
 	Parent uint32
 	Base   uint64

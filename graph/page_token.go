@@ -120,8 +120,8 @@ func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 // PageToken returns the token for the page of q that starts after c.
 func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Encode(md.PageKey(), q) }
 
-// NextPageToken returns the token for the page of q that follows a nonempty page. first is the
-// consistency token of the first page, or empty if page is the first.
+// NextPageToken returns the page token that continues q after page, which must not be empty. first is the
+// consistency token that the query's first page returned, or "" if page is itself the first page.
 func (md *Metadata) NextPageToken(q *ListQuery, page *ListPage, first string) string {
 	last := len(page.Edges) - 1
 	c := PageCursor{Time: page.Edges[last].Time, ID: page.Edges[last].Peer, Token: cmp.Or(first, page.Token)}

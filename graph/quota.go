@@ -7,7 +7,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Quota limits the new edges of a source vertex, or the increments of a counter, per period.
+// Quota sets a limit, per time period, on the edges added from one source vertex or on the
+// increments of one counter.
 type Quota = counter.Quota
 
 // LimitError reports that a quota or the max_out_degree of an edge type rejected a write.
@@ -22,7 +23,8 @@ func (e *LimitError) Error() string {
 		return fmt.Sprintf("the source vertex has reached the max_out_degree of %d for edge type %q; delete an edge first",
 			e.Limit, e.Name)
 	}
-	// The name comes last, because long messages are truncated.
+	// Put the quota's name last, so that truncating a long message does not cut off the limit or the
+	// reset time.
 	return fmt.Sprintf("quota exceeded: the limit is %d per period, and it resets at %s (quota %q)",
 		e.Limit, time.UnixMicro(e.ResetAt).UTC().Format(time.RFC3339), e.Name)
 }

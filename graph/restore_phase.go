@@ -1,12 +1,12 @@
 package graph
 
-// RestorePhase is a shard's progress in a restore, which atomically replaces the data of all
-// shards.
+// RestorePhase is a shard's progress in a restore, which atomically replaces the data of all shards.
 //
-// A restore is a two-phase commit whose steps are commands in the shards' Raft logs. A shard votes
-// to commit by closing and against by aborting, and cannot change its vote. No shard switches until
-// all have closed, and none serves until all have switched, so clients never see a mix of old and
-// new data. The phases alone determine the outcome of an interrupted restore.
+// A restore is a two-phase commit whose steps are commands in the shards' Raft logs. A shard either
+// votes to commit, by closing itself to clients, or aborts. It cannot change its vote. No shard
+// switches to the restored data until all have closed, and none serves clients until all have
+// switched, so clients never see a mix of old and new data. The shards' phases are enough to decide
+// whether an interrupted restore commits or aborts.
 //
 // A restore increments the epoch of the streams between shards, so that records sent before the
 // restore are rejected. It also changes the cluster history ID (timeline), which invalidates old

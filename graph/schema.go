@@ -9,7 +9,8 @@ import (
 // Schema declares vertex types, edge types, metrics and derived counters. It is immutable.
 type Schema struct {
 	Version uint64
-	// Replaces marks the schema of a backup that replaces the cluster's when the restore takes effect.
+	// Replaces is set if this schema comes from a backup and will replace the cluster's schema when
+	// the restore takes effect.
 	Replaces bool
 	// ReplacedAt is the version of the latest schema with Replaces set, or 0. The type IDs of earlier
 	// versions may have had another meaning.
@@ -55,26 +56,28 @@ func (d *MetricDef) HasMin() bool { return d.Min != math.MinInt64 }
 // HasMax reports whether the metric has an upper bound.
 func (d *MetricDef) HasMax() bool { return d.Max != math.MaxInt64 }
 
-// EdgeTypeDef defines an edge type for one destination type. An edge type with several destination
-// types has one EdgeTypeDef, called a variant, for each. Variants differ only in ID and To.
+// EdgeTypeDef defines an edge type for one type of destination vertex. If an edge type allows
+// several destination types, each of them has its own EdgeTypeDef, called a variant. Variants
+// differ only in ID and To.
 type EdgeTypeDef struct {
 	ID        EdgeType
 	Name      string
 	From, To  VertexType
 	Inverse   string
 	Symmetric bool
-	// MaxOutDegree limits the edges of one source, summed over all variants. Zero means no limit.
+	// MaxOutDegree limits the number of edges of this type that one source vertex may have, across
+	// all destination types. Zero means no limit.
 	MaxOutDegree uint64
 
 	variants        []*EdgeTypeDef
 	droppedVariants []EdgeType // set in the first variant only
 }
 
-// Variants returns all variants of the edge type, including d, in declared order. The caller must
-// not modify them.
+// Variants returns the definitions of this edge type, one per destination type, in declared order.
+// The result includes d and must not be modified.
 func (d *EdgeTypeDef) Variants() []*EdgeTypeDef { return d.variants }
 
-// Variant finds the variant of the edge type that has the given destination type.
+// Variant returns the definition of this edge type for the given destination vertex type.
 func (d *EdgeTypeDef) Variant(to VertexType) (*EdgeTypeDef, bool) {
 	for _, v := range d.variants {
 		if v.To == to {
@@ -89,8 +92,8 @@ func (d *EdgeTypeDef) ForwardList(src uint64) ListKey {
 	return ListKey{Vertex: Vertex{d.From, src}, Type: d.ID, Dir: Out}
 }
 
-// InverseList returns the list that holds the inverse edges of dst. For a symmetric type, that is
-// its Out list.
+// InverseList returns the key of the list that holds the edges pointing to dst. For a symmetric
+// edge type, those edges are stored in dst's Out list.
 func (d *EdgeTypeDef) InverseList(dst uint64) ListKey {
 	l := ListKey{Vertex: Vertex{d.To, dst}, Type: d.ID, Dir: In}
 	if d.Symmetric {
@@ -99,7 +102,8 @@ func (d *EdgeTypeDef) InverseList(dst uint64) ListKey {
 	return l
 }
 
-// OppositeList returns the list of peer that holds the other copy of an edge in l.
+// OppositeList takes the edge to peer in list l, and returns the list in which peer stores its own
+// copy of that edge.
 func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	switch l.Dir {
 	case In:
@@ -112,8 +116,8 @@ func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	return d.InverseList(peer)
 }
 
-// Locate returns the list that holds the forward edge between two vertices, and the edge's peer ID
-// in that list.
+// Locate returns the list that stores the forward copy of the edge from src to dst, and the
+// neighbor ID under which it is stored. A symmetric edge belongs to the vertex with the lower ID.
 func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 	if d.Symmetric && src > dst {
 		src, dst = dst, src
@@ -167,13 +171,14 @@ func (s *Schema) StringIDs(t VertexType) bool {
 	return ok && d.StringIDs
 }
 
-// EdgeTypeByInverse finds an edge type by its inverse name and returns its first variant.
+// EdgeTypeByInverse is like EdgeType, but looks up the name of the edge type's reverse direction.
 func (s *Schema) EdgeTypeByInverse(name string) (*EdgeTypeDef, bool) {
 	d, ok := s.edgeByInverse[name]
 	return d, ok
 }
 
-// EdgeType finds an edge type by name and returns its first variant.
+// EdgeType finds an edge type by name. If it has several destination types, the result is the
+// definition for the first.
 func (s *Schema) EdgeType(name string) (*EdgeTypeDef, bool) {
 	d, ok := s.edgeByName[name]
 	return d, ok
@@ -185,7 +190,7 @@ func (s *Schema) EdgeTypeByID(id EdgeType) (*EdgeTypeDef, bool) {
 	return d, ok
 }
 
-// EdgeTypes returns every variant of every edge type, ordered by ID.
+// EdgeTypes returns one definition for each pair of an edge type and a destination type, ordered by ID.
 func (s *Schema) EdgeTypes() []*EdgeTypeDef { return s.edges }
 
 // Metric finds a metric of a vertex type by name.

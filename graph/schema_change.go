@@ -16,9 +16,9 @@ var (
 	ErrSchemaOutdated = schemaErrorf("the file is out of date")
 )
 
-// Successor returns the schema that results from applying a file to s. It matches declarations by
-// name, renamed_from or explicit ID, and drops those that the file omits. It returns s if nothing
-// changes, and otherwise a schema with version s.Version+1. All errors wrap ErrSchema.
+// Successor returns the schema that results from applying a schema file to s. Types and metrics are
+// matched by name, renamed_from or explicit ID, and those missing from the file are dropped. The
+// result is s if nothing changes, and otherwise has version s.Version+1. All errors wrap ErrSchema.
 func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	next, err := s.successor(file)
 	if err != nil {
@@ -46,10 +46,12 @@ func (s *Schema) successor(file *Schema) (*Schema, error) {
 	return next, nil
 }
 
-// RenamesOrDrops reports whether s, which is the successor of old, renames or drops anything.
+// RenamesOrDrops reports whether the change from old to its next version s renames or drops a type
+// or metric.
 func (s *Schema) RenamesOrDrops(old *Schema) bool { return len(s.retired) > len(old.retired) }
 
-// ChangesDefaultDestination reports whether an edge type has another first destination type than in old.
+// ChangesDefaultDestination reports whether any edge type's default (first) destination type
+// differs between old and s.
 func (s *Schema) ChangesDefaultDestination(old *Schema) bool {
 	return slices.ContainsFunc(s.edges, func(e *EdgeTypeDef) bool {
 		o := old.edgeByID[e.ID]
@@ -57,13 +59,14 @@ func (s *Schema) ChangesDefaultDestination(old *Schema) bool {
 	})
 }
 
-// SuccessorAtStartup is like Successor for the file in a node's configuration. That file is applied
-// at every start, so it must neither drop anything nor undo a rename or drop. If it would, the error
-// wraps ErrSchemaOutdated, unless the file also declares a name that s has never had.
+// SuccessorAtStartup is like Successor, but for the schema file that a node applies at every start.
+// That file may be stale, so it is rejected if it would drop anything or undo a rename or drop. The
+// error wraps ErrSchemaOutdated if every name in the file is a current or former name in s.
 func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 	next, err := s.successor(file)
 	if err == nil && len(next.dropped) == len(s.dropped) && !s.revivedBy(next) {
-		// Matching IDs are no evidence of a rename here, because the file may belong to another cluster.
+		// At startup, a rename requires renamed_from. A matching ID is not enough, because the file may
+		// belong to another cluster.
 		for _, r := range next.retired[len(s.retired):] {
 			if !file.source.hasRenamedFrom(r.Name) {
 				return nil, schemaErrorf("id %d belongs to %s; to rename it at startup, add renamed_from", r.ID, s.describe(r.declaration))
@@ -102,7 +105,7 @@ func (doc *schemaDoc) hasRenamedFrom(name string) bool {
 	return slices.ContainsFunc(doc.Edges, func(e edgeDoc) bool { return e.RenamedFrom == name })
 }
 
-// revivedBy reports whether next brings back a name that s has renamed or dropped.
+// revivedBy reports whether the next schema reuses a name that was renamed or dropped in s or earlier.
 func (s *Schema) revivedBy(next *Schema) bool {
 	names := s.names()
 	return slices.ContainsFunc(next.declarations(), func(d declaration) bool {
@@ -112,7 +115,7 @@ func (s *Schema) revivedBy(next *Schema) bool {
 	})
 }
 
-// Extends returns an error unless data that was written under old has the same names and meaning under s.
+// Extends returns nil if every type and metric of the old schema has the same name and meaning in s.
 func (s *Schema) Extends(old *Schema) error {
 	names := s.names()
 	for _, d := range old.declarations() {
@@ -131,7 +134,8 @@ func (s *Schema) Extends(old *Schema) error {
 	return nil
 }
 
-// sameMeaning compares the settings that cannot change. Both schemas must have the declaration.
+// sameMeaning reports whether the immutable settings of d are equal in s and old. Both schemas must
+// declare d.
 func (s *Schema) sameMeaning(old *Schema, d declaration) bool {
 	switch d.Kind {
 	case kindEdge:
@@ -145,13 +149,14 @@ func (s *Schema) sameMeaning(old *Schema, d declaration) bool {
 	return s.StringIDs(VertexType(d.ID)) == old.StringIDs(VertexType(d.ID))
 }
 
-// replacementVersionGap puts the version of a replacing schema above those of the schema changes
-// that are made while the restore runs.
+// replacementVersionGap is added to the version of a backup's schema when it replaces the cluster's schema.
+// The gap keeps that version higher than any that a schema change creates during the restore.
 const replacementVersionGap = 1000
 
-// PlanRestore returns the schema that a cluster with schema s must have before it restores a backup,
-// and the schema to send with the backup's rows. If neither s nor backup extends the other, the second
-// result has Replaces set. The rows cannot be renumbered instead, because type IDs determine their slots.
+// PlanRestore returns two schemas for restoring a backup into a cluster with schema s: one to
+// install first, and one to send with the backup's rows. If neither s nor backup extends the other,
+// the second has Replaces set. Converting the rows to the type IDs of s is not an option, because a
+// row's slot depends on its type ID.
 func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 	restored := *backup
 	restored.Replaces, restored.ReplacedAt = false, s.ReplacedAt
@@ -164,7 +169,8 @@ func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 	}
 	restored.Version, restored.Replaces = max(s.Version, backup.Version)+replacementVersionGap, true
 	restored.ReplacedAt = restored.Version
-	// Keep the names of s without their IDs, so that SuccessorAtStartup recognizes a file that uses them.
+	// Record the names in s as former names, without IDs, so that SuccessorAtStartup recognizes a
+	// schema file from before the restore as outdated.
 	replaced := s.declarations()
 	for _, r := range s.retired {
 		replaced = append(replaced, r.declaration)
@@ -179,7 +185,7 @@ func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 	return s, &restored
 }
 
-// Diff describes how s differs from old, whose successor it is. Each line starts with "+" for an
+// Diff describes the changes from old to its next version s. Each line starts with "+" for an
 // addition, "~" for a modification or "-" for a drop.
 func (s *Schema) Diff(old *Schema) (lines []string) {
 	oldNames := old.names()
@@ -214,7 +220,7 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 	return lines
 }
 
-// setting is a property of a declaration in a diff. The value is empty if it is the default.
+// setting is one option of a type or metric, as shown by Schema.Diff. An empty value means the default.
 type setting struct{ key, value string }
 
 func settingIf(set bool, key string, value any) setting {
@@ -224,8 +230,8 @@ func settingIf(set bool, key string, value any) setting {
 	return setting{key, fmt.Sprint(value)}
 }
 
-// settings returns the properties of d in s. It takes the names of other types from latest, so that
-// a rename does not appear as a change of everything that refers to the type.
+// settings returns the options of d in s, for Diff. It refers to other types by their names in the
+// latest schema, so that renaming a type does not make every reference to it appear changed.
 func (s *Schema) settings(d declaration, latest *Schema) []setting {
 	switch d.Kind {
 	case kindEdge:

@@ -75,7 +75,7 @@ func DefaultSchema() *Schema {
 	return s
 }
 
-// ParseSchema parses and validates a YAML schema, and assigns the IDs that the text omits as for a
+// ParseSchema parses and validates a YAML schema. Omitted IDs are assigned as they would be in a
 // new cluster. It rejects unknown keys. All errors wrap ErrSchema.
 func ParseSchema(text []byte) (*Schema, error) {
 	doc, err := decodeYAML(text)

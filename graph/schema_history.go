@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// typeKey identifies a vertex type, a variant of an edge type or a metric.
+// typeKey identifies a vertex type, a metric, or an edge type with one of its destination types.
 type typeKey struct {
 	namespace
 	ID uint32 `json:"id"`
@@ -15,7 +15,8 @@ func vertexKey(t VertexType) typeKey           { return typeKey{namespace{Kind: 
 func edgeKey(t EdgeType) typeKey               { return typeKey{namespace{Kind: kindEdge}, uint32(t)} }
 func metricKey(t VertexType, m Metric) typeKey { return typeKey{namespace{kindMetric, t}, uint32(m)} }
 
-// declaration is the identity and name of a vertex type, a variant of an edge type or a metric.
+// declaration is the ID and name of a vertex type, a metric, or an edge type with one of its
+// destination types.
 type declaration struct {
 	typeKey
 	Name string     `json:"name"`
@@ -28,7 +29,8 @@ type retiredName struct {
 	declaration
 	Version uint64 `json:"version"` // the first schema version without the declaration
 	Dropped bool   `json:"dropped,omitempty"`
-	// Became is the name in that version. It is also set for a dropped variant of a remaining edge type.
+	// Became is the new name as of Version, or "" after a drop. If an edge type lost only one of its
+	// destination types, Became is the name of the remaining edge type.
 	Became string `json:"became,omitempty"`
 }
 
@@ -53,7 +55,7 @@ func (s *Schema) names() map[typeKey]string {
 	return names
 }
 
-// retiredBy returns the declarations of s that next renames or drops.
+// retiredBy returns the declarations of s that are renamed or dropped in the next schema.
 func (s *Schema) retiredBy(next *Schema) (retired []retiredName) {
 	names := next.names()
 	for _, d := range s.declarations() {
@@ -74,7 +76,8 @@ func (s *Schema) retiredBy(next *Schema) (retired []retiredName) {
 	return retired
 }
 
-// setRetired must be called before s is shared.
+// setRetired records the renamed and dropped declarations. It must be called before other
+// goroutines can access s.
 func (s *Schema) setRetired(retired []retiredName) {
 	s.retired, s.dropped = retired, map[typeKey]bool{}
 	for _, e := range s.edges {
@@ -94,11 +97,11 @@ func (s *Schema) setRetired(retired []retiredName) {
 
 func (s *Schema) hasDrops() bool { return s != nil && len(s.dropped) > 0 }
 
-// VertexTypeDropped reports whether t was dropped. An ID that is neither declared nor dropped belongs
-// to a later version of the schema. A nil schema has dropped nothing.
+// VertexTypeDropped reports whether t was dropped from the schema. It returns false if s is nil, or
+// if t is unknown because a later schema version added it.
 func (s *Schema) VertexTypeDropped(t VertexType) bool { return s.hasDrops() && s.dropped[vertexKey(t)] }
 
-// EdgeTypeDropped is like VertexTypeDropped for a variant of an edge type.
+// EdgeTypeDropped is like VertexTypeDropped, but for an edge type ID.
 func (s *Schema) EdgeTypeDropped(t EdgeType) bool { return s.hasDrops() && s.dropped[edgeKey(t)] }
 
 // MetricDropped is like VertexTypeDropped for a metric.
@@ -124,7 +127,8 @@ func (s *Schema) DroppedSince(version uint64) (descriptions []string) {
 	return descriptions
 }
 
-// DroppedOnlyEdgesSince reports whether no vertex type or metric was dropped after the given version.
+// DroppedOnlyEdgesSince reports whether all drops after the given schema version, if any, were of
+// edge types.
 func (s *Schema) DroppedOnlyEdgesSince(version uint64) bool {
 	return !slices.ContainsFunc(s.retired, func(r retiredName) bool { return r.Dropped && r.Version > version && r.Kind != kindEdge })
 }

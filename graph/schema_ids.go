@@ -18,8 +18,8 @@ const (
 	kindMetric = "metric"
 )
 
-// idSpace matches the declarations of one namespace with those of the current schema, and assigns
-// IDs to new ones.
+// idSpace assigns IDs within one namespace of a schema file. Declarations that exist in the current
+// schema keep their IDs, and new ones get unused IDs.
 type idSpace struct {
 	limit   uint32
 	initial bool // there is no current schema
@@ -45,8 +45,9 @@ func (s *Schema) newIDSpace(ns namespace, limit uint32) *idSpace {
 
 func (sp *idSpace) addCurrent(name string, id uint32) { sp.byName[name], sp.byID[id] = id, name }
 
-// match returns the current name of the declaration that a new one continues, or "" if there is
-// none. It tries the name, then renamedFrom, then the explicit ID. It ignores a dropped ID.
+// match finds the existing declaration that corresponds to one in a schema file, and returns its
+// current name, or "" if there is none. It tries name, then renamedFrom, then id. The ID of a
+// dropped declaration never matches.
 func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, error) {
 	current := sp.byID[id]
 	switch {
@@ -81,7 +82,8 @@ func (sp *idSpace) wasNamed(current, former string) bool {
 	return false
 }
 
-// allocate returns the requested ID, or the lowest free one if the request is 0 or has been used.
+// allocate returns the requested ID if it is nonzero and has never been used, and otherwise the
+// lowest unused ID.
 func (sp *idSpace) allocate(path string, requested uint32) (uint32, error) {
 	unused := func(id uint32) bool { return sp.byID[id] == "" && sp.former[id] == nil }
 	if requested != 0 && unused(requested) {
@@ -96,7 +98,7 @@ func (sp *idSpace) allocate(path string, requested uint32) (uint32, error) {
 	return 0, schemaErrorf("%s: all %d IDs have been used, and dropped IDs cannot be reused", path, sp.limit)
 }
 
-// assign returns the ID of a vertex type or metric.
+// assign returns the existing ID of a vertex type or metric, or allocates an ID if it is new.
 func (sp *idSpace) assign(path, name, renamedFrom string, id uint32) (uint32, error) {
 	current, err := sp.match(path, name, renamedFrom, id)
 	if err != nil || current != "" {
@@ -105,7 +107,8 @@ func (sp *idSpace) assign(path, name, renamedFrom string, id uint32) (uint32, er
 	return sp.allocate(path, id)
 }
 
-// resolve builds the schema that source declares. Declarations that continue one of s keep its ID.
+// resolve builds the schema that source describes. Types and metrics that already exist in s keep
+// their IDs.
 func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	if err := source.validateSize(); err != nil {
 		return nil, err
@@ -154,7 +157,8 @@ func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, e
 	return ids, nil
 }
 
-// assignEdgeIDs returns the new name of each current variant that is kept.
+// assignEdgeIDs fills in the edge type IDs in docs. The result maps each ID of s that remains in
+// use to its name in docs.
 func (s *Schema) assignEdgeIDs(docs []edgeDoc, vertexIDs map[string]VertexType) (kept map[EdgeType]string, err error) {
 	sp := s.newIDSpace(namespace{Kind: kindEdge}, MaxTypeID)
 	for _, e := range slices.Backward(s.edges) {
@@ -180,7 +184,8 @@ func (s *Schema) assignEdgeIDs(docs []edgeDoc, vertexIDs map[string]VertexType) 
 			return nil, err
 		}
 	}
-	// First destination types are numbered first, so appending one does not renumber other edge types.
+	// Assign IDs to the first destination type of every edge type, then to the second, and so on.
+	// Appending a destination type then does not renumber other edge types.
 	for n := range maxDestinations {
 		for i, e := range docs {
 			if n >= len(e.To) {
@@ -243,7 +248,8 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 				return schemaErrorf(`%s: a derived metric must keep its "sum" and "over"; add a new metric instead`, path)
 			}
 		}
-		// The stored values include dropped edges. A new ID discards them and starts a backfill.
+		// The metric's stored values count edges of a type that is being dropped. Giving the metric a
+		// new ID discards those values and recomputes them.
 		if recompute {
 			if m.ID, err = sp.allocate(path, 0); err != nil {
 				return err

@@ -52,7 +52,8 @@ func decodeYAML(text []byte) (doc schemaDoc, err error) {
 	} else if err != nil {
 		return doc, schemaErrorf("%v", err)
 	}
-	// Ignoring a second document would drop the types that it declares.
+	// Reject a second YAML document. If it were ignored, the types that it declares would be dropped
+	// from the schema.
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return doc, schemaErrorf("the file must contain exactly one YAML document")
 	}
@@ -65,9 +66,9 @@ func decodeYAML(text []byte) (doc schemaDoc, err error) {
 	return doc, nil
 }
 
-// shapeChecker verifies that a YAML node fits a Go type. Its errors name the keys of the file,
-// whereas those of the YAML decoder name Go types. It remembers the nodes that it has visited, so
-// aliases cannot multiply the work.
+// shapeChecker verifies that a YAML node can be decoded into a Go type. Unlike the YAML decoder's
+// errors, its errors mention YAML keys instead of Go types. The map records visited nodes, so that
+// YAML aliases are not checked repeatedly.
 type shapeChecker map[typedNode]bool
 
 type typedNode struct {

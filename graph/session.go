@@ -9,7 +9,8 @@ type Session struct {
 	timeline uint64
 	sparse   map[Slot]uint64
 	dense    *[NumSlots]uint64 // replaces the sparse map once that holds denseThreshold slots
-	// rest holds all requirements other than exact positions. Its Timeline and Seen are unused.
+	// rest holds the parts of merged tokens other than per-slot sequence numbers. Its Timeline and
+	// Seen are unused.
 	rest Token
 }
 
@@ -24,9 +25,9 @@ func (s *Session) ValidFor(timeline uint64) bool {
 	return s.timeline == timeline || consistency.TimelineAfter(s.timeline, timeline)
 }
 
-// advance resets the session if the given cluster history ID is newer than the session's. It
-// reports whether the IDs are then equal. The session's ID can be the newer one, because a session
-// on a gateway can learn of a backup restore before the gateway does.
+// advance resets the session if timeline, a cluster history ID, is from a later backup restore than
+// s.timeline. It reports whether the two are equal afterward. s.timeline can be the later one,
+// because a session can learn of a restore before its gateway does.
 func (s *Session) advance(timeline uint64) bool {
 	if timeline != 0 && timeline != s.timeline && consistency.TimelineAfter(timeline, s.timeline) {
 		*s = *NewSession(timeline)
@@ -74,8 +75,8 @@ func (s *Session) position(slot Slot) uint64 {
 	return s.sparse[slot]
 }
 
-// ObserveRead records the sequence numbers in the token of a read. It ignores the overflow flag,
-// because a session guarantees only that the client sees its own writes.
+// ObserveRead records the sequence numbers in the token that a read returned. It ignores Token.Overflow:
+// losing entries from a read is harmless, because a session guarantees only read-your-writes.
 func (s *Session) ObserveRead(text string) {
 	t, err := ParseToken(text)
 	if err != nil || t == nil || !s.advance(t.Timeline) {

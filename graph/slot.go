@@ -18,12 +18,14 @@ type Slot = consistency.Slot
 // depend on it.
 func SlotOf(v Vertex) Slot { return Slot(v.hash() >> 52) }
 
-// typeStride separates the hashes of equal IDs of different vertex types.
+// typeStride is mixed into the vertex hash, so that vertices with the same ID but different types
+// hash differently.
 const typeStride = 0x9E3779B97F4A7C15
 
 func (v Vertex) hash() uint64 { return Mix64(v.ID + uint64(v.Type)*typeStride) }
 
-// SlotOfKey returns the slot of a free-form counter (FNV-1a, mixed).
+// SlotOfKey returns the slot of a counter that is identified by a string key. It hashes the key
+// with FNV-1a and Mix64.
 func SlotOfKey(key string) Slot {
 	h := uint64(0xcbf29ce484222325)
 	for i := 0; i < len(key); i++ {

@@ -31,19 +31,21 @@ func ValidateStringID(field, text string) error {
 	return nil
 }
 
-// MaxProbes is the number of internal IDs that are tried for a string ID.
+// MaxProbes is the maximum number of candidate internal IDs that are tried to resolve hash
+// collisions between string IDs.
 const MaxProbes = 32
 
-// probeMask selects the bits of a vertex hash that probing changes. Only placeholders have all of
-// them set.
+// probeMask selects the hash bits that differ between the candidate internal IDs of a string ID.
+// The value with all of these bits set is reserved for StringID.Placeholder.
 const probeMask = 0xFFFF
 
-// Slot returns the slot of the vertex, which does not depend on the internal ID that it gets.
+// Slot returns the hash slot of the vertex. The slot is the same whichever internal ID is assigned to s.
 func (s StringID) Slot() Slot { return Slot(s.Hash >> 52) }
 
-// Probe returns the vertex that is assigned to s, or else the first unassigned candidate. If all
-// candidates are taken, it returns the placeholder. assigned returns the string ID of a vertex, or
-// "" if it has none. Stored data depends on the sequence of candidates.
+// Probe searches the candidate internal IDs of s by linear probing. It returns the vertex that is
+// assigned to s, or else the first free candidate, or s.Placeholder() if all are taken. The
+// assigned callback returns a vertex's string ID, or "" if it has none. The order of candidates is
+// part of the storage format.
 func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found bool, err error) {
 	for i := range uint64(MaxProbes) {
 		v = vertexWithHash(s.Type, s.Hash&^probeMask|(s.Hash&probeMask+i)%probeMask)
@@ -54,15 +56,16 @@ func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found 
 	return s.Placeholder(), false, nil
 }
 
-// Placeholder returns the vertex that stands for s while s is not in the dictionary. It is in the
-// slot of s, but is never assigned to a string, so it has no data.
+// Placeholder returns a stand-in vertex to use while s has no internal ID. That vertex is in the
+// same slot as s, but is never assigned to any string ID, so it has no data.
 func (s StringID) Placeholder() Vertex {
-	// The checksum separates strings with the same hash, so that an edge between them is not
-	// mistaken for a self-loop.
+	// Mix in a checksum, so that two strings with the same hash get different placeholders. Otherwise
+	// an edge between them would look like a self-loop.
 	return vertexWithHash(s.Type, s.Hash^uint64(crc32.ChecksumIEEE([]byte(s.Text)))<<16|probeMask)
 }
 
-// IsPlaceholder reports whether v, whose type must have string IDs, stands for an unknown ID.
+// IsPlaceholder reports whether v is a stand-in for a string ID that has no internal ID. The type
+// of v must use string IDs.
 func (v Vertex) IsPlaceholder() bool { return v.hash()&probeMask == probeMask }
 
 // vertexWithHash is the inverse of Vertex.hash.
@@ -76,7 +79,8 @@ func vertexWithHash(t VertexType, hash uint64) Vertex {
 	return Vertex{Type: t, ID: id}
 }
 
-// DescribeVertex formats v for a diagnostic message. It marks an internal ID with "#".
+// DescribeVertex formats v for a diagnostic message. If v's type uses string IDs, the result shows
+// the internal integer ID with the prefix "#".
 func (s *Schema) DescribeVertex(v Vertex) string {
 	if s.StringIDs(v.Type) {
 		return fmt.Sprintf("%s:#%d", s.VertexTypeName(v.Type), v.ID)

@@ -12,7 +12,8 @@ type (
 	Token = consistency.Token
 	// SlotPosition pairs a slot with a sequence number in its shard's change log.
 	SlotPosition = consistency.SlotPosition
-	// PendingInverse is an inverse edge that a read must wait for.
+	// PendingInverse identifies an edge write that may not have reached the destination vertex's
+	// shard yet. A read with the token must wait for it.
 	PendingInverse = consistency.PendingInverse
 )
 
@@ -25,9 +26,9 @@ func ParseToken(text string) (*Token, error) {
 	return t, nil
 }
 
-// MergeTokens returns a token that combines the requirements of all the given tokens. If they are
-// all empty, the result has timeline as its cluster history ID. MergeTokens returns ErrOldTimeline
-// if the tokens have different history IDs.
+// MergeTokens returns a consistency token that combines the requirements of all the given tokens.
+// It returns ErrOldTimeline if they come from different timelines, such as before and after a
+// restore. The timeline argument is used only if all tokens are empty.
 func MergeTokens(timeline uint64, texts []string) (string, error) {
 	if len(texts) == 1 {
 		return texts[0], nil
@@ -52,5 +53,6 @@ func MergeTokens(timeline uint64, texts []string) (string, error) {
 	return out.Encode(), nil
 }
 
-// ShardHead identifies the state of a shard: its timeline and the position of its last change.
+// ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
+// is restored, and Pos is the sequence number of the shard's last change.
 type ShardHead struct{ Timeline, Pos uint64 }

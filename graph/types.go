@@ -26,7 +26,7 @@ func (v Vertex) String() string { return fmt.Sprintf("%d:%d", v.Type, v.ID) }
 // MaxID is the highest vertex ID. IDs start at 0, and the highest uint64 value is reserved.
 const MaxID = math.MaxUint64 - 1
 
-// EdgeName identifies an edge by the endpoints of its forward edge.
+// EdgeName identifies an edge by its type, source and destination.
 type EdgeName struct {
 	Type     EdgeType
 	Src, Dst uint64
@@ -79,7 +79,8 @@ const (
 // Outcome is the effect of one mutation.
 type Outcome uint8
 
-// Outcomes. They are stored with request IDs, so their values must not change.
+// These are the possible outcomes. They are persisted to deduplicate retries, so their values must
+// not change.
 const (
 	Changed        Outcome = iota + 1
 	Unchanged              // the edge was already in the requested state
@@ -97,8 +98,8 @@ const (
 	RejectedIDTooOld // reported to clients as ErrIDTooOld
 )
 
-// MutationResult is the result of one mutation. Err is set for InversePending, Failed and Unknown.
-// Changed reports whether the forward edge changed, and is also valid for InversePending.
+// MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or
+// Unknown. Changed reports whether the forward edge changed, even if Outcome is InversePending.
 type MutationResult struct {
 	Outcome Outcome
 	Changed bool

@@ -40,7 +40,8 @@ func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 		if ms[i].RequestID != ms[0].RequestID {
 			return Invalidf("request_id", "one ID per batch", "mutation %d has a different ID", i)
 		}
-		// Formatting field paths costs far more than the checks, so it is done only for an error.
+		// Formatting a field path such as "mutations[3].time" costs far more than validation. Validate
+		// without paths first, and repeat with paths only on failure.
 		if normalizeMutation(s, func(name string) string { return name }, &ms[i], now) != nil {
 			return normalizeMutation(s, func(name string) string { return fmt.Sprintf("mutations[%d].%s", i, name) }, &ms[i], now)
 		}
@@ -131,8 +132,8 @@ func ValidateWindow(w Window) error {
 	return nil
 }
 
-// ValidateCounter checks a counter against the schema. It returns ErrDerived for a write to a
-// derived counter.
+// ValidateCounter checks a counter against the schema. It returns ErrDerived if write is true and
+// the counter is computed from edges.
 func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
@@ -176,8 +177,8 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 		if err := validateIncrementQuota(field, in); err != nil {
 			return err
 		}
-		// A past expiry time is allowed with a request ID, because a retry must get the original
-		// result.
+		// Allow a past expiry time if there is a request ID. The request may be a retry of one that
+		// succeeded before that time, and must then get the original result.
 		if in.ExpireAt < 0 || in.ExpireAt > 0 && in.ExpireAt <= now && requestID == "" {
 			return Invalidf(field("expire_at"), "a future time in microseconds since 1970, or 0 to leave the expiry unchanged",
 				"got %d", in.ExpireAt)
@@ -236,7 +237,7 @@ func ValidateListReads(reads []ListRead) error {
 	return nil
 }
 
-// ValidateOrder validates a sort order and a window. Only the orders by time support a window.
+// ValidateOrder validates a sort order and a time window. A window is allowed only when sorting by time.
 func ValidateOrder(o Order, w Window) error {
 	if o > IDDescending {
 		return Invalidf("order", "NEWEST_FIRST, OLDEST_FIRST, ID_ASCENDING or ID_DESCENDING", "got %d", o)
@@ -248,7 +249,7 @@ func ValidateOrder(o Order, w Window) error {
 	return ValidateWindow(w)
 }
 
-// ValidateLookups checks the size and peer order of a FindPeers request.
+// ValidateLookups checks the size of a FindPeers request, and that its peer IDs are sorted.
 func ValidateLookups(lists []ListKey, peers []uint64) error {
 	if err := ValidateBatchSize("lists", len(lists)); err != nil {
 		return err

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// PeerType returns the type of the vertices in the variant's lists of the given direction.
+// PeerType returns the vertex type at the far end of an edge: the source type if dir is In, and the
+// destination type otherwise.
 func (d *EdgeTypeDef) PeerType(dir Direction) VertexType {
 	if dir == In {
 		return d.From
@@ -13,8 +14,9 @@ func (d *EdgeTypeDef) PeerType(dir Direction) VertexType {
 	return d.To
 }
 
-// Select returns the variants of d in which a vertex of type owner has a list of direction dir. If
-// peer is not 0, the list must hold vertices of that type. The caller must not modify the result.
+// Select returns the variants of d that a vertex of type owner can have in direction dir. An edge
+// type has one variant per destination type. If peer is not 0, the vertex at the other end must
+// have that type. The caller must not modify the result.
 func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, peer VertexType) []*EdgeTypeDef {
 	from, to := owner, peer
 	if dir == In {
@@ -35,14 +37,14 @@ func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, peer VertexType) [
 	return nil
 }
 
-// HasVariant reports whether id is or was a variant of the edge type. A filter that names the edge type
-// by one variant therefore keeps working after that destination type is dropped.
+// HasVariant reports whether id is one of the IDs of this edge type, which has one ID per destination type.
+// IDs of dropped destination types also match, so that a filter that uses such an ID keeps working.
 func (d *EdgeTypeDef) HasVariant(id EdgeType) bool {
 	return slices.ContainsFunc(d.variants, func(v *EdgeTypeDef) bool { return v.ID == id }) ||
 		slices.Contains(d.variants[0].droppedVariants, id)
 }
 
-// PeerTypes returns the peer type of each variant in the given direction.
+// PeerTypes returns the result of PeerType(dir) for each element of variants.
 func PeerTypes(variants []*EdgeTypeDef, dir Direction) []VertexType {
 	out := make([]VertexType, len(variants))
 	for i, v := range variants {
@@ -51,7 +53,8 @@ func PeerTypes(variants []*EdgeTypeDef, dir Direction) []VertexType {
 	return out
 }
 
-// VariantList returns the variant of list l that holds vertices of type peer.
+// VariantList returns the key of the list that has the same vertex, edge type name and direction as
+// l, but holds edges to or from vertices of type peer.
 func (s *Schema) VariantList(l ListKey, peer VertexType) (ListKey, error) {
 	if def, ok := s.EdgeTypeByID(l.Type); ok {
 		if variants := def.Select(l.Vertex.Type, l.Dir, peer); len(variants) == 1 {
@@ -63,8 +66,8 @@ func (s *Schema) VariantList(l ListKey, peer VertexType) (ListKey, error) {
 		"edge type %d does not lead to vertex type %s", l.Type, s.VertexTypeName(peer))
 }
 
-// SelectVariants is like def.Select, but returns an error for the field vertex.type or peer_type if
-// there is no such list. An empty result would hide the client's mistake.
+// SelectVariants is like def.Select, but returns an error if nothing matches, because an empty result would
+// hide the client's mistake. The error names the request field vertex.type or peer_type.
 func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Direction, peer VertexType) ([]*EdgeTypeDef, error) {
 	if variants := def.Select(owner, dir, peer); len(variants) > 0 {
 		return variants, nil
@@ -94,8 +97,8 @@ func (s *Schema) VertexTypeNames(types []VertexType) string {
 	return strings.Join(names, ", ")
 }
 
-// VariantLabel returns the name of the destination type if it is needed to distinguish l from the
-// other lists of its vertex with the same edge type name. Otherwise it returns "".
+// VariantLabel returns the name of l's destination vertex type if l is an outgoing list and its
+// edge type allows several destination types. Otherwise l needs no label, and the result is "".
 func (s *Schema) VariantLabel(l ListKey) string {
 	if def, ok := s.EdgeTypeByID(l.Type); ok && !l.IsInverse() && len(def.Variants()) > 1 {
 		return s.VertexTypeName(def.To)

@@ -43,11 +43,11 @@ var (
 
 // Size limits, in bytes, that apply to all engines.
 const (
-	// MaxKeySize is the maximum length of a key. The limit keeps comparisons cheap and lets an
-	// engine represent an unbounded span with a longer key.
+	// MaxKeySize is the maximum length of a key. The limit keeps comparisons cheap. It also lets an
+	// engine build a key that sorts after all valid keys, to use as the end of an unbounded span.
 	MaxKeySize = 2 << 10
-	// MaxBatchSize is the maximum Batch.Len, and therefore also limits values. It is well above the
-	// size of a group of log entries and below Pebble's limit of 4 GiB.
+	// MaxBatchSize is the maximum size of a batch in bytes, and therefore also limits the size of a value. It
+	// is well above the size of a batch of Raft log entries and below Pebble's limit of 4 GiB.
 	MaxBatchSize = 512 << 20
 )
 
@@ -130,8 +130,8 @@ type Snapshot interface {
 // concurrent use.
 type Batch interface {
 	Set(key, value []byte) error
-	// Merge adds a merge operand to key. Only Merger.IsOperand is checked here; a malformed operand
-	// causes an error when the key is read.
+	// Merge adds a merge operand to key. It validates the operand only with Merger.IsOperand. Any
+	// other defect in the operand causes an error later, when the key is read.
 	Merge(key, operand []byte) error
 	Delete(key []byte) error
 	DeleteRange(span Span) error
@@ -156,8 +156,8 @@ const (
 	Sync   Durability = true
 )
 
-// SpanSet is the set of disjoint spans that a Replacement replaces: one data span, which may be
-// large, and small spans of shard-local metadata.
+// SpanSet is the set of disjoint key ranges that Store.Replace overwrites: one data range, which
+// may be large, and small ranges of per-shard metadata.
 type SpanSet struct {
 	Data  Span
 	Local []Span
@@ -172,12 +172,12 @@ type Row struct{ Key, Value []byte }
 // Replacement stages new content for a SpanSet, such as an incoming Raft snapshot. The content is
 // invisible until Commit. A Replacement is not safe for concurrent use.
 type Replacement interface {
-	// Set adds a key and copies its arguments. Spans must be filled in the order of SpanSet.Spans,
-	// and keys must be strictly ascending within each span.
+	// Set adds a key and value, copying both. The caller must write the spans in the order returned
+	// by SpanSet.Spans, with strictly ascending keys within each span.
 	Set(key, value []byte) error
-	// Commit atomically and durably replaces the content of the spans and sets rows, which must be
-	// outside the spans. GetDurable may not reflect it until the next Flush. Replaced keys may
-	// disappear from open snapshots, but not from open iterators. Commit may be called once.
+	// Commit atomically and durably replaces the content of the spans and also writes the given rows, whose
+	// keys must be outside the spans. GetDurable may not see the new content until the next Flush. Replaced
+	// keys may disappear from open snapshots, but not from open iterators. Commit may be called only once.
 	Commit(rows []Row) error
 	// Close releases the replacement and discards uncommitted content.
 	Close() error
@@ -239,16 +239,16 @@ type Stats struct {
 
 // Merger applies merge operands to values. Its functions must be pure and safe for concurrent use,
 // and must return ErrCorruption instead of panicking on malformed input. They must not retain or
-// modify their arguments, but a result may alias one.
+// modify their arguments, but a result may share memory with an argument.
 //
-// Engines do not tag values and operands, so the encoding must distinguish them. IsOperand must be
-// true for arguments of Batch.Merge and results of Combine. It must be false for results of Fold
-// and for values set on any key that is also merged.
+// Engines do not record whether stored bytes are a value or an operand, so the encoding must distinguish
+// them. IsOperand must be true for operands passed to Batch.Merge and results of Combine. It must be false
+// for results of Fold, and for values written with Batch.Set to a key that also receives merges.
 type Merger struct {
 	// Name is stored with the data. Opening the store with a different name fails.
 	Name string
-	// IsOperand reports whether b starts like an operand. It returns false for empty or
-	// unrecognized input.
+	// IsOperand reports whether the leading bytes of b identify it as a merge operand. It returns
+	// false for empty or unrecognized input.
 	IsOperand func(b []byte) bool
 	// Fold applies operands, oldest first, to base and returns the new value. base is nil if the
 	// key has no value.

@@ -12,14 +12,14 @@ import (
 const (
 	// memDegree is the degree of the B-tree. The exact value is unimportant.
 	memDegree = 16
-	// memMaxOperands is the number of operands above which they are combined, so that tests
-	// exercise Merger.Combine as well as Merger.Fold.
+	// memMaxOperands is how many merge operands a key may accumulate before they are combined into
+	// one. The limit makes tests exercise Merger.Combine as well as Merger.Fold.
 	memMaxOperands = 24
 )
 
 // Mem is an in-memory Store for tests. It is a copy-on-write B-tree whose clones serve as snapshots
-// and iterators. It stores operands separately from values and folds them on read. AfterPowerLoss
-// and AfterKill simulate crashes.
+// and iterators. It stores merge operands separately from values and applies them on read.
+// AfterPowerLoss and AfterKill simulate crashes.
 type Mem struct {
 	merger *Merger
 
@@ -76,7 +76,7 @@ func (m *Mem) AfterKill() *Mem {
 	return newMem(m.merger, m.live.Clone())
 }
 
-// value returns the folded value of row. The result may alias the tree.
+// value returns row's value with its merge operands applied. The result may share memory with the B-tree.
 func (m *Mem) value(row memRow) ([]byte, error) {
 	if len(row.operands) == 0 {
 		return row.base, nil
@@ -159,7 +159,8 @@ func (m *Mem) Flush() error {
 	return nil
 }
 
-// Compact implements Store. It folds the operands in span, as an engine would.
+// Compact implements Store. It applies the pending merge operands of the keys in span, as a real
+// engine would.
 func (m *Mem) Compact(span Span) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -168,7 +169,8 @@ func (m *Mem) Compact(span Span) error {
 	}
 	var folded []memRow
 	ascendSpan(m.live, span, func(row memRow) bool {
-		// A row that cannot be folded is kept, so that reading it returns the error.
+		// If applying a row's merge operands fails, leave the row unchanged so that a later read
+		// returns the error.
 		if v, err := m.value(row); err == nil && len(row.operands) > 0 {
 			folded = append(folded, memRow{key: row.key, base: v})
 		}

@@ -127,7 +127,7 @@ func (m *Mem) apply(op memOp) {
 func (m *Mem) push(row memRow, op memOp) memRow {
 	operands := append(slices.Clip(row.operands), op.value)
 	if len(operands) > memMaxOperands {
-		// Operands that cannot be combined are kept, so that reading the key returns the error.
+		// If Combine fails, keep the original operands so that a later read of the key returns the error.
 		if combined, err := m.merger.Combine(op.key, operands); err == nil {
 			operands = [][]byte{combined}
 		}

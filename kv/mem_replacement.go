@@ -42,7 +42,8 @@ func (r *memReplacement) Commit(rows []Row) error {
 	if err := r.b.Commit(Sync); err != nil {
 		return err
 	}
-	// Flush so that GetDurable sees the new content, as it would see ingested tables.
+	// Flush so that GetDurable sees the new content. This mimics Pebble, which replaces data by
+	// ingesting SSTables that are already durable.
 	return r.m.Flush()
 }
 

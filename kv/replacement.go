@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// ReplacementValidator enforces the key rules of Replacement on behalf of an engine.
+// ReplacementValidator checks that the keys written to a Replacement meet that interface's
+// requirements. It is a helper for storage engine implementations.
 type ReplacementValidator struct {
 	spans   []Span
 	spanIdx int // index of the span being filled

@@ -33,9 +33,9 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 		return context.WithValue(ctx, callerKey{}, caller), nil
 	}
 	if !c.earlyRejections.allow(ctx) {
-		// gRPC keeps a call that is rejected here in memory until the call's deadline, and it
-		// already holds maxEarlyRejections such calls. Let the interceptor reject this call, or
-		// close the connection if it has too many open calls.
+		// Rejecting a call here makes gRPC keep it in memory until its deadline, and the limit on such
+		// calls (maxEarlyRejections) has been reached. Let the call proceed so that the interceptor
+		// rejects it instead. Close the connection if it has too many open calls.
 		if conn.admitCall(method) != nil {
 			_ = conn.limited.Close()
 		}
@@ -143,8 +143,8 @@ func appendEdgeTypes(m protoreflect.Message, names []string) []string {
 	return names
 }
 
-// isEdgeType reports whether a field holds edge type names. TestEdgeTypeFieldsAreRecognized checks
-// this naming convention against all request messages.
+// isEdgeType reports whether a protobuf field holds edge type names, based on the field's name.
+// TestEdgeTypeFieldsAreRecognized checks that this works for all request messages.
 func isEdgeType(f protoreflect.FieldDescriptor) bool {
 	switch f.Name() {
 	case "type":
@@ -155,8 +155,8 @@ func isEdgeType(f protoreflect.FieldDescriptor) bool {
 	return false
 }
 
-// authorizedStream checks the caller again for each message, because a key can be revoked while the
-// stream is open.
+// authorizedStream reauthorizes the caller for each message, because an API key can be revoked
+// while the stream is open.
 type authorizedStream struct {
 	grpc.ServerStream
 	interceptor *interceptor

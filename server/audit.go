@@ -24,8 +24,8 @@ import (
 type auditLog struct {
 	log  *slog.Logger
 	file *os.File // nil if records go to the process log
-	// denials limits the records of denied calls, so that a client with a low-privilege key cannot
-	// fill the disk. The audit file bypasses the rate limit of the process log.
+	// denials rate-limits the audit records of denied calls, so that a client with a low-privilege key cannot
+	// fill the disk. The process log has its own rate limit, but that does not cover the audit file.
 	denials    *rate.Limiter
 	suppressed atomic.Int64 // denials since the last one that was recorded
 }

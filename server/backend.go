@@ -56,7 +56,8 @@ type Attachment struct {
 	Cluster backend.Cluster
 	Cache   backend.Cache // may be nil
 	Backup  backend.Backup
-	// Dictionary resolves string IDs. It may be nil if the schema never has any.
+	// Dictionary maps string vertex IDs to internal integer IDs. It may be nil if the schema never
+	// uses string IDs.
 	Dictionary *dictionary.Dictionary
 	// Sinks, if non-nil, returns the progress of this node's export of changes to Redis streams.
 	Sinks func() []health.Sink

@@ -101,8 +101,8 @@ type Limits struct {
 	MaxMessageBytes int `yaml:"max_message_bytes"`
 	// MaxConnections limits the open connections on each of the gRPC and HTTP ports.
 	MaxConnections int `yaml:"max_connections"`
-	// MaxConnectionCalls limits the concurrent calls on one connection. Clients queue further
-	// calls.
+	// MaxConnectionCalls limits the concurrent calls on one connection. Calls beyond the limit wait
+	// on the client side.
 	MaxConnectionCalls uint32 `yaml:"-"`
 	// MaxCalls limits the concurrent unary calls. Further calls fail with RESOURCE_EXHAUSTED.
 	MaxCalls int `yaml:"max_calls"`
@@ -149,7 +149,7 @@ func (h HTTPConfig) validate() error {
 	return errors.Join(errs...)
 }
 
-// DiskConfig configures the disk space reserve.
+// DiskConfig configures how much disk space the node keeps free.
 type DiskConfig struct {
 	// ReserveBytes is the free space below which writes are rejected. Deletes are still accepted
 	// until the free space falls below half of ReserveBytes. Zero disables the reserve.
@@ -229,8 +229,8 @@ func IsLoopback(addr string) bool {
 	return err != nil || auth.IsLoopback(host) // A malformed address is left for Config.Validate to report.
 }
 
-// Bounds on configuration values. The minimum message size fits an edge with the largest
-// properties.
+// These constants bound configuration values. minMessageBytes is large enough for one edge with
+// properties of the maximum size.
 const (
 	minMessageBytes = 64 << 10
 	maxMessageBytes = 64 << 20

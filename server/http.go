@@ -25,7 +25,8 @@ import (
 
 // newHTTP returns the server for the JSON API, console, health probes, metrics and profiles.
 func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.Server {
-	// Probes and scrapers are exempt from the Host check, because they use arbitrary host names.
+	// Health probes and metrics scrapers are exempt from Host header validation, because they use
+	// arbitrary host names.
 	root := http.NewServeMux()
 	root.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	root.HandleFunc("GET /readyz", s.readyz)
@@ -53,9 +54,9 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 	}
 }
 
-// unreadBodyTimeout limits the wait for a request body that the handler ignores. net/http drains
-// the body before it responds, so this timeout must leave part of the request timeout for the
-// response.
+// unreadBodyTimeout limits the wait for a request body that the handler does not read. net/http
+// drains the body before it responds, so this limit must be shorter than the request timeout to
+// leave time for the response.
 const unreadBodyTimeout = 10 * time.Second
 
 // withBodyDeadline sets a default read deadline. Handlers that read the body override it.
@@ -100,8 +101,9 @@ func (s *Server) authenticationStatus(r *http.Request) error {
 	return nil
 }
 
-// reserveBodyBytes charges n bytes to the budget for HTTP bodies, or releases them if n is
-// negative. The gateway buffers a whole body before the interceptor can count it.
+// reserveBodyBytes counts n bytes against the memory limit for HTTP request bodies. A negative n
+// releases bytes. Bodies need their own accounting because the JSON gateway buffers each one in
+// full before the gRPC interceptor's limit applies.
 func (s *Server) reserveBodyBytes(n int) error {
 	limit := s.cfg.Limits.MaxCallBytes
 	if held := s.httpBodyBytes.Add(int64(n)); n <= 0 || held <= int64(limit) {
@@ -110,7 +112,8 @@ func (s *Server) reserveBodyBytes(n int) error {
 	return rpcerr.Classify(fmt.Errorf("%w (allowed: %d bytes of request bodies)", rpcerr.ErrTooManyCalls, limit)).Status()
 }
 
-// requireRole restricts next to callers with the given role. It audits admin endpoints.
+// requireRole wraps a handler so that only callers with the given role can use it. Requests to
+// admin endpoints are written to the audit log.
 func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		start, code := time.Now(), codes.OK

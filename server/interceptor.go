@@ -38,7 +38,7 @@ type interceptor struct {
 	methods       methodTable
 	audit         *auditLog
 	services      *api.Services
-	// serving is set once a backend is attached. Until then, calls do not reach their handlers.
+	// serving is set once the storage backend is available. Until then, API calls are rejected.
 	serving atomic.Bool
 	schema  func() *graph.Schema // set before serving
 
@@ -79,12 +79,12 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 	}, nil
 }
 
-// isLianaMethod distinguishes Liana's services from health and reflection, which need no API key
-// and are available during startup.
+// isLianaMethod reports whether method belongs to Liana's own API instead of the gRPC health or
+// reflection services. Those two services need no API key and are available during startup.
 func isLianaMethod(method string) bool { return strings.HasPrefix(method, "/liana.") }
 
-// checkCapacity rejects a call if the server is starting or n exceeds limit. The caller has already
-// counted the call in n.
+// checkCapacity rejects a call if the server is still starting or n exceeds limit. n is the number
+// of calls in flight and must already include this one.
 func (c *interceptor) checkCapacity(method string, n *atomic.Int64, limit int) error {
 	if isLianaMethod(method) && !c.serving.Load() {
 		return rpcerr.ErrNotReady
@@ -142,9 +142,9 @@ func (c *interceptor) unary(
 // maxResponseMargin limits the part of a client's timeout that is reserved for sending the response.
 const maxResponseMargin = 100 * time.Millisecond
 
-// handlerDeadline returns when a handler must give up: after limit, or shortly before the client's
-// deadline. The handler must respond early because gRPC resets the stream at the client's deadline,
-// and the client would then not learn whether its write was applied.
+// handlerDeadline returns start plus limit or a time shortly before the client's deadline,
+// whichever is earlier. gRPC resets the stream at the client's deadline, so the handler must
+// respond before then to tell the client whether its write was applied.
 func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) time.Time {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout := deadline.Sub(start)
@@ -153,9 +153,10 @@ func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) 
 	return start.Add(limit)
 }
 
-// ReserveBytes charges req to the budget for requests in flight. The caller must pass size to
-// ReleaseBytes even after an error. gRPC has already decoded the request, so the budget bounds only
-// the memory of requests that wait for disks and other nodes.
+// ReserveBytes counts the size of req against the limit on request bytes in flight. The caller must
+// pass the returned size to ReleaseBytes, even after an error. gRPC has already decoded req, so the
+// limit cannot prevent that allocation. It only bounds the memory held by requests that are waiting
+// for disks or other nodes.
 func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
 	if m, ok := req.(proto.Message); ok {
 		size = int64(proto.Size(m))
@@ -169,9 +170,9 @@ func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
 // ReleaseBytes undoes ReserveBytes.
 func (c *interceptor) ReleaseBytes(size int64) { c.requestBytes.Add(-size) }
 
-// streamCounter returns the stream count and limit that apply to a method. Health watches are
-// counted separately, because every connection may open one without a key and they must not crowd
-// out data streams.
+// streamCounter returns the open stream count and limit that apply to a method. gRPC health watches
+// are counted separately. They need no API key and every connection may open one, so they could
+// otherwise use up the limit for data streams.
 func (c *interceptor) streamCounter(method string) (open *atomic.Int64, limit int) {
 	if isLianaMethod(method) {
 		return &c.streams, c.limits.MaxStreams
@@ -183,8 +184,8 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	start := time.Now()
 	tracedCtx, _ := c.startTrace(ss.Context(), start)
 	ctx, cancel := context.WithCancelCause(tracedCtx)
-	// The requests of a client stream are not audited, because the goroutines that read them may
-	// outlive the handler.
+	// Messages of client-streaming calls are left out of the audit log, because the goroutine that
+	// receives them may still be running after the handler returns.
 	in := &authorizedStream{
 		ServerStream: ss, interceptor: c, audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin,
 	}
@@ -204,7 +205,8 @@ func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	}
 	ss = in
 	if info.IsClientStream {
-		// Shutdown lets the current message finish and interrupts only the wait for the next one.
+		// On shutdown, the handler may finish processing its current message. Only its wait for the
+		// next message is interrupted.
 		return handle(srv, &clientStream{ServerStream: ss, interceptor: c})
 	}
 	defer context.AfterFunc(c.stopping, func() { cancel(rpcerr.ErrStopping) })()
@@ -288,8 +290,8 @@ func (c *interceptor) finishCall(ctx context.Context, method string, start time.
 	return err
 }
 
-// startTrace starts recording the steps of a call. The trace is nil if both tracing and slow call
-// logging are disabled.
+// startTrace starts recording how long each step of a call takes. It returns a nil trace if both
+// tracing and slow call logging are disabled.
 func (c *interceptor) startTrace(ctx context.Context, start time.Time) (context.Context, *calltrace.Trace) {
 	if c.slowThreshold == 0 && c.tracer == nil {
 		return ctx, nil

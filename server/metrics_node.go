@@ -76,7 +76,8 @@ func (e emitter) commitLatency(shardID string, t shard.LatencyHistogram) {
 	e.ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Sum.Seconds(), cumulative, shardID)
 }
 
-// scrub emits the metrics of background consistency checks, once this node has completed one.
+// scrub emits the metrics of background consistency checks. It emits nothing until this node has
+// completed a check.
 func (e emitter) scrub(s backend.ScrubStats) {
 	if s.EndTime.IsZero() {
 		return

@@ -22,8 +22,8 @@ const (
 	respCommandBytes = 32
 )
 
-// maxCalls returns the number of calls in flight beyond which a call of method is rejected. Writes
-// may use only 7/8 of the limit, which reserves the rest for reads and admin calls.
+// maxCalls returns the limit on in-flight calls that applies when a call to the given method arrives.
+// Writes may use only 7/8 of Limits.MaxCalls, so that the rest stays available for reads and admin calls.
 func (c *interceptor) maxCalls(method string) int {
 	if c.methods.requiredRole(method) == auth.Write {
 		return c.limits.MaxCalls - c.limits.MaxCalls/8

@@ -29,9 +29,10 @@ const (
 	reflectionCost = 1 << 20
 )
 
-// preAuthConn wraps a gRPC connection after the TLS handshake. Until the client authenticates, it tracks the
-// open calls by scanning HTTP/2 frames. The gRPC API is not sufficient for this, because it reports that a
-// call has ended when the handler returns, but keeps the response in memory until the client reads it.
+// preAuthConn wraps a gRPC connection after the TLS handshake. Until the client authenticates, it
+// tracks which calls still hold memory by scanning HTTP/2 frames. gRPC does not expose this
+// information: it reports a call as ended when the handler returns, but keeps the response in
+// memory until the client reads it.
 type preAuthConn struct {
 	net.Conn
 	limited *connlimit.Conn
@@ -43,7 +44,8 @@ type preAuthConn struct {
 	requestBytes int                    // total for all open calls
 }
 
-// preAuthCall holds the bytes that are reserved for an open call.
+// preAuthCall records how many bytes of memory are reserved for an open call on an unauthenticated
+// connection.
 type preAuthCall struct{ cost, requestBytes int }
 
 func (c *preAuthConn) Read(b []byte) (int, error) {
@@ -118,15 +120,17 @@ func (c *preAuthConn) admitCall(method string) error {
 	return nil
 }
 
-// earlyRejections counts the calls that checkHeaders rejected and that still hold memory. gRPC does
-// not cancel the context of such a call, so its timer lives until a deadline that the client chose,
-// even after the connection is closed.
+// earlyRejections counts the calls that checkHeaders rejected but that still hold memory. gRPC does
+// not cancel the context of such a call, so the context stays in memory until the client's
+// deadline, even if the connection is closed.
 type earlyRejections struct{ live atomic.Int64 }
 
-// maxEarlyRejections is small because each rejected call's context pins its connection's buffers.
+// maxEarlyRejections limits the calls that checkHeaders rejected and that are still in memory. It
+// is small because each such call keeps its connection's buffers from being freed.
 const maxEarlyRejections = 256
 
-// allow reports whether checkHeaders may reject a call. If so, r.live counts the call until its deadline.
+// allow reports whether checkHeaders can reject another call without exceeding maxEarlyRejections.
+// If so, the call counts toward that limit until its deadline.
 func (r *earlyRejections) allow(ctx context.Context) bool {
 	if _, ok := ctx.Deadline(); !ok {
 		return true

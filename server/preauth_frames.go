@@ -40,7 +40,7 @@ func (s *frameScanner) remaining() int {
 	return frameHeaderLen - s.filled
 }
 
-// scan consumes b and calls visit for each header that it completes.
+// scan consumes b and calls visit each time it has read a complete frame header.
 func (s *frameScanner) scan(b []byte, visit func(frameHeader)) {
 	for len(b) > 0 {
 		n := min(len(b), s.remaining())

@@ -26,8 +26,8 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, connlimit.From(conn))
 }
 
-// limitUnauthenticated marks a connection as authenticated at its first request with a valid
-// key. Until then it reserves memory for each request.
+// limitUnauthenticated returns a handler that reserves memory for each request on an unauthenticated
+// connection. A connection becomes authenticated with its first request that has a valid API key.
 func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn, ok := r.Context().Value(connKey{}).(*connlimit.Conn)
@@ -48,7 +48,8 @@ func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
 		defer conn.Release(cost)
 		next.ServeHTTP(w, r)
 		if r.ProtoMajor == 2 {
-			// Flush now, so that the memory stays reserved while flow control blocks the response.
+			// Flush before the memory reservation is released, because a response that is blocked by flow
+			// control still uses memory.
 			_ = http.NewResponseController(w).Flush()
 		}
 	})

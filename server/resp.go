@@ -32,8 +32,8 @@ func (s *Server) listenRESP() (*resp.Server, error) {
 	return p, nil
 }
 
-// traceRESPBatch starts tracing a batch of commands, which is named after its first command. The
-// returned function finishes the trace and takes the number of commands.
+// traceRESPBatch starts a trace for a batch of Redis commands and names the trace after the first
+// command. To finish the trace, call the returned function with the number of commands.
 func (c *interceptor) traceRESPBatch(
 	ctx context.Context, start time.Time, first string, from net.Addr,
 ) (context.Context, func(int)) {

@@ -57,8 +57,8 @@ type Server struct {
 	background sync.WaitGroup // tracks the goroutines started by Server.serve
 }
 
-// Listen binds the client ports and starts serving. Calls fail with NOT_READY until Attach. If
-// Listen fails, no port stays bound.
+// Listen binds the client ports and starts serving. Requests fail with NOT_READY until Attach is
+// called. If Listen fails, no port stays bound.
 func Listen(cfg Config, log *slog.Logger) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -340,8 +340,8 @@ func (s *Server) Stop(ctx context.Context) error {
 	return err
 }
 
-// unauthenticatedGrace is how long a stop waits for unauthenticated gRPC connections. It lets
-// health watchers receive their last update.
+// unauthenticatedGrace is how long shutdown waits before closing unauthenticated gRPC connections.
+// The delay lets clients that watch the health service receive the final status.
 const unauthenticatedGrace = time.Second
 
 func (s *Server) stopGRPC() {

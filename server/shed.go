@@ -17,7 +17,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Admission is the admission control of the backend. graph.Router implements it.
+// Admission decides which writes the backend accepts under overload. router.Router implements it.
 type Admission interface {
 	// AdmissionStats returns the admission statistics of small writes and of batches.
 	AdmissionStats() (small, batch admission.Stats)
@@ -74,7 +74,8 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 	}
 }
 
-// congestedAdmission returns the backend's Admission if batch writes are queued in it, and nil otherwise.
+// congestedAdmission returns the backend's admission controller if batch writes are waiting to be
+// admitted, and nil otherwise.
 func (r sheddingRegistrar) congestedAdmission() Admission {
 	if a := r.attached.Load(); a != nil && a.Admission != nil {
 		if _, batch := a.Admission.AdmissionStats(); batch.Queued > 0 {

@@ -1,5 +1,5 @@
-// Package cachetest provides a conformance suite for cache tiers and an in-memory model of storage
-// that checks read results against its history.
+// Package cachetest provides a conformance suite for cache tiers and an in-memory model of storage.
+// The model records its past states so that it can check the results of cached reads.
 package cachetest
 
 import (
@@ -27,10 +27,10 @@ type Model struct {
 	Slots         int
 	RecordHistory bool // keep all past states; required by Check
 	WindowEdges   int  // maximum number of edges in a loaded cache.Window
-	// MinChunkEdges is the number of bits that must be set in a bitmap chunk for Load to return it.
+	// MinChunkEdges is the minimum number of edges in a cache.Chunk bitmap. Load omits sparser bitmaps.
 	MinChunkEdges int
-	// SharedPositions gives all changes of one Apply call the same position, as real storage
-	// does for counters.
+	// SharedPositions gives all changes in one Apply call the same change log position, as real
+	// storage does for counter updates.
 	SharedPositions bool
 
 	mu       sync.Mutex
@@ -62,7 +62,8 @@ type metricKey struct {
 	metric graph.Metric
 }
 
-// version is a state of a list or metric, with the position and time at which it took effect.
+// version is one state of an edge list or counter, with the change log position and time at which
+// that state took effect.
 type version struct {
 	at    cache.Position
 	since time.Time
@@ -93,8 +94,8 @@ func (m *Model) owner(s graph.Slot) *shard {
 	panic("bug: no shard owns the slot")
 }
 
-// Apply applies changes as one log entry and returns those that had an effect. It fills in slots,
-// positions and the previous times of deleted or updated edges.
+// Apply applies changes as one log entry and returns those that had an effect. It sets each returned
+// change's slot and change log position and, for a deleted or updated edge, the edge's previous timestamp.
 func (m *Model) Apply(cs ...cache.Change) []cache.Change {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -258,7 +259,7 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 	return e
 }
 
-// The numbers of metrics and edge types in the model's schema.
+// Metrics and EdgeTypes are how many metrics and edge types the model's schema defines.
 const (
 	Metrics   = 4
 	EdgeTypes = 4
@@ -389,7 +390,7 @@ func (m *Model) StaleLeader() *Model {
 	return b
 }
 
-// Trim discards all but the last keep positions of each shard's change log.
+// Trim truncates each shard's change log. keep is the number of most recent positions to retain.
 func (m *Model) Trim(keep uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -401,7 +402,8 @@ func (m *Model) Trim(keep uint64) {
 	}
 }
 
-// Split moves slot at and the later slots of its shard to a new shard.
+// Split divides the shard that owns the given slot. That slot and the shard's higher slots move to
+// a new shard.
 func (m *Model) Split(at graph.Slot) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -448,7 +450,8 @@ func (m *Model) Backup() Backup {
 	return Backup{b}
 }
 
-// Restore replaces the state with b and starts a new timeline.
+// Restore replaces the state with b. It starts a new timeline, so change log positions from before
+// and after the restore are not comparable.
 func (m *Model) Restore(b Backup, r *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

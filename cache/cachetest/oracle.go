@@ -65,9 +65,9 @@ type Invocation struct {
 	Bound time.Duration
 }
 
-// Check verifies a read result against the history. The result must match a state that was current
-// within the staleness bound, and that is at least as new as both the request's token and the
-// returned token t.
+// Check verifies a read result against the model's past states. The result must match a state that
+// is no more stale than inv.Bound allows. That state must also be at least as new as both the
+// request's consistency token and the returned token t.
 func (m *Model) Check(inv *Invocation, a *cache.Result, t *graph.Token) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -117,7 +117,8 @@ func (m *Model) states(q *cache.Query) []version {
 	return append([]version{first}, m.history[q.List]...)
 }
 
-// withinBound reports whether states[i] had not yet been replaced inv.Bound before the read started.
+// withinBound reports whether states[i] is fresh enough for the read: it was either never replaced,
+// or replaced no earlier than inv.At minus inv.Bound.
 func (m *Model) withinBound(inv *Invocation, states []version, i int) bool {
 	return i+1 == len(states) || !states[i+1].since.Before(inv.At.Add(-inv.Bound))
 }

@@ -16,14 +16,15 @@ type Stack struct {
 	Source cache.Source
 	// Feed, if non-nil, applies all outstanding changes to the tiers.
 	Feed func(t *testing.T)
-	// Dense sets cache.Query.Dense on every query, so that HasEdge may use bitmap chunks.
+	// Dense sets cache.Query.Dense on every query, so that HasEdge queries may be served from cached bitmaps.
 	Dense bool
 }
 
-// stalenessBound is so long that no polled position becomes too old to use during a test.
+// stalenessBound is long enough that the results of polling storage never expire during a test.
 const stalenessBound = time.Hour
 
-// Run checks that reads through the tiers returned by build match reads from the model.
+// Run runs the conformance suite. It calls build to create the cache tiers, then checks that cached
+// reads return the same results as direct reads of the Model.
 func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	for _, c := range []struct {
 		name string
@@ -77,7 +78,7 @@ func (w *harness) seeAll(cs []cache.Change) {
 	}
 }
 
-// sync feeds outstanding changes to the tiers and polls the model.
+// sync applies pending changes to the cache tiers and polls the model for its latest change log positions.
 func (w *harness) sync() {
 	if w.s.Feed != nil {
 		w.s.Feed(w.t)

@@ -23,8 +23,8 @@ type admission struct {
 
 const (
 	trackedKeys = 1 << 14
-	// Misses are counted in samples of missesPerSample. Redis is considered full if evictions cause
-	// more than 1/fullEvictionDivisor of the misses in a sample.
+	// Cache misses are evaluated in batches of missesPerSample. Redis is considered full if the
+	// fraction of a batch's misses caused by eviction exceeds 1/fullEvictionDivisor.
 	missesPerSample     = 512
 	fullEvictionDivisor = 32
 	// halfAdmissionBytes is the size at which an entry has a 50% chance of being stored in a full Redis.
@@ -52,8 +52,8 @@ func (a *admission) recordMiss(key string) {
 	}
 }
 
-// shouldStore decides whether to admit an entry. The decision is random, so a frequently read entry
-// is eventually admitted whatever its size.
+// shouldStore reports whether to store an entry in Redis. If Redis is full, larger entries have a lower
+// probability. Each miss is another chance, so even a large entry is eventually stored if it is read often.
 func (a *admission) shouldStore(k cache.Kind, size int, random func() uint64) bool {
 	return k == cache.KindRow || !a.full.Load() || random()%uint64(halfAdmissionBytes+size) < halfAdmissionBytes
 }

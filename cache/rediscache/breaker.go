@@ -15,8 +15,9 @@ import (
 const (
 	// breakerFailures is the number of consecutive failed round trips that opens a breaker.
 	breakerFailures = 3
-	// An open circuit breaker allows one trial request after each cooldown. The feeder's cooldown
-	// is longer because a trial that times out delays its updates to all other Redis servers.
+	// An open circuit breaker allows one trial request after each cooldown. The Feeder uses a longer
+	// cooldown than readers because, while it waits for a trial to time out, its updates to all other
+	// Redis servers are delayed.
 	readerCooldown = 250 * time.Millisecond
 	feederCooldown = 2 * time.Second
 	// breakerExpiry is how long a breaker is kept after its last failure. A server that was
@@ -47,16 +48,17 @@ func newBreakers(cooldown time.Duration, onOpen func(error)) *breakers {
 	return &breakers{cooldown: cooldown, onOpen: onOpen, servers: map[string]breaker{}}
 }
 
-// roundTrip is the part of a pipeline that goes to one server. It counts as a single request,
-// however many calls it contains.
+// roundTrip is the part of a pipeline that goes to one server. The server's circuit breaker counts
+// it as one request, regardless of the number of calls in it.
 type roundTrip struct {
 	rejected bool        // the server's breaker is open
 	done     func(error) // reports the outcome to the server's breaker; nil if it has none
 	err      error
 }
 
-// do sends calls over c. Calls to servers with an open breaker fail with gobreaker.ErrOpenState.
-// classify maps a call's error to nil if the server is healthy, or to errCallerGaveUp to ignore it.
+// do sends calls over c. Calls to servers with an open circuit breaker fail with
+// gobreaker.ErrOpenState. classify decides how the breaker counts a call's error: nil is a success,
+// errCallerGaveUp is ignored, and any other result is a failure.
 func (b *breakers) do(ctx context.Context, c conn, calls []call, classify func(error) error) []reply {
 	var replies []reply
 	if b.failing.Load() == 0 {

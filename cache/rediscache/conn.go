@@ -55,9 +55,9 @@ func (c *redisConn) do(ctx context.Context, calls []call) []reply {
 		all[i] = i
 	}
 	c.pipeline(ctx, calls, replies, all, false)
-	// Retry with the script source if a server has lost its script cache. This cannot apply changes
-	// out of order, because the script that applies changes does nothing unless the slot header shows
-	// that the preceding changes were applied.
+	// Retry with the script source if a server has lost its script cache. Retrying cannot reorder
+	// cache updates, because the update script does nothing unless all earlier changes to the slot
+	// have been applied.
 	var unknown []int
 	for i := range replies {
 		if replies[i].err != nil && redis.HasErrorPrefix(replies[i].err, "NOSCRIPT") {
@@ -107,9 +107,9 @@ type pendingCall struct {
 // maxMGetKeys limits the size of merged MGETs so that they do not block Redis.
 const maxMGetKeys = 256
 
-// appendMGet appends an MGET for keys, which share a hash tag. If crossSlot is true, it extends the
-// last call instead when possible. In that case keys must directly follow the last call's keys in
-// the same backing array.
+// appendMGet appends an MGET for keys, which share a hash tag. If crossSlot is true and the
+// previous MGET has room, it adds the keys to that MGET by reslicing. The caller must therefore
+// place keys directly after the previous MGET's keys in the same backing array.
 func appendMGet(calls []call, keys []string, crossSlot bool) []call {
 	if last := len(calls) - 1; crossSlot && last >= 0 && len(calls[last].keys)+len(keys) <= maxMGetKeys {
 		calls[last].keys = calls[last].keys[:len(calls[last].keys)+len(keys)]
@@ -141,7 +141,7 @@ func (c *redisConn) queueGet(ctx context.Context, pipe redis.Pipeliner, keys []s
 	_ = pipe.Process(ctx, s.raw)
 }
 
-// reply returns the result of the call, given its number of keys.
+// reply returns the result of the call. keys is the number of keys that the call requested.
 func (s *pendingCall) reply(keys int) reply {
 	if s.script != nil {
 		return scriptReply(s.script)
@@ -199,7 +199,8 @@ func (c *redisConn) serverFor(key string) string {
 	if !ok {
 		return ""
 	}
-	// Use a canceled context so that the client does not fetch a missing topology from the servers.
+	// Use a canceled context so that MasterForKey consults only the cached cluster topology and never
+	// contacts a server.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	master, err := cluster.MasterForKey(ctx, key)

@@ -19,16 +19,18 @@ type FeederConfig struct {
 	// Tick is how often the Feeder sends new changes to Redis. It should be at most a tenth of the
 	// staleness bound. The default is 100 ms.
 	Tick time.Duration
-	// IdleAdvanceInterval is how often the change log position that Redis stores for an idle slot
-	// is advanced, so that the log is not trimmed past it. The default is 1 minute.
+	// IdleAdvanceInterval is how often the Feeder saves its change log position in Redis for a slot
+	// that has no writes. Otherwise the saved position would eventually fall behind the start of the
+	// trimmed log. The default is 1 minute.
 	IdleAdvanceInterval time.Duration
 	// Timeout limits each round trip to Redis. The default is 500 ms.
 	Timeout time.Duration
-	// Rand generates the generation IDs in slot headers. The default is rand.Uint64.
+	// Rand generates the random ID (the generation) that is part of the Redis keys of a slot's
+	// entries. The default is rand.Uint64.
 	Rand func() uint64
-	// A window (the cached part of an edge list) is trimmed to MaxWindowEdges. It is deleted if it
-	// shrinks below MinWindowEdges and is not the whole list. The defaults are cache.WindowEdges
-	// and half of that.
+	// MaxWindowEdges and MinWindowEdges bound the length of a cached edge list. A longer list is
+	// trimmed. A shorter one is removed from the cache unless it holds all of the stored list's
+	// edges. The defaults are cache.WindowEdges and half of that.
 	MaxWindowEdges, MinWindowEdges int
 }
 
@@ -50,9 +52,9 @@ func (c *FeederConfig) setDefaults() {
 	}
 }
 
-// Feeder applies the change logs of the shards that this node leads to the entries in Redis. Its
-// progress is stored in Redis next to the entries, so a Redis failover rolls both back to the same
-// point. Several feeders may safely update the same slot.
+// Feeder keeps the cache entries in Redis up to date by applying the change log of each shard that
+// this node leads. It stores its progress in Redis too, so a Redis failover rolls the progress and
+// the entries back to the same point. Several feeders may safely update the same slot.
 //
 // Run and Sync must not be called concurrently.
 type Feeder struct {
@@ -165,8 +167,8 @@ func (f *Feeder) oldestSyncTime() (since int64) {
 	return since
 }
 
-// feederClient sends a feeder's calls to Redis. It does not share the Tier's circuit breakers,
-// because it has a longer timeout.
+// feederClient sends a Feeder's calls to Redis. It has its own circuit breakers because its timeout
+// is longer than that of cache reads.
 type feederClient struct {
 	conn     conn
 	timeout  time.Duration

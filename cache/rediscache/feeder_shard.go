@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// maxPushChanges limits the changes per push so that the script does not block Redis. Changes
-	// that share a position are never split, even if they exceed the limit.
+	// maxPushChanges limits the changes per call of push.lua so that the script does not block Redis. Changes
+	// with the same change log position are always sent in one call, even if they exceed the limit.
 	maxPushChanges = 64
 	// logBatchSize is the number of changes per read of the shard's change log.
 	logBatchSize = 4096
-	// headerCheckInterval is how often the feeder checks that Redis still has the header of an idle
-	// slot. Without the header, gateways cannot cache entries for the slot.
+	// headerCheckInterval is how often the feeder checks that Redis still has the header (the metadata key)
+	// of a slot with no recent writes. Without the header, gateways cannot cache entries for the slot.
 	headerCheckInterval = time.Second
 )
 
-// uncachedAdvanceInterval is how often the feeder advances the change log position in a slot's
-// header if the slot's only new changes are to data that is not cached.
+// uncachedAdvanceInterval is how often the feeder saves a slot's change log position in Redis when
+// the slot's new changes affect only data that is never cached.
 const uncachedAdvanceInterval = time.Second
 
 // shardFeeder applies one shard's change log to the cache entries in Redis.
@@ -81,8 +81,9 @@ func (s *shardFeeder) isSynced(to uint64) bool {
 	return true
 }
 
-// refreshHeaders reads the slot headers that are unknown or due for a check from Redis. It creates
-// missing headers, and resets slots that need changes that were trimmed from the change log.
+// refreshHeaders reads from Redis each slot header that the feeder does not know or has not checked
+// recently, and creates any that are missing. It invalidates a slot's entries if the change log no
+// longer holds the changes needed to update them.
 func (s *shardFeeder) refreshHeaders(ctx context.Context, b cache.Bounds) error {
 	var keys []string
 	var indexes []int
@@ -151,8 +152,8 @@ func (s *shardFeeder) setHeader(i int, header slotHeader) {
 	sl.known, sl.header, sl.readThrough, sl.checkedAt, sl.pending = true, header, header.applied, time.Now(), nil
 }
 
-// recordFailure marks a slot's header as unknown after a failed call and returns the first error so
-// far.
+// recordFailure handles a failed call by marking the header of slot i to be reread from Redis. It
+// returns the first error seen so far.
 func (s *shardFeeder) recordFailure(i int, err, first error) error {
 	if !errors.Is(err, gobreaker.ErrOpenState) {
 		s.stats.Errors.Add(1)
@@ -228,8 +229,9 @@ func (s *shardFeeder) pushPending(ctx context.Context, through uint64) error {
 	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }
 
-// buildPushes returns the script calls that apply cs to slot i and advance it to position through.
-// Each call expects the header that the previous one writes.
+// buildPushes returns the script calls that apply cs to slot i and set the slot's applied position
+// to the value of through. The calls must run in order, because each one checks for the slot header
+// that the previous one wrote.
 func (s *shardFeeder) buildPushes(i int, cs []cache.Change, through uint64) (calls []call) {
 	header := s.slots[i].header
 	for len(cs) > 0 {
@@ -262,7 +264,8 @@ func invalidatesSlot(cs []cache.Change) bool {
 	return false
 }
 
-// pushCall builds a call of the push script that applies cs and advances the header to position to.
+// pushCall builds a call of push.lua that applies cs to slot i. The argument to is the new change
+// log position to store in the slot's header.
 func (s *shardFeeder) pushCall(i int, header slotHeader, to uint64, cs []cache.Change) call {
 	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxWindowEdges, s.cfg.MinWindowEdges)}
 	ops := groupOpsByEntry(cs)
@@ -296,7 +299,7 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 	return firstErr
 }
 
-// expectedHeader returns the encoded header that a successful init, reset or push writes.
+// expectedHeader returns the encoded slot header that Redis holds after the script call c succeeds.
 func expectedHeader(c *call) string {
 	if c.script == scriptPush {
 		return c.args[0][:numberSize] + c.args[1]
@@ -315,8 +318,8 @@ func (s *shardFeeder) countSuccess(c *call) {
 	}
 }
 
-// advanceIdleSlots moves the headers of slots with no changes to push forward to the given
-// position. It does so on the first sync and periodically afterward.
+// advanceIdleSlots records in Redis that the slots with no pending changes are up to date as of the
+// given change log position. It does so on the first sync and periodically afterward.
 func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	var calls []call
 	var indexes []int
@@ -324,8 +327,8 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to uint64) error {
 	for i := range s.slots {
 		sl := &s.slots[i]
 		interval := s.cfg.IdleAdvanceInterval
-		// Even a change to uncached data makes the slot's entries look stale until the header's position
-		// includes that change, so advance sooner.
+		// Readers treat a slot's entries as stale while the position in its header is behind the slot's last
+		// change, even if that change affected no cached data. Update the header sooner in that case.
 		if sl.lastUncached > sl.header.applied {
 			interval = min(interval, uncachedAdvanceInterval)
 		}

@@ -13,9 +13,9 @@ import (
 // keyVersion prefixes all keys. It must change whenever a key or value format changes.
 const keyVersion = "l2"
 
-// generation is a random 48-bit ID that is part of every entry key. Changing the generation in a
-// slot's header invalidates all of its entries. After a restore from backup, each slot gets a new
-// header and generation, so older entries are not read.
+// generation is a random 48-bit ID that is part of every entry's Redis key. Each slot's header
+// stores the current generation, so changing it invalidates all of the slot's entries. After a
+// restore from backup, each slot gets a new header and generation, so older entries are not read.
 type generation uint64
 
 const (
@@ -89,7 +89,7 @@ func appendEntryKey(b []byte, g generation, k *cache.Key) []byte {
 	return b
 }
 
-// These letters identify the entry kind in keys and in push arguments.
+// These letters identify the kind of a cache entry in Redis keys and in the arguments of push.lua.
 const (
 	letterRow    = 'c'
 	letterWindow = 'l'

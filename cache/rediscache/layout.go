@@ -27,8 +27,8 @@ const (
 	maxWindowSize     = windowHeader + partialHeaderSize + edgeSize*4*cache.WindowEdges
 )
 
-// slotHeader is the per-slot metadata in Redis. Every entry of generation gen includes all changes
-// up to position applied.
+// slotHeader is the per-slot metadata in Redis. gen is the ID in the keys of the slot's valid
+// entries. applied is the change log position through which those entries are up to date.
 type slotHeader struct {
 	gen     generation
 	applied uint64

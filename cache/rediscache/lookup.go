@@ -70,9 +70,9 @@ type slotGroup struct {
 	retry       bool
 }
 
-// groupBySlot groups the requests by slot. It skips requests for edge lists after the first
-// cache.MaxWindows, because a very large reply would time out and open the circuit breaker for all
-// callers.
+// groupBySlot groups the requests by slot. It includes at most cache.MaxWindows requests for edge
+// lists and skips the rest, because a very large Redis reply would time out and open the circuit
+// breaker for all callers.
 func (l *lookup) groupBySlot() []slotGroup {
 	groups, index, windows := l.groups[:0], &l.index, 0
 	for i := range l.reqs {
@@ -105,8 +105,9 @@ func (l *lookup) groupBySlot() []slotGroup {
 	return groups
 }
 
-// fetchAll reads the requested entries from Redis. It retries a slot if its keys were built from an
-// outdated generation, or if a read that omitted the slot header missed.
+// fetchAll reads the requested entries from Redis. It retries a slot's requests if their keys
+// contained an outdated generation ID. It also retries after a cache miss if it did not fetch the
+// slot header along with the entries.
 func (l *lookup) fetchAll(ctx context.Context) {
 	groups := l.groupBySlot()
 	for range 3 {
@@ -212,7 +213,8 @@ func (l *lookup) decodeValue(i int, header slotHeader, value []byte) (entryPos u
 	if err != nil {
 		return 0, corrupt
 	}
-	// The feeder has applied all changes up to header.applied, even if none affected this entry.
+	// The entry is up to date through header.applied even if its own position is older, because the
+	// feeder rewrites only the entries that a change affects.
 	entryPos = e.At.Number
 	e.At = cache.Position{Timeline: w.Min.Timeline, Number: max(entryPos, header.applied)}
 	if !e.At.Covers(w.Min) {
@@ -254,8 +256,8 @@ func (l *lookup) fillable(i int) bool {
 }
 
 // selectLoads returns the indexes of the missing entries to load from storage. It applies the load
-// limits, and takes a lease in Redis so that only one gateway loads each entry. Queries that need
-// the other entries fall back to storage.
+// limits, and takes a lease in Redis so that only one gateway loads each entry. Queries whose
+// entries are not selected bypass the cache.
 func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 	var calls []call
 	var leased []int
@@ -267,7 +269,8 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
-		// Rows are not rate limited, because loading one costs no more than an uncached query.
+		// Loading a vertex's counters (KindRow) is not rate limited, because it costs no more than an
+		// uncached query.
 		if l.reqs[i].Key.Kind != cache.KindRow && !l.t.rebuilds.Allow(l.reqs[i].Key) {
 			l.t.stats.Throttled.Add(1)
 			continue
@@ -285,8 +288,9 @@ func (l *lookup) selectLoads(ctx context.Context) (indexes []int) {
 			l.t.stats.Throttled.Add(1)
 			continue
 		}
-		// Only the lease holder records a miss. Another caller may have missed just before the holder
-		// stored the entry, and recordMiss would mistake that miss for an eviction.
+		// Record the miss only if this caller holds the lease to load the entry. recordMiss treats a
+		// miss on a recently stored key as an eviction, which would be wrong for a caller that missed
+		// just before the lease holder stored the entry.
 		if i := leased[j]; l.outcomes[i] == absent {
 			l.t.admission.recordMiss(l.entryKey(i))
 		}

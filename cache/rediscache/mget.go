@@ -11,13 +11,14 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// replyBuffer collects a raw RESP reply. It reads values of known length directly into place.
+// replyBuffer collects a raw RESP reply. Values of known length are read straight into the buffer
+// without an intermediate copy.
 type replyBuffer []byte
 
 // typicalValueBytes is the approximate RESP size of a small entry or a slot header.
 const typicalValueBytes = 32
 
-// chunkValueBytes is the RESP size of a chunk.
+// chunkValueBytes is the size of a cache.Chunk bitmap in a RESP reply.
 const chunkValueBytes = len("$264\r\n") + numberSize + cache.ChunkBytes + len("\r\n")
 
 // estimateValueBytes estimates the RESP size of key's value. It may overestimate for slot header keys.

@@ -9,13 +9,15 @@ func ReaderOptions(o redis.UniversalOptions) redis.UniversalOptions {
 	o.MaxRetries = -1
 	o.DialerRetries = 1
 	o.Protocol = 2 // With RESP3, the client checks for push messages on every call.
-	// Reading from replicas would be correct, but a lagging replica would return only misses.
+	// Reading from Redis replicas would be safe, but entries from a lagging replica would be rejected
+	// as stale.
 	o.ReadOnly, o.RouteByLatency, o.RouteRandomly = false, false, false
 	return o
 }
 
-// FeederOptions adapts client options for a Feeder. In addition to ReaderOptions it disables
-// redirects, because the feeder must notice slot migrations or entries could miss changes.
+// FeederOptions adapts client options for a Feeder. It applies ReaderOptions and also disables
+// Redis Cluster redirects. Following a redirect would hide a hash slot migration from the feeder,
+// and entries can miss updates during a migration.
 func FeederOptions(o redis.UniversalOptions) redis.UniversalOptions {
 	o = ReaderOptions(o)
 	o.MaxRedirects = -1

@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// slotHints remembers the last header read for each slot, so that lookups can build entry keys and
-// sometimes skip the header.
+// slotHints remembers the last header read from Redis for each slot. Lookups use it to build the
+// Redis keys of entries, and sometimes to avoid fetching the header again.
 type slotHints struct {
 	start time.Time
 	mu    sync.Mutex
@@ -19,8 +19,9 @@ type slotHint struct {
 	timeline uint64
 	gen      generation
 	readAt   time.Duration // when the header was read, relative to slotHints.start
-	// minEntryPos is the lowest position among the entries last fetched together with the slot header.
-	// stalePos is the minimum position of the last lookup that missed because it did not fetch the header.
+	// minEntryPos is the lowest change log position among the entries returned by the last lookup
+	// that fetched the slot header. stalePos is the position required by the last lookup that skipped
+	// the header and got a cache miss as a result.
 	minEntryPos, stalePos uint64
 }
 
@@ -28,9 +29,9 @@ type slotHint struct {
 // notice that an operator has invalidated the slot.
 const maxHeaderAge = time.Second
 
-// canSkipHeader reports whether a lookup can omit the slot header because the entries' own positions are
-// likely to be at least min. That is the case if the slot has not changed since the entries were
-// written.
+// canSkipHeader reports whether a lookup is likely to succeed without fetching the slot header. The
+// header is unnecessary if the change log position stored in each entry is at least min, which is
+// true if the slot has not changed since the entries were written.
 func (k *slotHint) canSkipHeader(min uint64, now time.Duration) bool {
 	return k.minEntryPos >= min && k.stalePos != min && now-k.readAt < maxHeaderAge
 }

@@ -65,7 +65,7 @@ type Tier struct {
 	slots     slotHints
 }
 
-// Stats counts, by result, a Tier's lookups and its attempts to store entries in Redis (fills).
+// Stats counts the outcomes of a Tier's lookups and of its attempts to store entries in Redis (fills).
 type Stats struct {
 	Hits          atomic.Uint64
 	Absent        atomic.Uint64 // the entry did not exist
@@ -106,8 +106,8 @@ func (t *Tier) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry
 	return t.load(ctx, reqs, got, false)
 }
 
-// StoredOnly returns a view of the tier that omits entries it could not store in Redis. It lets
-// cache.Warm report an accurate count.
+// StoredOnly returns a Source that is like t, but omits any entry that could not be stored in
+// Redis. It lets cache.Warm count only the entries that are actually cached.
 func (t *Tier) StoredOnly() cache.Source { return storedOnlySource{t} }
 
 type storedOnlySource struct{ t *Tier }
@@ -170,8 +170,8 @@ func (t *Tier) randomTTL() time.Duration {
 // invalidateTimeout is much longer than the read timeout, to allow time to establish a connection.
 const invalidateTimeout = 5 * time.Second
 
-// InvalidateSlot invalidates all entries of a slot by giving it a new generation. It does nothing
-// if the slot has no header.
+// InvalidateSlot invalidates all entries of a slot by changing the generation ID used to build
+// their Redis keys. It does nothing if Redis has no header for the slot.
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline uint64, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()

@@ -29,7 +29,8 @@ func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.
 type walker struct {
 	server *redis.Client
 	emit   func(cache.Key, cache.Entry)
-	// timelines maps generations to timelines. It is built from slot headers, since entry keys omit the timeline.
+	// timelines maps the generation ID in an entry's key to the entry's cache.Position.Timeline. It
+	// is built from the slot headers, because entry keys do not include the timeline.
 	timelines map[slotGen]uint64
 }
 

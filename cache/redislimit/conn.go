@@ -1,9 +1,9 @@
 // Package redislimit limits the memory that a Redis server can make its client allocate.
 //
-// go-redis allocates whatever length a reply announces. This package wraps its dialer, which also
-// covers sentinels and cluster nodes, and withholds each reply until it is complete. Otherwise a
-// server could announce a large length without sending the data, and make every pooled connection
-// allocate up to the limit.
+// go-redis allocates whatever length a reply announces. This package wraps the go-redis dialer,
+// which is also used for sentinels and cluster nodes, to reject oversized replies and buffer each
+// reply until it is complete. Without the buffering, a server could make every pooled connection
+// allocate up to the limit by announcing data that it never sends.
 package redislimit
 
 import (
@@ -21,9 +21,10 @@ var ErrBadReply = errors.New("rejected a Redis reply")
 // DialFunc is the type of the Dialer option of go-redis.
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// Dialer wraps the connections of dial, which must perform the TLS handshake if there is one.
-// A wrapped connection delivers only complete replies. It fails permanently if the replies to one
-// command or pipeline exceed limit bytes, counting 32 more bytes for each element of an aggregate.
+// Dialer returns a DialFunc that wraps each connection opened by dial. If TLS is used, dial must
+// perform the handshake. A wrapped connection delivers only complete replies. It fails permanently
+// if the replies to one command or pipeline exceed limit bytes. Each element of an array, set or
+// map counts as 32 extra bytes.
 func Dialer(dial DialFunc, limit int) DialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		raw, err := dial(ctx, network, addr)
@@ -38,7 +39,8 @@ func Dialer(dial DialFunc, limit int) DialFunc {
 	}
 }
 
-// socketConn exposes the socket, which go-redis inspects to discard closed idle connections.
+// socketConn exposes the underlying socket so that go-redis can detect idle connections that the
+// server has closed.
 type socketConn struct {
 	*conn
 	socket syscall.Conn

@@ -26,7 +26,8 @@ func newConfigCommand() *cobra.Command {
 	})
 }
 
-// withConfig adds the configuration flags to cmd and makes it call action with the validated result.
+// withConfig adds the configuration flags to cmd. When cmd runs, it loads and validates the
+// configuration and passes it to action.
 func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Command {
 	defaults := node.DefaultConfig()
 	bindFlags(cmd.Flags(), &defaults)
@@ -62,7 +63,8 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 		"allow non-loopback addresses without TLS, and accept unauthenticated remote clients until an API key is created")
 }
 
-// loadConfig starts from the defaults, applies the file at path, if any, and then the flags that were set.
+// loadConfig builds the configuration from three sources, in increasing order of precedence: the
+// defaults, the file at path (if any) and the flags that were set.
 func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error) {
 	cfg = node.DefaultConfig()
 	if path != "" {

@@ -27,8 +27,8 @@ import (
 // errForcedStop means that the shutdown was not graceful. The reason has already been logged.
 var errForcedStop = errors.New("forced stop")
 
-// duplicateSignalWindow is the time within which two signals count as one. Programs such as
-// timeout(1) signal both the process and its process group.
+// duplicateSignalWindow is the time within which two signals count as one. A signal can arrive
+// twice because programs such as timeout(1) send it to both the process and its process group.
 const duplicateSignalWindow = 50 * time.Millisecond
 
 func newStartCommand(host node.Host) *cobra.Command {
@@ -75,8 +75,9 @@ func processHost(host node.Host, log *slog.Logger) node.Host {
 	return host
 }
 
-// tuneGC sets the soft memory limit, without which the heap would grow to twice the size of the
-// caches. The caller must keep the returned ballast alive.
+// tuneGC sets Go's soft memory limit, without which the heap would grow to twice the size of the
+// caches. It may return a ballast, an unused allocation that makes the GC run less often. The
+// caller must keep the ballast reachable.
 func tuneGC(cfg node.Config) (ballast []byte) {
 	if !cfg.Cluster.HasRole(node.RoleStorage) {
 		// Without a ballast, a gateway's live heap is so small that the GC would run 20 times per
@@ -89,9 +90,9 @@ func tuneGC(cfg node.Config) (ballast []byte) {
 	return ballast
 }
 
-// supervise runs task and cancels its context on the first signal. A task that shuts down on its
-// own calls the stopping callback. In both cases supervise abandons the task after the timeout or
-// on a further signal, because opening or closing the stores can block forever on a full disk.
+// supervise runs task and cancels its context on the first signal. If task begins to shut down without a
+// signal, it must call stopping. Once shutdown has begun, supervise waits only until the timeout or another
+// signal, because task can block forever while opening or closing a store on a full disk.
 func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger,
 	task func(ctx context.Context, stopping func()) error,
 ) error {
@@ -167,7 +168,7 @@ func printStatus(w io.Writer, state string, info node.Info) {
 		state, info.GRPCAddr, info.HTTPAddr, info.RESPAddr, cmp.Or(info.PeerAddr, "off"), dir, info.InitialShards, os.Getpid())
 }
 
-// printHints suggests first steps if w is a terminal.
+// printHints prints getting-started tips if w is a terminal.
 func printHints(w io.Writer, info node.Info, useTLS bool) {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -191,8 +192,8 @@ func printHints(w io.Writer, info node.Info, useTLS bool) {
 `, addrFlag, info.HTTPAddr)
 }
 
-// libraryLog redirects the global loggers of gRPC and go-redis to the debug level. They report
-// broken connections, whose effects the node already logs and counts.
+// libraryLog logs the messages of gRPC and go-redis at debug level. Those messages report broken
+// connections, and the node already has its own logs and metrics for the resulting failures.
 type libraryLog struct{ log *slog.Logger }
 
 func (l libraryLog) Write(line []byte) (int, error) {

@@ -11,23 +11,26 @@ import (
 // ErrOverloaded is returned for a request that was rejected before any of it was executed.
 var ErrOverloaded = errors.New("the server is overloaded and nothing was changed; retry later with fewer concurrent writes")
 
-// Bounds of a Limiter's limit, in items.
+// These constants bound the number of items, such as edge mutations, that a Limiter allows in flight.
 const (
-	// minLimit keeps Raft log entries large enough to be efficient, whatever the latency is.
+	// minLimit applies however high the latency is, so that enough writes are in flight to be batched
+	// into large, efficient Raft log entries.
 	minLimit = 1 << 10
 	// initialLimit is low because the speed of the machine is not known yet.
 	initialLimit = 2 << 10
-	// maxLimit bounds the backlog that forms if cheap writes are followed by expensive ones.
+	// maxLimit keeps the limit from growing indefinitely while writes are cheap. A very high limit
+	// would admit a long backlog if writes then became expensive.
 	maxLimit = 64 << 10
 )
 
 const (
-	// The latency target of an admitted request is half of its remaining time, within these
-	// bounds. The lower bound keeps one client with short deadlines from throttling the others.
+	// The latency target of an admitted request is half of the time until its deadline, clamped to
+	// these bounds. Without minTarget, one client with short deadlines could lower the concurrency
+	// limit for all clients.
 	minTarget = 250 * time.Millisecond
 	maxTarget = time.Second
-	// maxQueueDelay is the expected wait above which new requests are rejected. It applies only if
-	// the queue holds at least Limiter.burst items.
+	// maxQueueDelay is the longest acceptable queueing time. A new request is rejected if it is
+	// expected to wait longer and the queue holds at least Limiter.burst items.
 	maxQueueDelay = 5 * time.Second
 	// defaultTimeout is the remaining time that is assumed for a request without a deadline.
 	defaultTimeout = time.Minute
@@ -109,8 +112,8 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 	return nil, ErrOverloaded
 }
 
-// Shed returns ErrOverloaded, and counts a rejection, if Acquire would reject the request at once.
-// It lets callers skip the work that precedes Acquire.
+// Shed returns ErrOverloaded and counts a rejection if Acquire would reject the request
+// immediately. Callers use it to fail early, before they spend time preparing the request.
 func (l *Limiter) Shed(ctx context.Context) error {
 	now := time.Now()
 	l.mu.Lock()
@@ -134,7 +137,8 @@ func remaining(ctx context.Context, now time.Time) time.Duration {
 	return defaultTimeout
 }
 
-// hasRoom reports whether another request may run. It ignores the request's size, so oversized requests can run.
+// hasRoom reports whether another request may run. It ignores the request's size, because a request
+// that is larger than the limit could otherwise never run.
 func (l *Limiter) hasRoom() bool { return float64(l.inFlight) < l.limit }
 
 func (l *Limiter) admit(p *Permit, now time.Time) {
@@ -142,8 +146,9 @@ func (l *Limiter) admit(p *Permit, now time.Time) {
 	p.admitted, p.limit = now, l.limit
 }
 
-// expectedDelay estimates the wait of a request that joins the queue now. By Little's law, the queue drains at
-// inFlight/latency. The estimate is at least the age of the oldest queued request, in case nothing completes.
+// expectedDelay estimates how long a request that joins the queue now will wait. By Little's law,
+// the queue drains at a rate of inFlight/latency. That rate is too optimistic if no requests are
+// completing, so the estimate is never less than the age of the oldest queued request.
 func (l *Limiter) expectedDelay(now time.Time) time.Duration {
 	head := l.queue.Front()
 	if head == nil {
@@ -180,8 +185,8 @@ func (l *Limiter) adapt(p *Permit, now time.Time) {
 	target := min(max(p.deadline.Sub(p.admitted)/2, minTarget), maxTarget)
 	switch load := float64(took) / float64(target); {
 	case load > 1:
-		// The new limit derives from the one in effect when p was admitted, so a stall lowers it
-		// only once, however many requests it delayed.
+		// Compute the new limit from p.limit, the limit when this request was admitted. A stall that
+		// delays many requests then lowers the limit once, instead of once per request.
 		l.limit = max(min(l.limit, p.limit/min(load, 4)), minLimit)
 		l.lastSlow = now
 	case l.queued > 0 && !p.admitted.Before(l.lastSlow) && now.Before(p.deadline):

@@ -8,29 +8,31 @@ import (
 )
 
 const (
-	// rejectedBytesPerSecond is the volume of requests that a node rejects without delay.
-	// Receiving and decoding it takes about one percent of one core.
+	// rejectedBytesPerSecond is how many bytes of requests a node may reject per second before it starts to
+	// delay the rejections. Receiving and decoding that much takes about one percent of one core.
 	rejectedBytesPerSecond = 512 << 10
 	// requestOverhead is the fixed cost of a request, expressed in bytes.
 	requestOverhead = 512
-	// rejectionBurst limits bursts. A Pacer saves up unused budget for at most this long.
+	// rejectionBurst is the burst size of a Pacer's token bucket, expressed as the time that the
+	// bucket takes to fill.
 	rejectionBurst    = 2 * time.Second
 	maxRejectionDelay = 4 * time.Second
 	// maxDelayed bounds the goroutines that wait in a Pacer.
 	maxDelayed = 16 << 10
 )
 
-// Pacer delays rejections that exceed a budget. A client that retries at once sends its next
-// request only after the response, so the delay bounds the CPU that its retries consume. The zero
-// value is ready for concurrent use.
+// Pacer delays the responses to rejected requests if rejections exceed a rate limit. A client
+// retries only after it receives the response, so the delay bounds the server CPU that retries
+// consume. The zero value is ready for concurrent use.
 type Pacer struct {
 	mu      sync.Mutex
 	next    time.Time // rejections are delayed until this time
 	delayed int
 }
 
-// Wait blocks until the rejection of a request of size bytes may be sent, or until ctx ends. It
-// waits for at most 70% of the time that remains in ctx, so the client still gets the response.
+// Wait delays the response to a rejected request until the rate limit allows it or ctx ends. size
+// is the request's size in bytes. Wait uses at most 70% of the time until ctx's deadline, so that
+// the client still gets the response.
 func (p *Pacer) Wait(ctx context.Context, size int) {
 	now := time.Now()
 	cost := time.Duration(size+requestOverhead) * time.Second / rejectedBytesPerSecond
@@ -45,7 +47,7 @@ func (p *Pacer) Wait(ctx context.Context, size int) {
 	p.delayed++
 	p.mu.Unlock()
 
-	// Jitter keeps clients that were rejected together from returning together.
+	// Jitter keeps clients that were rejected together from retrying at the same time.
 	timer := time.NewTimer(delay - rand.N(delay)/4)
 	defer timer.Stop()
 	select {

@@ -1,9 +1,9 @@
 // Package archive prepares a backup for verification and restore.
 //
-// A backup contains each shard's state, including outbox records that were not delivered yet. An
-// [Archive] loads the shards into a scratch store and delivers those records with the state machine
-// and outbox code of a running cluster, but without Raft. The resulting rows are consistent and can
-// be restored into any number of shards.
+// A backup contains each shard's state, including its outbox, the queue of updates for other
+// shards. An [Archive] loads the shards into a temporary store and delivers the queued updates. It
+// uses the same state machine and outbox code as a running cluster, but no Raft. The resulting rows
+// are consistent and can be restored into any number of shards.
 package archive
 
 import (

@@ -19,11 +19,11 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// stallTimeout is how long deliveries may make no progress before the backup counts as corrupt.
+// stallTimeout is how long DrainOutboxes may make no progress before it reports the backup as corrupt.
 const stallTimeout = 30 * time.Second
 
-// DrainOutboxes applies the deliveries that were in flight when the backup was taken. Afterward,
-// every edge has its inverse and all derived counters are exact.
+// DrainOutboxes applies the cross-shard updates that were still undelivered when the backup was taken.
+// Afterward, every edge has its inverse copy, and all counters that are derived from edges are exact.
 func (a *Archive) DrainOutboxes(ctx context.Context) error {
 	n := &network{replicas: map[uint32]*replica{}}
 	defer n.close()
@@ -111,7 +111,7 @@ func (n *network) apply(r *replica, cmd []byte) (any, error) {
 	return results[0], r.machine.Commit()
 }
 
-// Send applies a delivery to the receiving shard.
+// Send applies cmd, a batch of outbox records, to the receiving shard.
 func (n *network) Send(_ context.Context, to uint32, cmd []byte) (outbox.Future, bool, error) {
 	r := n.replicas[to]
 	if r == nil {
@@ -126,8 +126,9 @@ func (n *network) Send(_ context.Context, to uint32, cmd []byte) (outbox.Future,
 	return outbox.Completed{Value: result}, false, nil
 }
 
-// ProposeLocal applies a command to the sender's own shard. It must not block, because the holder of
-// the lock may be waiting for the sender to stop. The sender retries later.
+// ProposeLocal applies a command from a shard's outbox to that same shard. It does not wait for the
+// replica's mutex, because the mutex holder may be waiting for the outbox to stop, which would
+// deadlock. If the mutex is held, the outbox retries later.
 func (n *network) ProposeLocal(id uint32, cmd []byte) error {
 	r := n.replicas[id]
 	if !r.mu.TryLock() {

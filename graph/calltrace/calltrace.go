@@ -125,7 +125,8 @@ func Inject(ctx context.Context) string {
 	return ""
 }
 
-// Resume continues a trace from the result of Inject on another node. t may be nil.
+// Resume continues a trace that another node started. span is the string that Inject returned on
+// that node. t may be nil.
 func Resume(ctx context.Context, t Tracer, span string) context.Context {
 	if t == nil || span == "" {
 		return ctx

@@ -13,8 +13,9 @@ import (
 // healthy edges would share a bucket with a mismatched edge and need rechecking.
 const numBuckets = 1 << 18
 
-// buckets holds sums of hashes that cancel out if the data is consistent. Sums with the same seed
-// can be added, so each shard can compute its own.
+// buckets holds one sum of hashes per hash bucket. Matching items, such as an edge and its inverse,
+// cancel out, so all sums are zero if the data is consistent. Each shard can compute its sums
+// separately with the same seed, and the results can then be added.
 type buckets struct {
 	seed uint64
 	sums []uint64

@@ -13,7 +13,8 @@ import (
 
 const (
 	pollInterval = 20 * time.Millisecond
-	// catchUpTimeout limits the wait for a replica to publish the view that a check needs.
+	// catchUpTimeout limits how long a check waits for a replica to catch up to the state that the
+	// check must read.
 	catchUpTimeout = 10 * time.Second
 )
 
@@ -68,9 +69,9 @@ func (c *Checker) Check(ctx context.Context, progress func(Progress)) (Report, e
 	return s.report, err
 }
 
-// checkOutboxes reports a fault for each stuck outbox stream of the shards that this node leads. It
-// waits until each stream with pending changes either advances or is considered stuck. Otherwise a
-// check right after a restart would miss streams that a later check reports.
+// checkOutboxes reports a fault for each outbox stream that is stuck, on the shards that this node leads.
+// It waits until each stream with undelivered changes either makes progress or has stalled for long enough
+// to count as stuck. Without the wait, a check right after a restart would miss stuck streams.
 func (s *scan) checkOutboxes(ctx context.Context, replicas []*Replica) error {
 	start := time.Now()
 	for _, r := range replicas {

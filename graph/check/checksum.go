@@ -61,7 +61,8 @@ func (c *Checker) Checksum(ctx context.Context, id uint32, checkpoint uint64) (C
 	}
 }
 
-// ComputeChecksum hashes the edges of all lists in a view, and its other rows as they are stored.
+// ComputeChecksum hashes the data in v. It hashes edge lists by their decoded edges, and other rows
+// by their stored bytes.
 func ComputeChecksum(ctx context.Context, v *view.View) (Checksum, error) {
 	id := v.Shard
 	at, err := shard.ReadApplied(v.Snapshot, id)

@@ -14,15 +14,18 @@ const maxRechecks = 100
 
 // A Source reads from a replica of the given shard. A [Checker] is the Source for local replicas.
 type Source interface {
-	// SumEdges hashes the shard's edges into buckets and returns the sum of each bucket.
+	// SumEdges assigns the shard's edges to hash buckets and returns the sum of the edge hashes in
+	// each bucket.
 	SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
 	// FindEdges returns up to 50,000 forward or inverse edges that hash to the given buckets.
 	FindEdges(ctx context.Context, shard uint32, seed uint64, buckets []uint32) ([]Entry, error)
 	// ObserveEdges reads the given edges, and how far outbox delivery to and from the shard has progressed.
 	ObserveEdges(ctx context.Context, shard uint32, seed uint64, entries []Entry) (*Observation, error)
-	// SumDerived returns, per hash bucket, a checksum of the shard's edge counts minus its derived counters.
+	// SumDerived returns one checksum per hash bucket. The shard's derived counters are subtracted
+	// from the checksums, and the edge counts that such counters are derived from are added.
 	SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error)
-	// FindDerived returns the shard's stored value and edge count for each counter in the requested buckets.
+	// FindDerived returns the derived counters in the requested hash buckets. Each result holds the
+	// value that the shard stores and the number of the shard's edges that count toward that counter.
 	FindDerived(ctx context.Context, req DerivedRequest) (*DerivedParts, error)
 }
 
@@ -145,16 +148,16 @@ func (e suspect) unchangedSince(old suspect) bool {
 	return old.states[forward].Before == e.states[forward].After && old.states[inverse].Before == e.states[inverse].After
 }
 
-// caughtUp reports whether delivery lag from one shard to another can be ruled out as the cause of
-// a mismatch. By observation cur, the receiver must have applied every outbox record that was sent
-// by observation prev. The observed replica of the sender, which may be a lagging follower, must
-// also know of every record that was received by prev.
+// caughtUp reports whether a mismatch between two shards can no longer be explained by outbox records in
+// transit. prev and cur are successive observations of the shards. In cur, the receiver must have applied
+// every record that the sender had sent in prev. The sender may have been read from a lagging follower, so
+// in cur it must also have sent every record that the receiver had applied in prev.
 func caughtUp(prev, cur map[uint32]*Observation, from, to uint32) bool {
 	return cur[to].Received[from] >= prev[from].Sent[to] && cur[from].Sent[to] >= prev[to].Received[from]
 }
 
-// observe reads the forward and inverse entry of each edge into edges[i].states. It sends one
-// request per shard and returns the responses.
+// observe reads the forward and inverse copies of each edge into edges[i].states. It sends one
+// request per shard and returns the responses by shard ID.
 func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*Observation, error) {
 	requests, targets := map[uint32][]Entry{}, map[uint32][]*EntryState{}
 	for i := range edges {
@@ -178,7 +181,8 @@ func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*
 	return responses, nil
 }
 
-// reportEdge records a confirmed mismatch and its repair.
+// reportEdge adds a confirmed mismatch between an edge and its inverse to the report, along with
+// the repair that it needs.
 func (c *Comparison) reportEdge(e suspect) {
 	problem := "the forward and inverse edges have different properties"
 	switch fwd, inv := e.states[forward], e.states[inverse]; {
@@ -201,8 +205,8 @@ func (c *Comparison) reportEdge(e suspect) {
 	}
 }
 
-// WaitForDeliveries waits until the shards have received everything that they had sent to each other
-// before the call.
+// WaitForDeliveries waits until every outbox record that the shards had queued for each other
+// before the call has been delivered.
 func WaitForDeliveries(ctx context.Context, src Source, shards []uint32) error {
 	sent := map[uint32]map[uint32]uint64{}
 	for _, id := range shards {

@@ -18,15 +18,16 @@ import (
 
 const (
 	maxDerivedAttempts = 20
-	// maxDerivedBuckets limits the buckets that one check examines. The next check has a different
-	// seed and therefore examines different counters.
+	// maxDerivedBuckets limits the mismatched hash buckets of derived counters that one check
+	// examines. The next check uses a different hash seed and therefore examines different counters.
 	maxDerivedBuckets = 4096
-	// slowDerivedAttempt is the duration above which an inconclusive check of derived counters is not retried. A
-	// retry would be just as slow, so the outbox records that it needs would again be trimmed too early.
+	// slowDerivedAttempt limits retries of the check of derived counters. An inconclusive attempt
+	// that took longer than this is not retried. The retry would be just as slow, so the outbox
+	// records that it needs would again be deleted before it could read them.
 	slowDerivedAttempt = 2 * time.Second
 )
 
-// A DerivedPart is one shard's share of a derived counter.
+// A DerivedPart holds one shard's data for a derived counter, which is a counter computed from edge counts.
 type DerivedPart struct {
 	Owner  graph.Vertex
 	Metric graph.Metric
@@ -38,7 +39,8 @@ func (p *DerivedPart) hash(seed uint64) uint64 {
 	return hashWords(seed, uint64(p.Owner.Type)<<16|uint64(p.Metric), p.Owner.ID)
 }
 
-// A DerivedFault is a derived counter whose Value differs from the Sum over all shards.
+// A DerivedFault is a derived counter whose stored Value differs from Sum, the number of edges
+// counted for it on all shards.
 type DerivedFault DerivedPart
 
 // A DerivedRequest selects, by hash bucket, the derived counters that FindDerived reads from a shard.
@@ -46,21 +48,22 @@ type DerivedRequest struct {
 	Shard   uint32
 	Seed    uint64
 	Buckets []uint32
-	// Outgoing requests the shard's contributions to counters that other shards store, instead of its
-	// own counters. Received then maps each of those shards to the sequence number of the last outbox
-	// record that it has applied from this shard. Later contributions are excluded.
+	// If Outgoing is set, the shard returns its edge counts for counters that are stored on remote shards,
+	// instead of its own counters. Received then gives, for each remote shard, the sequence number of the
+	// last outbox record that was delivered there. The counts exclude the updates in later records.
 	Outgoing bool
 	Received map[uint32]uint64
 }
 
-// DerivedParts is the response to a DerivedRequest. It is read from one view.
+// DerivedParts is the response to a DerivedRequest. All its fields are read from the same snapshot
+// of the shard.
 type DerivedParts struct {
 	Parts    []DerivedPart
 	Received map[uint32]uint64 // last outbox position applied, by sending shard
 	Slots    int               // number of slots that the shard owns
-	// Retry reports that the comparison must start over, and that Parts is empty. It is set if the
-	// outbox records after DerivedRequest.Received have been trimmed, if this replica has not reached
-	// that point yet, or if there are too many parts.
+	// Retry reports that Parts is empty and the comparison must start over. It is set if the outbox
+	// records after the positions in DerivedRequest.Received have been deleted, if this replica has
+	// not reached those positions yet, or if the response would be too large.
 	Retry bool
 }
 
@@ -69,7 +72,7 @@ type derivedKey struct {
 	metric graph.Metric
 }
 
-// derivedSums adds up parts by counter.
+// derivedSums maps each derived counter to the sum of its DerivedPart values.
 type derivedSums map[derivedKey]DerivedPart
 
 func (s derivedSums) add(parts ...DerivedPart) {
@@ -104,8 +107,8 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 	if err != nil {
 		return err
 	}
-	// Unexamined buckets count as skipped, to show that the check is incomplete. They do not count if
-	// wrong counters were found, because skipped items keep Repair from fixing counters.
+	// If some buckets were not examined, increment Skipped to show that the check is incomplete. Do
+	// not do so if wrong counters were found, because Repair fixes counters only if Skipped is zero.
 	if !conclusive || len(wrong) == 0 && len(buckets) > maxDerivedBuckets {
 		c.Report.Skipped++
 	}
@@ -117,8 +120,9 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 	return nil
 }
 
-// findWrongDerived returns the counters that are off by the same amount in two attempts. One attempt
-// is not enough, because it may overlap with slots moving to another shard.
+// findWrongDerived returns the derived counters that differ from their edge counts by the same
+// amount in two comparisons. A single comparison can report a false mismatch if hash slots move to
+// another shard while it runs.
 func (c *Comparison) findWrongDerived(ctx context.Context, buckets []uint32) (wrong derivedSums, conclusive bool, err error) {
 	var prev derivedSums
 	for range maxDerivedAttempts {
@@ -226,7 +230,8 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 	return nil
 }
 
-// forEachPart calls fn with each stored derived counter in v and each edge count that contributes to one.
+// forEachPart calls fn for each derived counter that v stores, and for each edge count in v that
+// contributes to a derived counter.
 func forEachPart(ctx context.Context, v *view.View, fn func(DerivedPart)) error {
 	if v.Schema == nil || v.Descriptor == nil {
 		return nil
@@ -259,8 +264,9 @@ func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn
 	return nil
 }
 
-// forEachContribution calls fn with what a vertex contributes to the counter of each owner in a
-// list. For example, a note contributes its number of likes to each of its authors.
+// forEachContribution calls fn for each vertex in the owners list, with the amount that
+// owners.Vertex contributes to that vertex's derived counter. For example, a note contributes its
+// number of likes to each of its authors.
 func forEachContribution(ctx context.Context, v *view.View, owners graph.ListKey, d *graph.Derived, fn func(DerivedPart)) error {
 	if !v.Backfills.Includes(d, owners.Vertex) {
 		return nil

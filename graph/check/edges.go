@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// maxResults limits the entries or counters in one response.
+// maxResults limits the number of edges or counters in one FindEdges or FindDerived response.
 const maxResults = 50_000
 
 // An Entry is the forward or the inverse copy of an edge.
@@ -20,8 +20,9 @@ type Entry struct {
 	Hash    uint64 // hash of the edge's name, time and properties
 }
 
-// newEntry describes the element e of list l. The source of a symmetric edge is the vertex with the
-// smaller ID. paired is false for a symmetric self-loop, which has no opposite entry.
+// newEntry returns the Entry and hash bucket for edge e of list l. For a symmetric edge, the vertex
+// with the smaller ID is treated as the source. paired is false for a symmetric self-loop, which is
+// stored only once.
 func newEntry(seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) (entry Entry, bucket uint64, paired bool) {
 	entry.EdgeName = graph.EdgeName{Type: def.ID, Src: l.Vertex.ID, Dst: e.Peer, Hidden: l.Dir >= graph.HiddenOut}
 	entry.Forward = !l.IsInverse()
@@ -36,7 +37,8 @@ func newEntry(seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.
 	return entry, h % numBuckets, !def.Symmetric || entry.Src != entry.Dst
 }
 
-// A location identifies the forward or inverse copy of an edge by its list and its other endpoint.
+// A location identifies the forward or inverse copy of an edge by the list that stores the copy and
+// the vertex that the copy points to.
 type location struct {
 	list graph.ListKey
 	peer uint64
@@ -55,7 +57,7 @@ func (e *Entry) side() int {
 	return inverse
 }
 
-// locate returns the locations of the forward and inverse entries of an edge.
+// locate returns where the forward and inverse copies of an edge are stored.
 func locate(s *graph.Schema, n graph.EdgeName) ([2]location, error) {
 	def, ok := s.EdgeTypeByID(n.Type)
 	if !ok {
@@ -75,7 +77,8 @@ type EntryState struct {
 	// Before and After hold the sequence number of the last change to the entry's slot, sampled
 	// before and after the edge was read. If they are equal, the slot did not change in between.
 	Before, After uint64
-	// Moved reports that the shard does not serve the entry's slot, or that the edge type was dropped.
+	// Moved reports that the edge could not be read, because the shard does not serve its hash slot
+	// or its edge type was dropped.
 	Moved bool
 }
 
@@ -135,7 +138,8 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		obs.Entries[i].Before = r.Views.LastChange(graph.SlotOf(locations[i].list.Vertex))
 		latest = max(latest, obs.Entries[i].Before)
 	}
-	// Wait for the view, because LastChange advances before the change is published.
+	// LastChange can report a change that readers cannot see yet, so wait for a view that includes
+	// that change.
 	v, err := r.Views.AcquireAt(ctx, catchUpTimeout, view.Freshness{Pos: latest})
 	if err != nil {
 		return nil, err

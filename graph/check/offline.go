@@ -15,8 +15,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Offline checks the shards in a store that no server has open. A mismatched edge with an undelivered
-// outbox record counts as skipped. progress, if non-nil, is called periodically.
+// Offline checks the shards in store, which must not be in use by a server. If an edge differs from
+// its inverse but an update for it is still in an outbox, the edge counts as skipped instead of as
+// a fault. progress, if non-nil, is called periodically.
 func Offline(ctx context.Context, store kv.Store, progress func(Progress)) (Report, error) {
 	s := newScan(progress)
 	host := offlineHost{}
@@ -35,7 +36,7 @@ func Offline(ctx context.Context, store kv.Store, progress func(Progress)) (Repo
 	if err != nil {
 		return Report{}, err
 	}
-	// The Checker only reads derived counters here, which needs no metadata.
+	// The metadata can be nil, because this Checker is used only to read derived counters.
 	c := s.comparison(New(host, nil))
 	err = s.run(ctx, c, func(_ context.Context, edges []suspect) error {
 		for _, e := range edges {

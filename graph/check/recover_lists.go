@@ -21,22 +21,23 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// A write to an unreadable forward list stops the replica, and log replay stops it again at every
-// restart. If there is no other replica, the list must be rebuilt offline from its inverse edges.
-// Undelivered records count as applied. They are in the sender's outbox or, if that was trimmed, in
-// the receiver's Raft log.
+// A write to a corrupt list of forward edges stops the replica, and log replay stops it again at every
+// restart. If there is no other replica, the list must be rebuilt offline from the inverse copies of its
+// edges. The rebuild also applies the updates that have not reached those copies yet. It finds them in the
+// sending shard's outbox or, if that was trimmed, in the receiving shard's Raft log.
 //
-// Other shards may have received changes that this shard's stored state does not contain yet. The
-// rebuilt list includes those changes, so log replay would assign different change sequence numbers
-// than it did originally. To avoid reusing numbers, the shard skips its sequence ahead, as it does
-// after the loss of a quorum. Replay can count some changes twice, which a later repair corrects.
+// The inverse copies may reflect writes that the damaged shard has yet to replay from its Raft log. The
+// rebuilt list already includes those writes, so replay would assign different change sequence numbers than
+// the original run did. To avoid reusing numbers, the shard skips its sequence ahead, as it does after the
+// loss of a quorum. Replay can count some changes twice, which a later repair corrects.
 
 // StoppedLogs gives access to the Raft logs of a stopped node. *shard.Node implements it.
 type StoppedLogs interface {
-	// ForEachUnapplied calls fn with each command that the shard's stored state does not contain.
+	// ForEachUnapplied calls fn with each command in the shard's Raft log that has not been applied
+	// to the stored state.
 	ForEachUnapplied(shard uint32, fn func(command []byte) error) error
-	// TruncateApplied discards the applied log entries, which no longer reproduce the shard's
-	// state.
+	// TruncateApplied discards the applied Raft log entries. After an offline repair, replaying them
+	// would no longer reproduce the shard's state.
 	TruncateApplied(shard uint32) error
 }
 
@@ -89,7 +90,7 @@ type recoveredEdge struct {
 	hidden bool
 }
 
-// A listRebuilder collects the edges of lost lists.
+// A listRebuilder reconstructs corrupt edge lists from the inverse copies of their edges.
 type listRebuilder struct {
 	views   *viewSet
 	corrupt map[graph.ListKey]bool
@@ -98,7 +99,8 @@ type listRebuilder struct {
 
 func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
 	visit := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
-		// Use only inverse lists and visible symmetric lists. Each symmetric edge is mirrored in its peer's list.
+		// Only two kinds of lists hold copies of another list's edges: inverse lists, and non-hidden
+		// lists of a symmetric edge type. Skip all others.
 		if !l.IsInverse() && (l.Dir == graph.HiddenOut || !def.Symmetric) {
 			return nil
 		}
@@ -116,7 +118,8 @@ func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
 	return nil
 }
 
-// applyUndelivered applies the records that have not reached the inverse lists yet.
+// applyUndelivered updates the reconstructed edges with the outbox records that have not been
+// applied to the inverse lists yet.
 func (b *listRebuilder) applyUndelivered(host offlineHost, logs StoppedLogs) error {
 	var records []codec.Record
 	collect := func(rec *codec.Record) {
@@ -196,9 +199,10 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 	return out, nil
 }
 
-// belongsIn reports whether e belongs in l, which is either the source's visible list or its hidden
-// list. If the other of the two is readable, e belongs in l exactly if it is absent there. The
-// inverse edge's hidden flag is only a fallback, because it may be newer than both lists.
+// belongsIn reports whether e belongs in l. A source vertex has one list for visible edges and one
+// for hidden edges, and l is one of them. If the other list is readable, e belongs in l unless the
+// other list contains e. Otherwise e.hidden decides. That flag is only a fallback, because it comes
+// from the inverse edge, which may be newer than both lists.
 func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, error) {
 	sibling := l.WithDir(graph.HiddenOut)
 	if l.Dir == graph.HiddenOut {
@@ -215,10 +219,10 @@ func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, erro
 	return !inSibling, err
 }
 
-// hiddenBits infers which endpoints caused an edge to be hidden, because the inverse entry does not
-// store that. If neither endpoint is hidden now, one of them is being unhidden. The cause is then
-// the source if the source's unhide job has not reached the edge yet. Otherwise the cause is the
-// destination, whose request to unhide the edge is still in flight.
+// hiddenBits infers whether an edge is hidden because of its source vertex, its destination vertex or both.
+// The inverse edge does not store the cause. If neither vertex is hidden now, one of them must be in the
+// process of being unhidden. The cause is then the source if the source's unhide job has not reached the
+// edge yet. Otherwise the cause is the destination, whose request to unhide the edge is still in flight.
 func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (bits byte) {
 	source, dest := b.markOf(l.Vertex), b.markOf(def.InverseList(dst).Vertex)
 	if source.State.HidesEdges() {
@@ -263,8 +267,8 @@ func DumpRows(w io.Writer, store kv.Store, lost []LostList) error {
 	return out.Flush()
 }
 
-// RecoverLists atomically replaces the lost lists with their reconstructed edges. It does not
-// update edge totals, so `liana check --repair` must follow.
+// RecoverLists atomically replaces the corrupt lists in lost with their reconstructed edges. It does not
+// update the shards' total edge counts, so the operator must run `liana check --repair` afterward.
 func RecoverLists(store kv.Store, logs StoppedLogs, lost []LostList) (err error) {
 	byShard := map[uint32][]LostList{}
 	for _, l := range lost {

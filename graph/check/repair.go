@@ -22,8 +22,8 @@ const (
 
 // Repairs lists the faults that can be repaired.
 type Repairs struct {
-	// Lists are unreadable inverse lists, which Repair empties. That is appropriate only if the
-	// shard has no other replica to rebuild from.
+	// Lists holds the corrupt lists of inverse edges. Repair empties these lists, which is
+	// appropriate only if the shard cannot be rebuilt from another replica.
 	Lists []graph.ListKey
 	// Edges are the edges whose inverse must be rewritten from the forward edge.
 	Edges   []graph.EdgeName
@@ -48,11 +48,12 @@ func (r *Repairs) Add(other *Repairs) {
 	r.Totals = append(r.Totals, other.Totals...)
 }
 
-// Repair applies one stage of a report's repairs and returns how many it applied. The caller checks
-// again until no faults remain. Writes may continue.
+// Repair applies one stage of the repairs in report and returns the number of repairs applied. The
+// caller must alternate between checking and repairing until no faults remain. Client writes may
+// continue meanwhile.
 //
-// The stages are lists, edges, and finally counters and totals. The order matters because a missing
-// edge makes a correct counter appear wrong.
+// The first stage clears corrupt lists, the second rewrites inverse edges, and the third corrects counters
+// and edge totals. The order matters because a missing edge makes a correct counter appear wrong.
 func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err error) {
 	repairs := &report.Repairs
 	execute := func(shard uint32, cmd []byte, n int) {
@@ -67,7 +68,8 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 	}
 	switch {
 	case len(repairs.Lists) > 0:
-		// The next check reports the edges of the cleared lists as missing.
+		// Clear the corrupt lists. The next check reports their edges as missing, and the next repair
+		// restores them.
 		for _, l := range repairs.Lists {
 			execute(c.shardOf(l.Vertex), codec.EncodeClearList(l), 1)
 		}
@@ -78,10 +80,11 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 			}
 		}
 	case report.Skipped > report.CrossNode:
-	// A skipped edge may need repair, so it is too early to correct counters and totals.
+	// An edge that the check skipped may still need repair, which would change the edge counts. Do
+	// not correct counters and totals yet.
 	default:
-		// Several nodes or concurrent checks can find the same fault. The ID of an adjustment is derived
-		// from the fault, so the shard applies it once within its deduplication window.
+		// Several nodes or concurrent checks can find the same fault. They all derive the same adjustment ID
+		// from the fault, so the shard ignores the duplicates that arrive within its deduplication window.
 		for _, f := range repairs.Derived {
 			a := codec.Adjustment{Counter: graph.CounterRef{Vertex: f.Owner, Metric: f.Metric}, Delta: f.Sum - f.Value}
 			a.ID = fmt.Sprintf("fix:%v:%d:%d", f.Owner, f.Metric, a.Delta)
@@ -98,7 +101,7 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 
 func (c *Checker) shardOf(v graph.Vertex) uint32 { return c.meta.ShardOf(graph.SlotOf(v)) }
 
-// groupBySource groups edges by the shard that stores their forward entry.
+// groupBySource groups edges by the shard that stores their source vertex.
 func (c *Checker) groupBySource(edges []graph.EdgeName) map[uint32][]graph.EdgeName {
 	byShard := map[uint32][]graph.EdgeName{}
 	for _, e := range edges {

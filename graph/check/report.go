@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// MaxFindings limits the findings that a Report describes.
+// MaxFindings is the maximum number of fault descriptions in a Report.
 const MaxFindings = 1000
 
 // Progress is the amount of data that a check has read so far.
@@ -20,8 +20,8 @@ type Progress struct {
 type Report struct {
 	// Lists, Edges and Counters count what was read. Forward and inverse edges count separately.
 	Lists, Edges, Counters uint64
-	// Skipped counts the items that could not be verified because they kept changing, have a pending
-	// delivery, or depend on another node.
+	// Skipped counts the items that could not be verified because they kept changing, are waiting for
+	// an update from another shard, or depend on data on another node.
 	Skipped uint64
 	// CrossNode counts the edges that were skipped because their forward or inverse copy is on another node.
 	CrossNode uint64
@@ -29,7 +29,8 @@ type Report struct {
 	Faults   uint64
 	Findings []string // descriptions of the first MaxFindings faults
 	Repairs  Repairs
-	// LostStringIDs counts the faults of a local check that are missing dictionary rows.
+	// LostStringIDs counts the faults in which a vertex's string ID is missing from the dictionary.
+	// Only a check of a single node sets it.
 	LostStringIDs uint64
 
 	// RepairedFaults counts the faults that were repaired, and Repaired describes them. They are not
@@ -80,8 +81,8 @@ func variantSuffix(s *graph.Schema, t graph.EdgeType) string {
 	return ""
 }
 
-// describeTotals lists the directions in which the stored edge total is wrong. deltas holds the
-// counted edges minus the stored total.
+// describeTotals describes the errors in the stored number of edges of type t. deltas holds, for
+// each edge direction, the counted number minus the stored number.
 func describeTotals(s *graph.Schema, t graph.EdgeType, deltas [4]int64) string {
 	var parts []string
 	for dir, delta := range deltas {

@@ -166,8 +166,8 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 	})
 }
 
-// verifyCounterSlots verifies the per-slot bookkeeping rows of counters. It seeks past slots that
-// have none, because visiting every slot would dominate the check of a small shard.
+// verifyCounterSlots verifies the counter metadata that is stored per hash slot. It skips slots that have
+// no such metadata, because visiting every slot would take most of the time needed to check a small shard.
 func (s *scan) verifyCounterSlots(v *view.View) (err error) {
 	it, err := v.Snapshot.NewIter(codec.DataSpan(v.Descriptor))
 	if err != nil {
@@ -191,9 +191,9 @@ func (s *scan) verifyCounterSlots(v *view.View) (err error) {
 	return it.Error()
 }
 
-// findMismatches is the second pass. It looks up the opposite of each entry in a nonzero bucket and
-// passes the mismatches to confirm in batches. Both entries are local, so unlike FindEdges it needs
-// no limit on the number of edges.
+// findMismatches is the second pass of a check. It compares the forward and inverse copies of each
+// edge whose hash bucket has a nonzero sum, and passes the mismatches to confirm in batches. Both
+// copies are on this node, so unlike FindEdges it needs no limit on the number of edges.
 func (s *scan) findMismatches(ctx context.Context, confirm confirmFunc) error {
 	var batch []suspect
 	visit := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {

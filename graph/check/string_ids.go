@@ -11,8 +11,9 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// verifyStringID checks that the vertex that owns a row has a valid dictionary row if it needs one.
-// This also covers the IDs inside lists, because each of them owns the opposite entry of its edge.
+// verifyStringID checks that the vertex that row belongs to has a valid dictionary entry, if its
+// type uses string IDs. The vertices inside an edge list need no separate check. Each edge is also
+// stored under its other vertex, so the scan visits that vertex too.
 func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
 	owner, _ := codec.ParseMarkKey(row.Key)
 	switch row.Kind {

@@ -17,7 +17,7 @@ type totalsCheck struct {
 }
 
 // A splitFamily is the set of shards that were split from one ancestor. A split does not recount
-// edges, so only the sum of their totals is exact.
+// edges, so the stored edge totals are exact only when summed over all of these shards.
 type splitFamily struct {
 	lineage *codec.Lineage
 	slots   int // number of slots that the members seen so far own
@@ -60,8 +60,9 @@ func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
 	}
 }
 
-// family finds or creates the splitFamily of a lineage. It also compares slot ranges, because a
-// shard whose split entry was lost in a quorum recovery can become the ancestor of a second family.
+// family finds or creates the splitFamily for l. It matches on the slot range as well as the
+// ancestor shard, because one shard can be the ancestor of two families. That happens if the Raft
+// entry for its first split was lost during recovery from quorum loss.
 func (c *totalsCheck) family(l *codec.Lineage) *splitFamily {
 	for _, f := range c.families {
 		if f.lineage.Root == l.Root && f.lineage.First == l.First && f.lineage.Last == l.Last {

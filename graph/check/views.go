@@ -19,7 +19,8 @@ type viewSet struct {
 	schema *graph.Schema // the newest in any view
 }
 
-// add takes ownership of a newly acquired view, or returns the error from acquiring it.
+// add takes the results of a call that acquires a view. It returns err if that is non-nil.
+// Otherwise it adds v to the set, which becomes responsible for releasing v.
 func (s *viewSet) add(v *view.View, err error) error {
 	if err != nil {
 		return err
@@ -33,7 +34,8 @@ func (s *viewSet) add(v *view.View, err error) error {
 		return nil
 	}
 	for slot := v.Descriptor.First; slot <= v.Descriptor.Last; slot++ {
-		// During a split, the parent's view may still include the child's slots.
+		// During a shard split, the views of the old and new shards may both include a slot. Use the
+		// view with the newer descriptor.
 		if old := s.bySlot[slot]; old == nil || old.Descriptor.Gen < v.Descriptor.Gen {
 			s.bySlot[slot] = v
 		}
@@ -48,7 +50,7 @@ func (s *viewSet) release() {
 	s.all = nil
 }
 
-// of returns the view that stores a vertex, or nil if the vertex is on another node.
+// of returns the view of the shard that stores v, or nil if that shard has no replica on this node.
 func (s *viewSet) of(v graph.Vertex) *view.View { return s.bySlot[graph.SlotOf(v)] }
 
 func newerSchema(a, b *graph.Schema) *graph.Schema {

@@ -39,12 +39,12 @@ const (
 
 // channel is a gRPC channel that can detect unresponsive nodes. It connects on first use.
 //
-// A paused or unplugged node leaves its sockets open. gRPC keepalive needs more than 10 seconds to
-// notice that, and a timeout per attempt cannot distinguish it from a slow call. The monitor
-// therefore sends health checks while a socket is silent, and closes a socket that stays silent
-// although another one responds. gRPC then fails the calls on that socket, and avoids the node
-// until it completes a new handshake. A node that is not ready receives no health checks, so calls
-// that are stuck there also move to another node.
+// A paused or unplugged node leaves its sockets open. gRPC keepalive needs more than 10 seconds to notice
+// that, and a request timeout cannot distinguish a dead node from a slow call. A monitor goroutine
+// therefore sends health checks while a socket receives no data. If the socket stays silent while another
+// socket responds, the monitor closes the silent one. gRPC then fails the calls on that socket and avoids
+// the node until a new handshake succeeds. gRPC routes no health checks to a node that is not ready, so its
+// socket also falls silent, and calls that are stuck there move to another node.
 type channel struct {
 	*grpc.ClientConn
 	loopbackOnly bool
@@ -97,7 +97,7 @@ func (ch *channel) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A resolver can map "localhost" to another machine.
+	// Check the actual remote address, because "localhost" can resolve to another machine.
 	if remote, ok := conn.RemoteAddr().(*net.TCPAddr); ch.loopbackOnly && (!ok || !remote.IP.IsLoopback()) {
 		_ = conn.Close()
 		return nil, ErrInsecureAPIKey
@@ -121,7 +121,8 @@ func (ch *channel) monitor(ctx context.Context) {
 			probes.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, closeAfterTicks*monitorTick)
 				defer cancel()
-				// The socket records that a response arrived. Its content is irrelevant.
+				// Ignore the result. The health check only serves to make the socket receive data, which
+				// shows that the node is alive.
 				_, _ = healthpb.NewHealthClient(ch).Check(ctx, &healthpb.HealthCheckRequest{})
 			})
 		}
@@ -148,8 +149,8 @@ func (ch *channel) checkSockets() (probes int) {
 		if s.silentTicks >= closeAfterTicks {
 			_ = s.Close()
 		}
-		// If no node responds, the local network may be down. The count then stops early, so that all
-		// nodes have time to respond when the network recovers.
+		// If no node responds, the local network may be down. In that case, hold silentTicks below the
+		// threshold for closing the socket, so that all nodes have time to respond when the network recovers.
 		if responding || s.silentTicks < closeAfterTicks-probeAfterTicks {
 			s.silentTicks++
 		}
@@ -157,7 +158,8 @@ func (ch *channel) checkSockets() (probes int) {
 	return probes
 }
 
-// socket is a TCP connection that the monitor observes from the first byte that it receives.
+// socket is a TCP connection to a node. Once the connection has received its first byte, the
+// channel monitors it for inactivity.
 type socket struct {
 	net.Conn
 	channel     *channel

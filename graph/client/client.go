@@ -41,7 +41,8 @@ func (c *Client) Close() error {
 	return c.conn.Close()
 }
 
-// Conn returns the connection, for use with generated stubs. Its calls belong to no session.
+// Conn returns the underlying connection, for use with generated gRPC stubs. Calls made directly on
+// the connection do not use or update a Session.
 func (c *Client) Conn() *Conn { return c.conn }
 
 // Linearizable returns a view of c whose reads include every write that was acknowledged before
@@ -64,8 +65,8 @@ type Session struct {
 	secure bool
 }
 
-// Session continues the session that token was saved from. If token is empty or malformed, it
-// starts a new session, so that a damaged cookie cannot lock a user out.
+// Session resumes a session from a token that [Session.Token] returned. If token is empty or
+// malformed, it starts a new session, so that a damaged cookie cannot lock a user out.
 func (c *Client) Session(token string) *Session {
 	view := *c
 	view.session = &Session{Client: &view}
@@ -83,9 +84,10 @@ func (s *Session) Token() string {
 // CookieName is the name of the cookie that HTTPSession uses.
 const CookieName = "liana_session"
 
-// HTTPSession continues the session in the cookie of r, and updates the cookie in w after each
-// write. Finish the writes before you use w. If a browser sends several writing requests at once,
-// it keeps the cookie of the last response, which may not cover the others.
+// HTTPSession resumes the session stored in r's cookie, and sets an updated cookie on w after each
+// write to Liana. Finish those writes before you start writing the HTTP response. If concurrent
+// requests from one browser write to Liana, the browser keeps only the last response's cookie, so
+// later reads may miss the other requests' writes.
 func (c *Client) HTTPSession(w http.ResponseWriter, r *http.Request) *Session {
 	var token string
 	if cookie, err := r.Cookie(CookieName); err == nil {
@@ -96,8 +98,8 @@ func (c *Client) HTTPSession(w http.ResponseWriter, r *http.Request) *Session {
 	return s
 }
 
-// saveCookie is not called for reads, because the response to a slow read would replace the cookie
-// of a later write.
+// saveCookie stores the session token in the HTTP response's cookie. It is called only after writes.
+// Otherwise the response to a slow read could overwrite the newer cookie from a later write.
 func (s *Session) saveCookie() {
 	if s.header == nil {
 		return
@@ -115,7 +117,8 @@ type response interface{ GetToken() string }
 // rpc is a method of a generated stub.
 type rpc[Req any, Resp response] func(context.Context, Req, ...grpc.CallOption) (Resp, error)
 
-// read calls a method with the consistency of c, which it stores in the given field of req.
+// read sets *field to the client's consistency options and then sends req. field must point to the
+// Consistency field of req.
 func read[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field **pb.Consistency) (Resp, error) {
 	if c.linearizable {
 		*field = &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
@@ -138,7 +141,8 @@ func read[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, 
 	}
 }
 
-// write calls a method with the token of c's session, which it stores in the given field of req.
+// write sets *field to the session's token, if c has a session, and then sends req. field must
+// point to the token field of req.
 func write[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field *string) (Resp, error) {
 	if c.session == nil {
 		return call(ctx, req)
@@ -152,8 +156,8 @@ func write[Req any, Resp response](ctx context.Context, c *Client, call rpc[Req,
 	if e, ok := errors.AsType[*Error](err); ok {
 		token = e.Metadata["token"] // set for ErrInversePending
 	}
-	// A token that the client cannot parse must not turn an applied write into a failure. The next
-	// read reports the problem.
+	// Ignore a token that cannot be parsed, because the write has been applied and must not be
+	// reported as failed. The next read reports the problem.
 	if token != "" && c.session.tracker.Update(version, token) == nil {
 		c.session.saveCookie()
 	}

@@ -31,9 +31,9 @@ type Config struct {
 	FailFast bool
 	// DisableRetries limits every call to one attempt.
 	DisableRetries bool
-	// DisableRequestIDs saves the server from storing a request ID per write, which suits bulk
-	// loads. A retried edge write may then report that it changed nothing, and toggles and
-	// increments are not retried after an unknown outcome.
+	// DisableRequestIDs sends writes without the IDs that the server stores to detect retries. This makes
+	// bulk loads cheaper. However, a retried edge write may report no change even though its first attempt
+	// made one. Toggles and increments are not retried if they may already have been applied.
 	DisableRequestIDs bool
 	// OnRetry, if non-nil, receives the cause of each retry. It runs in the goroutine that makes the
 	// call or reads the stream.
@@ -56,7 +56,7 @@ func (c *Config) validate() error {
 	for i, addr := range c.Addrs {
 		host, port, err := net.SplitHostPort(addr)
 		if err != nil || port == "" || strings.ContainsAny(addr, "/@, ") {
-			// The address is not quoted, because a URL may contain a password.
+			// Omit the address from the error, because it may be a URL that contains a password.
 			return fmt.Errorf("liana: Addrs[%d] must have the form host:port, such as 127.0.0.1:7400", i)
 		}
 		if c.loopbackOnly() && host != "" && host != "localhost" && !net.ParseIP(host).IsLoopback() {
@@ -66,7 +66,8 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// loopbackOnly reports whether a connection to another machine would expose the API key.
+// loopbackOnly reports whether connections must be restricted to loopback addresses because the API
+// key is sent without TLS.
 func (c *Config) loopbackOnly() bool {
 	return c.APIKey != "" && c.TLS == nil && !c.AllowInsecureAPIKey
 }
@@ -78,5 +79,6 @@ func (k apiKey) GetRequestMetadata(context.Context, ...string) (map[string]strin
 	return map[string]string{"authorization": "Bearer " + string(k)}, nil
 }
 
-// RequireTransportSecurity returns false because Config.loopbackOnly decides that.
+// RequireTransportSecurity returns false because the client enforces its own TLS requirement; see
+// Config.loopbackOnly.
 func (apiKey) RequireTransportSecurity() bool { return false }

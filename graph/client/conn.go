@@ -23,12 +23,12 @@ import (
 // Conn adds load balancing, failover, retries and request IDs to the generated gRPC stubs. Calls
 // fail with an [*Error]. A Conn is safe for concurrent use.
 //
-// The Graph, Counters and Changes services are balanced over the nodes that are ready, or over all
-// nodes if none is. The administrative services use the first reachable node, even if it is not
-// ready.
+// Calls to the Graph, Counters and Changes services are balanced over the nodes that are ready, or over all
+// nodes if none is. The administrative services use the first reachable node, even if it is not ready.
 //
-// A Watch stream resumes itself. Other streams that only read are retried until their first
-// response. The remaining streams, such as StreamMutations, are retried only until they are open.
+// A Watch stream resumes automatically after a failure. Other read-only streams are retried only if
+// they fail before their first response. The remaining streams, such as StreamMutations, are
+// retried only if they fail to open.
 type Conn struct {
 	cfg               Config
 	methods           map[string]method
@@ -107,11 +107,12 @@ func (c *Conn) newCall(name string, opts []grpc.CallOption) call {
 	return call{method: m, conn: c, name: name, opts: slices.Clip(opts), start: time.Now()}
 }
 
-// send calls try with the channel for the method. The function try reports whether its request may
-// have reached a node.
+// send selects the gRPC channel for this RPC and passes it to try. try must report whether its
+// request may have reached a node.
 func (c *call) send(try func(*channel) (sent bool)) (sent bool) {
 	if c.balanced {
-		// If no node is ready, some shards may still work, and a node can explain the problem.
+		// If no node is ready, fall back to any reachable node. That node may still serve some shards,
+		// or can at least return a more specific error.
 		sent = try(c.conn.ready) || c.conn.ready.GetState() == connectivity.TransientFailure && try(c.conn.all)
 	} else {
 		sent = try(c.conn.first)
@@ -146,11 +147,12 @@ type method struct {
 	requestID  protoreflect.FieldDescriptor // nil if the request has no such field
 }
 
-// loadMethods describes all liana.v1 methods. A new write is not idempotent until it is listed here.
+// loadMethods returns the routing and retry policy of every liana.v1 method. A write method is
+// treated as idempotent only if it is listed here.
 func loadMethods() map[string]method {
 	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
 	adminReads := []protoreflect.Name{"ListKeys", "ReadBackup", "GetRestore", "ExportEdges", "ExportCounters"}
-	// Counters.Set and Counters.Delete are absent because repeating them can erase increments.
+	// Counters.Set and Counters.Delete are not listed, because a retry could erase concurrent increments.
 	idempotent := []protoreflect.Name{
 		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex",
 		"KeepBackup", "StageRestore",

@@ -22,7 +22,7 @@ func (c Counter) proto() *pb.CounterRef {
 type Increment struct {
 	Counter Counter
 	Delta   int64
-	// Min and Max, if non-nil, leave the counter unchanged if the sum would be out of bounds.
+	// Min and Max are optional bounds. If the new value would be outside them, the counter is left unchanged.
 	Min, Max *int64
 	// ExpireAt, if set, applies only if the counter has no expiration time yet.
 	ExpireAt time.Time
@@ -38,7 +38,8 @@ func (in Increment) proto() *pb.Increment {
 // IncrResult is the result of an increment.
 type IncrResult struct {
 	Value int64
-	// Changed is false if the sum would have exceeded a bound of the increment or the schema.
+	// Changed is false if the new value would have violated Increment.Min, Increment.Max or a bound
+	// in the schema.
 	Changed bool
 }
 
@@ -122,8 +123,9 @@ func (c *Client) Metrics(ctx context.Context, v Vertex) (map[string]int64, error
 	return metrics, nil
 }
 
-// SetCounter sets the value of a counter and its expiration time, which is zero for none. It is not
-// retried after an unknown outcome, because a second attempt could erase concurrent increments.
+// SetCounter sets the value and expiration time of a counter. A zero expireAt means that it never
+// expires. The call is not retried if it may have been applied, because a second attempt could
+// erase concurrent increments.
 func (c *Client) SetCounter(ctx context.Context, counter Counter, value int64, expireAt time.Time) error {
 	req := &pb.SetCounterRequest{Counter: counter.proto(), Value: value, ExpireAt: toMicros(expireAt)}
 	_, err := write(ctx, c, c.counters.Set, req, &req.Token)

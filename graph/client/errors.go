@@ -16,15 +16,15 @@ import (
 var (
 	// ErrOutcomeUnknown means that a write may have been applied, or may still be applied.
 	ErrOutcomeUnknown = errors.New("the write may or may not have been applied")
-	// ErrInversePending means that an edge write is durable, but the list and count of its
-	// destination may not reflect it yet. The server completes the write in the background.
+	// ErrInversePending means that an edge write is durable, but the destination vertex's incoming
+	// edges and their count may not reflect it yet. The server completes the write in the background.
 	ErrInversePending = errors.New("the inverse edge is pending")
 	// ErrInvalid means that an argument is invalid. Error.Metadata names the field and the limit.
 	ErrInvalid = errors.New("invalid argument")
 	// ErrNotFound means that an edge does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrQuotaExceeded means that the Quota of a write is used up. Error.Metadata has its "limit",
-	// and "reset_at" in Unix microseconds.
+	// ErrQuotaExceeded means that the Quota of a write is used up. Error.Metadata has the keys
+	// "limit" and "reset_at" (Unix microseconds).
 	ErrQuotaExceeded = errors.New("quota exceeded")
 	// ErrListFull means that an edge list has reached its limit, such as max_out_degree.
 	ErrListFull = errors.New("the edge list is full")
@@ -34,7 +34,8 @@ var (
 	ErrUnauthorized = errors.New("unauthorized")
 	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended.
 	ErrUnavailable = errors.New("the cluster is unavailable")
-	// ErrOldTimeline means that a page or resume token predates the restore of a backup.
+	// ErrOldTimeline means that a page or resume token was issued before the cluster was restored
+	// from a backup.
 	ErrOldTimeline = errors.New("the token predates a restore")
 	// ErrChangesTrimmed means that a watch cannot resume, because its changes are no longer retained.
 	ErrChangesTrimmed = errors.New("the changes are no longer retained")
@@ -83,7 +84,7 @@ func (e *Error) GRPCStatus() *status.Status {
 	return st
 }
 
-// Unwrap returns context.Canceled or context.DeadlineExceeded if that ended the call.
+// Unwrap returns context.Canceled or context.DeadlineExceeded if the context ended the call.
 func (e *Error) Unwrap() error { return e.cause }
 
 // Is reports whether e matches one of the error variables of this package.
@@ -131,8 +132,8 @@ func (e *Error) ambiguous() bool {
 	return false
 }
 
-// storedWithID reports whether the server stores this rejection under the request ID. All other
-// attempts with that ID then have the same result.
+// storedWithID reports whether the server remembers this error for the request ID, and so returns
+// it for every attempt with that ID.
 func (e *Error) storedWithID() bool {
 	return e.Reason == "QUOTA_EXCEEDED" || e.Reason == "DEGREE_LIMIT_EXCEEDED" || e.Reason == "EDGE_NOT_FOUND"
 }
@@ -158,7 +159,7 @@ func fromStatus(err error) *Error {
 	return e
 }
 
-// unknownOutcome returns the error of a write that may have been applied, given its last error.
+// unknownOutcome converts the error of a write's last attempt to one that matches ErrOutcomeUnknown.
 func unknownOutcome(last *Error) *Error {
 	if last.Reason == reasonUnknown {
 		return last
@@ -178,7 +179,8 @@ func itemError(reason, message string, retryable bool) *Error {
 	return e
 }
 
-// withLimit adds the limit of a rejected batch item under the keys that a single write uses.
+// withLimit records the exceeded limit and its reset time in e.Metadata, so that the error of a
+// batch item has the same keys as the error of a single write.
 func (e *Error) withLimit(limit, resetAt int64) *Error {
 	if limit != 0 {
 		e.Metadata = map[string]string{"limit": strconv.FormatInt(limit, 10)}

@@ -7,10 +7,12 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// VertexState indicates whether a vertex is visible and whether it has a running job.
+// VertexState indicates whether a vertex is visible, and whether a background job is deleting,
+// hiding or restoring it.
 type VertexState int32
 
-// These are the states of a vertex. A vertex is Active again after its deletion.
+// These are the states of a vertex. Once a deletion finishes, the vertex is Active again and can
+// receive new edges.
 const (
 	Active    = VertexState(pb.VertexState_VERTEX_ACTIVE)
 	Deleting  = VertexState(pb.VertexState_VERTEX_DELETING)
@@ -21,12 +23,14 @@ const (
 
 func (s VertexState) String() string { return pb.VertexState(s).String() }
 
-// Job is the progress of deleting, hiding or restoring a vertex. Sessions do not wait for jobs.
+// Job is the progress of deleting, hiding or restoring a vertex in the background. A session's
+// read-your-writes guarantee does not cover the changes that a job makes.
 type Job struct {
 	Vertex Vertex
 	State  VertexState
 	Start  time.Time
-	// Done counts the processed edges, and Total the edges that the vertex had at the start.
+	// Done is the number of edges processed so far. Total is the number of edges that the vertex had
+	// when the job started.
 	Done, Total int64
 }
 

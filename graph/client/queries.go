@@ -15,7 +15,8 @@ import (
 // Member is a vertex in the result of a set operation.
 type Member struct {
 	Vertex Vertex
-	// TimeA and TimeB are the times of its edges in the two lists, or zero if it is not in the list.
+	// TimeA and TimeB are the times of the vertex's edges in lists a and b. Each is zero if that list
+	// lacks the vertex.
 	TimeA, TimeB time.Time
 }
 
@@ -25,7 +26,8 @@ func fromMembers(members []*pb.SetMember) []Member {
 	})
 }
 
-// Intersect iterates over the vertices that are in both lists, newest first by the shorter list.
+// Intersect iterates over the vertices that are in both lists. They are ordered by the time of
+// their edges in the shorter list, newest first.
 func (c *Client) Intersect(ctx context.Context, a, b List) iter.Seq2[Member, error] {
 	return paginate(func(token string, size int32) ([]Member, string, error) {
 		req := &pb.IntersectRequest{A: a.proto(), B: b.proto(), PageToken: token, PageSize: size}
@@ -59,8 +61,9 @@ type Intersection struct {
 	More bool
 }
 
-// IntersectMany returns up to limit members of the intersection of a and b, for each of up to 1,000
-// vertices in place of b.Vertex. For example, it finds the friends who liked each note of a feed.
+// IntersectMany computes one intersection of lists a and b for each of up to 1,000 vertices, using
+// that vertex as b.Vertex. limit caps the members of each result. For example, it finds the friends
+// who liked each note of a feed.
 func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex, limit int) ([]Intersection, error) {
 	if b.PeerType != "" {
 		return nil, fmt.Errorf("liana: %w: b.PeerType is not supported; set a.PeerType instead", ErrInvalid)
@@ -81,7 +84,7 @@ func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex
 // Traversal describes a breadth-first search.
 type Traversal struct {
 	Start Vertex
-	// Steps has one element per hop. If Depth is greater than its length, the last step repeats.
+	// Steps has one element per hop. If Depth exceeds len(Steps), the last step repeats.
 	Steps []Step
 	Depth int
 	// Limit is the maximum number of vertices to return. The default is 10,000.
@@ -119,7 +122,8 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (vertices []Reached,
 		Start: t.Start.proto(), Steps: convert(t.Steps, Step.proto),
 		Depth: toInt32(t.Depth), Limit: toInt32(t.Limit), MaxEdges: toInt32(t.MaxEdges),
 	}
-	// The connection cannot resume a partial traversal, so this function starts it again.
+	// An interrupted Traverse stream cannot be resumed, so each retry restarts the traversal from the
+	// beginning.
 	collect := func(ctx context.Context, req *pb.TraverseRequest, _ ...grpc.CallOption) (end *pb.TraverseEnd, err error) {
 		for call := c.conn.newCall(pb.Graph_Traverse_FullMethodName, nil); ; {
 			vertices, end, err = c.traverseOnce(ctx, req)

@@ -48,7 +48,8 @@ func (c *Client) Count(ctx context.Context, list List) (int64, error) {
 	return int64(resp.GetCount()), err
 }
 
-// CountMany is Count for each of up to 10,000 vertices in place of list.Vertex.
+// CountMany is like Count, but returns one count for each of up to 10,000 vertices, using that
+// vertex as list.Vertex.
 func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([]int64, error) {
 	if len(vertices) == 0 {
 		return nil, nil
@@ -66,13 +67,15 @@ type Page struct {
 	Order Order
 	// Size is the maximum number of edges, up to 10,000.
 	Size int
-	// Token continues after an earlier page of the same list.
+	// Token is the next-page token from an earlier ListEdges call for the same list, or "" for the
+	// first page.
 	Token string
-	// Skip is the number of edges before the first page. It cannot be combined with Token.
+	// Skip is the number of edges to skip at the start of the list. It cannot be combined with Token.
 	Skip uint64
 }
 
-// ListEdges returns one page of a list and the token of the next, which is empty at the end.
+// ListEdges returns one page of a list and the token for the next page. The token is empty after
+// the last page.
 func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []Edge, next string, err error) {
 	l := list.proto()
 	req := &pb.ListEdgesRequest{
@@ -90,7 +93,7 @@ func (c *Client) Edges(ctx context.Context, list List, order Order) iter.Seq2[Ed
 	})
 }
 
-// paginate iterates over the items of all pages. The first page is small, because many loops end early.
+// paginate iterates over the items of all pages. The first page is small, because callers often stop early.
 func paginate[T any](fetch func(token string, size int32) (items []T, next string, err error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		items, next, err := fetch("", 100)
@@ -109,7 +112,8 @@ func paginate[T any](fetch func(token string, size int32) (items []T, next strin
 	}
 }
 
-// ListKind selects the same list of many vertices. Its fields are those of List.
+// ListKind describes an edge list without naming a vertex, such as "incoming likes". See List for
+// the fields.
 type ListKind struct {
 	Type     string
 	Incoming bool
@@ -130,7 +134,8 @@ func (k ListKind) proto() *pb.ListKind {
 type VertexQuery struct {
 	Counts  []ListKind
 	Metrics []string
-	// ViewerEdges lists the edge types to look up from Viewer to the vertex.
+	// Viewer is typically the current user. For each edge type in ViewerEdges, GetVertices checks
+	// whether Viewer has such an edge to each requested vertex.
 	Viewer      Vertex
 	ViewerEdges []string
 	// EdgeDetails also returns the time and properties of the viewer's edges.
@@ -146,14 +151,15 @@ type VertexData struct {
 	ViewerEdges []ViewerEdge
 }
 
-// ViewerEdge describes an edge from the viewer to a vertex.
+// ViewerEdge describes an edge from VertexQuery.Viewer to a requested vertex.
 type ViewerEdge struct {
 	Exists     bool
 	Time       time.Time
 	Properties map[string]string
 }
 
-// GetVertices returns the data for a feed page of up to 1,000 vertices in one call.
+// GetVertices returns the data that q selects for up to 1,000 vertices in one call, for example to
+// render a feed.
 func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
 	req := &pb.GetVerticesRequest{
 		Vertices: convert(vertices, Vertex.proto), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,

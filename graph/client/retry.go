@@ -16,15 +16,15 @@ import (
 
 const (
 	minBackoff = 10 * time.Millisecond
-	// maxBackoffDoublings keeps the delay below half a second, so that a call completes soon after
-	// an election.
+	// maxBackoffDoublings keeps the retry delay below half a second, so that a call completes soon
+	// after a leader election.
 	maxBackoffDoublings = 5
 	// maxRetryTime is well below the 10 minutes for which the server remembers a request ID.
 	maxRetryTime = 5 * time.Minute
 )
 
-// wait sleeps before the next attempt and reports whether to make one. If the context ends the
-// retries, wait records that in err.
+// wait sleeps for the backoff delay and reports whether to retry. If ctx prevents the retry, wait
+// records the context error in err.
 func (c *call) wait(ctx context.Context, err *Error) bool {
 	cfg := &c.conn.cfg
 	if cfg.DisableRetries || cfg.FailFast && !c.conn.reached.Load() {
@@ -68,7 +68,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// write adds a request ID to a copy of req and sends it until it has a final result.
+// write adds a request ID to a copy of req and sends the copy, retrying until it succeeds or cannot
+// be retried.
 func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	w := writeCall{call: c, req: req}
 	if c.requestID != nil {
@@ -105,7 +106,7 @@ type writeCall struct {
 	hasID bool
 }
 
-// canRetry reports whether repeating a write is safe and may improve its result.
+// canRetry reports whether a write is safe to retry and whether a retry could help.
 func (w *writeCall) canRetry(s writeState) bool {
 	if s.progress == applied || !w.hasID && (s.progress == inversePending || s.progress == maybeApplied && !w.idempotent) {
 		return false
@@ -113,8 +114,8 @@ func (w *writeCall) canRetry(s writeState) bool {
 	return s.last.temporary() || s.last.Reason == reasonUnknown || s.last.Reason == reasonPending
 }
 
-// progress is what the client knows about a write. A failed attempt does not lower it, unless the
-// error is known to be the result of every attempt.
+// progress is how far a write is known to have gotten, from notApplied to applied. A failed retry
+// lowers it only if the error shows that the earlier attempts were rejected too.
 type progress uint8
 
 const (
@@ -124,7 +125,7 @@ const (
 	applied
 )
 
-// writeState combines the attempts of a write or of one batch item.
+// writeState accumulates the results of all attempts to send a write or one batch item.
 type writeState struct {
 	progress progress
 	last     *Error
@@ -146,7 +147,7 @@ func (w *writeCall) record(s *writeState, err *Error, sent bool) {
 	}
 }
 
-// result returns the error to report for a write whose progress is less than applied.
+// result returns the error to report for a write that is not known to be fully applied.
 func (s *writeState) result() *Error {
 	switch s.progress {
 	case maybeApplied:

@@ -8,15 +8,15 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// orderKey is equal for batch items that must be applied in order.
+// orderKey groups batch items. Items with the same key must be applied in order.
 type orderKey [3]string
 
-// batchSender sends the items with the given indexes once. It returns either one error per item,
-// which is nil on success, or an error for the whole attempt.
+// batchSender makes one attempt to send the items at the given indexes. It returns either one error
+// per item (nil on success) or an error for the whole attempt.
 type batchSender func(indexes []int) (items []*Error, sent bool, err *Error)
 
-// runBatch sends a batch until each item has a final result, which it stores in states. It returns
-// an error only if no attempt produced results for individual items.
+// runBatch sends a batch, retries failed items, and stores the result of each item in states. It
+// returns an error only if every attempt failed as a whole.
 func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(int) orderKey, send batchSender) error {
 	indexes := make([]int, len(states))
 	for i := range indexes {
@@ -37,8 +37,8 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 		if len(retry) == 0 {
 			break
 		}
-		// The server identifies an item by the request ID and its index. A batch with an ID must
-		// therefore be repeated in full or not at all.
+		// The server deduplicates items by request ID and index in the batch. Omitting an item would
+		// shift the indexes, so a batch with an ID is resent in full or not at all.
 		if w.hasID && reorders || !w.wait(ctx, states[retry[0]].last) {
 			break
 		}
@@ -52,8 +52,9 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 	return nil
 }
 
-// itemsToRetry returns the indexes of the items to send again. It omits an item if a later one with
-// the same key may have overtaken it, and reports whether there is such an item.
+// itemsToRetry returns the indexes of the items to send again. To preserve order, it omits an item
+// if a later item with the same key may already have been applied. reorders reports whether it
+// omitted any for that reason.
 func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (retry []int, reorders bool) {
 	if !slices.ContainsFunc(states, w.canRetry) {
 		return nil, false
@@ -77,7 +78,8 @@ func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (r
 func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest, reply *pb.MutateEdgesResponse) error {
 	all := req.Mutations
 	states, outcomes := make([]writeState, len(all)), make([]pb.Outcome, len(all))
-	// Only the schema knows the source's vertex type. Treating equal IDs as one source is safe.
+	// Mutations of one source vertex must stay in order. They do not include the vertex's type, so
+	// group them by ID alone, which at worst orders unrelated mutations too.
 	key := func(i int) orderKey { return orderKey{all[i].GetSrcId()} }
 	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
 		req.Mutations = selectItems(all, indexes)
@@ -119,7 +121,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	return nil
 }
 
-// mutationErrors returns one error per outcome, which is nil if the mutation succeeded.
+// mutationErrors returns one error per mutation in resp. The error is nil if the mutation succeeded.
 func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 	details := map[int]*pb.MutationError{}
 	for _, e := range resp.Errors {

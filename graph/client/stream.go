@@ -22,7 +22,7 @@ func (c *Conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, name string
 	return s, nil
 }
 
-// stream replaces its underlying stream after a failure, if it has a request that continues it.
+// stream wraps a gRPC client stream and reopens it after a failure if the call can be resumed.
 type stream struct {
 	grpc.ClientStream
 	call     call
@@ -55,12 +55,14 @@ func (s *stream) open() error {
 	}
 }
 
-// shouldRetry waits before the next attempt and reports whether to make one.
+// shouldRetry reports whether to reopen the stream after the error e. If so, it first waits for the
+// backoff delay.
 func (s *stream) shouldRetry(e *Error) bool {
 	retryable := e.temporary()
 	if s.watching {
 		s.call.start = time.Now()
-		// A proxy that resets a long-lived stream causes codes.Internal without a reason.
+		// If a proxy resets a long-lived stream, the error has codes.Internal and an empty Reason.
+		// Retry that too.
 		retryable = retryable || e.Reason == "SLOW_WATCHER" || e.Reason == "" && e.Code == codes.Internal
 	}
 	return retryable && s.call.wait(s.ctx, e)
@@ -94,7 +96,7 @@ func (s *stream) RecvMsg(m any) error {
 	}
 }
 
-// advance updates the request so that it continues after the response m.
+// advance updates the saved request, so that a reopened stream resumes after the response m.
 func (s *stream) advance(m any) {
 	req, _ := s.request.(*pb.WatchRequest)
 	resp, _ := m.(*pb.WatchResponse)

@@ -25,7 +25,7 @@ func (v Vertex) Out(edgeType string) List { return List{Vertex: v, Type: edgeTyp
 // In returns the list of the edges that end at v, such as the likes of a note.
 func (v Vertex) In(edgeType string) List { return List{Vertex: v, Type: edgeType, Incoming: true} }
 
-// Metric returns a counter of v that the schema declares.
+// Metric returns the named counter of v. The schema must declare the name for v's type.
 func (v Vertex) Metric(name string) Counter { return Counter{Vertex: v, Metric: name} }
 
 func (v Vertex) proto() *pb.Vertex {
@@ -59,10 +59,10 @@ func fromEdge(e *pb.Edge) Edge {
 	return Edge{fromVertex(e.GetSrc()), e.GetType(), fromVertex(e.GetDst()), fromMicros(e.GetTime()), e.GetProperties()}
 }
 
-// List selects edges of one vertex. [Vertex.Out] and [Vertex.In] return complete lists.
+// List selects edges of one vertex. [Vertex.Out] and [Vertex.In] return a List without filters.
 type List struct {
 	Vertex Vertex
-	// Type is the name of an edge type, or its inverse name.
+	// Type is the name of an edge type, or the name that the schema gives to its reverse direction.
 	Type     string
 	Incoming bool
 	// PeerType, if set, selects the edges whose other vertex has this type.
@@ -80,7 +80,7 @@ func (l List) proto() *pb.EdgeList {
 // Order sorts edges by their time or by the ID of the other vertex. The default is NewestFirst.
 type Order int32
 
-// These are the orders of a list.
+// These are the orders in which edges can be listed.
 const (
 	NewestFirst  = Order(pb.Order_NEWEST_FIRST)
 	OldestFirst  = Order(pb.Order_OLDEST_FIRST)
@@ -88,14 +88,14 @@ const (
 	IDDescending = Order(pb.Order_ID_DESCENDING)
 )
 
-// Quota limits how often a write takes effect. A new edge costs 1 from a quota of its source, and
-// an increment costs its delta from a quota of its counter. The zero value means no quota.
+// Quota is a per-period limit on writes. Adding an edge uses 1 unit of the source vertex's quota,
+// and an increment uses Delta units of the counter's quota. The zero value means no quota.
 type Quota struct {
 	// Name distinguishes the quotas of one source vertex or counter.
 	Name  string
 	Limit int64
-	// Period is truncated to seconds. Periods are aligned to the Unix epoch, so a quota for 24 hours
-	// resets at midnight in the time zone that is UTCOffset east of UTC.
+	// Period is how often the quota resets, truncated to seconds. Periods are aligned to the Unix
+	// epoch in the time zone UTC+UTCOffset, so a 24-hour quota resets at midnight in that zone.
 	Period, UTCOffset time.Duration
 }
 
@@ -143,5 +143,6 @@ func fromMicros(micros int64) time.Time {
 	return time.UnixMicro(micros).UTC()
 }
 
-// toInt32 saturates, so that the server rejects a limit that is out of range.
+// toInt32 clamps n to the int32 range. Wrapping around could turn an invalid limit into one that
+// the server accepts.
 func toInt32(n int) int32 { return int32(min(max(n, -1<<31), 1<<31-1)) }

@@ -25,7 +25,7 @@ func (k ChangeKind) String() string { return pb.ChangeKind(k).String() }
 // WatchQuery selects changes. A change must match every filter that is set. The zero value selects
 // all changes from now on.
 type WatchQuery struct {
-	// ResumeToken continues after an earlier ChangeBatch.
+	// ResumeToken, if set, resumes the watch after the ChangeBatch that contained this token.
 	ResumeToken string
 	// FromOldest starts at the oldest retained change if ResumeToken is empty.
 	FromOldest  bool
@@ -38,14 +38,15 @@ type WatchQuery struct {
 // Change is a committed change of an edge or a counter.
 type Change struct {
 	Kind ChangeKind
-	// Edge is the edge after the change, and OldTime its previous time for EdgeUpdated.
+	// Edge is the edge after the change. If Kind is EdgeUpdated, OldTime is the edge's previous time.
 	Edge    Edge
 	OldTime time.Time
 	// These fields describe the new state of a counter.
 	Counter          Counter
 	Value            int64
 	Deleted, Expires bool
-	// Slot is the hash slot of the source vertex or counter. Position increases within a slot.
+	// Slot is the hash slot of the source vertex or counter. Position is a sequence number that
+	// orders the slot's changes.
 	Slot     uint32
 	Position uint64
 }

@@ -28,7 +28,7 @@ const (
 	optionForward = "ForwardOnly"
 )
 
-// ReturnCount makes a write of one edge set EdgeResult.Count.
+// ReturnCount makes a single-edge write return the destination's new edge count in EdgeResult.Count.
 func ReturnCount() WriteOption {
 	return WriteOption{optionCount, func(o *writeOptions) { o.count = true }}
 }
@@ -45,8 +45,8 @@ func WithRequestID(id string) WriteOption {
 	return WriteOption{"WithRequestID", func(o *writeOptions) { o.requestID = id }}
 }
 
-// ForwardOnly makes an edge write return when it is durable, without waiting for the list and count
-// of the destination. It cannot be combined with ReturnCount.
+// ForwardOnly makes an edge write return as soon as it is durable. The destination vertex's
+// incoming edges and their count are updated later. It cannot be combined with ReturnCount.
 func ForwardOnly() WriteOption {
 	return WriteOption{optionForward, func(o *writeOptions) { o.wait = pb.Wait_FORWARD }}
 }
@@ -68,7 +68,7 @@ func applyOptions(opts []WriteOption, unsupported ...string) (writeOptions, erro
 type EdgeResult struct {
 	// Changed is false if the edge was already in the requested state.
 	Changed bool
-	// Created is true if the write added the edge. After a toggle, false means that it was deleted.
+	// Created is true if the write added the edge. For ToggleEdge, false means that the edge was deleted.
 	Created bool
 	// Count is the new number of edges of this type that point to the destination. It is -1 without
 	// ReturnCount, or if the write succeeded but the server could not read the count in time.
@@ -168,7 +168,7 @@ const (
 // Mutation is one write in a batch.
 type Mutation struct {
 	Op Op
-	// Edge is the edge to write. Its type determines the type of the source, so Src.Type is not sent.
+	// Edge is the edge to write. Edge.Src.Type is not sent, because the edge type implies it.
 	Edge  Edge
 	Quota Quota
 }

@@ -19,7 +19,7 @@ const (
 )
 
 // Encode returns the token as URL-safe text of at most MaxTextBytes. If the token does not fit,
-// Encode returns a shorter one with stricter requirements.
+// Encode drops detail in a way that can only make reads stricter.
 func (t *Token) Encode() string {
 	short := *t
 	for {
@@ -123,7 +123,7 @@ func Parse(text string) (*Token, error) {
 	return t, nil
 }
 
-// DecodeSlot reads a uvarint and fails the decoder if it is not a valid slot.
+// DecodeSlot reads a slot number as a uvarint. It records an error in d if the number is out of range.
 func DecodeSlot(d *wire.Decoder) Slot {
 	v := d.Uvarint()
 	if v >= numSlots {

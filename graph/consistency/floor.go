@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// A Floor summarizes the positions of the slots from First up to the next Floor's First. Data at
-// position Pos or later includes the summarized changes.
+// A Floor stands in for the change sequence numbers of a range of slots, from First up to the next Floor's
+// First. A replica that has reached Pos has every change that the client saw in those slots.
 //
-// Unlike a SlotPosition, Pos is only an upper bound. The range may span several shards, and some of
-// them may never reach Pos. A replica that is behind Pos must therefore not wait for it, but read
-// linearizably. This rule makes it safe to widen or raise a floor without knowing the shards.
+// Unlike in a SlotPosition, Pos is only an upper bound. The range may span several shards, and some may
+// never reach Pos. A replica that is behind Pos must therefore read linearizably instead of waiting. This
+// rule makes it safe to widen the range or raise Pos without knowing which shards own the slots.
 type Floor struct {
 	First Slot
 	Pos   uint64
 }
 
-// Floor returns the position of the floor that applies to slot, or 0 if there is none.
+// Floor returns the Pos of the entry in t.Floors whose range contains slot, or 0 if there is none.
 func (t *Token) Floor(slot Slot) uint64 {
 	i, found := slices.BinarySearchFunc(t.Floors, slot, func(f Floor, s Slot) int { return cmp.Compare(f.First, s) })
 	switch {
@@ -28,7 +28,7 @@ func (t *Token) Floor(slot Slot) uint64 {
 	return 0
 }
 
-// RaiseFloor raises the floor of the slots in [first, last] to at least pos.
+// RaiseFloor updates t.Floors so that t.Floor returns at least pos for every slot in [first, last].
 func (t *Token) RaiseFloor(first, last Slot, pos uint64) {
 	floors := []Floor{{first, pos}, {last + 1, 0}}
 	if last+1 == numSlots {
@@ -37,7 +37,7 @@ func (t *Token) RaiseFloor(first, last Slot, pos uint64) {
 	t.Floors = maxFloors(t.Floors, floors)
 }
 
-// maxFloors returns the higher floor for every slot. It does not modify its arguments.
+// maxFloors merges a and b, taking the higher Floor.Pos for each slot. It does not modify its arguments.
 func maxFloors(a, b []Floor) []Floor {
 	if len(b) == 0 || slices.Equal(a, b) {
 		return a
@@ -62,8 +62,8 @@ func maxFloors(a, b []Floor) []Floor {
 	return out
 }
 
-// coarsen returns about an eighth fewer floors, by joining the neighbors with the closest
-// positions. It requires at least two floors.
+// coarsen shrinks floors by about an eighth, by merging the adjacent slot ranges whose Pos values
+// differ least. floors must have at least two entries.
 func coarsen(floors []Floor) []Floor {
 	gap := func(i int) uint64 { return max(floors[i].Pos, floors[i-1].Pos) - min(floors[i].Pos, floors[i-1].Pos) }
 	joins := make([]int, len(floors)-1)

@@ -18,7 +18,8 @@ const (
 	// MaxTextBytes limits an encoded token, so that it fits in a cookie.
 	MaxTextBytes = 1000
 
-	// numSlots equals kv.NumSlots, which the client must not import.
+	// numSlots duplicates kv.NumSlots, because the client library uses this package and must not
+	// depend on package kv.
 	numSlots = 4096
 )
 
@@ -30,18 +31,17 @@ type Slot uint16
 // writes returned. A read with the token reflects all of those changes.
 type Token struct {
 	Timeline uint64
-	// Overflow is set if an entry was dropped because Seen or Pending was full. The dropped entry
-	// could concern any slot, even a listed one, so every read with this token must be
-	// linearizable.
+	// Overflow is set if an entry was dropped because Seen or Pending was full. It is unknown which
+	// slot lost an entry, so every read with this token must be linearizable.
 	Overflow bool
-	// Undelivered is set if a write returned before its inverse edge was applied. If Overflow is
-	// set too, a read must wait for everything that other shards have queued for the shard it
-	// reads.
+	// Undelivered is set if a write returned before the destination's shard stored the inverse edge.
+	// If Overflow is set too, a read must wait until its shard has applied all updates that other
+	// shards have queued for it.
 	Undelivered bool
 	Seen        []SlotPosition
 	Pending     []PendingInverse
-	// Floors summarizes older positions, in ascending slot order. Tokens share this slice, so it
-	// must not be modified in place.
+	// Floors holds older sequence numbers in compact form, as one upper bound per slot range, sorted
+	// by slot. Tokens share this slice, so it must not be modified in place.
 	Floors []Floor
 }
 
@@ -52,10 +52,10 @@ type SlotPosition struct {
 	Pos  uint64
 }
 
-// PendingInverse is an undelivered inverse edge. Reads of slot Dst must wait until the slot's owner
-// has applied the updates from shard Src up to Src's sequence number Pos. Both fields stay valid
-// after a split: undelivered updates remain with shard Src, and a new owner of Dst inherits the
-// record of which updates were received.
+// PendingInverse records that shard Src has yet to deliver an inverse edge to slot Dst. Reads of
+// Dst must wait until its shard has applied Src's updates up to sequence number Pos. The entry
+// stays valid if either shard splits: Src keeps its undelivered updates, and a new owner of Dst
+// inherits the record of received updates.
 type PendingInverse struct {
 	Src uint32
 	Pos uint64
@@ -104,15 +104,16 @@ func (t *Token) Position(slot Slot) uint64 {
 	return 0
 }
 
-// IsEmpty reports whether t is nil or places no requirement on reads. An empty token remains valid after
-// a restore, because a node without replicas issues such tokens and may not know of the latest restore.
+// IsEmpty reports whether t is nil or places no requirement on reads. Unlike other tokens, an empty
+// one stays valid after a backup is restored, because it may come from a node that has no replicas
+// and is unaware of the restore.
 func (t *Token) IsEmpty() bool {
 	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending)+len(t.Floors) == 0
 }
 
-// Merge adds the requirements of other, which may be nil, to t. Positions on different timelines
-// cannot be combined, so in that case t remains unchanged if it is from a later restore, and
-// otherwise becomes a copy of other.
+// Merge adds the read requirements of another token, which may be nil, to t. Tokens with different
+// Timeline values cannot be combined. In that case t is kept if it is from a later backup restore,
+// and is overwritten otherwise.
 func (t *Token) Merge(other *Token) {
 	if other == nil {
 		return
@@ -139,5 +140,5 @@ func (t *Token) Merge(other *Token) {
 	}
 }
 
-// belowFloor reports whether a floor makes s redundant.
+// belowFloor reports whether s is redundant because t.Floors already requires at least s.Pos for its slot.
 func (t *Token) belowFloor(s SlotPosition) bool { return len(t.Floors) > 0 && s.Pos <= t.Floor(s.Slot) }

@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// A Tracker holds the token of a client session whose calls may run concurrently. The zero value is
-// an empty session.
+// A Tracker holds the consistency token of a client session whose calls may run concurrently. The
+// zero value is an empty session.
 //
-// Merging every response into one token would bring back the entries that the server has compacted.
-// A Tracker instead lets each response replace the tokens that its request carried, and merges only
-// the responses of calls that overlapped.
+// The server compacts the tokens that it returns, and merging them with older tokens would undo
+// that. The token in a response therefore replaces the one sent in its request. Only tokens from
+// concurrent calls are merged.
 type Tracker struct {
 	mu      sync.Mutex
 	version Version
@@ -26,7 +26,7 @@ type part struct {
 	token *Token
 }
 
-// maxParts limits the responses that a Tracker stores separately.
+// maxParts limits the number of response tokens that a Tracker keeps unmerged.
 const maxParts = 16
 
 // Token returns the token to send with a call, and the version to pass to Update afterward.
@@ -36,8 +36,8 @@ func (t *Tracker) Token() (string, Version) {
 	return t.text, t.version
 }
 
-// Update records the token of a response. sent is the version of the token in the request, or 0 if
-// received comes from elsewhere, such as a cookie. An empty or malformed token changes nothing.
+// Update records a token received in a response. sent is the Version that Token returned for the request,
+// or 0 if the new token came from elsewhere, such as a cookie. An empty or malformed token changes nothing.
 func (t *Tracker) Update(sent Version, received string) error {
 	token, err := Parse(received)
 	if token == nil {

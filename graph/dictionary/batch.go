@@ -15,7 +15,7 @@ type Batch struct {
 	misses   []miss
 }
 
-// miss is an ID that was not taken from the cache.
+// miss is a string ID that Resolve must look up or create, because it missed or bypassed the cache.
 type miss struct {
 	id     graph.StringID
 	index  int // in Batch.internal
@@ -25,8 +25,9 @@ type miss struct {
 // NewBatch returns an empty batch.
 func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d, timeline: d.meta.Timeline()} }
 
-// Add adds a valid string ID to the batch. If create is set, Resolve adds it to the dictionary.
-// Add returns the internal ID if it is cached, and that of the placeholder otherwise.
+// Add adds a valid string ID to the batch and returns its cached integer ID. If the ID is not
+// cached or create is set, Add returns a placeholder ID, and Resolve finds the real one. With
+// create, Resolve also adds an unknown string to the dictionary.
 func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
 	internal, cached := b.dict.ids.get(b.timeline, name{t, text})
 	if !cached || create {
@@ -38,14 +39,16 @@ func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
 	return internal
 }
 
-// Timeline returns the timeline in which the internal IDs are valid.
+// Timeline returns the cluster history ID for which the batch's integer IDs are valid. Restoring a
+// backup changes it.
 func (b *Batch) Timeline() uint64 { return b.timeline }
 
 // IDs returns the internal IDs in the order of the calls to Add.
 func (b *Batch) IDs() []uint64 { return b.internal }
 
-// Resolve looks up or creates the IDs that were not cached, and reports whether any differs from
-// what Add returned. opts is the consistency of the request, which is Linearizable for a write.
+// Resolve looks up or creates the integer IDs that were not cached, and reports whether it replaced
+// any placeholder that Add returned. opts holds the request's consistency level, which is
+// Linearizable for a write.
 func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bool, err error) {
 	if len(b.misses) == 0 {
 		return false, nil
@@ -53,8 +56,8 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 	d := b.dict
 	internal, err := b.load(ctx, opts)
 	if current := d.meta.Timeline(); err == nil && current != b.timeline && len(b.misses) == len(b.internal) {
-		// A gateway may first learn of a restore from this lookup. The batch holds no cached ID of
-		// the old timeline, so it can start over.
+		// The lookup revealed that a backup was restored, which a gateway may not have known yet. None
+		// of the batch's IDs came from the now outdated cache, so repeating the lookup is enough.
 		b.timeline = current
 		internal, err = b.load(ctx, opts)
 	}

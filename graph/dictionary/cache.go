@@ -11,9 +11,9 @@ const (
 	entryOverhead = 80
 )
 
-// cache approximates an LRU cache with two generations, so that a typical hit is one map lookup
-// under a shared lock. When the recent generation is full, it replaces the older one. A hit in the
-// older generation copies the entry to the recent one.
+// cache approximates an LRU cache with two maps, a recent and an older generation, so that a
+// typical hit needs only a read lock and one lookup. When the recent map is full, it replaces the
+// older map. A hit in the older map copies the entry to the recent map.
 type cache[K comparable, V any] struct {
 	seed            maphash.Seed
 	generationBytes int64

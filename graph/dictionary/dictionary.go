@@ -15,11 +15,13 @@ import (
 type Store interface {
 	// IsLocal reports whether this node can look up a slot at level AtLeastAsFresh without a round trip.
 	IsLocal(graph.Slot) bool
-	// LookupIDs returns the placeholder for an unknown ID.
+	// LookupIDs returns the integer ID of each string ID. An unknown string yields the ID of
+	// StringID.Placeholder.
 	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error)
-	// LookupStrings returns "" for a vertex without a row.
+	// LookupStrings returns the string ID of each vertex, or "" if the vertex is not in the dictionary.
 	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error)
-	// InternIDs adds unknown IDs. It returns the placeholder if all candidates are taken.
+	// InternIDs is like LookupIDs, but assigns integer IDs to unknown strings. It returns a
+	// placeholder ID only if hash collisions leave no free integer for a string.
 	InternIDs(ctx context.Context, ids []graph.StringID) ([]uint64, error)
 }
 
@@ -40,7 +42,7 @@ type Dictionary struct {
 	texts *cache[graph.Vertex, string]
 }
 
-// name is a string ID without its hash, which a cache hit does not need.
+// name is the cache key of a string ID. It omits the hash, so that a cache hit need not compute it.
 type name struct {
 	vertexType graph.VertexType
 	text       string
@@ -58,7 +60,8 @@ func New(cfg Config, meta *graph.Metadata, store Store) *Dictionary {
 	}
 }
 
-// hashSHA256 is a cryptographic hash, so that nobody can use up the candidates of another's ID.
+// hashSHA256 hashes a string ID. The hash is cryptographic, so that an attacker cannot craft
+// colliding strings that take all the integer IDs available to another string.
 func hashSHA256(t graph.VertexType, text string) uint64 {
 	var buf [2 + graph.MaxStringID]byte
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint16(buf[:0], uint16(t)), text...))
@@ -73,9 +76,9 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 	return graph.StringID{Type: t, Text: text, Hash: d.hash(t, text)}
 }
 
-// Strings returns the string IDs of vertices that were read from storage in the given timeline. The
-// result is "" for a placeholder and for a vertex whose row was lost. One such vertex must not make
-// a whole list unreadable or block a change stream.
+// Strings returns the string IDs of vertices. timeline is the cluster history ID at the time they were
+// read. A vertex that is not in the dictionary, such as a placeholder or one whose entry was lost, yields
+// "" instead of an error, so that it cannot make a whole list unreadable or block a change stream.
 func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []graph.Vertex) ([]string, error) {
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {
@@ -102,7 +105,7 @@ func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []gr
 	return texts, nil
 }
 
-// AnnotateChanges sets the string IDs of changes to forward edges and counters.
+// AnnotateChanges fills in the string vertex IDs in each change that concerns a forward edge or a counter.
 func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error {
 	schema := d.meta.Schema()
 	var vertices []graph.Vertex
@@ -134,11 +137,11 @@ func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline uint64, chang
 	return err
 }
 
-// maxCallIDs keeps a call to the Store below 1 MiB.
+// maxCallIDs limits the number of IDs per call to the Store, to keep each call below 1 MiB.
 const maxCallIDs = 3000
 
-// fetch loads each distinct key for which wanted is true. It stores the value in results at every
-// index that has the key, even at one that is not wanted.
+// fetch loads the value of keys[i] into results[i] for each i for which wanted(i) is true. A duplicate key
+// is loaded once, and all of its occurrences receive the value, even those for which wanted is false.
 func fetch[K comparable, V any](keys []K, results []V, wanted func(i int) bool, load func([]K) ([]V, error)) error {
 	var distinct []K
 	var indexOf map[K]int

@@ -6,6 +6,6 @@
 // The peers of a list are the vertices at the other end of its edges. An intersection or difference
 // scans one list, the driving list, and looks up its peers in the other. Finding which of 500
 // friends liked a note thus takes one lookup request to the note's shard. A union merges the lists
-// by peer ID. If it merged by time, a vertex could be returned twice when one of its edges is
-// deleted between two page requests.
+// by peer ID, not by time. In time order, a vertex that is in both lists has two positions, so it
+// could be returned twice if one of its edges were deleted between two page requests.
 package query

@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Lister reads many lists per request. Both the router and the store implement it.
+// Lister reads many edge lists in one call. Both the router and the store implement it.
 type Lister interface {
 	CountEdges(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64) (string, error)
 	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error)

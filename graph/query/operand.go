@@ -9,13 +9,15 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// position is an edge of a list that may hold several vertex types.
+// position identifies an edge within a list by its time and the vertex that it leads to. It
+// includes the vertex type, because one list may lead to vertices of several types.
 type position struct {
 	peer graph.Vertex
 	time int64
 }
 
-// positionAt returns edge i of a run that was read with the given peer types.
+// positionAt returns the position of the ith edge in run. types must be the PeerTypes of the read
+// that produced run.
 func positionAt(run *graph.ListRun, types []graph.VertexType, i int) position {
 	t := types[0]
 	if len(types) > 1 {
@@ -24,19 +26,21 @@ func positionAt(run *graph.ListRun, types []graph.VertexType, i int) position {
 	return position{peer: graph.Vertex{Type: t, ID: run.Peers[i]}, time: run.Times[i]}
 }
 
-// comparePeers implements the order graph.IDAscending.
+// comparePeers orders vertices by ID and then by type, as graph.IDAscending specifies.
 func comparePeers(a, b graph.Vertex) int {
 	return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Type, b.Type))
 }
 
-// operand is a validated edge list, restricted to a time window and to some of its variants.
+// operand is a validated edge list that a query reads. It is restricted to the edges that are in a
+// time window and lead to certain vertex types.
 type operand struct {
 	list   graph.ListKey
 	window graph.Window
 	types  []graph.VertexType // the peer types of the variants
 }
 
-// read returns a request for the edges after from, which is nil for the start of the list.
+// read builds a request for up to limit edges that follow the given position. If from is nil, the
+// request starts at the beginning of the list.
 func (o *operand) read(order graph.Order, from *position, limit int) graph.ListRead {
 	r := graph.ListRead{List: o.list, PeerTypes: o.types, Order: order, Window: o.window, Limit: limit}
 	if from != nil {
@@ -53,14 +57,14 @@ func (o *operand) appendEdges(edges []position, run *graph.ListRun) []position {
 	return edges
 }
 
-// sharedTypes returns the peer types that o has in common with at least one of others.
+// sharedTypes returns the vertex types in o.types that at least one of the other operands also has.
 func (o *operand) sharedTypes(others ...operand) []graph.VertexType {
 	return slices.DeleteFunc(slices.Clone(o.types), func(t graph.VertexType) bool {
 		return !slices.ContainsFunc(others, func(other operand) bool { return slices.Contains(other.types, t) })
 	})
 }
 
-// operandReader reads operands and collects the consistency tokens of the reads.
+// operandReader reads the edge lists of a query and collects the consistency tokens that the reads return.
 type operandReader struct {
 	schema *graph.Schema
 	lister Lister
@@ -68,13 +72,14 @@ type operandReader struct {
 	tokens []string
 }
 
-// variant returns the list of o for one of o.types.
+// variant returns the key of the stored list that holds o's edges to vertices of type t. t must be
+// in o.types.
 func (r *operandReader) variant(o *operand, t graph.VertexType) graph.ListKey {
 	l, _ := r.schema.VariantList(o.list, t) // The operand was validated with this schema.
 	return l
 }
 
-// count returns the sizes of operands that have the same window.
+// count returns the number of edges in each operand. All operands must have the same time window.
 func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint64, error) {
 	var lists []graph.ListKey
 	var owners []int
@@ -98,7 +103,8 @@ func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint6
 	return sums, nil
 }
 
-// scan returns up to limit edges after from, newest first, and whether more follow.
+// scan returns up to limit edges of o that follow the given position, newest first. It also reports
+// whether more edges remain.
 func (r *operandReader) scan(ctx context.Context, o *operand, from *position, limit int) ([]position, bool, error) {
 	var runs [1]graph.ListRun
 	token, err := r.lister.ReadLists(ctx, r.ro, []graph.ListRead{o.read(graph.NewestFirst, from, limit)}, runs[:])
@@ -109,8 +115,8 @@ func (r *operandReader) scan(ctx context.Context, o *operand, from *position, li
 	return o.appendEdges(nil, &runs[0]), runs[0].More, nil
 }
 
-// find looks up the peers of edges, which have the given types. For each operand, it returns the
-// edge times of the peers that the operand contains.
+// find searches each operand for the vertices that edges lead to. types lists the types of those vertices.
+// The result has one map per operand, from each vertex found to the time of its edge in that operand.
 func (r *operandReader) find(
 	ctx context.Context, edges []position, types []graph.VertexType, operands ...operand,
 ) ([]map[graph.Vertex]int64, error) {
@@ -148,7 +154,8 @@ func (r *operandReader) find(
 	return times, nil
 }
 
-// sortedIDs returns the distinct IDs of the peers of type t in ascending order.
+// sortedIDs returns the IDs of the vertices of type t that edges lead to, in ascending order and
+// without duplicates.
 func sortedIDs(edges []position, t graph.VertexType) []uint64 {
 	ids := make([]uint64, 0, len(edges))
 	for _, e := range edges {

@@ -7,7 +7,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// SetOp combines the peers of two edge lists.
+// SetOp is a set operation on two edge lists. It treats each list as the set of vertices (peers)
+// that its edges lead to.
 type SetOp uint8
 
 // Set operations.
@@ -17,15 +18,17 @@ const (
 	Union                       // peers in either list
 )
 
-// SetSide is an operand of a set operation: the peers of a list's edges in a time window.
+// SetSide is an operand of a set operation. It is the set of vertices that the edges of List lead
+// to, counting only the edges in Window.
 type SetSide struct {
 	List   graph.ListKey
 	Window graph.Window
-	// PeerType selects the variant of List that holds this vertex type. 0 selects all variants.
+	// PeerType restricts List to the edges that lead to vertices of this type. Zero selects all types.
 	PeerType graph.VertexType
 }
 
-// SetQuery requests one page of A op B. The lists must have a peer type in common.
+// SetQuery requests one page of the result of applying Op to A and B. The two lists must lead to at
+// least one common vertex type.
 type SetQuery struct {
 	Op        SetOp
 	A, B      SetSide
@@ -51,11 +54,12 @@ type SetMember struct {
 	TimeA, TimeB int64
 }
 
-// SetPage is one page of a set operation. Next is empty on the last page.
+// SetPage is one page of the result of a set operation. Next is empty on the last page.
 //
-// An intersection is ordered newest first by the list that was shorter at the first page. ByB is
-// true if that list is B. A difference is ordered newest first by A, and a union by ascending ID. A
-// peer that stays in the set throughout pagination is returned exactly once.
+// An intersection is ordered by edge time, newest first. It uses the times in whichever list was
+// shorter when the first page was read; ByB is true if that was list B. A difference is ordered
+// newest first by the edge times in A, and a union by ascending vertex ID. A vertex that stays in
+// the set throughout pagination is returned exactly once.
 type SetPage struct {
 	Members []SetMember
 	ByB     bool
@@ -148,8 +152,8 @@ const (
 	laterProbeEdges = 8000
 )
 
-// probe scans one list and looks up its peers in the other list until the page is full or MaxEdges
-// edges have been read. It reports whether the scanned list has more edges.
+// probe scans one list and checks whether each of its vertices is also in the other list. It stops when the
+// page is full or MaxEdges edges have been read, and reports whether the scanned list has more edges.
 func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	drive, other := c.a, c.b
 	if c.page.ByB {
@@ -185,8 +189,8 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	}
 }
 
-// newMember returns the member for an edge of list A, or of list B if ofB is true. If both is true,
-// the other list has an edge to the same peer at otherTime.
+// newMember builds the SetMember for edge e, which comes from list B if ofB is true and from list A
+// otherwise. The both flag means that the other list also contains the vertex, with edge time otherTime.
 func newMember(e position, ofB bool, otherTime int64, both bool) SetMember {
 	if ofB {
 		return SetMember{Type: e.peer.Type, ID: e.peer.ID, InA: both, TimeA: otherTime, InB: true, TimeB: e.time}
@@ -213,7 +217,8 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	}
 	a, b := c.a.appendEdges(nil, &runs[0]), c.b.appendEdges(nil, &runs[1])
 	for i, j := 0, 0; ; {
-		// Stop when a partially read list runs out of fetched edges, because its next ID is unknown.
+		// Stop if a list has more edges but its fetched edges are used up. Its next ID is unknown, so
+		// the merge cannot continue in order.
 		switch endA, endB := i == len(a), j == len(b); {
 		case endA && endB:
 			return runs[0].More || runs[1].More, nil

@@ -28,12 +28,11 @@ const (
 	maxTotalMembers = 100_000
 )
 
-// ManyResult is the intersection of ManyQuery.A with one of ManyQuery.Lists. The InB and TimeB
-// fields of each member refer to the latter. Members are ordered newest first by their edge times
-// in the shorter of the two lists.
+// ManyResult is the intersection of ManyQuery.A with one element of ManyQuery.Lists, which acts as list B
+// in each SetMember. Members are ordered newest first by their edge times in the shorter of the two lists.
 type ManyResult struct {
 	Members []SetMember
-	// More is true if a limit may have truncated Members. Combine can page through all of them.
+	// More is true if a limit may have truncated Members. Use Combine to page through the full intersection.
 	More bool
 }
 
@@ -74,8 +73,8 @@ type multiIntersection struct {
 	budget  int // maximum number of edges to read from each scanned list
 }
 
-// partition returns the indexes of the lists that are shorter than A, and those of the others. It
-// omits lists whose intersection is trivially empty.
+// partition divides the indexes of m.lists into two groups: the lists that are shorter than the query's
+// list A, and the rest. It omits lists whose intersection with A is already known to be empty.
 func (m *multiIntersection) partition(ctx context.Context) (short, long []int, err error) {
 	a, err := m.count(ctx, m.a)
 	if err != nil {
@@ -97,7 +96,8 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 	return short, long, nil
 }
 
-// driveByLists scans the given lists and looks up their peers in A.
+// driveByLists computes the intersections by scanning the lists at the given indexes and looking up
+// their vertices in the query's list A.
 func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) error {
 	edges, err := m.readShort(ctx, indexes)
 	if err != nil {
@@ -113,8 +113,9 @@ func (m *multiIntersection) driveByLists(ctx context.Context, indexes []int) err
 	return nil
 }
 
-// readShort reads up to m.budget of the newest edges of each given list, repeating incomplete reads.
-// The result is parallel to m.lists. It sets More for the lists that it did not read to the end.
+// readShort reads up to m.budget of the newest edges of each list whose index is in todo, using
+// several requests if needed. The result is indexed like m.lists. readShort sets ManyResult.More
+// for each list that it did not read to the end.
 func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]position, error) {
 	edges := make([][]position, len(m.lists))
 	for len(todo) > 0 {
@@ -147,7 +148,8 @@ func lastEdge(edges []position) *position {
 	return &edges[len(edges)-1]
 }
 
-// driveByA scans A and looks up its peers in the given lists.
+// driveByA computes the intersections by scanning the query's list A and looking up its vertices in
+// the lists at the given indexes.
 func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	lists := make([]operand, len(indexes))
 	for i, j := range indexes {
@@ -176,8 +178,8 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	}
 }
 
-// addMatches appends the peers of edges that were found in the other list. It sets More if the
-// result has no room for one.
+// addMatches appends a member to res for each edge whose vertex is a key of found. It sets res.More
+// if a match does not fit within the query's limit.
 func (m *multiIntersection) addMatches(res *ManyResult, edges []position, ofB bool, found map[graph.Vertex]int64) {
 	for i, left := 0, len(found); i < len(edges) && left > 0; i++ {
 		t, ok := found[edges[i].peer]
@@ -193,7 +195,7 @@ func (m *multiIntersection) addMatches(res *ManyResult, edges []position, ofB bo
 	}
 }
 
-// full reports whether all the given results have reached the limit.
+// full reports whether every result at the given indexes has the maximum number of members.
 func (m *multiIntersection) full(indexes []int) bool {
 	return !slices.ContainsFunc(indexes, func(j int) bool { return len(m.results[j].Members) < m.q.Limit })
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Step is one hop of a traversal: which edges it follows from each vertex. Type stands for all of
-// its variants. The traversal does not continue from vertices whose type has no such edges.
+// Step is one hop of a traversal. It selects the edges to follow from each vertex. If Type allows
+// several destination types, the step covers all of them. The traversal does not continue from a
+// vertex whose type cannot have such edges.
 type Step struct {
 	Type   graph.EdgeType
 	Dir    graph.Direction
@@ -56,7 +57,8 @@ const (
 	EdgeLimit                        // edges read
 )
 
-// Truncation reports that a limit may have excluded vertices at a depth.
+// Truncation reports that a traversal reached a limit at the given depth, so its result may be
+// missing vertices.
 type Truncation struct {
 	By    LimitKind
 	Depth int
@@ -64,8 +66,8 @@ type Truncation struct {
 	Vertices int
 }
 
-// TraverseResult summarizes a traversal. It was complete if Truncations is empty. Query has the
-// defaults filled in.
+// TraverseResult summarizes a traversal. If Truncations is empty, no limit cut the traversal short.
+// Query is the original query with its defaults filled in.
 type TraverseResult struct {
 	Query       TraverseQuery
 	Truncations []Truncation
@@ -140,8 +142,8 @@ func (w *traversal) openCursors(step *Step) []listCursor {
 	return queue
 }
 
-// hop expands the frontier by one step. It reads the lists round-robin, so that the first list
-// cannot use up a limit that all of them share.
+// hop advances the breadth-first search by one level. It reads the edge lists of the frontier
+// vertices round-robin, so that one long list cannot use up the traversal's limits by itself.
 func (w *traversal) hop(ctx context.Context, depth int) error {
 	step := w.q.Steps[min(depth, len(w.q.Steps))-1]
 	queue := w.openCursors(&step)
@@ -176,18 +178,20 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 	return nil
 }
 
-// The lists that one request (a round) reads share its limit on edges. Each list gets between
-// minRunEdges and maxRunEdges edges. Most lists are short, so one round is usually enough.
+// A traversal reads many edge lists in one request, called a round. The round's edge limit is
+// divided among the lists, and each list gets between minRunEdges and maxRunEdges. Most lists are
+// short, so one round per hop is usually enough.
 const (
 	minRoundEdges = 256 // edges per round when the vertex limit is nearly reached
 	minRunEdges   = 16
 	maxRunEdges   = 4096
 )
 
-// planRound returns reads for the first n cursors in the queue.
+// planRound builds the next batch of list reads from the cursors at the front of queue. n is the
+// number of cursors that fit in the batch.
 func (w *traversal) planRound(order graph.Order, queue []listCursor) (n int, reads []graph.ListRead) {
-	// Some edges lead to visited vertices, so a round reads up to four edges per vertex still
-	// needed.
+	// Read up to four edges for each vertex that the result still has room for, because some edges
+	// lead to vertices that were already visited.
 	budget := min(graph.MaxRunEdges, w.q.MaxEdges-w.edges, max(minRoundEdges, 4*(w.q.Limit-w.reached)))
 	perList := min(maxRunEdges, max(minRunEdges, budget/len(queue)))
 	for n < len(queue) && n < graph.MaxBatch && budget > 0 {
@@ -200,7 +204,8 @@ func (w *traversal) planRound(order graph.Order, queue []listCursor) (n int, rea
 	return n, reads
 }
 
-// processRound emits the new vertices of a round and appends unfinished cursors to the queue.
+// processRound handles the results of one batch of list reads. It emits the newly reached vertices
+// and requeues the cursors that have more edges to read.
 func (w *traversal) processRound(
 	depth int, requested []listCursor, runs []graph.ListRun, queue []listCursor,
 ) ([]listCursor, error) {

@@ -54,7 +54,8 @@ func typesAfterStep(s *graph.Schema, from []graph.VertexType, st *Step) ([]graph
 	if st.Dir > graph.In {
 		return nil, graph.Invalidf("direction", "OUT or IN", "unknown direction %d", st.Dir)
 	}
-	// An edge type has one source type, so the result is the same for all types that have a list.
+	// Use the first vertex type that the step applies to. Several types can qualify only for incoming
+	// edges, and those all lead to the edge type's single source type.
 	i := slices.IndexFunc(from, func(t graph.VertexType) bool { return len(def.Select(t, st.Dir, 0)) > 0 })
 	variants, err := s.SelectVariants(def, from[max(i, 0)], st.Dir, st.PeerType)
 	return graph.PeerTypes(variants, st.Dir), err
@@ -105,7 +106,8 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 	return a, b, normalizeLimit("max_edges", &q.MaxEdges, DefaultSetEdges, MaxSetEdges)
 }
 
-// normalizeSide validates a side and resolves its list key.
+// normalizeSide validates one input of a set operation, normalizes side.List and returns the
+// corresponding operand.
 func normalizeSide(s *graph.Schema, side *SetSide) (o operand, err error) {
 	if side.List, err = s.Resolve(side.List); err != nil {
 		return o, err
@@ -119,7 +121,7 @@ func normalizeSide(s *graph.Schema, side *SetSide) (o operand, err error) {
 	return operand{list: l, window: side.Window, types: graph.PeerTypes(variants, l.Dir)}, graph.ValidateWindow(side.Window)
 }
 
-// requireSharedTypes returns the peer types of both a and b, or an error if there are none.
+// requireSharedTypes returns the vertex types that a and b have in common, or an error if there are none.
 func requireSharedTypes(s *graph.Schema, a, b operand) ([]graph.VertexType, error) {
 	if shared := a.sharedTypes(b); len(shared) > 0 {
 		return shared, nil

@@ -13,8 +13,8 @@ import (
 // MaxPause limits how long one backup can hold the write barrier.
 const MaxPause = 2 * time.Second
 
-// A Barrier pauses client writes and deliveries between shards. Several backups may hold it at the
-// same time. The zero value is ready to use.
+// A Barrier pauses client writes and cross-shard updates while a backup takes its snapshot. Several
+// backups may hold it at the same time. The zero value is ready to use.
 type Barrier struct {
 	mu        sync.Mutex
 	deadlines map[uint64]time.Time      // by backup ID

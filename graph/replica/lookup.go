@@ -73,8 +73,8 @@ func (s *Set) View(id uint32) (*view.View, error) {
 // Activity returns the access statistics that the replicas share.
 func (s *Set) Activity() *view.Activity { return &s.activity }
 
-// LastChange returns the position (the shard's change sequence number) of the last change to a slot
-// in the local replica of a shard, or 0 if there is no replica.
+// LastChange returns the sequence number of the last change to slot in this node's replica of shard
+// id. It returns 0 if the node has no such replica.
 func (s *Set) LastChange(id uint32, slot graph.Slot) uint64 {
 	if r := s.Get(id); r != nil {
 		return r.Views.LastChange(slot)
@@ -107,8 +107,8 @@ func (s *Set) LeaderOf(id uint32) (node string) {
 	return node
 }
 
-// WithLeaderHint adds a *graph.MovedError that names the shard's leader to kv.ErrNotLeader. It
-// returns other errors, and nil, unchanged.
+// WithLeaderHint attaches the shard's current leader to err, as a *graph.MovedError, if err is
+// kv.ErrNotLeader. Otherwise it returns err unchanged.
 func (s *Set) WithLeaderHint(id uint32, err error) error {
 	if err == nil || !errors.Is(err, kv.ErrNotLeader) || errors.As(err, new(*graph.MovedError)) {
 		return err

@@ -13,9 +13,9 @@ import (
 // RecoverCommand returns the first command that a shard applies after the loss of its quorum.
 func RecoverCommand() []byte { return []byte{codec.CmdRecover} }
 
-// RecoverOwners returns a command that sets the owners of all slots. The caller must put it in the
-// same Raft log entry as RecoverCommand. The log entries lost with the quorum may include a split,
-// and the recovered shard must not claim the slots of a child shard that has survived.
+// RecoverOwners returns a command that records which shard owns each slot. The caller must put it in the
+// same Raft log entry as RecoverCommand. A shard that lost its quorum may also have lost the log entry of a
+// split. Without this command, it would claim slots that now belong to the shard that the split created.
 func RecoverOwners(owners []graph.ShardDescriptor) []byte { return codec.EncodeSetOwners(owners) }
 
 // StoredSpans returns the key spans of a shard in the store of a stopped node.

@@ -29,12 +29,14 @@ type Config struct {
 	Meta       *graph.Metadata
 	Lists      edgelist.Options
 	CacheBytes int // size of the page cache that the replicas share
-	// MaxStaleness limits the time since a follower last heard from its leader. See CanServeStale.
+	// MaxStaleness is how long a follower may serve stale reads after it last heard from its leader.
+	// See CanServeStale.
 	MaxStaleness time.Duration
 	Logger       *slog.Logger
 }
 
-// The replicas of a node share a budget of decoded counter rows, which take about 150 bytes each.
+// These constants limit the decoded counter rows that are kept in memory, at about 150 bytes each.
+// The node's limit is divided among its replicas.
 const (
 	nodeCounterRows       = 1 << 18
 	minReplicaCounterRows = 1 << 13
@@ -154,7 +156,8 @@ func (s *Set) startGroup(r *Replica) error {
 	return err
 }
 
-// abandon removes a replica that failed to start with err. A corrupt one is recorded as failed.
+// abandon removes a replica that failed to start with err. If err indicates corruption, abandon
+// records the replica as failed and returns true.
 func (s *Set) abandon(id uint32, err error) (corrupt bool) {
 	if r := s.Get(id); r != nil {
 		s.put(id, nil)
@@ -219,8 +222,9 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 	return nil
 }
 
-// spansToDelete returns the key spans of a stopped replica. Its descriptor may be unreadable or
-// predate a split, so the slots of the other local replicas are always excluded.
+// spansToDelete returns the key spans that hold a stopped replica's data. It always excludes the
+// slots of the node's other replicas, because the stopped replica's own record of its slot range
+// may be unreadable or may predate a split.
 func (s *Set) spansToDelete(id uint32) kv.SpanSet {
 	owners, err := codec.ReadOwners(s.cfg.Store, id)
 	if err != nil {

@@ -22,7 +22,7 @@ func (s Space) DeletedBytes() uint64 { return s.replicas.activity.DeletedBytes()
 func (s Space) RenewSnapshots() {
 	for _, r := range s.replicas.All() {
 		if group := r.Group(); group != nil {
-			// After an error the replica keeps its view, which is still correct.
+			// Errors can be ignored, because the replica then keeps its old view, which is still correct.
 			_ = group.Flush(func() { _ = r.Machine.RenewView() })
 		}
 	}

@@ -17,15 +17,17 @@ import (
 
 const (
 	// minEstimateBytes is the shard size below which disk usage estimates are too coarse to choose a
-	// split point. Slots are hashes, so the middle slot is a good guess.
+	// split point. A smaller shard is split at its middle slot, because hashing spreads data about
+	// evenly over slots.
 	minEstimateBytes = 64 << 20
 	// campaignTimeout limits the election that a child shard starts immediately after a split. If
 	// that election fails, the normal Raft election timeout triggers another.
 	campaignTimeout = time.Second
 )
 
-// Split moves slot at and all higher slots of a shard that this node leads to a new child shard. It is
-// idempotent and returns when the split is applied locally. The child serves requests once it has a leader.
+// Split splits shard id, which this node must lead. All slots >= at move to a new shard with the ID
+// child. Split is idempotent and returns when the split is applied locally. The new shard serves
+// requests once it has a leader.
 func (s *Set) Split(ctx context.Context, id, child uint32, at graph.Slot) error {
 	r, err := s.Lookup(id)
 	if err != nil {
@@ -34,8 +36,9 @@ func (s *Set) Split(ctx context.Context, id, child uint32, at graph.Slot) error 
 	if at >= graph.NumSlots { // The state machine would treat the command as corrupt.
 		return fmt.Errorf("shard %d: %w: slot %d must be less than %d", id, graph.ErrSplitRejected, at, graph.NumSlots)
 	}
-	// Followers may apply the split, elect a leader for the child and acknowledge writes before this
-	// node applies it. Local reads of the child's slots would be stale, so they wait.
+	// Block local reads of the slots that are moving, because those reads could be stale. Before this
+	// node applies the split, the followers may already have applied it, elected a leader for the new
+	// shard and acknowledged writes.
 	r.Views.BlockReadsFrom(at)
 	p, err := r.Propose(codec.Split{Child: child, At: at}.Encode())
 	if err != nil {
@@ -94,14 +97,14 @@ func (s *Set) SplitPoint(id uint32) (graph.Slot, error) {
 	return lo, nil
 }
 
-// childShard is a replica that a split has written to the store.
+// childShard is the local replica of a new shard that a split has created.
 type childShard struct {
 	id       uint32
 	campaign bool // this node led the parent and should lead the child
 }
 
-// childQueue holds the children that have not been started. The parent's apply loop must not block,
-// so it cannot start them itself.
+// childQueue holds the replicas that shard splits have created but that are not running yet. The
+// parent shard's apply loop queues them instead of starting them, because it must not block.
 type childQueue struct {
 	mu      sync.Mutex
 	pending []childShard
@@ -143,7 +146,8 @@ func (s *Set) StartChildren(ctx context.Context) bool {
 			done = false
 			continue
 		}
-		// Requests for the child's slots block until it has a leader, so skip the election timeout.
+		// Start an election now instead of waiting for the election timeout, because requests to the
+		// new shard block until it has a leader.
 		if group, err := s.Group(child.id); err == nil && child.campaign {
 			s.wg.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, campaignTimeout)

@@ -49,8 +49,9 @@ func (r *Replica) state() (string, error) {
 	}
 	switch caughtUp := group.CaughtUp(); {
 	case !caughtUp && r.joined:
-		// A joining replica does not make the node unready, because draining one node adds replicas
-		// to all the others at once. Meanwhile, requests go to the replicas that have the data.
+		// A joining replica does not make the node unready. Draining one node adds replicas to all
+		// other nodes at once, so the whole cluster would become unready. Until the replica has joined,
+		// requests go to the replicas that have the data.
 		return stateJoining, nil
 	case !group.HasLeader():
 		return stateNoLeader, errors.New(stateNoLeader)
@@ -110,8 +111,8 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 	return out
 }
 
-// Fault returns the error that stopped the replica of a shard or keeps it from starting. It also
-// returns corruption in a replica that is still running.
+// Fault returns the error that stopped the local replica of a shard or keeps it from starting. If
+// the replica is still running despite corrupt data, Fault returns the corruption error.
 func (s *Set) Fault(id uint32) error {
 	if r := s.Get(id); r != nil {
 		if state, err := r.state(); state == stateFailed {

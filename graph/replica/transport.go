@@ -20,8 +20,8 @@ type Remote interface {
 	Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error)
 }
 
-// A Transport sends internal commands, such as deliveries, repairs and restore steps, to the leader
-// of a shard on any node. It implements outbox.Transport and is safe for concurrent use.
+// A Transport sends internal commands, such as cross-shard updates, repairs and restore steps, to
+// the leader of a shard on any node. It implements outbox.Transport and is safe for concurrent use.
 type Transport struct {
 	replicas *Set
 	meta     *graph.Metadata
@@ -31,8 +31,8 @@ type Transport struct {
 	wg       sync.WaitGroup
 }
 
-// NewTransport returns a transport. remote is nil if there are no other nodes. admit returns an
-// error if the disk has no space for the rows of a restore.
+// NewTransport returns a Transport. remote is nil if there are no other nodes. The admit callback
+// is called before restored rows are written, and must return an error if disk space is too low.
 func NewTransport(replicas *Set, barrier *Barrier, remote Remote, admit func(deleting bool) error) *Transport {
 	return &Transport{replicas: replicas, meta: replicas.cfg.Meta, barrier: barrier, remote: remote, admit: admit}
 }
@@ -46,7 +46,8 @@ func (t *Transport) ObserveOwners(o graph.Owners) { t.meta.ObserveOwners(o) }
 // ProposeLocal implements outbox.Transport.
 func (t *Transport) ProposeLocal(id uint32, cmd []byte) error {
 	if t.barrier.remaining() > 0 {
-		// Outbox rows that are trimmed now could be missing from the backup.
+		// Do not delete delivered outbox records while a backup takes its snapshots. The records could
+		// otherwise be missing from both the sender's and the receiver's snapshot.
 		return errors.New("outbox streams are paused for a backup")
 	}
 	r, err := t.replicas.Lookup(id)
@@ -110,7 +111,7 @@ func (t *Transport) Execute(ctx context.Context, to uint32, cmd []byte) (codec.D
 // encoded result. It rejects malformed commands before they enter the log.
 func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte, error) {
 	if err := errors.Join(validateID(to), codec.CheckDelivery(cmd)); err != nil {
-		// The error is not wrapped, because it must not count as local corruption.
+		// Use %v instead of %w, so that a malformed command is not mistaken for corruption of this node's data.
 		return nil, fmt.Errorf("rejected an invalid delivery to shard %d: %v", to, err)
 	}
 	p, err := t.propose(to, cmd)
@@ -143,8 +144,8 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 	return r.Propose(cmd)
 }
 
-// checkSchemaVersion rejects a delivery that needs a newer schema than the shard has. The sender
-// retries until the leader has applied that schema.
+// checkSchemaVersion rejects cmd, a batch of updates from another shard, if it needs a newer schema
+// than r has. The sender retries until the receiving shard's leader has applied that schema.
 func checkSchemaVersion(r *Replica, cmd []byte) error {
 	required, err := codec.DeliveryVersion(cmd[1:])
 	if err != nil || !r.Views.IsLeader() { // Only the leader checks; a follower's schema may be stale.
@@ -161,9 +162,9 @@ func checkSchemaVersion(r *Replica, cmd []byte) error {
 	return nil
 }
 
-// OutboxEnds returns, for each other shard that has queued outbox records for shard id, the
-// sequence number of the last such record. It returns false if a shard does not respond or does not
-// know that shard id owns slot.
+// OutboxEnds queries the other shards for the outbox records that they have queued for shard id. It
+// returns the sequence number of each sender's last such record. ok is false if a queried shard
+// does not respond or has not yet learned that slot belongs to shard id.
 func (t *Transport) OutboxEnds(ctx context.Context, id uint32, slot graph.Slot) (ends []codec.StreamPosition, ok bool) {
 	// The responses must cover all slots. Otherwise a split has created a shard that was not queried.
 	var covered [graph.NumSlots]bool

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxSmallWrite is the most items in a small write. Small writes have their own admission queue.
+	// maxSmallWrite is the largest number of items, such as edge mutations, for which a write counts
+	// as small. Small writes have their own admission queue.
 	maxSmallWrite = 16
 	// These are the burst sizes of the two admission queues. A write is not rejected on arrival while
 	// its queue holds fewer items than the burst size. A bulk load with 16 callers and 1,000 edges
@@ -70,9 +71,10 @@ func (r *Router) AdmissionStats() (small, batch admission.Stats) {
 	return r.admission.small.Stats(), r.admission.batch.Stats()
 }
 
-// throttledLister wraps the Lister of one traversal or set query. Once the cost exceeds cheapQueryCost,
-// each round of reads acquires the query semaphore. It holds the semaphore until the next round, so that
-// processing the results is throttled too. The query must call yield when it ends.
+// throttledLister wraps the Lister of one traversal or set query, to limit how many expensive
+// queries run at once. After the query's cost exceeds cheapQueryCost, each read first acquires the
+// query semaphore. The semaphore is held until the next read, so that processing the results is
+// throttled too. The query must call yield when it ends.
 type throttledLister struct {
 	query.Lister
 	slots   *admission.Slots

@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// batchFunc sends the items at the given indexes to a node. It returns the consistency token and the
-// indexes to retry. A retryable error retries all of them.
+// batchFunc sends the items at the given indexes to a node. It returns the consistency token and
+// the indexes to retry. If it returns a retryable error, all items that it was given are retried.
 type batchFunc func(ctx context.Context, s Service, indexes []int) (token string, retry []int, err error)
 
 // nodeBatch is the part of a batch that is sent to one node.
@@ -26,9 +26,9 @@ type nodeBatch struct {
 }
 
 // routeBatch groups n items by node, sends the groups concurrently and retries as needed. It
-// returns the merged consistency token. If retries run out, remaining lists the unfinished items,
-// and err is set if a whole group failed in the last attempt. An error without remaining items
-// fails the whole batch.
+// returns the merged consistency token. If retries run out, remaining holds the indexes of the
+// unfinished items, and err is set if a request to a node failed in the last attempt. If err is set
+// and remaining is empty, the whole batch has failed.
 func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardOf func(i int) uint32, call batchFunc,
 ) (token string, remaining []int, err error) {
 	permit, err := r.admit(ctx, kind, n)
@@ -75,7 +75,8 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 	}
 	token, mergeErr := graph.MergeTokens(r.meta.Timeline(), tokens)
 	if errors.Is(mergeErr, graph.ErrOldTimeline) {
-		// Do not return ErrOldTimeline: the caller's token is valid, and a write may have been partly applied.
+		// A backup was restored during the request. ErrOldTimeline would be misleading here, because
+		// the caller's token was valid and a write may have been partly applied.
 		mergeErr = graph.ErrNotFresh
 		if kind == kindWrite {
 			mergeErr = kv.ErrOutcomeUnknown

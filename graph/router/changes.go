@@ -10,12 +10,12 @@ import (
 	"github.com/lianadb/liana/graph/watch"
 )
 
-// watchGrace is how much longer than other calls a running watch waits for a leader, so that a slow
-// election does not disconnect every watcher.
+// watchGrace is the extra time, beyond the normal timeout, that a running watch waits for a shard
+// leader. It keeps a slow election from disconnecting every watcher.
 const watchGrace = 10*time.Second - graph.LeaderTimeout
 
-// ChangeRows reads the change log of a shard. A request for ChangesNow goes to the leader. Any
-// sufficiently fresh replica may serve the others.
+// ChangeRows reads the change log of a shard. If req.After is graph.ChangesNow, the request goes to
+// the leader. Otherwise any sufficiently fresh replica may serve it.
 func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows graph.ChangeRows, err error) {
 	kind := kindLocalRead
 	if req.After == graph.ChangesNow {
@@ -51,8 +51,8 @@ func (r *Router) LastChanges(ctx context.Context, slots []graph.Slot, emit Posit
 	return r.lastChanges(ctx, graph.ReadOptions{Level: graph.Linearizable}, slots, emit)
 }
 
-// PositionFunc receives the position of a slot's last change, and a head of the slot's shard. The
-// slot has no change after pos and at or before the head.
+// PositionFunc receives pos, the sequence number of the last change to slot s. head identifies the
+// state of the shard that was read. The slot has no changes in the range (pos, head.Pos].
 type PositionFunc func(s graph.Slot, head graph.ShardHead, pos uint64)
 
 func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []graph.Slot, emit PositionFunc) error {
@@ -77,7 +77,8 @@ func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []
 	return errors.Join(errs...)
 }
 
-// lastChangesOf implements LastChanges for one shard. If a split has moved any slot, it regroups them by shard.
+// lastChangesOf implements LastChanges for the slots of one shard. If a split has moved some of the
+// slots, it queries their new shards.
 func (r *Router) lastChangesOf(
 	ctx context.Context, ro graph.ReadOptions, id uint32, slots []graph.Slot, emit PositionFunc,
 ) error {

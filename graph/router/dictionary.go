@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/graph/dictionary"
 )
 
-// Dictionary returns this node's access to the dictionary of string IDs.
+// Dictionary returns the dictionary that maps string vertex IDs to internal integer IDs.
 func (r *Router) Dictionary() *dictionary.Dictionary { return r.dictionary }
 
 // dictionaryStore implements dictionary.Store.
@@ -38,14 +38,16 @@ func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([
 		func(ctx context.Context, s Service, ids []graph.StringID, internal []uint64) (uint64, error) {
 			timeline, err := s.InternIDs(ctx, ids, internal)
 			if graph.IsOutcomeUnknown(err) {
-				// The command is safe to repeat, and the caller's own write has not been sent yet.
+				// Report a retryable error. Adding IDs to the dictionary is idempotent, and the write that
+				// needs the IDs has not been sent yet.
 				err = fmt.Errorf("adding string IDs to the dictionary: %v: %w", err, graph.ErrUnreachable)
 			}
 			return timeline, err
 		})
 }
 
-// routeDictionary is routeBatch for a dictionary request. call returns the timeline of its results.
+// routeDictionary is like routeBatch, but for requests to the dictionary of string IDs. call must
+// return the timeline that it read from, which is an ID that changes when a backup is restored.
 func routeDictionary[I, R any](ctx context.Context, r *Router, kind requestKind, items []I, slotOf func(I) graph.Slot,
 	call func(context.Context, Service, []I, []R) (uint64, error),
 ) ([]R, error) {

@@ -19,8 +19,8 @@ type Service interface {
 	// ReadLists and FindPeers read many lists per request, for traversals and set queries.
 	ReadLists(ctx context.Context, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun) (string, error)
 	FindPeers(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers) (string, error)
-	// IncrPart applies a part of an IncrBy request. ordinals are the indexes of the increments in
-	// the whole request, which deduplication needs.
+	// IncrPart applies a subset of the increments of an IncrBy request. ordinals[i] is the index of
+	// ins[i] in the original request, and is used to detect retried increments.
 	IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, string, error)
 	GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
 	SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (string, error)
@@ -30,7 +30,8 @@ type Service interface {
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
 	ShardMayLoseData(ctx context.Context, shard graph.ShardDescriptor, next *graph.Schema) (bool, error)
 	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
-	// These methods access the dictionary of string IDs. They return the timeline of their results.
+	// These methods access the dictionary of string IDs. Their uint64 result is the timeline, an ID
+	// that changes when a backup is restored.
 	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error)
 	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error)
 	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (uint64, error)
@@ -41,8 +42,8 @@ type Service interface {
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }
 
-// HasEdges sets exists[i] to whether the edge from srcs[i] to dsts[i] exists. A single source
-// applies to all destinations.
+// HasEdges sets exists[i] to whether the edge from srcs[i] to dsts[i] exists. If srcs has only one
+// element, that source is used for all destinations.
 func (r *Router) HasEdges(
 	ctx context.Context, ro graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool,
 ) (string, error) {
@@ -86,8 +87,8 @@ func (r *Router) HasEdges(
 	return token, err
 }
 
-// Lookup stores the result of qs[i] in results[i]. The window applies only to counts. Unless it has
-// to retry, Lookup sends at most one request to each node.
+// Lookup stores the result of qs[i] in results[i]. The time window w applies only to lookups that
+// count edges. Unless it has to retry, Lookup sends at most one request to each node.
 func (r *Router) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (string, error) {
@@ -208,8 +209,8 @@ func (r *Router) ReadLists(ctx context.Context, ro graph.ReadOptions, reads []gr
 		})
 }
 
-// FindPeers looks up ascending peer IDs in each list and stores the matches for lists[i] in
-// found[i].
+// FindPeers searches each list for edges to the vertex IDs in peers, which must be in ascending
+// order. It stores the matches for lists[i] in found[i].
 func (r *Router) FindPeers(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
 ) (string, error) {

@@ -19,7 +19,8 @@ func canRetry(err error, kind requestKind) bool {
 	return graph.CanRetryRead(err)
 }
 
-// retrier paces the attempts of one request. It is a value so that the first attempt allocates nothing.
+// retrier tracks the backoff and deadline for the retries of one request. It is used by value so
+// that the first attempt allocates nothing.
 type retrier struct {
 	attempt  int
 	deadline time.Time
@@ -32,8 +33,8 @@ func newRetrier(timeout time.Duration) retrier {
 	}}
 }
 
-// next waits before another attempt and reports whether there is time for one. The first attempt
-// is always retried, because it may have spent all the time on a former leader.
+// next sleeps before a retry and reports whether the retry should be made. One retry is allowed even after
+// r.deadline, because the first attempt may have used up the time waiting for a former leader.
 func (r *retrier) next(ctx context.Context) bool {
 	if r.attempt > 0 && time.Now().After(r.deadline) {
 		return false

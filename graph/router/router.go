@@ -26,7 +26,8 @@ type Local interface {
 	CanServeStale(shard uint32) bool
 	// LeaderOf returns the ID of the node that leads the shard, or "" if it is unknown.
 	LeaderOf(shard uint32) string
-	// HasVertexMarks reports whether a local replica has a vertex that is hidden or has a running job.
+	// HasVertexMarks reports whether any local replica has a vertex that is hidden, or that a
+	// background job is hiding, unhiding or deleting.
 	HasVertexMarks() bool
 	// LocalVertexState returns the state of a vertex in the local replica, which may be stale.
 	LocalVertexState(v graph.Vertex) graph.VertexState

@@ -10,25 +10,29 @@ import (
 )
 
 const (
-	// recentSlots is the number of exact positions that a session's token keeps. The other half of
-	// the token is left for the slots of the next read and for merging in the client.
+	// recentSlots is the number of recently used slots whose exact positions a session's consistency
+	// token keeps. It is half of the token's capacity, which leaves room for the slots of the next
+	// read and for tokens that the client merges in.
 	recentSlots = graph.MaxTokenSlots / 2
-	// maxUnresolved is the number of pending inverse edges that WaitForward writes accumulate before
-	// one of them spends a round trip on resolving them.
+	// maxUnresolved limits the pending inverse edges that WaitForward writes accumulate in a
+	// session's token. At this limit, the next write makes an extra round trip to check which of
+	// those edges have been written.
 	maxUnresolved = graph.MaxTokenSlots / 4
 
-	// These timeouts limit how long an unavailable shard can delay a response. An unresolved token
-	// is still correct, and the next call tries again.
+	// These timeouts limit how long a response waits for an unavailable shard while its consistency
+	// token is being compacted. After a timeout, the uncompacted token is still correct, and the next
+	// call tries again.
 	resolvePendingTimeout  = 100 * time.Millisecond
 	resolveOverflowTimeout = time.Second
 )
 
-// ExtendToken adds result, the token of a completed call, to session, the token of its request. It
-// also compacts session, so that caches and followers can serve a session of any length.
+// ExtendToken merges result into session. session is the consistency token that the client sent,
+// and result is the token that the completed call produced. ExtendToken also compacts session, so
+// that caches and followers can keep serving its reads however many calls it covers.
 //
-// The positions of a write are always added. Those of a read are added only if they are few,
-// because a session should not have to track every vertex that it has displayed. If session
-// predates a restore, result replaces it.
+// The slot positions in a write's token are always added. Those in a read's token are added only if
+// there are few, because a session should not have to track every vertex that it has read. If
+// session predates a restore from backup, it is replaced by result.
 func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, write bool) {
 	if result.IsEmpty() {
 		result = &graph.Token{Timeline: session.Timeline}
@@ -38,7 +42,8 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 			return
 		}
 	}
-	// A write that did not wait for its inverse edges must not wait for them here either.
+	// If the client chose not to wait for a write's inverse edges, compacting the token must not wait
+	// for them either.
 	async := write && result.Undelivered
 	if async && !result.Overflow && (session.Overflow || len(session.Pending) >= maxUnresolved) {
 		r.resolve(ctx, session, write)
@@ -65,14 +70,16 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	}
 }
 
-// observeRecent is like Token.Observe, but moves the slot to the end and ignores the size limit.
+// observeRecent is like Token.Observe, but moves the slot to the end of t.Seen to mark it as most
+// recently used. It does not enforce the token's size limit.
 func observeRecent(t *graph.Token, s graph.SlotPosition) {
 	s.Pos = max(s.Pos, t.Position(s.Slot))
 	t.Seen = append(slices.DeleteFunc(t.Seen, func(old graph.SlotPosition) bool { return old.Slot == s.Slot }), s)
 }
 
-// raiseFloors summarizes positions as one floor per shard. Outdated slot owners can make a floor
-// higher than necessary, but never too low.
+// raiseFloors records the per-slot positions in t in compact form, as one minimum position (floor)
+// per shard. If this node's map of slots to shards is outdated, a floor may be higher than
+// necessary, but never too low.
 func (r *Router) raiseFloors(t *graph.Token, positions []graph.SlotPosition) {
 	owners := r.meta.Owners()
 	for _, s := range positions {
@@ -83,7 +90,8 @@ func (r *Router) raiseFloors(t *graph.Token, positions []graph.SlotPosition) {
 	}
 }
 
-// resolve replaces the entries of t that would make reads bypass caches.
+// resolve tries to replace the Overflow flag or the Pending entries of t with change log positions.
+// A read whose token has either of them must bypass caches.
 func (r *Router) resolve(ctx context.Context, t *graph.Token, write bool) {
 	switch {
 	case t.Overflow:
@@ -96,7 +104,8 @@ func (r *Router) resolve(ctx context.Context, t *graph.Token, write bool) {
 	}
 }
 
-// resolvePending replaces the pending inverse edges that have arrived with positions.
+// resolvePending checks which inverse edges in t.Pending have been written. It replaces each of
+// those entries with the change log position of the edge's destination slot.
 func (r *Router) resolvePending(ctx context.Context, level graph.ReadLevel, t *graph.Token) {
 	ctx, cancel := context.WithTimeout(ctx, resolvePendingTimeout)
 	defer cancel()
@@ -111,7 +120,8 @@ func (r *Router) resolvePending(ctx context.Context, level graph.ReadLevel, t *g
 	t.Undelivered = t.Undelivered && len(t.Pending) > 0
 }
 
-// resolveOverflow replaces an overflowed token with the current position of every shard.
+// resolveOverflow rebuilds a token that has exceeded its size limit. The new token requires the
+// current change log position of every shard.
 func (r *Router) resolveOverflow(ctx context.Context, t *graph.Token) {
 	ctx, cancel := context.WithTimeout(ctx, resolveOverflowTimeout)
 	defer cancel()
@@ -126,8 +136,8 @@ func (r *Router) resolveOverflow(ctx context.Context, t *graph.Token) {
 	}
 }
 
-// positionsAfter returns a position for each slot at which the slot satisfies t. It omits the slots
-// of shards that do not respond.
+// positionsAfter returns the position of each slot's last change, read from a replica that has all
+// the writes that t requires. It omits the slots of shards that do not respond.
 func (r *Router) positionsAfter(ctx context.Context, level graph.ReadLevel, t *graph.Token, slots []graph.Slot) []graph.SlotPosition {
 	var mu sync.Mutex
 	positions := make([]graph.SlotPosition, 0, len(slots))

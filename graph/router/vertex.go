@@ -27,7 +27,7 @@ func (r *Router) VertexJob(ctx context.Context, op graph.VertexOp, v graph.Verte
 	return job, err
 }
 
-// Jobs returns the running jobs of the cluster. It omits shards that have none.
+// Jobs returns the running background jobs of each shard. It omits shards that have none.
 func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	for _, c := range r.meta.Owners() {
 		var jobs graph.ShardJobs
@@ -48,11 +48,11 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 	return all, nil
 }
 
-// withDestinationStates returns ms with DstState set for destinations that are hidden or being
-// deleted. The router reads the states because the source's shard knows only its own vertices. That
-// shard decides whether to reject a mutation, because it may be a retry or find an existing edge.
-// The check is best effort. If it misses an edge, the destination's shard hides or deletes that edge
-// later.
+// withDestinationStates returns ms with DstState set for each destination vertex that is hidden or
+// being deleted. A mutation is applied by its source vertex's shard, which cannot see the state of
+// vertices on other shards. Rejecting the mutation is still left to that shard, because only it
+// knows whether the mutation is a retry or the edge already exists. The check is best effort. If an
+// edge is added anyway, the destination's shard hides or deletes it later.
 func (r *Router) withDestinationStates(ctx context.Context, s *graph.Schema, ms []graph.Mutation) ([]graph.Mutation, error) {
 	local, remote := r.verticesToCheck(s, ms)
 	if len(local)+len(remote) == 0 {
@@ -81,18 +81,19 @@ func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 	return def.InverseList(m.Dst).Vertex
 }
 
-// These durations apply to shards that have no fresh replica on this node.
+// These durations control the check for hidden or deleted vertices on shards that have no
+// up-to-date replica on this node.
 const (
-	// noMarksTTL is how long a shard is assumed to have no hidden or deleting vertices after its
-	// leader reported none or did not respond.
+	// noMarksTTL is how long the router assumes that none of a shard's vertices are hidden or being deleted.
+	// The period starts when the shard's leader reports no such vertices or fails to respond.
 	noMarksTTL = time.Second
 	// stateCheckTimeout keeps a write from waiting for a destination shard that has no leader.
 	stateCheckTimeout = 100 * time.Millisecond
 )
 
-// verticesToCheck returns the destinations of added edges whose state must be read from their shard
-// leaders. The first result lists the vertices that a local replica shows as hidden or being
-// deleted. The second lists the vertices in shards that have no fresh local replica.
+// verticesToCheck returns the destination vertices of the edges that ms adds, if their state must
+// be read from a shard leader. local holds the vertices that a local replica shows as hidden or
+// being deleted. remote holds the vertices whose shard has no up-to-date replica on this node.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
 	now := time.Now()
 	marked := r.cfg.Local.HasVertexMarks()
@@ -119,9 +120,9 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 	return local, remote
 }
 
-// shouldCheckShard reports whether the caller must read vertex states from a remote shard. It
-// returns true if no result is cached in noMarksUntil. When a cached result expires, only one
-// caller refreshes it, so that an unresponsive shard does not delay the other callers.
+// shouldCheckShard reports whether the caller must query a remote shard for vertices that are hidden or
+// being deleted. It returns false while noMarksUntil records that the shard has none. When that record
+// expires, only one caller gets true, so that an unresponsive shard does not delay the other callers.
 func (r *Router) shouldCheckShard(id uint32, now time.Time) bool {
 	until := r.noMarksUntil[id].Load()
 	return until == 0 || now.UnixNano() >= until && r.noMarksUntil[id].CompareAndSwap(until, now.Add(stateCheckTimeout).UnixNano())

@@ -8,9 +8,10 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Mutate applies mutations and returns one result for each and a consistency token. A mutation has
-// the outcome Failed if its shard has no leader in time, and Unknown if the connection is lost.
-// With a request ID, Mutate also retries unknown outcomes, because the shard deduplicates them.
+// Mutate applies ms and returns one result per mutation, along with a consistency token. A
+// mutation's outcome is Failed if no leader is found for its shard before the timeout, and Unknown
+// if the connection is lost. If a mutation has a request ID, Mutate retries it even after an
+// unknown outcome, because the shard detects duplicates.
 func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, string, error) {
 	s := r.meta.Schema()
 	if err := r.meta.NormalizeMutations(s, ms); err != nil {
@@ -27,7 +28,7 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	return r.mutate(ctx, s, ms, wait)
 }
 
-// mutate sends each mutation to the leader of its source's shard.
+// mutate sends each mutation to the leader of the shard that stores its source vertex.
 func (r *Router) mutate(
 	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
 ) ([]graph.MutationResult, string, error) {
@@ -73,8 +74,9 @@ func (r *Router) mutate(
 	return results, token, nil
 }
 
-// isFinalRejection reports whether the shard returns err for every attempt with the same request ID.
-// After any other error, an earlier attempt with an unknown outcome may still have been applied.
+// isFinalRejection reports whether err proves that a write was never applied, because the shard
+// returns that error for every attempt with the same request ID. After any other error, an earlier
+// attempt may have been applied.
 func isFinalRejection(err error) bool {
 	final := []error{
 		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow, graph.ErrRequestIDReused,
@@ -82,8 +84,8 @@ func isFinalRejection(err error) bool {
 	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
 }
 
-// IncrBy applies increments. With a request ID, it also retries those with an unknown outcome,
-// because the shard deduplicates them.
+// IncrBy applies counter increments. If requestID is set, IncrBy also retries increments whose
+// outcome is unknown, because the shard detects duplicates.
 func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID string) ([]graph.IncrResult, string, error) {
 	if err := r.meta.ValidateIncrements(ins, requestID); err != nil {
 		return nil, "", err

@@ -105,7 +105,7 @@ func (x *exporter) selects(t graph.EdgeType) bool {
 	return ok && def.HasVariant(x.q.Edges)
 }
 
-// run reads from the cursor until the page is full.
+// run exports rows, starting at the given cursor, until the output page is full.
 func (x *exporter) run(from ExportCursor) error {
 	ok := x.rows.SeekGE(from.Row)
 	if ok && from.Peer == 0 && bytes.Equal(x.rows.Key(), from.Row) {
@@ -139,7 +139,7 @@ func (x *exporter) run(from ExportCursor) error {
 	return x.rows.Error()
 }
 
-// readList exports the edges of a list whose peer is at least first.
+// readList exports the edges of list l, starting at the given neighbor ID.
 func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	def, ok := x.snapshot.schema.EdgeTypeByID(l.Type)
 	if !ok {
@@ -181,7 +181,8 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	return nil
 }
 
-// readCounters exports the counters in a row that have not expired at the snapshot's log time.
+// readCounters exports the counters in one row, except those that had expired by the shard's clock
+// when the snapshot was taken.
 func (x *exporter) readCounters(key []byte) error {
 	value, err := x.rows.Value()
 	if err != nil {

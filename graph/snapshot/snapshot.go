@@ -33,7 +33,7 @@ import (
 // idleTimeout is how long an unused snapshot stays pinned.
 const idleTimeout = time.Minute
 
-// ErrWritesNotPaused is returned by PinSnapshot if the backup does not hold the write barrier.
+// ErrWritesNotPaused is returned by PinSnapshot if PauseWrites is not in effect for the same backup.
 var ErrWritesNotPaused = errors.New("writes on this node are not paused for the backup")
 
 // ID identifies the snapshot of one shard within a backup.
@@ -56,7 +56,7 @@ type Info struct {
 	Queued, Trimmed, Received map[uint32]uint64
 }
 
-// A Block is a run of rows from a snapshot. A block without rows marks the end.
+// A Block holds consecutive rows of a snapshot. An empty block marks the end of the snapshot.
 type Block struct {
 	Digest  backup.Digest
 	Rows    int
@@ -65,7 +65,8 @@ type Block struct {
 	Content []byte // nil if the caller already has the block
 }
 
-// pinnedSnapshot holds iterators, which remain valid even if the replica is replaced or destroyed.
+// pinnedSnapshot preserves a shard's state by holding iterators open. They stay valid even if the
+// replica is replaced or destroyed.
 type pinnedSnapshot struct {
 	schema  *graph.Schema
 	logTime int64
@@ -152,7 +153,8 @@ func (m *Manager) PinSnapshot(ctx context.Context, id ID) (Info, error) {
 	}
 	p, info, err := pinView(v)
 	if err == nil {
-		// Confirm leadership again. If the replica is still the leader, no Raft snapshot has replaced its state.
+		// Confirm leadership again, to rule out that a Raft snapshot replaced the state while it was
+		// being pinned. Only followers install snapshots.
 		err = r.ReadIndex(ctx)
 	}
 	if err != nil {
@@ -230,8 +232,8 @@ func (m *Manager) withSnapshot(id ID, read func(*pinnedSnapshot) error) error {
 	return nil
 }
 
-// ReadSnapshot returns the block that follows the key after, or the first block if after is nil. It
-// omits the content if the block's digest equals known.
+// ReadSnapshot returns the block of rows after the given key, or the first block if the key is nil. If the
+// block's digest matches the known digest, the caller already has the content, so it is omitted.
 func (m *Manager) ReadSnapshot(_ context.Context, id ID, after []byte, known backup.Digest) (Block, error) {
 	var b backup.Builder
 	if err := m.withSnapshot(id, func(p *pinnedSnapshot) error { return p.readBlock(&b, after) }); err != nil {
@@ -244,7 +246,7 @@ func (m *Manager) ReadSnapshot(_ context.Context, id ID, after []byte, known bac
 	return block, nil
 }
 
-// readBlock adds the rows that follow a key to b. A block never crosses the end of a key span.
+// readBlock fills b with the rows after the given key. All rows of a block come from the same key range.
 func (p *pinnedSnapshot) readBlock(b *backup.Builder, after []byte) error {
 	from := append(bytes.Clone(after), 0)
 	for _, it := range p.iters {

@@ -10,8 +10,9 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// LookupIDs sets internal[i] to the internal ID of ids[i], or to that of its placeholder if the
-// dictionary does not have it. It returns the timeline in which the results are valid.
+// LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the
+// ID of StringID.Placeholder. LookupIDs returns the cluster history ID (timeline) for which the
+// results are valid.
 func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64) (uint64, error) {
 	return readDictionary(ctx, r, level, ids, graph.StringID.Slot, func(i int, v *view.View) error {
 		vertex, found, err := ids[i].Probe(v.StringID)
@@ -24,7 +25,7 @@ func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []gra
 }
 
 // LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none. It returns
-// the timeline in which the results are valid.
+// the cluster history ID (timeline) for which the results are valid.
 func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error) {
 	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {
@@ -59,8 +60,9 @@ func readDictionary[T any](
 	return tx.observed.Timeline, err
 }
 
-// InternIDs is like LookupIDs, but adds unknown IDs to the dictionary. It returns a placeholder only
-// if all candidates of an ID are taken. It is idempotent, and may have added some IDs if it fails.
+// InternIDs is like LookupIDs, but assigns integer IDs to unknown strings. A string gets a
+// placeholder ID only if hash collisions leave no free integer for it. InternIDs is idempotent. A
+// failed call may have assigned some IDs.
 func (w *Writer) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (timeline uint64, err error) {
 	if err := graph.ValidateBatchSize("ids", len(ids)); err != nil {
 		return 0, err

@@ -29,14 +29,14 @@ const (
 	purgeKeysPerStep     = 128       // maximum lists and rows that one purge step deletes
 	purgeScansPerStep    = 8192      // maximum rows that one purge step scans
 
-	// A query to other shards blocks all jobs on the node. After a query fails, the worker
-	// therefore sends no more for queryBackoffFactor times the duration of the failed query.
+	// After a query to other shards fails, the job worker sends no queries for queryBackoffFactor times as
+	// long as that query took. This limits the time lost, because each query blocks all jobs on the node.
 	queryBackoffFactor = 9
 )
 
-// jobWorker advances the vertex jobs and backfills of the shards that this node leads. Each step is a
-// command that names the cursor from which it continues, so a lost or repeated step is harmless. A
-// new leader needs none of the worker's state.
+// jobWorker runs the background jobs of the shards that this node leads, such as deleting a vertex
+// or computing a new derived counter. Each step is a Raft command that includes its starting
+// cursor, so a lost or repeated step is harmless. A new leader needs none of the worker's state.
 type jobWorker struct {
 	meta           *graph.Metadata
 	replicas       *replica.Set
@@ -55,9 +55,9 @@ type jobID struct {
 	job   uint64
 }
 
-// deleteFence identifies the last outbox record from each other shard that must be applied before a
-// vertex deletion ends. Without the fence, an edge that was acknowledged before the deletion
-// started could arrive after the deletion has ended.
+// deleteFence lists the updates from other shards that must be applied before a vertex deletion may
+// finish, as one sequence number per shard. Otherwise an edge that was acknowledged before the
+// deletion started could arrive afterward and survive.
 type deleteFence struct {
 	routes *view.Routes // the shard's routing table when the positions were fetched
 	ends   []codec.StreamPosition
@@ -92,7 +92,8 @@ func (w *jobWorker) run(ctx context.Context) {
 	}
 }
 
-// step advances the purge, one backfill and one vertex job of a shard. It returns the number of edges to charge
+// step does a little of each kind of background work on a shard: deleting the rows of dropped
+// types, one derived counter backfill and one vertex job. It returns the number of edges to charge
 // to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {
@@ -129,7 +130,8 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	return edges, true
 }
 
-// purge deletes some rows of dropped types. It returns the number of edges to charge to the rate limit.
+// purge deletes a batch of rows whose types were dropped from the schema. It returns the number of
+// edges to charge to the rate limit.
 func (w *jobWorker) purge(ctx context.Context, r *replica.Replica, v *view.View) int {
 	if v.Purge == nil || v.Restoring {
 		return 0
@@ -143,7 +145,8 @@ func (w *jobWorker) purge(ctx context.Context, r *replica.Replica, v *view.View)
 	return 0
 }
 
-// applyStep proposes a step and reports whether it was applied. The next pass retries after a failure.
+// applyStep proposes one step of a background job and reports whether it was applied. The worker's
+// next pass retries a failed step.
 func applyStep(ctx context.Context, r *replica.Replica, cmd []byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
 	defer cancel()
@@ -154,7 +157,8 @@ func applyStep(ctx context.Context, r *replica.Replica, cmd []byte) bool {
 	return err == nil
 }
 
-// isBacklogged reports whether a local outbox stream to or from the shard has a backlog above maxJobBacklogBytes.
+// isBacklogged reports whether any queue of cross-shard updates on this node, to or from r's shard,
+// exceeds maxJobBacklogBytes.
 func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 	for _, from := range w.replicas.All() {
 		for to, sender := range from.Outbox.Senders() {
@@ -169,7 +173,8 @@ func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 	return false
 }
 
-// endJobs proposes to end the jobs that have scanned all their lists, and returns the others.
+// endJobs proposes the completion of vertex jobs that have scanned all their edge lists. It returns
+// the jobs that are still scanning.
 func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []codec.RunningJob) (scanning []codec.RunningJob) {
 	var proposals []*shard.Proposal
 	scanned := 0
@@ -183,8 +188,8 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 			continue
 		}
 		if len(proposals) == 0 {
-			// Propose the outbox trims first. The state machine learns from them that other shards have
-			// applied the records that the job sent.
+			// First propose removing acknowledged records from the outbox. That is how the state machine
+			// learns that other shards have applied the job's updates.
 			for _, trim := range r.Outbox.Trims() {
 				_, _ = r.Propose(trim.Encode())
 			}
@@ -205,11 +210,12 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 	return scanning
 }
 
-// canEnd reports whether a job has received everything that other shards have queued for its vertex.
+// canEnd reports whether a vertex job may finish. A deletion must first receive all updates that
+// other shards have queued for the vertex.
 //
-// The fence (see deleteFence) is recorded only after other shards have acknowledged the job's
-// requests, and again whenever this shard learns of a split. Until it learns of the split, this
-// shard may consider a request applied although the new child shard has yet to receive it.
+// canEnd fetches the ends of those queues (see deleteFence) once the other shards have acknowledged
+// the job's requests. It fetches them again after learning of a split, because the new child shard
+// may not yet have received a request that appeared to be applied.
 func (w *jobWorker) canEnd(ctx context.Context, r *replica.Replica, job *codec.RunningJob) bool {
 	if job.State != graph.VertexDeleting {
 		return true // Only deletions must wait. A late edge to a hidden vertex is hidden on arrival.

@@ -31,14 +31,15 @@ func (r *Reader) errTooStale(id uint32) error {
 		fmt.Errorf("shard %d: the replica may be more than %v behind its leader: %w", id, r.maxStaleness, kv.ErrNotLeader))
 }
 
-// errNotServed returns the error for a slot that a view does not serve. It names the slot's owner.
+// errNotServed returns the error for a slot that v's shard does not serve. The error identifies the
+// slot's owner.
 func (r *Reader) errNotServed(v *view.View, slot graph.Slot) error {
 	return v.WithOwners(slot, r.replicas.WithLeaderHint(v.Shard,
 		fmt.Errorf("shard %d does not currently serve slot %d: %w", v.Shard, slot, kv.ErrNotLeader)))
 }
 
-// checkLevel returns an error if the replica may not serve a read at the given level now. Every read is
-// checked before it acquires a view, because the router may fall back to an arbitrary replica.
+// checkLevel returns an error if the replica cannot currently serve a read at the given consistency level.
+// Every read needs this check first, because the router may fall back to an arbitrary replica.
 func (r *Reader) checkLevel(ctx context.Context, rep *replica.Replica, level graph.ReadLevel) error {
 	switch {
 	case level == graph.Linearizable:
@@ -74,8 +75,8 @@ type readTxn struct {
 	level  graph.ReadLevel
 	tokens []*graph.Token
 	minPos uint64 // minimum shard position to read at, even if no token requires it
-	// awaitAllInverses is set if a consistency token had no room to list its undelivered inverse
-	// edges. The read then waits for everything that other shards have queued for the shard.
+	// awaitAllInverses is set if a consistency token had no room to list its undelivered inverse edges. Each
+	// shard being read must then first apply all updates that other shards have queued for it.
 	awaitAllInverses bool
 
 	views       []*view.View
@@ -84,8 +85,8 @@ type readTxn struct {
 	observed    graph.Token
 }
 
-// newReadTxn starts a read that satisfies opts. firstPage is the consistency token of the first page
-// of a listing, or "". The caller must close the result.
+// newReadTxn starts a read that satisfies opts. When continuing a paginated listing, firstPage is
+// the consistency token from its first page; otherwise it is "". The caller must close the result.
 func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage string) (*readTxn, error) {
 	timeline := r.meta.Timeline()
 	tx := &readTxn{reader: r, level: opts.Level, observed: graph.Token{Timeline: timeline}}
@@ -116,8 +117,8 @@ func (tx *readTxn) close() {
 	}
 }
 
-// finish returns the consistency token of the read. It fails if the state of a replica was replaced
-// during the read, because rows may then have been missing from its view.
+// finish returns the consistency token of the read. It fails if a replica's state was replaced
+// during the read, because the read may then have missed rows.
 func (tx *readTxn) finish() (string, error) {
 	err := tx.releasedErr
 	for _, v := range tx.views {
@@ -147,7 +148,8 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot) (*view.View, e
 			tx.observed.Observe(slot, r.replicas.LastChange(id, slot))
 			return v, nil
 		}
-		// The shard's own state decides which slots it serves. It may know of a newer split.
+		// The shard may know of a split that this node's metadata lacks. Update the metadata and look
+		// up the slot's owner again.
 		r.meta.ObserveOwners(v.Owners)
 		if r.meta.ShardOf(slot) == id {
 			return nil, r.errNotServed(v, slot)
@@ -185,7 +187,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 			}
 		}
 	}
-	// A view acquired for another slot may lack updates from other shards that this read must see.
+	// A view that tx acquired earlier for another slot may be too old for this slot. If so, replace it.
 	if v == nil || v.Position < required.Pos || len(required.Incoming) > 0 {
 		tx.releaseView(id)
 		timeout := r.tokenWaitTimeout
@@ -200,9 +202,10 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	return v, nil
 }
 
-// reachFloor returns a position that the replica has reached and that satisfies the tokens' floors
-// for slot. The shard may never reach a floor, so a replica that is behind one does not wait. It
-// must confirm that it is the leader instead.
+// reachFloor ensures that the replica is fresh enough for each token's Floor(slot), an upper bound
+// on the sequence number that the client has seen. The shard may never reach that bound, so a
+// replica that is behind it calls ReadIndex instead of waiting. The result is the minimum sequence
+// number that the read's view must have, or 0.
 func (tx *readTxn) reachFloor(ctx context.Context, rep *replica.Replica, slot graph.Slot) (floor uint64, err error) {
 	for _, t := range tx.tokens {
 		floor = max(floor, t.Floor(slot))
@@ -241,8 +244,8 @@ func (tx *readTxn) releaseView(id uint32) {
 	})
 }
 
-// requiredFreshness returns how far shard id must have applied its own changes, and the deliveries
-// from other shards, before a read of slot satisfies the consistency tokens of tx.
+// requiredFreshness returns what the shard must have applied before a read of slot satisfies the tokens of
+// tx: a sequence number in its own change log, and any required updates from other shards.
 func (tx *readTxn) requiredFreshness(id uint32, slot graph.Slot) view.Freshness {
 	f := view.Freshness{Pos: tx.minPos}
 	for _, t := range tx.tokens {
@@ -260,9 +263,9 @@ func (tx *readTxn) requiredFreshness(id uint32, slot graph.Slot) view.Freshness 
 	return f
 }
 
-// errSchemaDiffers is returned for a list that the requesting node's schema has, but this node's
-// does not. It is retryable, because an ordinary read of an edge type includes a destination type
-// that was just added or dropped.
+// errSchemaDiffers means that the requesting node's schema has an edge type ID that this node's
+// schema lacks. It is retryable, because valid reads encounter it briefly after a destination type
+// is added or dropped.
 var errSchemaDiffers = fmt.Errorf("a schema change has not reached all nodes yet: %w", graph.ErrNotFresh)
 
 // resolveList is like Schema.Resolve, but returns errSchemaDiffers for an unknown edge type.
@@ -294,7 +297,8 @@ func (tx *readTxn) listError(err error, key graph.ListKey) error {
 	return err
 }
 
-// forEachList calls read for each list, and returns the consistency token of the whole read.
+// forEachList opens each list and passes it to the callback. It returns one consistency token that
+// covers all the lists.
 func (r *Reader) forEachList(
 	ctx context.Context, opts graph.ReadOptions, keys []graph.ListKey, read func(i int, list *edgelist.List) error,
 ) (string, error) {

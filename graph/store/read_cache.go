@@ -35,8 +35,8 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 }
 
 // LastChanges sets positions[i] to an upper bound on the sequence number of the last change to
-// slots[i], as seen by a read of shard id with the given options. The positions include all changes
-// up to the returned head.
+// slots[i]. It reads the shard at the consistency given by opts. The bounds account for all of the
+// shard's changes through head.Pos.
 func (r *Reader) LastChanges(
 	ctx context.Context, opts graph.ReadOptions, id uint32, slots []graph.Slot, positions []uint64,
 ) (head graph.ShardHead, err error) {

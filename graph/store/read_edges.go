@@ -105,8 +105,9 @@ func scanQuery(order graph.Order, window graph.Window) (edgelist.Query, bool) {
 	return q, window.Since != window.Until
 }
 
-// openVariants appends the variants of a list to parts, tagged with their peer types, and returns
-// their total length. All of them belong to one view. Without peer types, it opens only key.
+// openVariants opens one list per neighbor type in peerTypes for the vertex and edge type of key,
+// all from the same view. It appends them to parts and returns their total length. If peerTypes is
+// empty, it opens only the list that key names.
 func (tx *readTxn) openVariants(
 	ctx context.Context, parts []edgelist.Part, key graph.ListKey, peerTypes []graph.VertexType,
 ) (_ []edgelist.Part, total uint64, err error) {
@@ -130,7 +131,8 @@ func (tx *readTxn) openVariants(
 	return parts, total, nil
 }
 
-// mergeError is like listError for the variant of key that made the iterator fail, if any.
+// mergeError returns the iterator's error, if any, after passing it to listError with the key of
+// the merged list that failed.
 func (tx *readTxn) mergeError(it *edgelist.MergeIterator, key graph.ListKey) error {
 	if it.Err() == nil {
 		return nil
@@ -233,7 +235,8 @@ func (tx *readTxn) readRun(ctx context.Context, run *graph.ListRun, key graph.Li
 	return tx.mergeError(&it, key)
 }
 
-// FindPeers stores in found[i] which of the peers are in lists[i]. peers must be in ascending order.
+// FindPeers sets found[i] to the subset of the neighbor IDs in peers that lists[i] contains. peers
+// must be in ascending order.
 func (r *Reader) FindPeers(
 	ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
 ) (string, error) {

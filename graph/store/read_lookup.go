@@ -8,8 +8,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Lookup stores the result of qs[i] in results[i]. The window applies only to counts. Lookups in
-// the same list are cheaper if they are adjacent.
+// Lookup stores the result of qs[i] in results[i]. The time window applies only to edge counts.
+// Lookups in the same list are cheaper if they are adjacent in qs.
 func (r *Reader) Lookup(
 	ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
 ) (string, error) {
@@ -35,8 +35,8 @@ type lookupBatch struct {
 	tx     *readTxn
 	schema *graph.Schema
 	window graph.Window
-	// list is the list that the previous lookup opened, or nil. It cannot be kept any longer,
-	// because reading another slot may release its view.
+	// list is the edge list that the previous lookup opened, or nil. Older lists are not cached,
+	// because reading another slot may release the view that they depend on.
 	list *edgelist.List
 	key  graph.ListKey
 }

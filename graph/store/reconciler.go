@@ -21,7 +21,7 @@ const (
 	expiryInterval       = time.Second
 )
 
-// reconciler brings the shards that this node leads in line with its metadata and configuration. It
+// reconciler applies this node's schema and configuration to the shards that the node leads. It
 // ignores failed proposals, because the next pass repeats them.
 type reconciler struct {
 	meta            *graph.Metadata

@@ -24,10 +24,10 @@ const (
 
 // A Restorer moves all shards through the phases of a restore. See graph.RestorePhase.
 //
-// A client first uploads (stages) the backup's rows through any node. It then commits the restore,
-// which closes the first shard, the owner of slot 0, to client requests. The leader of that shard
-// completes the restore in the background. The leader keeps no state and derives each step from the
-// phases that the shards report, so a new leader can take over at any time.
+// A client first uploads (stages) the backup's rows through any node, and then commits the restore.
+// On commit, the shard that owns slot 0 stops serving clients, and its leader completes the restore
+// in the background. The leader keeps no state and derives each step from the phases that the
+// shards report, so a new leader can take over at any time.
 type Restorer struct {
 	meta         *graph.Metadata
 	replicas     *replica.Set
@@ -89,7 +89,8 @@ func (r *Restorer) DropRestore(ctx context.Context, id uint64) error {
 		return err
 	}
 	if shards[0].Phase < graph.RestoreClosed {
-		// Once the first shard has aborted, the restore can no longer be committed.
+		// Abort on the owner of slot 0 first. That shard decides the commit, so the restore cannot be
+		// committed afterward.
 		if err := r.advance(ctx, id, shards[:1], codec.RestoreOpAbort); err != nil {
 			return err
 		}
@@ -100,7 +101,7 @@ func (r *Restorer) DropRestore(ctx context.Context, id uint64) error {
 	return r.advance(ctx, id, shards[1:], codec.RestoreOpAbort, codec.RestoreOpReopen)
 }
 
-// run completes committed restores whenever this node leads the first shard.
+// run completes committed restores whenever this node leads the shard that owns slot 0.
 func (r *Restorer) run(ctx context.Context) {
 	for wait.Sleep(ctx, restorePollInterval) == nil {
 		first := r.replicas.Get(r.meta.ShardOf(0))
@@ -115,7 +116,7 @@ func (r *Restorer) run(ctx context.Context) {
 	}
 }
 
-// complete repeatedly advances the shards that are furthest behind until the restore has ended.
+// complete drives a restore to its end by repeatedly advancing the shards that are in the earliest phase.
 func (r *Restorer) complete(ctx context.Context, id uint64) error {
 	for {
 		shards, err := r.RestoreStatus(ctx, id)
@@ -128,9 +129,9 @@ func (r *Restorer) complete(ctx context.Context, id uint64) error {
 		}
 		switch earliest {
 		case graph.RestoreNone, graph.RestoreStaging:
-			// Roll back, because a shard has aborted or was created by a later split and will never have
-			// the rows. A delayed command from the previous leader may still close a shard that is open
-			// now, so any shard may need to be reopened.
+			// Roll back, because one shard will never have the backup's rows: it has aborted, or a split
+			// created it after the restore began. Reopen every shard to clients, even one that is open
+			// now, because a delayed command from the previous leader may still close it.
 			return r.finish(ctx, id, shards, codec.RestoreOpAbort, codec.RestoreOpReopen)
 		case graph.RestoreStaged:
 			err = r.advance(ctx, id, shards, codec.RestoreOpClose)
@@ -149,8 +150,8 @@ func (r *Restorer) complete(ctx context.Context, id uint64) error {
 	}
 }
 
-// finish sends the last operations of a restore to all shards. The owner of slot 0 goes last,
-// because its leader resumes an interrupted restore only while that shard is closed to clients.
+// finish sends the final operations of a restore to all shards. The owner of slot 0 goes last: once
+// it serves clients again, its leader would no longer resume an interrupted restore.
 func (r *Restorer) finish(ctx context.Context, id uint64, shards []graph.RestoreShard, ops ...codec.RestoreOp) error {
 	if err := r.advance(ctx, id, shards[1:], ops...); err != nil {
 		return err
@@ -158,8 +159,8 @@ func (r *Restorer) finish(ctx context.Context, id uint64, shards []graph.Restore
 	return r.advance(ctx, id, shards[:1], ops...)
 }
 
-// advance sends the operations to each shard in order, and records the resulting phases in shards.
-// It repeats an operation until the shard reaches a phase to which the operation does not apply.
+// advance sends ops, in order, to each shard and records the resulting restore phase in shards. It
+// repeats each operation for as long as the operation applies to the shard's phase.
 func (r *Restorer) advance(ctx context.Context, id uint64, shards []graph.RestoreShard, ops ...codec.RestoreOp) error {
 	return forEachShard(shards, func(s *graph.RestoreShard) (err error) {
 		for _, op := range ops {

@@ -40,8 +40,8 @@ func (w *Writer) startVertexJob(ctx context.Context, op graph.VertexOp, vertex g
 	return result.Job, result.Rejected
 }
 
-// checkListsReadable returns an error if a list of the vertex is corrupt. A job would stop the
-// replica when it reached that list, and would do so again after every restart.
+// checkListsReadable returns an error if any edge list of the vertex is corrupt. A job must not start in
+// that case, because reading the list would make the replica fail, again after every restart.
 func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
 	r, err := w.replicas.Lookup(w.meta.ShardOf(graph.SlotOf(vertex)))
 	if err != nil {
@@ -72,8 +72,9 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.V
 	return mark.Describe(vertex), err
 }
 
-// VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does not lead
-// its shard. The result lists the visited shards that have no hidden vertex and no running vertex job.
+// VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does
+// not lead its shard. Of the shards that it read, it returns those with no hidden vertices and no
+// running vertex jobs.
 func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error) {
 	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, "")
 	if err != nil {
@@ -95,7 +96,8 @@ func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, stat
 		if r.LocalVertexState(vertex) == graph.VertexActive {
 			continue
 		}
-		// Confirm the state with a linearizable read. A stale state could reject a write after the job has ended.
+		// Confirm the state with a linearizable read. Otherwise a write could be rejected because of a
+		// vertex job that has already ended.
 		v, err := tx.slotView(ctx, graph.SlotOf(vertex))
 		if err != nil {
 			return nil, err
@@ -130,8 +132,9 @@ func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error
 // maxDataProbeRows limits the rows that ShardMayLoseData visits.
 const maxDataProbeRows = 100_000
 
-// ShardMayLoseData reports whether changing the schema to next might delete data of a shard that this
-// node leads. It returns true if the shard no longer has the given slots or is too large to search.
+// ShardMayLoseData reports whether switching to the next schema might delete data from a shard that
+// this node leads. To be safe, it returns true if the shard's slots no longer match the descriptor
+// or the shard is too large to search.
 func (r *Reader) ShardMayLoseData(ctx context.Context, shard graph.ShardDescriptor, next *graph.Schema) (bool, error) {
 	rep, err := r.replicas.Lookup(shard.Shard)
 	if err != nil {

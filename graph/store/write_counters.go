@@ -79,7 +79,8 @@ func (w *Writer) groupIncrements(increments []graph.Increment, ordinals []uint32
 	return batches
 }
 
-// outcomeNotOwned is the outcome of a counter update that the shard skipped. See errNotOwned.
+// outcomeNotOwned means that the shard skipped a counter update because it does not own the slot or
+// has an older schema.
 const outcomeNotOwned counter.Outcome = 0
 
 func outcomeError(o counter.Outcome) error {

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// maxCommandBytes is the size at which a request is split into commands, so that they can share log entries.
+	// maxCommandBytes is the size at which a request is split into several commands. It keeps each
+	// command small enough to share a Raft log entry with others.
 	maxCommandBytes = 512 << 10
 	// mutationOverheadBytes is the estimated size of an encoded mutation without its properties.
 	mutationOverheadBytes = 40
@@ -58,8 +59,8 @@ func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait gr
 	return p.results, p.token(), nil
 }
 
-// withTimestamps assigns a time to each edge that has none. The leader does this, because a time from
-// a routing node with a wrong clock could fail validation.
+// withTimestamps assigns a time to each edge that has none. This happens on the leader instead of
+// the forwarding node, whose clock could be wrong enough for the leader to reject the time.
 func (w *Writer) withTimestamps(mutations []graph.Mutation) []graph.Mutation {
 	cloned := false
 	for i := range mutations {
@@ -92,7 +93,8 @@ func (c *edgeClock) next(now int64) int64 {
 	}
 }
 
-// streamID identifies the outbox stream from the shard of a forward edge to that of its inverse.
+// streamID identifies the queue that carries inverse edges from the source vertex's shard to the
+// destination vertex's shard.
 type streamID struct{ from, to uint32 }
 
 // sender returns the stream's sender, or nil if the stream is unused or this node does not lead its source shard.
@@ -124,8 +126,9 @@ func (w *Writer) checkBacklogs(streams []streamID, wait graph.Wait) error {
 	return nil
 }
 
-// awaitStream waits until an outbox stream is acknowledged through pos. If a split has rerouted the
-// write, routesVersion is the version of the routing table that selected the stream. Otherwise it is 0.
+// awaitStream waits until the destination shard has acknowledged the stream's records through
+// sequence number pos. routesVersion is 0 unless a split moved the write to this stream, in which
+// case it is the version of the routing table used.
 func (w *Writer) awaitStream(ctx context.Context, stream streamID, pos, routesVersion uint64) error {
 	for {
 		if sender := w.sender(stream); sender != nil {
@@ -134,7 +137,8 @@ func (w *Writer) awaitStream(ctx context.Context, stream streamID, pos, routesVe
 		if !w.replicas.IsLeader(stream.from) || routesVersion == 0 {
 			return fmt.Errorf("this node no longer leads shard %d: %w", stream.from, graph.ErrInversePending)
 		}
-		// The sender to the new child shard is about to start.
+		// A split has just created the destination shard, and its sender has not started yet. Try again
+		// shortly.
 		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
 			return fmt.Errorf("%w: %w", graph.ErrInversePending, err)
 		}
@@ -254,14 +258,15 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 	return nil
 }
 
-// awaitInverses waits until the inverse edges are applied. If a wait fails, its mutations become InversePending. A
-// mutation that changed nothing also waits, because it may be the retry of one whose inverse edge is still in
-// flight. If a destination shard splits, awaitInverses waits for the stream to the child shard instead.
+// awaitInverses waits until the destination shards have applied the inverse edges. If waiting for a
+// shard fails, the affected mutations are marked InversePending. It waits even for a mutation that
+// changed nothing, which may be the retry of one whose inverse edge is still in flight. If a
+// destination shard splits, it waits for the new owner instead.
 func (p *pendingWrite) awaitInverses(ctx context.Context) {
 	versions := map[uint32]uint64{} // routing table version, keyed by source shard
 	for targets := p.targets; len(targets) > 0; {
-		// A newer routing table version takes effect only in the next round. The remaining streams of
-		// this round were chosen with the old table, so a split may have moved their records too.
+		// Keep newer routing table versions separate until the next iteration of the outer loop. The other
+		// streams in targets were chosen with the old table, so they must still be checked for a split.
 		next, nextVersions := map[streamID]uint64{}, map[uint32]uint64{}
 		for stream, pos := range targets {
 			err := p.writer.awaitStream(ctx, stream, pos, versions[stream.from])
@@ -285,8 +290,8 @@ func (p *pendingWrite) markInversesPending(stream streamID, err error) {
 	}
 }
 
-// reroute finds the outbox streams that replace the given stream after its destination shard has
-// split, and adds them to next. It returns the version of the routing table that it used.
+// reroute handles a split of the old stream's destination shard. It adds the replacement streams to
+// the next map, and returns the version of the routing table that it used.
 func (p *pendingWrite) reroute(old streamID, pos uint64, next map[streamID]uint64) uint64 {
 	r := p.writer.replicas.Get(old.from)
 	if r == nil {

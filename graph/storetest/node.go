@@ -304,7 +304,8 @@ func (n *Node) Counter(c graph.CounterRef) int64 {
 	return v[0].Value
 }
 
-// Eventually polls ok for up to a minute. what describes the condition.
+// Eventually waits up to a minute for ok to return true. The string describes the condition in the
+// failure message.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {

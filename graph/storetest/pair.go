@@ -21,7 +21,8 @@ type Pair struct {
 	// Fail, if set, injects errors into Mutate, IncrPart, LastChanges and Deliver between the nodes.
 	Fail atomic.Pointer[func() error]
 
-	// open holds the stores atomically, because outbox senders read them while the other node opens or closes.
+	// open holds each node's store. The pointers are atomic, because one node may send updates while
+	// the other opens or closes.
 	open [2]atomic.Pointer[store.Store]
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/lianadb/liana/graph/store"
 )
 
-// RandomGraph is a Pair that holds random likes and follows, together with a model of them. Its
-// lists have small pages, and remote ReadLists calls return partial results.
+// RandomGraph is a test cluster that holds random likes and follows, together with a reference model of the
+// same edges. Its edge lists use small pages, and remote ReadLists calls return partial results.
 type RandomGraph struct {
 	*Pair
 	Model        graphtest.Model

@@ -21,7 +21,8 @@ const (
 	// feedReadInterval is the pause after a read that returned changes. It makes batches larger
 	// under load.
 	feedReadInterval = 10 * time.Millisecond
-	// changeOverhead estimates the bytes of a decoded and converted change, excluding its row.
+	// changeOverhead estimates the bytes of memory that a buffered change uses in addition to its
+	// encoded form.
 	changeOverhead = 300
 )
 
@@ -40,8 +41,8 @@ type changeBatch struct {
 	converted []any // cached results of Query.Convert, or nil
 }
 
-// convert converts the changes once for all watches. It does not cache errors, because a newer
-// schema may resolve them.
+// convert applies the given function to each change and caches the results for all watches. It does
+// not cache errors, because the conversion may succeed with a newer schema.
 func (b *changeBatch) convert(convert func(*graph.Change) (any, error)) ([]any, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -74,7 +75,7 @@ type feed struct {
 	mu      sync.Mutex
 	started bool
 	head    uint64 // position up to which the shard was read
-	// batches are contiguous and end at head.
+	// batches holds the most recent changes without gaps, up to the sequence number in head.
 	batches []*changeBatch
 	size    int
 	err     error // error of the last read
@@ -123,8 +124,8 @@ func (f *feed) update(b *changeBatch, err error) {
 	f.changed.Notify()
 }
 
-// next returns the batch that holds the first change with a sequence number greater than after. It
-// blocks until there is such a change.
+// next returns the batch that holds the first change with a sequence number > after. It blocks
+// until there is such a change.
 func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	for {
 		changed := f.changed.Changed()
@@ -135,8 +136,8 @@ func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 		case b != nil:
 			return b, nil
 		case behind:
-			// A lagging replica may return nothing. Read again instead of waiting for the feed,
-			// which is already ahead and may never send another notification.
+			// This read may reach a lagging replica and return nothing. In that case, read again instead of
+			// waiting on f.changed: the feed has already passed these changes and may never signal again.
 			b, err := f.hub.readBatch(ctx, graph.ChangesRequest{Shard: f.shard, After: after, Wait: feedPollTimeout})
 			if err != nil || b.through > after || b.floor > after {
 				return b, err
@@ -153,8 +154,8 @@ func (f *feed) next(ctx context.Context, after uint64) (*changeBatch, error) {
 	}
 }
 
-// lookup returns the buffered batch that follows a position. behind is true if the position
-// precedes the buffer.
+// lookup returns the buffered batch that holds the first change with a sequence number > after. The
+// result behind is true if that change is older than the buffer.
 func (f *feed) lookup(after uint64) (b *changeBatch, behind bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

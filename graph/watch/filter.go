@@ -13,11 +13,13 @@ type Filter struct {
 	EdgeTypes   []graph.EdgeType   // each matches all of its variants, including those added later
 	VertexTypes []graph.VertexType // matches either endpoint of an edge, or a counter's vertex
 	Vertex      *graph.Vertex      // matches either endpoint of an edge, or a counter's vertex
-	// StringID, if not empty, replaces Vertex.ID. The vertex need not have an internal ID yet.
+	// StringID, if not empty, is matched instead of Vertex.ID. It works even if the vertex has not
+	// been assigned an internal integer ID yet.
 	StringID string
 }
 
-// isVertex reports whether v, which has the given string ID if any, is the vertex of the filter.
+// isVertex reports whether v is the vertex that the filter selects. stringID is v's string ID, or
+// "" if it has none.
 func (f *Filter) isVertex(v graph.Vertex, stringID string) bool {
 	if f.StringID != "" {
 		return f.Vertex.Type == v.Type && f.StringID == stringID
@@ -63,8 +65,8 @@ func (f *Filter) matchesCounter(c *graph.Change) bool {
 	return f.Vertex == nil || c.Counter.Key == "" && f.isVertex(c.Counter.Vertex, c.StringID)
 }
 
-// ForwardChanges decodes the changes in r that follow position after. It keeps only shard splits
-// and changes to forward edges and counters.
+// ForwardChanges decodes the changes in r with a sequence number > after. It keeps only shard
+// splits and changes to forward edges and counters.
 func ForwardChanges(r *graph.ChangeRows, s *graph.Schema, after uint64) ([]graph.Change, error) {
 	all, err := codec.DecodeChanges(r.Rows, after)
 	out := all[:0]

@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/wait"
 )
 
-// Hub serves the watches of one node. It runs one feed for each shard that is being watched.
+// Hub serves the watches of one node. The watches share one change log reader (feed) per shard.
 type Hub struct {
 	ctx  context.Context // canceled when the node shuts down
 	meta *graph.Metadata
@@ -24,12 +24,14 @@ type Hub struct {
 	origins map[uint32]*graph.SplitOrigin // the value is nil for a shard created at bootstrap
 }
 
-// An Annotator sets the string IDs of changes that were logged in a timeline.
+// An Annotator fills in the string IDs of the vertices in changes. The timeline argument identifies
+// the data history that the changes belong to.
 type Annotator interface {
 	AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error
 }
 
-// NewHub returns a hub that reads change logs with read. Canceling ctx stops its feeds.
+// NewHub returns a Hub that calls the read function to fetch changes. Canceling ctx stops the Hub's
+// background readers.
 func NewHub(
 	ctx context.Context, meta *graph.Metadata, read func(context.Context, graph.ChangesRequest) (graph.ChangeRows, error),
 	ids Annotator,
@@ -37,7 +39,8 @@ func NewHub(
 	return &Hub{ctx: ctx, meta: meta, read: read, ids: ids, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{}}
 }
 
-// subscribe returns the feed of a shard and starts it if needed. The last unsubscribe stops it.
+// subscribe returns the shared reader of a shard's change log, starting it if needed. The reader
+// stops when its last subscriber unsubscribes.
 func (h *Hub) subscribe(id uint32) (f *feed, unsubscribe func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -105,8 +108,8 @@ func (h *Hub) readBatch(ctx context.Context, req graph.ChangesRequest) (*changeB
 	return b, nil
 }
 
-// startPositions returns the ranges of the resume token, or one range per shard if there is no
-// token.
+// startPositions returns the sequence number at which the watch starts in each slot range. The
+// ranges come from the resume token. Without a token, there is one range per shard.
 func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, error) {
 	t, err := parseResumeToken(q.Token)
 	if err != nil {
@@ -141,7 +144,8 @@ func (h *Hub) startPositions(ctx context.Context, q *Query) ([]rangePosition, er
 // errOwnersMoved means that a shard was split while the start positions were being read.
 var errOwnersMoved = fmt.Errorf("a shard was split while the watch was starting: %w", graph.ErrUnreachable)
 
-// logPositions returns the newest or oldest position of every shard.
+// logPositions returns the newest or the oldest sequence number in each shard's change log,
+// depending on start.
 func (h *Hub) logPositions(ctx context.Context, start Start) ([]rangePosition, error) {
 	var ranges []rangePosition
 	for _, c := range h.meta.Owners() {
@@ -164,8 +168,9 @@ func (h *Hub) logPositions(ctx context.Context, start Start) ([]rangePosition, e
 	return ranges, nil
 }
 
-// oldestPosition returns the position after which all changes of a shard's slots are retained. If
-// the shard's log is untrimmed since its split, the search continues in the parent's log.
+// oldestPosition returns the earliest sequence number from which a shard's slots can be watched. If
+// the shard was created by a split and still has its entire change log, the search continues in the
+// parent shard's log.
 func (h *Hub) oldestPosition(ctx context.Context, rows graph.ChangeRows) (uint64, error) {
 	for rows.Origin != nil && rows.Floor == rows.Origin.Base {
 		parent, err := h.read(ctx, graph.ChangesRequest{Shard: rows.Origin.Parent, After: graph.ChangesNow})

@@ -59,7 +59,8 @@ func (s *rangeReader) run(ctx context.Context) error {
 	}
 }
 
-// send blocks until the watch accepts an update. The reader continues with ranges[0].
+// send passes a batch and the reader's progress to the watch, and blocks until the watch receives
+// them. If a split has produced several ranges, this reader keeps only the first.
 func (s *rangeReader) send(ctx context.Context, batch Batch, ranges []rangePosition) error {
 	s.at = ranges[0]
 	select {
@@ -80,9 +81,9 @@ func (s *rangeReader) switchFeed(id uint32) {
 	s.feed, s.unsubscribe = s.hub.subscribe(id)
 }
 
-// source returns the shard whose log has the next changes of the slot range, and the last sequence
-// number to read from that log. The shard is the range's current owner, or an ancestor of the owner
-// if the reader has not yet reached the split that moved the range.
+// source returns the shard whose change log must be read next, and the last sequence number to read
+// from it. Normally, that is the shard that owns the slot range. If the reader still needs changes
+// from before a split, it is the shard that owned the range at that time.
 func (s *rangeReader) source(ctx context.Context) (id uint32, upTo uint64, err error) {
 	for {
 		c := s.hub.meta.Owners().OfSlot(s.at.First)
@@ -131,7 +132,8 @@ func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch,
 				part.Pos = previous.Pos
 				break
 			}
-			// The batch may end before the split: the rest is in the parent's log.
+			// If the batch ends before the split, keep the earlier position, because the parent shard's
+			// log still has unread changes.
 			part.Pos, owner = min(part.Pos, origin.Base), origin.Parent
 		}
 		ranges = append(ranges, part)
@@ -139,7 +141,8 @@ func (s *rangeReader) splitRange(ctx context.Context, id uint32, b *changeBatch,
 	return ranges, nil
 }
 
-// selectChanges returns the changes of a batch that are new, in the range and match the filter.
+// selectChanges returns the changes in b that have not been sent yet, belong to the reader's slot
+// range and match the filter.
 func (s *rangeReader) selectChanges(b *changeBatch, upTo uint64) (out Batch, err error) {
 	from := sort.Search(len(b.changes), func(i int) bool { return b.changes[i].Position > s.at.Pos })
 	var converted []any

@@ -29,8 +29,8 @@ type Query struct {
 	Convert func(*graph.Change) (any, error)
 }
 
-// Timeline returns the timeline in which the resume token was issued, or false if the query has no
-// valid token. A timeline is an ID that changes when a backup is restored.
+// Timeline returns the ID of the data history that the resume token belongs to, or false if the
+// query has no valid token. That ID changes when a backup is restored.
 func (q *Query) Timeline() (uint64, bool) {
 	t, err := parseResumeToken(q.Token)
 	if err != nil || t == nil {
@@ -151,7 +151,7 @@ func (w *watch) run(ctx context.Context) error {
 	}
 }
 
-// coalesce appends the changes that arrive within d.
+// coalesce extends the batch with the changes that arrive within duration d.
 func (w *watch) coalesce(ctx context.Context, to *Batch, d time.Duration) {
 	if d <= 0 {
 		return

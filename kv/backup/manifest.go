@@ -20,8 +20,8 @@ type Manifest struct {
 	// write that was acknowledged before then.
 	StartTime time.Time `json:"start_time"`
 	ClusterID string    `json:"cluster_id"`
-	// FeatureLevel is the cluster's feature level. A binary with a lower level cannot read the
-	// rows.
+	// FeatureLevel is the cluster's feature level, which versions its data formats. A binary with a
+	// lower level cannot read the backup.
 	FeatureLevel uint32  `json:"feature_level"`
 	Shards       []Shard `json:"shards"`
 }
@@ -100,8 +100,8 @@ func decodeManifest(file []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// Size returns the total rows, uncompressed bytes and stored bytes. A block is counted once per
-// reference.
+// Size returns the total rows, uncompressed bytes and stored bytes. A block that appears several
+// times in the manifest is counted each time.
 func (m *Manifest) Size() (rows, size uint64, stored int64) {
 	for _, s := range m.Shards {
 		for _, b := range s.Blocks {

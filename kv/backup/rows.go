@@ -7,7 +7,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Uncompressed block sizes. Smaller blocks are reused more often, but need more files and requests.
+// These constants bound the uncompressed size of a block. Later backups are more likely to reuse
+// small blocks, but small blocks need more files and requests.
 const (
 	minBlockBytes = 128 << 10
 	maxBlockBytes = 2 << 20
@@ -45,7 +46,7 @@ func (b *Builder) Add(key, value []byte) {
 	b.Rows++
 }
 
-// EachRow calls fn for each row of a block. The arguments of fn alias content.
+// EachRow calls fn for each row of a block. The key and value passed to fn point into the content slice.
 func EachRow(content []byte, fn func(key, value []byte) error) error {
 	for rest := content; len(rest) > 0; {
 		var key, value []byte

@@ -5,10 +5,11 @@ import (
 	"slices"
 )
 
-// balance brings each node's replica count into its target range [lo, hi]. It first unloads the nodes
-// above the range and then fills those below it. No move takes a node out of its range, so the number of
-// moves is the minimum, max(total excess, total deficit), unless zone limits forbid direct moves. Within
-// a zone a direct move always exists, because the fuller node has a shard that the other lacks.
+// balance brings each node's replica count into its target range [lo, hi]. It first moves replicas
+// off the nodes above the range, and then onto the nodes below it. No move takes a node out of its
+// range, so the plan needs only max(total excess, total deficit) moves. It needs more if the limit
+// on a shard's replicas per zone forces moves through a third node. That never happens within a
+// zone, because the fuller node always has a shard that the emptier node lacks.
 func (l *layout) balance() {
 	l.setBands()
 	for l.unload() || l.fill() {
@@ -38,8 +39,9 @@ func fullestFirst(c *nodeLoad) int  { return c.lo - len(c.shards) }
 func hasRoom(c *nodeLoad) bool      { return len(c.shards) < c.hi }
 func hasSpare(c *nodeLoad) bool     { return len(c.shards) > c.lo }
 
-// unloadIndirectly unloads a node through an intermediate node when zone limits forbid a direct
-// move. It does not try longer chains of moves, so a node occasionally keeps too many replicas.
+// unloadIndirectly reduces a node's replica count with two moves through an intermediate node. It
+// is used if a direct move would put too many replicas of a shard in one zone. It does not try
+// longer chains, so a node occasionally keeps too many replicas.
 func (l *layout) unloadIndirectly(from int) bool {
 	targets := l.bestPerZone(emptiestFirst, hasRoom)
 	for via := range l.nodes {
@@ -71,8 +73,8 @@ func (l *layout) fillIndirectly(to int) bool {
 	return false
 }
 
-// bestPerZone returns the two lowest-ranked available nodes of each zone that satisfy fits. The
-// second is a fallback if the first already has the shard.
+// bestPerZone returns up to two available nodes per zone: those with the lowest rank for which fits returns
+// true. The second node is a fallback in case the first already has a replica of the shard being moved.
 func (l *layout) bestPerZone(rank func(*nodeLoad) int, fits func(*nodeLoad) bool) []int {
 	var all, best []int
 	for i := range l.nodes {
@@ -91,8 +93,8 @@ func (l *layout) bestPerZone(rank func(*nodeLoad) int, fits func(*nodeLoad) bool
 	return best
 }
 
-// fixWorstFirst repeatedly calls move for the available node with the greatest need, until no need
-// remains or move has failed for every such node.
+// fixWorstFirst repeatedly calls move for the available node for which the need function is
+// highest. It stops when every node either needs nothing or has had a move fail.
 func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) (moved bool) {
 	failed := make(map[int]bool)
 	for {
@@ -114,8 +116,8 @@ func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) 
 	}
 }
 
-// tryNodes calls try on the available nodes that satisfy fits, in rank order, until it succeeds.
-// The first node almost always works, so the rest are sorted only if necessary.
+// tryNodes calls try on each available node for which fits returns true, lowest rank first, until a call
+// succeeds. The first call almost always succeeds, so the other nodes are sorted only if it fails.
 func (l *layout) tryNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool, try func(i int) bool) bool {
 	first := -1
 	for i := range l.nodes {

@@ -11,7 +11,8 @@ import (
 // maxVersion limits decoded versions, so that incrementing one cannot overflow.
 const maxVersion = 1<<62 - 1
 
-// maxGen limits Shard.Gen, the number of splits. Each split removes at least one slot from a shard.
+// maxGen limits Shard.Gen, which counts a shard's splits. Each split takes at least one slot from
+// the shard, so there cannot be more splits than slots.
 const maxGen = kv.NumSlots
 
 // encoder writes one message. A node ID is written in full once and by index afterward, because a

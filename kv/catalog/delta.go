@@ -13,8 +13,8 @@ var (
 	// ErrWrongCluster means that the delta has a different cluster ID or data history ID
 	// (Map.Timeline) than the map.
 	ErrWrongCluster = errors.New("the map belongs to another cluster")
-	// ErrGap means that the delta's base is newer than the map. Request a delta from the map's
-	// version.
+	// ErrGap means that the delta starts from a version that the map has not reached. The caller
+	// should request a delta that starts from the map's current version.
 	ErrGap = errors.New("the delta skips map versions")
 )
 
@@ -213,8 +213,8 @@ func (d *decoder) header() Map {
 	return m
 }
 
-// DecodeDelta decodes the output of Delta.Encode. Errors match kv.ErrCorruption. Consistency
-// between the parts is checked later, by Advance.
+// DecodeDelta decodes the output of Delta.Encode. Errors match kv.ErrCorruption. It does not check
+// that the nodes and shards are consistent with each other; Map.Advance does.
 func DecodeDelta(b []byte) (Delta, error) {
 	d := newDecoder(b)
 	out := Delta{Base: d.uvarint(maxVersion)}

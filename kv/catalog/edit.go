@@ -20,7 +20,8 @@ var (
 	ErrNotFound = errors.New("not in the cluster map")
 	// ErrRejected means that the edit is invalid or not allowed in the current state.
 	ErrRejected = errors.New("rejected")
-	// ErrWiped means that a node registered a known ID with a different data directory.
+	// ErrWiped means that a node tried to register under an existing node ID, but with a different
+	// data directory than before.
 	ErrWiped = errors.New("data directory does not match the node ID")
 	// ErrRemoved means that the node was removed from the cluster.
 	ErrRemoved = errors.New("the node was removed")
@@ -35,7 +36,8 @@ type Edit interface {
 	encode(e *encoder)
 	// evaluate returns the effect of the edit without modifying w.
 	evaluate(w *state) (change, error)
-	// targetVersion returns the version that last changed the edit's target, or 0 for a new target.
+	// targetVersion returns the map version at which the edited node, shard or setting last changed,
+	// or 0 if it does not exist yet.
 	targetVersion(w *state) uint64
 }
 
@@ -79,9 +81,8 @@ type Initialize struct {
 	Map *Map
 }
 
-// FastForward replaces the map with a newer version of it. It is used if the catalog lost the end
-// of its Raft log, so that other nodes have cached a newer map than the catalog has. A map that is
-// not newer changes nothing.
+// FastForward replaces the catalog's cluster map with a newer copy. Nodes can have a newer copy in their
+// caches if the catalog has lost the end of its Raft log. The edit has no effect if Map is not newer.
 type FastForward struct{ Map *Map }
 
 // RegisterNode adds a node or updates its addresses, roles, zone and feature level. It does not
@@ -116,7 +117,7 @@ type SetReplicaID struct {
 	Node, ID string
 }
 
-// StartMove records a Move. Its targets must be active storage nodes.
+// StartMove records the start of a replica move. To and Next, if set, must be active storage nodes.
 type StartMove struct {
 	Shard          uint32
 	From, To, Next string
@@ -128,8 +129,8 @@ type FinishMove struct{ Shard uint32 }
 // CancelMove abandons a shard's move.
 type CancelMove struct{ Shard uint32 }
 
-// SetSchema replaces the schema. The caller must check that it extends the schema of the expected
-// version.
+// SetSchema replaces the schema. The caller must check that the new schema is a valid successor of
+// the schema in the map version that it passes to EncodeCommand.
 type SetSchema struct{ Text []byte }
 
 // SetKeys replaces all API keys.
@@ -147,8 +148,9 @@ type StartSplit struct {
 	New   uint32
 }
 
-// FinishSplit creates the new shard of a split, with replicas on the same nodes as its parent's. At
-// is its first slot, and New is its ID. The edit is rejected during a move.
+// FinishSplit completes a split by adding the new shard, with replicas on the same nodes as its
+// parent's. At is the new shard's first slot, and New is its ID. The edit is rejected while a
+// replica of the parent is moving.
 type FinishSplit struct {
 	Shard uint32
 	At    uint16
@@ -224,9 +226,9 @@ func (c StartSplit) encode(e *encoder) { FinishSplit(c).encode(e) }
 
 func (c RaiseLevel) encode(e *encoder) { e.uvarint(uint64(c.Level)) }
 
-// EncodeCommand encodes an edit for the catalog's log. The catalog rejects the command with
-// ErrStale if its target changed after the expected version. EncodeCommand returns ErrRejected for
-// malformed IDs and out-of-range values.
+// EncodeCommand encodes an edit for the catalog's Raft log. The catalog rejects the command with
+// ErrStale if the edited node, shard or setting changed after the expected map version.
+// EncodeCommand returns ErrRejected for malformed IDs and out-of-range values.
 func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 	e := newEncoder(formatVersion, byte(edit.kind()))
 	e.uvarint(expected)

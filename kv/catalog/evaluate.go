@@ -122,7 +122,7 @@ func shardChanged(w *state, id uint32) uint64 {
 	return 0
 }
 
-// cloneShard returns a copy of a shard whose Replicas can be modified.
+// cloneShard returns a copy of a shard. The caller may modify the copy's Replicas slice.
 func (w *state) cloneShard(id uint32) (Shard, error) {
 	s := w.shard(id)
 	if s == nil {

@@ -10,7 +10,7 @@ const (
 	// MinLevel is the oldest level that this binary is compatible with. Lower levels belong to
 	// pre-release builds.
 	MinLevel = 13
-	// CurrentLevel is the level of this binary.
+	// CurrentLevel is the highest feature level that this binary supports.
 	CurrentLevel = MinLevel
 	// MaxLevel is the largest level that can be encoded.
 	MaxLevel = 1<<31 - 1

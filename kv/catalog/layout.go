@@ -11,18 +11,19 @@ const balancePercent = 5
 
 // ClusterStatus is the runtime information that the planner needs in addition to the map.
 type ClusterStatus struct {
-	// Unreachable nodes receive no replicas, and their shards are not moved for balance.
+	// Unreachable holds the nodes that do not respond. They receive no new replicas, and shards with
+	// a replica on them are not rebalanced.
 	Unreachable map[string]bool
-	// Dead nodes have been unreachable for so long that their replicas must be replaced. They need
-	// not be in Unreachable too. The caller must limit how many nodes it declares dead.
+	// Dead holds the nodes that have been unreachable for so long that their replicas must be replaced.
+	// Listing them in Unreachable as well is optional. The caller must limit how many nodes it declares dead.
 	Dead map[string]bool
 	// LowDisk holds the nodes whose free disk space is below the required minimum. They reject
 	// writes to the shards that they lead.
 	LowDisk map[string]bool
 	// Leaders maps shard IDs to their leader nodes, if known.
 	Leaders map[uint32]string
-	// Blocked maps shards that currently cannot add a replica to an explanation. The planner skips
-	// them and cancels their pending additions, so that other shards can move.
+	// Blocked holds the shards that currently cannot add a replica, each with the reason. The planner
+	// skips them and cancels their pending additions, so that other shards can move.
 	Blocked map[uint32]string
 }
 
@@ -38,8 +39,8 @@ type layout struct {
 	zones         []zone
 	maxPerZone    int         // replicas of one shard allowed in one zone
 	shards        []placement // in map order, followed by the catalog
-	// byUrgency lists the shards that are not busy, those with the fewest reachable replicas first.
-	// The catalog wins ties, because it is small and all moves depend on it.
+	// byUrgency lists the shards that are free to move, those with the fewest reachable replicas
+	// first. In a tie, the catalog shard comes first, because it is small and all moves depend on it.
 	byUrgency []int
 
 	plan Plan
@@ -126,8 +127,8 @@ func (l *layout) addNodes(m *Map) {
 	}
 }
 
-// limitZones finds the smallest maxPerZone that fits all replicas of a shard, which minimizes the
-// effect of losing a zone.
+// limitZones sets maxPerZone, the limit on a shard's replicas in one zone, to the smallest value
+// that still allows placing all replicas. This minimizes the effect of losing a zone.
 func (l *layout) limitZones() {
 	replicas := min(l.replication, l.eligibleNodes)
 	for l.maxPerZone = 1; ; l.maxPerZone++ {
@@ -166,7 +167,8 @@ func (l *layout) addShard(s *Shard, index map[string]int) {
 	}
 }
 
-// addMove treats a move in progress as finished, or cancels it if a target is unusable.
+// addMove updates the layout as if the shard's current move had finished. If a target node cannot
+// take the replica, it plans to cancel the move instead.
 func (l *layout) addMove(p *placement, index map[string]int, blocked bool) {
 	v := p.shard.Moving
 	unusable := func(node string) bool { return node != "" && (blocked || !l.nodes[index[node]].eligible) }
@@ -194,7 +196,8 @@ func (l *layout) addReplica(i, k int) {
 	}
 }
 
-// addStep plans a move of shard k and applies it to the layout. from or to may be -1.
+// addStep plans a move of shard k and applies it to the layout. If from is -1, the step only adds a
+// replica. If to is -1, it only removes one.
 func (l *layout) addStep(k, from, to int, reason Reason) {
 	p := &l.shards[k]
 	s := Step{Shard: p.shard.ID, Reason: reason}
@@ -212,9 +215,9 @@ func (l *layout) addStep(k, from, to int, reason Reason) {
 	l.plan.Steps = append(l.plan.Steps, s)
 }
 
-// targetReplicas returns the desired replica count of a shard that has n replicas. With too few
-// nodes the count stays odd, because an even count tolerates no additional failure. Losing a node
-// never lowers the count.
+// targetReplicas returns the desired replica count of a shard that now has n replicas. If there are fewer
+// nodes than the replication factor, it rounds the node count down to an odd number, because one more
+// replica would tolerate no more failures. A shortage of nodes never makes the result less than n.
 func (l *layout) targetReplicas(n int) int {
 	target := l.replication
 	if target > l.eligibleNodes {
@@ -223,7 +226,7 @@ func (l *layout) targetReplicas(n int) int {
 	return max(target, min(n, l.replication))
 }
 
-// countInZone counts the replicas of p in a zone, ignoring node skip.
+// countInZone counts the replicas of p in a zone, excluding the one on the node whose index is skip.
 func (l *layout) countInZone(p *placement, zone, skip int) int {
 	n := 0
 	for _, i := range p.nodes {
@@ -262,8 +265,8 @@ func (l *layout) setBands() {
 // share is a number of replicas to divide among a number of nodes.
 type share struct{ replicas, nodes int }
 
-// shares divides replicas among zones in proportion to their nodes. If a zone reaches its capacity,
-// the other zones share the excess.
+// shares divides replicas among zones in proportion to their node counts. If a zone reaches its
+// capacity, the other zones share the excess.
 func (l *layout) shares(total, shards int) []share {
 	shares := make([]share, len(l.zones))
 	eligible := l.eligibleNodes
@@ -294,8 +297,8 @@ func band(total, n int) (lo, hi int) {
 	return lo, hi
 }
 
-// pickTarget returns the best node for another replica of shard k, or -1. It ignores the replica on
-// node skip. Unless strict is true, it exceeds maxPerZone as a last resort.
+// pickTarget returns the best node for another replica of shard k, or -1. It ignores the existing replica
+// on the node whose index is skip. If strict is false, it may exceed maxPerZone as a last resort.
 func (l *layout) pickTarget(k, skip int, strict bool) int {
 	p := &l.shards[k]
 	best, bestLegal, bestLoad, bestMix := -1, false, 0, uint64(0)
@@ -318,9 +321,9 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 	return best
 }
 
-// mix is the SplitMix64 finalizer. It breaks ties differently for each shard, so that a node shares
-// shards with many other nodes. If the node fails, the work of rebuilding its replicas is spread
-// across all of them.
+// mix is the SplitMix64 finalizer. The planner uses it to break ties between nodes differently for
+// each shard, so that each node has shards in common with many others. If a node fails, all of
+// those nodes share the work of rebuilding its replicas.
 func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb

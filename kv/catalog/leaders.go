@@ -1,12 +1,12 @@
 package catalog
 
 // PreferredLeaders returns the node that should lead each shard. It starts from the current leaders
-// and balances their number per node with few transfers. Only active, reachable nodes are chosen,
-// and shards without such a replica are omitted. The result is deterministic.
+// and evens out the number of leaders per node with few transfers. Only active, reachable nodes are
+// chosen, and shards with no replica on such a node are omitted. The result is deterministic.
 //
-// A node that is low on disk space leads a shard only if the shard has no quorum without such
-// nodes. One of them then must lead it and reject writes: under another leader they would keep
-// replicating until their disks are full, and the shard would lose its quorum.
+// Nodes that are low on disk space are normally not chosen. If a shard needs such a node for its
+// quorum, however, one of them is made the leader so that it can reject writes. As a follower, it
+// would keep replicating until its disk was full, and the shard would lose its quorum.
 func PreferredLeaders(m *Map, status ClusterStatus) map[uint32]string {
 	b := newLeaderBalancer(m, status)
 	b.balance()
@@ -82,7 +82,7 @@ func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatu
 	t := leadership{shard: s.ID, leader: -1}
 	low := needsLowDisk(s, status)
 	for _, r := range s.Replicas {
-		// A replica that is moving away is a candidate only if it is the sole replica.
+		// A replica that is being moved off its node may lead only if the shard has no other replica.
 		leaves := s.Moving != nil && s.Moving.From == r.Node && len(s.Replicas) > 1
 		if i, ok := index[r.Node]; ok && !leaves && status.LowDisk[r.Node] == low {
 			t.candidates = append(t.candidates, i)
@@ -113,11 +113,12 @@ func (b *leaderBalancer) balance() {
 	}
 }
 
-// transfer is one step of a search path: the previous node and the shard whose leader changes.
+// transfer is one step in a chain of leadership transfers. It holds the previous node in the chain
+// and the shard whose leader changes.
 type transfer struct{ prev, shard int }
 
-// shed moves one leadership from node i to the nearest node with spare capacity. It reports
-// success.
+// shed makes node i lead one shard fewer, using the shortest chain of leadership transfers that
+// ends at a node with spare capacity. It reports whether it found a chain.
 func (b *leaderBalancer) shed(i int) bool {
 	next := func(n int, visit func(node, shard int)) {
 		for _, k := range b.nodes[n].shards {
@@ -140,8 +141,8 @@ func (b *leaderBalancer) shed(i int) bool {
 	return true
 }
 
-// acquire moves one leadership to node i from the nearest node that can spare one. It reports
-// success.
+// acquire makes node i lead one more shard, using the shortest chain of leadership transfers from a
+// node that can give one up. It reports whether it found a chain.
 func (b *leaderBalancer) acquire(i int) bool {
 	next := func(n int, visit func(node, shard int)) {
 		for _, k := range b.nodes[n].shards {
@@ -162,8 +163,8 @@ func (b *leaderBalancer) acquire(i int) bool {
 	return true
 }
 
-// search runs a breadth-first search from node i. It returns the path and the first wanted node, or
-// -1.
+// search runs a breadth-first search from node i. It returns the step that led to each visited
+// node, and the first node for which wanted returns true, or -1 if there is none.
 func (b *leaderBalancer) search(i int, next func(n int, visit func(node, shard int)), wanted func(n int) bool) (map[int]transfer, int) {
 	path := map[int]transfer{i: {prev: -1, shard: -1}}
 	for queue := []int{i}; len(queue) > 0; queue = queue[1:] {

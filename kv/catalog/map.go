@@ -14,7 +14,8 @@ const CatalogShard = 0xFFFFFFFF
 
 // These limits are part of the format. The decoder rejects larger values.
 const (
-	// MaxNodes includes removed nodes, which stay in the map so that their IDs cannot be reused.
+	// MaxNodes limits the nodes in a map. Removed nodes count too, because they stay in the map to
+	// prevent reuse of their IDs.
 	MaxNodes = 4096
 	// MaxReplication limits the replicas per shard. More voters would slow writes for little
 	// benefit.
@@ -62,7 +63,7 @@ type Map struct {
 	Shards  []Shard // ascending by First; they cover all slots
 }
 
-// Node is a process with a data directory.
+// Node describes a cluster member, which is one server process with its own data directory.
 type Node struct {
 	ID string
 	// Incarnation is a random number that identifies the data directory, or 0 if unknown. It
@@ -117,15 +118,15 @@ func (m *Map) LowestLevel() uint32 {
 	return lowest
 }
 
-// Shard is a Raft group over the slots First to Last.
+// Shard is a Raft group that owns the hash slots First through Last.
 type Shard struct {
 	ID          uint32
 	First, Last uint16
-	// Replicas is the placement before Moving takes effect. The first replica is the default
-	// leader.
+	// Replicas lists the shard's replicas, without the effect of any move in progress. The first
+	// replica is the default leader.
 	Replicas []Replica
 	Moving   *Move
-	// Splitting is the split in progress, if any. The shard keeps all its slots until it finishes.
+	// Splitting is the split in progress, if any. The shard keeps all its slots until the split finishes.
 	Splitting *Split
 	// Gen counts the splits that produced this slot range. If two Shard values claim the same slot,
 	// the one with the higher Gen is newer and owns the slot.
@@ -145,8 +146,8 @@ type Move struct {
 	From, To string // IDs of the source and target nodes
 	ID       string // ID of the replica on To; empty until it is created
 	// Next, if not empty, is a second target node, used to grow a shard from one replica to three.
-	// Both learners catch up before either is promoted, because a group of two voters tolerates no
-	// failure. FinishMove then makes this node the target of the following move.
+	// The learners on To and Next both catch up before either is promoted, because a group of two
+	// voters tolerates no failure. FinishMove then starts another move with Next as its target.
 	Next string
 }
 
@@ -167,7 +168,8 @@ type Split struct {
 	New uint32
 }
 
-// NextShardID returns an ID above those of all shards and all children of pending splits.
+// NextShardID returns an ID that is higher than every shard ID in use, including those reserved by
+// splits in progress.
 func (m *Map) NextShardID() uint32 {
 	next := uint32(0)
 	for i := range m.Shards {
@@ -180,8 +182,8 @@ func (m *Map) NextShardID() uint32 {
 	return next
 }
 
-// InitialMap returns a sorted and validated copy of m with version 1. Of m.Catalog, only the
-// replicas are used.
+// InitialMap returns a sorted and validated copy of m with version 1. It ignores all fields of
+// m.Catalog except Replicas.
 func InitialMap(m Map) (*Map, error) {
 	m.Version, m.SettingsVersion = 1, 1
 	m.KeysVersion = min(m.KeysVersion, 1)

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Plan lists the moves that a cluster needs. Moves in progress are treated as finished, so
-// replanning during a plan yields its remaining steps.
+// Plan lists the replica moves that a cluster needs. Moves in progress are treated as finished, so
+// planning again while a plan is being executed yields only the remaining steps.
 type Plan struct {
 	// Cancel lists the shards whose move cannot finish, for example because its target is dead.
 	Cancel []uint32
@@ -48,8 +48,8 @@ func (r Reason) String() string {
 		"balance"}[max(0, min(int(r), int(ReasonBalance)))]
 }
 
-// MakePlan returns the steps that replace dead nodes, fix replica counts, empty draining nodes,
-// spread replicas across zones and balance the nodes. It is deterministic.
+// MakePlan returns the steps needed to replace dead nodes, fix replica counts, move replicas off
+// draining nodes, spread replicas across zones and balance the nodes. It is deterministic.
 func MakePlan(m *Map, status ClusterStatus) Plan {
 	l := newLayout(m, status)
 	l.repair()
@@ -98,7 +98,7 @@ func (l *layout) grow(k int) {
 	}
 }
 
-// countTargets returns how many nodes could receive a replica of p.
+// countTargets returns how many nodes could receive a new replica of the shard that p describes.
 func (l *layout) countTargets(p *placement) int {
 	n := 0
 	for i := range l.nodes {
@@ -109,7 +109,7 @@ func (l *layout) countTargets(p *placement) int {
 	return n
 }
 
-// evacuate moves all replicas off the nodes for which leaves returns true.
+// evacuate moves all replicas off each node that matches the given predicate.
 func (l *layout) evacuate(reason Reason, leaves func(p *nodeLoad) bool) {
 	leaving := make([]bool, len(l.nodes))
 	for i := range l.nodes {
@@ -124,8 +124,8 @@ func (l *layout) evacuate(reason Reason, leaves func(p *nodeLoad) bool) {
 	}
 }
 
-// moveOff moves a replica of shard k off a node, or removes it if it is surplus. It reports
-// success.
+// moveOff moves a replica of shard k off a node. If the shard has too many replicas, it removes the
+// replica instead. It reports whether it succeeded.
 func (l *layout) moveOff(k, from int, reason Reason) bool {
 	to := -1
 	if n := len(l.shards[k].nodes); n <= l.targetReplicas(n) {
@@ -153,8 +153,9 @@ func ShardName(id uint32) string {
 	return fmt.Sprintf("shard %d", id)
 }
 
-// pickSurplus chooses the replica to remove. In order, it prefers an unavailable node, the most
-// crowded zone, the fullest node and a follower.
+// pickSurplus chooses which replica of shard k to remove. It prefers one on an unavailable node,
+// then one in the zone with the most replicas of the shard, then one on the fullest node, and
+// finally a follower over the leader.
 func (l *layout) pickSurplus(k int) int {
 	p := &l.shards[k]
 	rank := func(i int) [4]int {
@@ -174,8 +175,9 @@ func (l *layout) pickSurplus(k int) int {
 	})
 }
 
-// spreadAcrossZones moves replicas of shard k out of zones that exceed maxPerZone. Dead and draining
-// nodes count as one zone. This is harmless, because any replicas still on them have nowhere to move.
+// spreadAcrossZones moves replicas of shard k out of zones that exceed maxPerZone. It treats all
+// dead and draining nodes as one zone. That does not affect the plan, because earlier steps have
+// already moved every replica that can be moved off those nodes.
 func (l *layout) spreadAcrossZones(k int) {
 	p := &l.shards[k]
 	for p.allReachable {

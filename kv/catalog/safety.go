@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// Limits caps the number of concurrent moves. Zero means no limit.
+// Limits caps the number of concurrent replica moves. Zero means no limit.
 type Limits struct {
-	// PerNode limits the moves in which a node receives a replica or, as the leader, sends one.
-	// Losing a replica does not count, so a dead or draining node does not delay its own
-	// replacement.
+	// PerNode limits the concurrent moves in which a node receives a replica or, as the shard's
+	// leader, sends the data. A move does not count against the node that gives up the replica, so
+	// this limit does not slow the evacuation of a dead or draining node.
 	PerNode int
 	// Total limits the moves in the whole cluster.
 	Total int
@@ -47,7 +47,7 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 		for _, node := range participants(s, step.To, step.Next, status) {
 			full = full || limits.PerNode > 0 && load[node] >= limits.PerNode
 		}
-		// Later steps for this shard depend on this one, even if it has to wait.
+		// Mark the shard even if this step cannot start yet, so that its later steps do not run out of order.
 		considered[s.ID] = true
 		if !full {
 			take(s, step.To, step.Next)
@@ -57,8 +57,9 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 	return startable
 }
 
-// participants returns the nodes that do work for a move: the targets and the leader. If the leader
-// is unknown, the first replica is assumed. A removal has no participants.
+// participants returns the nodes that transfer data in a replica move: the destination nodes and
+// the shard's leader. If the leader is unknown, it uses the first replica's node. It returns nil
+// for a step that only removes a replica.
 func participants(s *Shard, to, next string, status ClusterStatus) []string {
 	if to == "" {
 		return nil
@@ -105,7 +106,7 @@ func reachableReplicas(s *Shard, status ClusterStatus) int {
 }
 
 // CheckDrain returns nil if a node can be drained without reducing any shard's replica count.
-// Otherwise it returns ErrRejected, ErrNotFound or ErrRemoved with a remedy.
+// Otherwise the error wraps ErrRejected, ErrNotFound or ErrRemoved and suggests a fix.
 func CheckDrain(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
@@ -120,9 +121,9 @@ func CheckDrain(m *Map, node string, status ClusterStatus) error {
 	return checkQuorums(m, node, status, false)
 }
 
-// CheckRemoval returns nil if a node can be removed. Either it has no replicas, or it is
-// unreachable and each of its shards has quorum and a replacement node. A reachable node must be
-// drained first. The errors are those of CheckDrain.
+// CheckRemoval returns nil if a node can be removed. A node with no replicas can be removed. So can
+// an unreachable node, if each of its shards has quorum and another node can take the replica. A
+// reachable node must be drained first. CheckRemoval returns the same errors as CheckDrain.
 func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
@@ -159,7 +160,7 @@ func shardsOn(m *Map, node string) []*Shard {
 	return shards
 }
 
-// checkCapacity returns an error if too few storage nodes would remain without node.
+// checkCapacity returns an error if removing the given node would leave too few storage nodes.
 func checkCapacity(m *Map, node string, status ClusterStatus, action string) error {
 	eligible := 0
 	for _, n := range m.Nodes {
@@ -229,7 +230,7 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 		ShardName(s.ID), live, n, quorum(n), strings.Join(unreachable, ", "), which)
 }
 
-// shardNames lists the first few shards and counts the rest.
+// shardNames formats the names of the first few shards, followed by the number omitted.
 func shardNames(shards []*Shard) string {
 	const limit = 3
 	var names []string

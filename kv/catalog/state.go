@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// state is the mutable map that commands are applied to. It owns the Nodes and Shards slices. Data
-// that their elements point to is shared with published maps and must be replaced, not modified.
+// state is the mutable cluster map to which commands are applied. Its Nodes and Shards slices may
+// be modified in place. Anything that their elements point to is shared with readers' copies of the
+// map, so it must be replaced instead of modified.
 type state struct {
 	m          Map
 	shardIndex map[uint32]int // shard ID to index in m.Shards
@@ -16,7 +17,7 @@ type state struct {
 	dirtyShards                         map[uint32]bool
 }
 
-// change holds the new values that an edit produces.
+// change holds the new values that one Edit assigns to the cluster map.
 type change struct {
 	newMap   *Map
 	settings *settings
@@ -115,7 +116,7 @@ func sameShard(a, b *Shard) bool {
 		(a.Splitting == nil) == (b.Splitting == nil) && (a.Splitting == nil || *a.Splitting == *b.Splitting) && a.Gen == b.Gen
 }
 
-// commit applies c as a new map version.
+// commit applies c to the cluster map, producing a new version.
 func (w *state) commit(c change) {
 	w.headerDirty = true
 	if c.newMap != nil {

@@ -11,9 +11,9 @@ import (
 
 // rowCache holds modified and recently used counter rows in decoded form.
 //
-// It has two generations. When the young one is full, it replaces the old one, and rows that are
-// used again move back to the young one. Generations rotate only after a commit, so dirty rows are
-// never evicted.
+// It has a young and an old generation. When the young generation is full, the old one is discarded
+// and the young one takes its place. Accessing an old row moves it to the young generation.
+// Generations rotate only after a commit, so dirty rows are never evicted.
 type rowCache struct {
 	view  kv.Reader
 	limit int // rows per generation
@@ -38,11 +38,12 @@ type cachedRow struct {
 	overlay     *overlayRow // nil if the row was not published since the last batch
 }
 
-// fieldMarks records which fields of a row State.GetAndMark has already returned during an epoch,
-// which is a number that the caller changes after each batch.
+// fieldMarks records which counters in a row State.GetAndMark has already returned. The marks are
+// valid for one epoch, a number that the caller changes after each batch.
 type fieldMarks struct{ epoch, fields uint64 }
 
-// mark sets the bit for field and reports whether it was clear. A new epoch clears all bits first.
+// mark sets the bit for field and reports whether the bit was previously unset. If epoch differs
+// from that of the last call, mark first clears all bits.
 func (m *fieldMarks) mark(epoch uint64, field uint16) bool {
 	if m.epoch != epoch {
 		*m = fieldMarks{epoch: epoch}
@@ -56,7 +57,7 @@ func newRowCache(view kv.Reader, limit int) *rowCache {
 	return &rowCache{view: view, limit: limit, young: make(map[string]*cachedRow)}
 }
 
-// load returns the row for key. If the key is absent, the row has no fields.
+// load returns the counter row for key, or an empty row if the key does not exist.
 func (c *rowCache) load(key []byte) (*cachedRow, error) {
 	if r := c.young[string(key)]; r != nil {
 		return r, nil

@@ -27,8 +27,8 @@ func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) erro
 	})
 }
 
-// CheckRow verifies that a counter row is well formed and that each expiring field has an entry in
-// the slot's expiry queue.
+// CheckRow verifies that a counter row is well formed and that each counter with an expiry time has
+// an entry in the slot's expiry queue.
 func CheckRow(cfg Config, view kv.Reader, slot uint16, key, value []byte, report func(error)) error {
 	c := checker{keys: cfg.keys(), view: view, slot: slot, report: report}
 	row, err := ParseRow(value)

@@ -8,7 +8,8 @@ import (
 
 // Limits on rows and requests.
 const (
-	// MaxFields is the maximum number of counters in a row. It also limits the metrics per vertex type.
+	// MaxFields is the maximum number of counters in a row. A vertex's metrics share one row, so it
+	// also limits the metrics per vertex type.
 	MaxFields = 64
 	// MaxRowKey is the maximum length of a row key in bytes. It leaves room for a client-chosen
 	// counter name of 512 bytes plus the bytes that the caller's key encoding adds.
@@ -58,8 +59,8 @@ func (b Bounds) Intersect(c Bounds) Bounds {
 	return b
 }
 
-// add returns value + delta, or value and the reason for rejecting the addition. An int64 overflow
-// is reported as Capped if there is a bound in that direction.
+// add returns value + delta. If the addition is rejected, it returns the unchanged value and the reason. An
+// int64 overflow is reported as Capped if b has a bound in the direction of the overflow.
 func (b Bounds) add(value, delta int64) (int64, Outcome) {
 	sum := value + delta
 	switch {
@@ -83,21 +84,23 @@ func (b Bounds) add(value, delta int64) (int64, Outcome) {
 type Increment struct {
 	Ref
 	Delta int64
-	// Caps holds the bounds from the request, and Schema holds those from the metric's definition. Both
-	// are enforced. Deduplication compares only Caps, so a retry still matches after a schema change.
+	// Caps holds the request's limits on the counter value, and Schema holds the limits from the
+	// metric's definition. Both are enforced. Schema is ignored when a retry is compared with the
+	// original request, so the retry still matches after a schema change.
 	Caps, Schema Bounds
-	// ExpireAt, if nonzero, sets the expiry of a counter that has none, in microseconds of log
-	// time. A time that is not in the future is rejected with ExpiryInPast.
+	// ExpireAt, if nonzero, sets the counter's expiry time in Unix microseconds, unless the counter
+	// already has one. A time at or before Clock.Now is rejected with ExpiryInPast.
 	ExpireAt int64
 	// RequestID, if non-empty, deduplicates retries within Config.Window. It has at most
 	// MaxRequestID bytes. Ordinal is the index of the increment within the request.
 	RequestID string
 	Ordinal   uint32
-	// Quota, if non-nil, is charged Delta if the increment is applied. Delta must be positive.
+	// Quota, if non-nil, has Delta added to its usage when the increment is applied. Delta must be
+	// positive if Quota is set.
 	Quota *Quota
 }
 
-// appendArgs appends the arguments that must be identical in a retry.
+// appendArgs appends to buf the fields that must match for a request to count as a retry of this increment.
 func (in *Increment) appendArgs(buf []byte) []byte {
 	buf = binary.BigEndian.AppendUint16(buf, in.Field)
 	for _, v := range [...]int64{in.Delta, in.ExpireAt, in.Caps.Min, in.Caps.Max} {
@@ -128,7 +131,7 @@ type Assignment struct {
 // Outcome is the result of a write. Only Applied modifies the counter.
 type Outcome uint8
 
-// Outcomes are stored in dedupe records, so their values must not change.
+// Outcomes are persisted to deduplicate retries, so their numeric values must not change.
 const (
 	Applied         Outcome = iota + 1
 	Capped                  // the new value would be out of bounds
@@ -162,16 +165,17 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 
-// isRecorded reports whether the outcome is saved for retries. Other outcomes are evaluated again
-// on every attempt.
+// isRecorded reports whether the outcome is saved and returned to retries of the request. If it is
+// not, each retry executes the request again.
 func (o Outcome) isRecorded() bool {
 	return o == Applied || o == Capped || o == Overflow || o == QuotaExceeded
 }
 
 // Result is the result of an Increment.
 type Result struct {
-	// Value is the counter's value after the call. It is 0 for IDReused and IDTooOld, which do not
-	// read the counter. For QuotaExceeded, it is the log time at which the quota resets.
+	// Value is the counter's value after the call. If Outcome is IDReused or IDTooOld, the counter is
+	// not read and Value is 0. If Outcome is QuotaExceeded, Value is the time at which the quota
+	// resets, in Unix microseconds.
 	Value   int64
 	Outcome Outcome
 	// Repeated is set if this is the saved result of an earlier call with the same request ID. The

@@ -16,7 +16,7 @@ const (
 	dedupeRecordLen     = 26
 )
 
-// Request identifies one write of a client request.
+// Request identifies one write within a client request, for deduplication.
 type Request struct {
 	Slot    uint16
 	ID      string // 1 to MaxRequestID bytes
@@ -24,9 +24,10 @@ type Request struct {
 	Args    []byte // encoding of the arguments that must be identical in a retry
 }
 
-// Deduplicate calls apply and saves its result for Config.Window. If req is a retry, it returns the
-// saved result instead. It also skips apply if the outcome is IDReused or IDTooOld. A write that is
-// not an increment should return the outcome Applied and encode its own result in Value.
+// Deduplicate calls apply and keeps the result for the duration of Config.Window. If req is a
+// retry, it returns the saved result instead. If the request ID is rejected, it returns the outcome
+// IDReused or IDTooOld without calling apply. For writes other than increments, apply should return
+// the outcome Applied and encode the real result in Value.
 func (s *State) Deduplicate(req Request, clk Clock, apply func() (Result, error)) (Result, error) {
 	if !s.keys.owns(req.Slot) {
 		return Result{}, fmt.Errorf("request %q: the shard does not own slot %d", req.ID, req.Slot)
@@ -100,7 +101,8 @@ func appendRequest(dst []byte, id string, ordinal uint32) []byte {
 }
 
 // dedupeTable stores the results of recent requests, so that retries are not applied twice. Its
-// size is bounded by the write rate times the window. A fixed cap would throttle popular counters.
+// size is bounded only by the write rate multiplied by Config.Window. A fixed size limit would
+// force it to reject writes to popular counters once it was full.
 type dedupeTable struct {
 	keys    keySpace
 	view    kv.Reader
@@ -120,8 +122,8 @@ func openDedupeTable(keys keySpace, window int64, view kv.Reader) (*dedupeTable,
 	return &dedupeTable{keys: keys, view: view, window: window, expiry: expiry, pending: make(map[string][]byte)}, nil
 }
 
-// find returns the record of a request. It deletes an expired record and reports it as absent, so
-// the result does not depend on when Sweep last ran.
+// find returns the saved result of a request. It deletes an expired result and reports it as
+// absent, so that its behavior does not depend on when Sweep last ran.
 func (d *dedupeTable) find(slot uint16, id string, ordinal uint32, elapsed int64) (dedupeRecord, bool, error) {
 	d.suffix = appendRequest(d.suffix[:0], id, ordinal)
 	row, err := d.read(slot, d.suffix)
@@ -207,7 +209,8 @@ func (d *dedupeTable) batchCommitted(view kv.Reader) {
 }
 
 // uuidV7Time returns the Unix timestamp of a version 7 UUID (RFC 9562). It accepts only the
-// 36-character form with dashes, because one in 64 plain hex hashes looks like such a UUID.
+// 36-character form with dashes. Without the dashes, one in 64 random hex IDs would have the right
+// version and variant bits by chance and be mistaken for such a UUID.
 func uuidV7Time(id string) (micros int64, ok bool) {
 	if len(id) != 36 || id[8] != '-' || id[13] != '-' || id[18] != '-' || id[23] != '-' ||
 		id[14] != '7' || hexDigit(id[19])&^3 != 8 {

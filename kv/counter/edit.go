@@ -42,8 +42,8 @@ type Edit struct {
 	If     Condition
 	Value  int64  // for Add and Put
 	Schema Bounds // the metric's bounds, enforced for Add and Put
-	// ExpireAt is the new expiry for Put and Expire, in microseconds of log time, or 0 for none. A
-	// time that is not in the future deletes the counter.
+	// ExpireAt is the new expiry time for Put and Expire in Unix microseconds, or 0 for none. A time
+	// at or before Clock.Now deletes the counter.
 	ExpireAt int64
 	// KeepExpiry makes Put ignore ExpireAt and keep the current expiry.
 	KeepExpiry bool
@@ -72,7 +72,7 @@ func (i Condition) holds(c Counter, expireAt int64) bool {
 	return true
 }
 
-// Edit applies one edit.
+// Edit performs the read-modify-write that e describes on one counter.
 func (s *State) Edit(e Edit, clk Clock) (EditResult, error) {
 	if err := s.prepareWrite(e.Ref, clk); err != nil {
 		return EditResult{}, err

@@ -1,6 +1,7 @@
 package counter
 
-// Kinds of per-slot rows. The kind is the key byte that follows the slot prefix.
+// These constants identify the kinds of bookkeeping rows that each slot has. The kind is stored in
+// the key, in the byte after the slot prefix.
 const (
 	kindExpiry       = 1
 	kindDedupeExpiry = 2

@@ -3,8 +3,8 @@ package counter
 import "sync"
 
 // Overlay lets readers see rows that have been modified but not yet written to the store. It keeps
-// every published version, so each reader sees a stable snapshot. An Overlay covers the interval
-// between two batches and is safe for concurrent use.
+// every published version of each row, so each reader sees a stable snapshot. A new Overlay is
+// started after each batch commit. An Overlay is safe for concurrent use.
 type Overlay struct {
 	mu   sync.RWMutex
 	rows map[string]*overlayRow
@@ -40,14 +40,15 @@ func (o *Overlay) Get(key []byte, version uint64) (row []byte, found bool) {
 	return nil, false
 }
 
-// PublishOverlay makes all buffered changes visible to readers at version and later. Versions must
-// increase. BatchCommitted starts a new Overlay.
+// PublishOverlay makes all buffered changes visible to Overlay.Get calls that pass this version or a later
+// one. version must increase with each call. After BatchCommitted, changes go to a new Overlay.
 func (s *State) PublishOverlay(version uint64) *Overlay {
 	s.rows.publishOverlay(version)
 	return s.rows.overlay
 }
 
-// CacheFull reports whether the caller should write a batch so that cached rows can be evicted.
+// CacheFull reports whether the row cache has reached its limit. The caller should then commit a
+// batch, because rows are evicted only after a commit.
 func (s *State) CacheFull() bool { return len(s.rows.young) >= s.rows.limit }
 
 // PendingRows returns the number of counter rows, dedupe records and queue entries that the next

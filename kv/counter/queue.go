@@ -15,16 +15,15 @@ import (
 // queueDegree is the fan-out of the tree of pending writes.
 const queueDegree = 32
 
-// queue is a persistent priority queue per slot, ordered by time. Each entry is a key of the form
-// prefix | kind | time | suffix. Only a lower bound on the oldest time of each slot is kept in
-// memory. This bound makes checking an idle slot cheap, and lets scans skip the tombstones of
-// earlier entries.
+// queue stores one time-ordered priority queue for each slot. Each entry is a key of the form prefix | kind
+// | time | suffix. For each slot, memory holds only a lower bound on the time of the oldest entry. The
+// bound avoids a storage read when no entry is due, and lets scans skip the tombstones of removed entries.
 type queue struct {
 	keys    keySpace
 	kind    byte
 	view    kv.Reader
 	pending *btree.BTreeG[queueWrite] // writes since the last batch
-	// Invariant: bounds[i] <= time of the oldest entry of slot keys.first+i.
+	// bounds[i] is a lower bound on the time of the oldest entry in slot keys.first+i.
 	bounds []int64
 	lower  []byte
 	upper  []byte
@@ -96,7 +95,8 @@ func (q *queue) add(slot uint16, time int64, suffix ...[]byte) {
 	*b = min(*b, time)
 }
 
-// remove deletes an entry. q.bounds needs no update, because it holds only lower bounds.
+// remove deletes an entry. That cannot make the slot's oldest entry older, so the lower bound in
+// q.bounds stays valid.
 func (q *queue) remove(slot uint16, time int64, suffix ...[]byte) {
 	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, suffix...), deleted: true})
 }
@@ -115,7 +115,8 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	var popped []entry
 	for i, key := range keys {
 		e := q.entry(slot, key)
-		// Stop at the first entry that must stay, and cache its time. The previous cached time may be too low.
+		// Stop at the first entry that is not being removed. It is now the slot's oldest entry, so save
+		// its time as the slot's lower bound.
 		if *b = e.time; e.time > until || i == limit || (i == 0 && e.time > trigger) {
 			return popped, nil
 		}
@@ -126,9 +127,9 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	return popped, nil
 }
 
-// oldest returns the slot with the oldest entry, if that entry has time <= until. It checks the
-// cached times in q.bounds against the actual entries, because the cached times differ between
-// replicas and all replicas must choose the same slot.
+// oldest returns the slot with the oldest entry, if that entry has time <= until. All replicas must
+// choose the same slot, so it reads the actual entries instead of relying on q.bounds, whose
+// estimates can differ between replicas.
 func (q *queue) oldest(until int64) (slot uint16, ok bool, err error) {
 	for {
 		i, low := q.minBound()

@@ -15,13 +15,14 @@ const (
 
 const microsPerSecond = 1_000_000
 
-// Quota limits the total cost of writes per period. Its owner, Name and PeriodSeconds identify the
-// stored usage. Changing the limit or the time zone therefore does not reset the usage.
+// Quota limits the total cost of writes per period. Usage is keyed by Name, PeriodSeconds and the owner
+// passed to State.Consume. Changing the limit or the time zone therefore does not reset the usage.
 type Quota struct {
 	Name          string
 	Limit         int64
 	PeriodSeconds int64
-	// UTCOffsetSeconds aligns the periods to the Unix epoch in a time zone this far east of UTC.
+	// UTCOffsetSeconds selects the time zone for period boundaries, in seconds east of UTC. Periods
+	// are counted from midnight on January 1, 1970 in that zone.
 	UTCOffsetSeconds int64
 }
 
@@ -47,9 +48,9 @@ func (q *Quota) periodEnd(now int64) int64 {
 	return now + period - (local%period+period)%period
 }
 
-// Consume charges a positive cost to a quota of owner and returns 0. If that would exceed the limit,
-// it charges nothing and returns the log time at which the quota resets. The owner only
-// distinguishes quotas, so it does not have to be a counter.
+// Consume adds cost, which must be positive, to owner's usage of quota q and returns 0. If that
+// would exceed the limit, it adds nothing and returns the time at which the quota resets, in Unix
+// microseconds. owner is only a key for the usage and need not refer to an existing counter.
 func (s *State) Consume(owner Ref, q *Quota, cost int64, clk Clock) (resetAt int64, err error) {
 	if err := s.prepareWrite(owner, clk); err != nil {
 		return 0, err

@@ -7,14 +7,15 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// The last byte of a row is its version, which indicates whether any field has an expiry.
+// The last byte of a row is its format version, which indicates whether any counter in the row has
+// an expiry time.
 const (
 	rowPlain    = 1
 	rowExpiring = 2
 	rowTrailer  = 2 // size of the field count and version, in bytes
 )
 
-// Row is a stored counter row, read in place. The zero Row has no fields.
+// Row reads a group of counters directly from their stored encoding. The zero Row has no counters.
 type Row struct {
 	raw      []byte
 	present  uint64
@@ -81,7 +82,8 @@ func (r Row) expireAt(field int) int64 {
 	return r.word(r.n + bits.OnesCount64(r.expiring&(bit-1)))
 }
 
-// Get returns a field at log time now. An absent or expired field is the zero Counter.
+// Get returns the counter at the given field index, as of the given time in Unix microseconds. It
+// returns the zero Counter if the counter is absent or has expired.
 func (r Row) Get(field uint16, now int64) Counter {
 	if int(field) >= r.n || r.present&(1<<field) == 0 {
 		return Counter{}
@@ -132,7 +134,7 @@ func (r *record) get(field uint16) Counter {
 	return Counter{Value: r.values[field], Exists: true, ExpireAt: r.expireAt(field)}
 }
 
-// at is like get, but treats a field that has expired by now as absent.
+// at returns the counter at the given field index, or the zero Counter if it has expired by the given time.
 func (r *record) at(field uint16, now int64) Counter {
 	c := r.get(field)
 	if c.ExpireAt != 0 && c.ExpireAt <= now {

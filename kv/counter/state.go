@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// These constants limit the expired counters and dedupe records that a write removes from its slot
-// if Sweep has fallen behind. A write adds at most two of each, so the backlog shrinks.
+// If Sweep falls behind, each write also removes up to this many expired counters and deduplication
+// records from its slot. A write creates at most two of each, so the backlog shrinks.
 const (
 	inlineCounterCleanup = 8
 	inlineDedupeCleanup  = 4
@@ -17,15 +17,16 @@ const (
 // Config configures a State. Window and SweepGrace affect the replicated state,
 // so they must be equal on all replicas and must never change.
 type Config struct {
-	// Prefix appends the key prefix that is reserved for this package in slot. No slot's prefix may
-	// be a prefix of another's.
+	// Prefix appends to dst the key prefix under which this package stores its own rows for the slot.
+	// The result for one slot must not be a prefix of the result for another.
 	Prefix func(dst []byte, slot uint16) []byte
 	// The shard owns the slots in [FirstSlot, EndSlot).
 	FirstSlot, EndSlot uint16
 	// Window is how long request IDs are deduplicated. Default 10 minutes.
 	Window time.Duration
-	// SweepGrace is how long expired entries are left to Sweep, which is more efficient, before
-	// writes start removing them. Default 5 seconds. A negative value means no delay.
+	// SweepGrace is how long after an entry expires ordinary writes may start removing it. The delay
+	// gives Sweep, which is more efficient, a chance to remove it first. The default is 5 seconds. A
+	// negative value means no delay.
 	SweepGrace time.Duration
 	// CacheRows limits the decoded rows that are cached between batches. It affects only
 	// performance. Default 32,768; a single-field row takes about 150 bytes.
@@ -49,11 +50,11 @@ func (c Config) keys() keySpace {
 	return keySpace{prefix: c.Prefix, first: c.FirstSlot, end: c.EndSlot}
 }
 
-// State holds a shard's counters as buffered changes on top of the stored state. Reopening it after
-// any batch does not affect later results. It is not safe for concurrent use.
+// State holds a shard's counters as buffered changes on top of the stored data. A State that is reopened
+// after a committed batch behaves exactly like one that stayed open. It is not safe for concurrent use.
 //
 // Rejected commands are reported as an Outcome. An error indicates a storage failure, corruption or
-// a bug in the caller, and must stop the shard.
+// a bug in the caller, and the caller must then stop the shard.
 type State struct {
 	keys   keySpace
 	window int64 // microseconds
@@ -158,7 +159,8 @@ func (s *State) Delete(ref Ref, clk Clock) (existed bool, err error) {
 	return true, nil
 }
 
-// Get reads a counter as of log time now.
+// Get reads a counter. now is the leader-assigned time (Clock.Now) that determines whether the
+// counter has expired.
 func (s *State) Get(ref Ref, now int64) (Counter, error) {
 	if err := s.checkRef(ref); err != nil {
 		return Counter{}, err
@@ -170,8 +172,9 @@ func (s *State) Get(ref Ref, now int64) (Counter, error) {
 	return row.at(ref.Field, now), nil
 }
 
-// GetAndMark is like Get, and also reports whether this is the first call for the counter with this
-// epoch, so that the caller can emit one change per counter. Use a new epoch after each batch.
+// GetAndMark is like Get, but also reports whether this is the first call for this counter and
+// epoch. It lets the caller emit only one change record per counter. epoch is a number that the
+// caller must change after each batch.
 func (s *State) GetAndMark(ref Ref, now int64, epoch uint64) (c Counter, first bool, err error) {
 	if err := s.checkRef(ref); err != nil {
 		return Counter{}, false, err
@@ -183,9 +186,9 @@ func (s *State) GetAndMark(ref Ref, now int64, epoch uint64) (c Counter, first b
 	return row.at(ref.Field, now), row.marks.mark(epoch, ref.Field), nil
 }
 
-// ApplyDerived adds delta to a derived metric, which has no bounds or expiry and is not writable by
-// clients. The value may be negative temporarily, because deltas can arrive out of order. A value
-// of 0 is stored as absent. Overflow is reported as corruption.
+// ApplyDerived adds delta to a counter that is computed from edges. Such a counter has no bounds or
+// expiry, and clients cannot write it. Its value may be negative temporarily, because deltas can
+// arrive out of order. A counter that reaches 0 is deleted. Overflow is reported as corruption.
 func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	if err := s.checkRef(ref); err != nil {
 		return 0, err
@@ -207,8 +210,8 @@ func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	return sum, nil
 }
 
-// Once deduplicates an internal operation. It returns true for the first call with name within
-// Config.Window. name must not be a valid client request ID.
+// Once deduplicates an internal operation. It returns true the first time it sees a name, and false for
+// repeats within Config.Window. To avoid collisions, name must not be a valid client request ID.
 func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
 	if _, known, err := s.dedupe.find(slot, name, 0, clk.Elapsed); known || err != nil {
 		return false, err
@@ -217,9 +220,9 @@ func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
 	return true, nil
 }
 
-// Sweep removes up to limit expired counters and up to limit expired dedupe records, oldest first,
-// and returns the total. It only frees space, because expired entries are never visible. The leader
-// proposes a sweep when NextExpiry or NextDedupeExpiry is reached.
+// Sweep removes expired counters and expired deduplication records, oldest first, and returns the total
+// number removed. limit applies to each kind separately. Sweep only frees space, because reads already
+// ignore expired entries. The leader proposes a sweep when NextExpiry or NextDedupeExpiry is reached.
 func (s *State) Sweep(clk Clock, limit int) (removed int, err error) {
 	expired, err := s.sweep(s.expiry, clk.Now, limit, func(slot uint16, left int) (int, error) {
 		return s.expire(slot, clk.Now, 0, left)
@@ -249,14 +252,15 @@ func (s *State) sweep(q *queue, until int64, limit int, drain func(slot uint16, 
 	return removed, nil
 }
 
-// NextExpiry returns a lower bound on the log time at which the next counter expires, or Never.
+// NextExpiry returns a time, in Unix microseconds, before which no counter expires. The result may
+// be Never.
 func (s *State) NextExpiry() int64 {
 	_, at := s.expiry.minBound()
 	return at
 }
 
-// NextDedupeExpiry returns a lower bound on the Clock.Elapsed at which the next dedupe record
-// expires, or Never.
+// NextDedupeExpiry returns a value of Clock.Elapsed before which no deduplication record expires.
+// The result may be Never.
 func (s *State) NextDedupeExpiry() int64 {
 	if _, at := s.dedupe.expiry.minBound(); at != Never {
 		return at + s.window
@@ -287,7 +291,7 @@ func (s *State) BatchCommitted(view kv.Reader) {
 	s.dedupe.batchCommitted(view)
 }
 
-// prepareWrite validates ref and cleans up its slot.
+// prepareWrite validates ref and removes a few expired entries from its slot.
 func (s *State) prepareWrite(ref Ref, clk Clock) error {
 	if err := s.checkRef(ref); err != nil {
 		return err
@@ -295,7 +299,7 @@ func (s *State) prepareWrite(ref Ref, clk Clock) error {
 	return s.cleanUp(ref.Slot, clk)
 }
 
-// cleanUp removes a few expired entries that Sweep has left in slot.
+// cleanUp removes a few of the slot's expired entries that Sweep has not removed yet.
 func (s *State) cleanUp(slot uint16, clk Clock) error {
 	if _, err := s.expire(slot, clk.Now, s.grace, inlineCounterCleanup); err != nil {
 		return err
@@ -304,7 +308,8 @@ func (s *State) cleanUp(slot uint16, clk Clock) error {
 	return err
 }
 
-// checkRef repeats the validation that the caller must do before proposing a command.
+// checkRef returns an error if ref is invalid. It is only a safeguard, because the caller must
+// validate ref before proposing the command.
 func (s *State) checkRef(ref Ref) error {
 	if ref.Field >= MaxFields || len(ref.Row) == 0 || len(ref.Row) > MaxRowKey || !s.keys.owns(ref.Slot) {
 		return fmt.Errorf("invalid %v in slot %d: the slot must be in [%d, %d), the field below %d, and the row key 1 to %d bytes",
@@ -351,7 +356,7 @@ func (s *State) loadLive(ref Ref, now int64) (*cachedRow, error) {
 	return row, nil
 }
 
-// put sets a field and moves its entry in the expiry queue.
+// put sets a counter's value and expiry time, and updates the expiry queue to match.
 func (s *State) put(row *cachedRow, ref Ref, value, expireAt int64) {
 	if old := row.get(ref.Field).ExpireAt; old != expireAt {
 		s.cancelExpiry(row, ref)
@@ -378,7 +383,8 @@ func (s *State) cancelExpiry(row *cachedRow, ref Ref) {
 	}
 }
 
-// parseExpirySuffix splits the suffix of an expiry queue key into a field and a row key that aliases suffix.
+// parseExpirySuffix splits the suffix of an expiry queue key into a field index and a row key. The
+// returned key shares memory with suffix.
 func parseExpirySuffix(suffix []byte) (field uint16, key []byte, err error) {
 	if len(suffix) < 2 || suffix[0] >= MaxFields {
 		return 0, nil, kv.Corruptionf("invalid counter expiry entry %x", suffix)

@@ -19,7 +19,8 @@ var (
 	ErrNotDataDir = errors.New("not a Liana data directory")
 	// ErrJoinRejected is returned by Options.Join if the cluster rejects the node.
 	ErrJoinRejected = errors.New("join rejected")
-	// ErrNotExist means that a directory that must already exist is missing or empty.
+	// ErrNotExist means that the operation requires an initialized data directory, but the directory
+	// is missing or empty.
 	ErrNotExist = errors.New("directory is missing or empty")
 	// ErrShardCount means that the directory was created with a different number of shards.
 	ErrShardCount = errors.New("the number of shards is fixed when a data directory is created")
@@ -39,8 +40,9 @@ const (
 
 // Options configure Open.
 type Options struct {
-	// Shards is the initial number of shards, from 1 to MaxShards. An existing directory must match
-	// it. If it is 0, a new directory uses DefaultShards and any existing one is accepted.
+	// Shards is the initial number of shards, from 1 to MaxShards. An existing directory must have
+	// been created with the same number. If Shards is 0, a new directory uses DefaultShards, and an
+	// existing directory may have any number.
 	Shards int
 	// DefaultShards is the number of shards of a new directory if Shards is 0. Default 1.
 	DefaultShards int
@@ -109,8 +111,8 @@ func Validate(path string) error {
 	return wrapError(path, err)
 }
 
-// readIdentity reads the identity file in path and checks its shard count, unless shards is 0.
-// It returns ErrNotExist if the directory may be initialized.
+// readIdentity reads the identity file in path. If shards is nonzero, the stored shard count must match it.
+// It returns ErrNotExist if the directory is missing or empty, and therefore safe to initialize.
 func readIdentity(path string, shards int) (Identity, error) {
 	if err := findIdentityFile(path); err != nil {
 		return Identity{}, err
@@ -138,7 +140,8 @@ func findIdentityFile(path string) error {
 		case identityFile:
 			return nil
 		case tempIdentityFile, pendingNodeIDFile, lockFile, "lost+found":
-		// These are left by an interrupted initialization or created by the file system.
+		// Ignore the files listed above. They are left by an interrupted initialization or created by
+		// the file system.
 		default:
 			err = fmt.Errorf("%w: it contains %q but no %s file", ErrNotDataDir, e.Name(), identityFile)
 		}
@@ -172,7 +175,8 @@ func create(path string, opts Options) (Identity, error) {
 	return id, syncDir(path)
 }
 
-// join returns the identity of a new directory that joins a cluster.
+// join registers a new node with an existing cluster and returns the identity to store in its data
+// directory.
 func join(path string, joinCluster func(nodeID string) (Identity, error)) (Identity, error) {
 	file := filepath.Join(path, pendingNodeIDFile)
 	b, err := os.ReadFile(file)
@@ -241,8 +245,9 @@ func (d *Dir) StablePath() string { return filepath.Join(d.path, stableFile) }
 // MapPath returns the path of the file that caches the cluster map.
 func (d *Dir) MapPath() string { return filepath.Join(d.path, mapFile) }
 
-// RecoveryMarkerPath returns the path of a file that exists while a log recovery runs. A truncated
-// log looks intact, so the directory must not be used or reported as clean while this file exists.
+// RecoveryMarkerPath returns the path of a file that exists until a Raft log recovery completes. An
+// interrupted recovery can leave a truncated log that looks intact, so the directory must not be
+// used or reported as healthy while this file exists.
 func (d *Dir) RecoveryMarkerPath() string { return filepath.Join(d.path, "RECOVERING") }
 
 // Close unlocks the directory. The caller must close the stores in it first.

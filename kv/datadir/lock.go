@@ -38,7 +38,7 @@ func Acquire(path string, shared bool) (*Lock, error) {
 	}
 	l := &Lock{file: f}
 	if !shared {
-		// The process ID is informational, and a full disk must not prevent startup.
+		// Ignore write errors. The process ID is only informational, and a full disk must not prevent startup.
 		_ = l.setContent(strconv.Itoa(os.Getpid()) + "\n")
 	}
 	return l, nil

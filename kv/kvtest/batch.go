@@ -48,7 +48,8 @@ func testBatch(t *testing.T, open New) {
 	})
 }
 
-// laterWritesWin checks that the writes in a batch apply in order. Key "a" is "vold" before each batch.
+// laterWritesWin checks that the writes in a batch apply in order. Before each batch, key "a" has
+// the value "vold".
 func laterWritesWin(t *testing.T, s kv.Store) {
 	a := []byte("a")
 	ab := kv.Span{Lower: a, Upper: []byte("c")}

@@ -18,8 +18,8 @@ func testConcurrent(t *testing.T, open New) {
 	})
 }
 
-// atomicBatches writes the batch number to eight keys in each batch. Concurrent readers must see
-// the same number in all keys, and it must never decrease.
+// atomicBatches checks that batches commit atomically. Each batch writes its sequence number to the same
+// eight keys. A concurrent reader must see one number in all of them, and that number must never decrease.
 func atomicBatches(t *testing.T, s kv.Store) {
 	const keys, rounds = 8, 400
 	key := func(i int) []byte { return fmt.Appendf(nil, "key %d", i) }

@@ -56,7 +56,8 @@ func iterScript(t *testing.T, s kv.Store) {
 	}
 }
 
-// iterStep makes one move and returns the current key, or "." if there is none.
+// iterStep performs the iterator operation that step describes. It returns the resulting key, or
+// "." if there is none.
 func iterStep(t *testing.T, it kv.Iterator, step string) string {
 	t.Helper()
 	op, arg, _ := strings.Cut(step, ":")

@@ -17,7 +17,7 @@ import (
 // New opens an empty store that uses merger, which may be nil. The suite closes the store.
 type New func(t *testing.T, merger *kv.Merger) kv.Store
 
-// Run runs the suite.
+// Run runs the kv.Store conformance suite on stores created by open.
 func Run(t *testing.T, open New) {
 	for _, group := range []struct {
 		name string
@@ -140,8 +140,8 @@ func wantPairs(t *testing.T, r kv.Reader, span kv.Span, want string) {
 	}
 }
 
-// Merger returns a merger for tests. Values start with 'v' and operands with 'o'. Folding appends
-// the rest of each operand to the value. An operand that contains '!' is corrupt.
+// Merger returns a merge operator for tests. Values start with 'v' and operands with 'o'. Applying an
+// operand appends its bytes after the 'o' to the value. An operand that contains '!' is treated as corrupt.
 func Merger() *kv.Merger {
 	join := func(kind byte, base []byte, operands [][]byte) ([]byte, error) {
 		out := append([]byte{kind}, base...)

@@ -27,7 +27,8 @@ func testRandom(t *testing.T, open New) {
 	}
 }
 
-// RandomOps runs steps random operations drawn from seed.
+// RandomOps runs the given number of random operations on a store and checks the results against a
+// Go map. seed determines the operations.
 func RandomOps(t *testing.T, open New, seed uint64, steps int) {
 	r := &randomRun{T: t, rng: rand.New(rand.NewPCG(seed, 1)), s: open(t, Merger()), model: map[string]string{}}
 	defer func() {
@@ -214,7 +215,8 @@ func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 	must(r.T, errors.Join(it.Error(), it.Close()))
 }
 
-// move repositions the iterator at random. It returns the expected index in keys, the result and a description.
+// move performs a random iterator operation. It returns the index in keys at which the iterator
+// should now be, the operation's return value, and a description of the operation.
 func (r *randomRun) move(it kv.Iterator, keys []string, at int) (int, bool, string) {
 	switch r.rng.IntN(6) {
 	case 0:

@@ -267,7 +267,8 @@ func replaceRandom(t *testing.T, open New, seed uint64) {
 	}
 }
 
-// replace replaces the content of up to three random spans. Any of them may be used as SpanSet.Data.
+// replace replaces the content of up to three random spans, one of which is chosen at random as
+// SpanSet.Data.
 func (r *randomRun) replace() {
 	bounds := []string{r.key(), r.key(), r.key(), r.key(), r.key(), r.key()}
 	slices.Sort(bounds)

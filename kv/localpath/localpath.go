@@ -18,9 +18,9 @@ var urlPrefix = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):/`)
 // scpPrefix matches the user@host: prefix that scp and rsync accept.
 var scpPrefix = regexp.MustCompile(`^[^/@]+@[^/:]+:`)
 
-// Check returns an error if path looks like a URL or like user@host:path. The error begins with
-// name, the argument or setting that holds the path. It shows at most the scheme, because a URL
-// can contain credentials.
+// Check returns an error if path looks like a URL or like user@host:path. name identifies the
+// argument or setting being checked and prefixes the error message. The message includes no part of
+// the path except the URL scheme, because a URL can contain credentials.
 func Check(name, path string) error {
 	if scpPrefix.MatchString(path) {
 		return fmt.Errorf("%s: remote user@host: paths are not supported: use a path on a local or mounted file system (prefix a local name with ./)", name)

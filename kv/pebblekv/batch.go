@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// recordOverhead is the maximum size of a record's kind and two lengths in a Pebble batch.
+// recordOverhead is the maximum number of bytes that a Pebble batch adds to each write: a type byte
+// and the varint lengths of the key and value.
 const recordOverhead = 1 + 2*5
 
 // batch is a write-only (unindexed) Pebble batch.

@@ -10,8 +10,9 @@ import (
 // CrashFS is an in-memory file system for crash tests. It tracks which data has been synced.
 type CrashFS struct {
 	mem *vfs.MemFS
-	// reuse keeps PowerLoss and ReuseForWrite from overlapping. MemFS.ReuseForWrite takes a read
-	// lock twice, and deadlocks if a clone starts in between.
+	// reuse prevents PowerLoss and ReuseForWrite from running concurrently. MemFS.ReuseForWrite
+	// acquires the same read lock twice, and deadlocks if PowerLoss starts copying the file system
+	// between the two acquisitions.
 	reuse sync.RWMutex
 }
 

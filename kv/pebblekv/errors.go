@@ -50,9 +50,9 @@ func newCorruptTableError(i pebble.DataCorruptionInfo) *CorruptTableError {
 
 // openError adds the matching kv error to an error from pebble.Open.
 func openError(err error) error {
-	// A lock held by another process causes EAGAIN. Some systems return EACCES instead, but that
-	// cannot be distinguished from a permission error. Pebble has no sentinel error for a lock held
-	// by this process.
+	// Detect a locked directory. A lock held by another process causes EAGAIN. Some systems return
+	// EACCES instead, which is not matched because it could be a permission error. For a lock held by
+	// this process, Pebble has no sentinel error, so match the message.
 	if errors.Is(err, syscall.EAGAIN) || strings.Contains(err.Error(), "lock held by current process") {
 		return fmt.Errorf("%w: %w", kv.ErrLocked, err)
 	}

@@ -64,16 +64,16 @@ func (e *events) close() {
 	}
 }
 
-// nextFlushError returns a signal for the next failed flush.
+// nextFlushError returns a flushFailure whose done channel is closed the next time that a flush fails.
 func (e *events) nextFlushError() *flushFailure {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.flushFail
 }
 
-// flushEnd records the result of a flush for backgroundError, which Pebble calls afterward.
-// Flushing an empty memtable reports an error here although it succeeds, so only backgroundError
-// can identify real failures.
+// flushEnd saves the result of a flush for the backgroundError callback, which Pebble calls next if
+// the flush failed. flushEnd cannot report failures itself, because Pebble also passes it an error
+// after successfully flushing an empty memtable.
 func (e *events) flushEnd(i pebble.FlushInfo) {
 	e.logEvent(slog.LevelDebug, "flush", i)
 	e.mu.Lock()

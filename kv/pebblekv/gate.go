@@ -21,7 +21,8 @@ type gate struct {
 
 func newGate() *gate { return &gate{drained: make(chan struct{}, 1)} }
 
-// enter registers a user, which must call leave. It returns an error if the gate is closed.
+// enter registers an active call or iterator. After a successful enter, the caller must call leave.
+// enter returns an error if the gate is closed.
 func (g *gate) enter() error {
 	if g.n.Add(1) >= closedBit {
 		g.leave()
@@ -61,7 +62,8 @@ func (g *gate) close(cause error) {
 	}
 }
 
-// wait blocks until the closed gate has no users. It returns an error after timeout.
+// wait blocks until the gate is closed and all active calls and iterators have finished. It returns
+// an error if that takes longer than timeout.
 func (g *gate) wait(timeout time.Duration) error {
 	t := time.NewTimer(timeout)
 	defer t.Stop()

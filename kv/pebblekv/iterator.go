@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// iterator implements kv.Iterator. Store.Close waits until it is closed.
+// iterator implements kv.Iterator. Store.Close waits until all iterators are closed.
 type iterator struct {
 	s   *Store
 	it  *pebble.Iterator // nil after Close

@@ -13,14 +13,15 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// chainMagic marks an unfolded chain: a stored list of values and operands that failed to merge.
+// chainMagic is the prefix of a chain. If a key's value and merge operands fail to merge, they are
+// stored together, unmerged, as a chain.
 const chainMagic = "\xfdliana.unfolded\x01"
 
-// escapeMagic is prepended to values that start with either magic string. Clients control some
-// stored bytes, so such values can occur.
+// escapeMagic is prepended to ordinary values that happen to start with chainMagic or escapeMagic, so that
+// they are not misinterpreted. Such values can occur because clients control some stored bytes.
 const escapeMagic = "\xfdliana.unfolded\x00"
 
-// escape returns the stored form of a value.
+// escape returns v as it must be stored. It prepends escapeMagic if v starts with a reserved prefix.
 func escape(v []byte) []byte {
 	if isChain(v) || isEscaped(v) {
 		return append([]byte(escapeMagic), v...)
@@ -106,8 +107,8 @@ func (f *mergeAdapter) pebble() *pebble.Merger {
 	}
 }
 
-// fold merges entries, oldest first, into one value or operand. If complete is set, the key has no
-// older entries, so the result is always a value.
+// fold merges a key's entries, given oldest first, into one full value or one merge operand. complete means
+// that the key has no older entries, in which case the result is always a full value.
 func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte, error) {
 	if slices.ContainsFunc(entries, isChain) {
 		var err error
@@ -115,8 +116,8 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 			return nil, err
 		}
 	}
-	// The newest value shadows all older entries. It need not come from a Set, because a compaction
-	// can replace an operand with a folded value.
+	// Find the newest entry that is a full value, not a merge operand. It supersedes all older
+	// entries. Such a value can come from a Set or from a compaction that merged earlier operands.
 	first := len(entries)
 	for first > 0 && f.IsOperand(entries[first-1]) {
 		first--
@@ -147,8 +148,8 @@ func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, er
 	return v, err
 }
 
-// resolve converts stored bytes to the caller's value. If b holds entries that failed to merge
-// earlier, resolve retries the merge. It also removes any escape prefix.
+// resolve converts the stored bytes b to the value that a read returns. If b holds entries that
+// failed to merge earlier, resolve retries the merge. It also removes any escape prefix.
 func (f *mergeAdapter) resolve(key, b []byte) ([]byte, error) {
 	if !isChain(b) {
 		return unescape(b), nil
@@ -179,8 +180,8 @@ func expand(entries [][]byte) ([][]byte, error) {
 	return all, nil
 }
 
-// valueMerger collects the entries of one key. It copies them, because Pebble's buffers are valid
-// only during each call. Close returns it to the pool.
+// valueMerger collects the value and merge operands of one key. It copies them, because Pebble's
+// buffers are valid only during each call. Close returns the valueMerger to a pool.
 type valueMerger struct {
 	f           *mergeAdapter
 	key         []byte
@@ -228,8 +229,8 @@ func (m *valueMerger) Finish(includesBase bool) ([]byte, io.Closer, error) {
 	return v, m, nil
 }
 
-// unfolded encodes the entries, without merging them, as one value (a chain). Entries that are
-// themselves chains are flattened unless one is corrupt.
+// unfolded packs m.entries into one value, called a chain, without merging them. If an entry is
+// itself a chain, it is replaced by its elements, unless any such chain is corrupt.
 func (m *valueMerger) unfolded() []byte {
 	entries, err := expand(m.entries)
 	if err != nil {

@@ -33,7 +33,7 @@ func (n *notifier[T]) notify(v T) {
 	}
 }
 
-// close waits for a running call. Queued events are dropped.
+// close stops the notifier and waits for a running callback to return. Queued events are dropped.
 func (n *notifier[T]) close() {
 	close(n.quit)
 	<-n.done

@@ -33,8 +33,8 @@ const formatVersion = pebble.FormatTableFormatV6
 // Options configure a store. The zero value is a State store without a merger.
 type Options struct {
 	Profile Profile
-	// Merger folds merge operands. If it is nil, Batch.Merge fails. A store must always be opened
-	// with the same merger name.
+	// Merger combines merge operands into values. If it is nil, Batch.Merge fails. A store must
+	// always be opened with the same merger name.
 	Merger *kv.Merger
 	// CacheBytes is the size of the block cache. Default 64 MiB (State), 8 MiB (Log).
 	CacheBytes int64
@@ -70,7 +70,8 @@ const (
 	maxMemTable  = 1 << 30
 	// stateBlockSize is the uncompressed block size of the State profile, in bytes.
 	stateBlockSize = 16 << 10
-	// flushDelay is the maximum time from a range deletion to the flush that lets it free space.
+	// flushDelay is the maximum time between a range deletion and the next memtable flush. The
+	// deleted range's disk space cannot be freed before that flush.
 	flushDelay = 10 * time.Second
 )
 

@@ -12,17 +12,18 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// reclaimStepBytes limits the bottom-level tables that one step of Reclaim rewrites. Pebble's own
-// compactions and Close may have to wait for a step. Smaller steps would cost more flushes.
+// reclaimStepBytes limits the total size of the bottom-level SSTables that Reclaim compacts at a
+// time. A larger value would block Pebble's own compactions and Close for longer. A smaller value
+// would cause more flushes.
 const reclaimStepBytes = 128 << 20
 
 // errNoSpace reports that the output of a compaction might not fit on the disk.
 var errNoSpace = errors.New("not enough free disk space to compact some tables")
 
-// Reclaim rewrites the store's tables without the deleted and overwritten data that no open
-// snapshot needs. It works in steps, so it needs much less free space than the size of the store.
-// It skips a step whose output might take more than half of the free space, and returns an error
-// after the remaining steps.
+// Reclaim compacts the store to remove the deleted and overwritten data that no open snapshot
+// needs. It compacts one key range at a time, so it needs much less free space than the size of the
+// store. If a range's output might take more than half of the free space, Reclaim skips that range,
+// compacts the others and then returns an error.
 func (s *Store) Reclaim(ctx context.Context) error {
 	if err := s.gate.enter(); err != nil {
 		return err
@@ -70,10 +71,10 @@ func (s *Store) reclaimStep(ctx context.Context, lower []byte) (upper []byte, er
 			break
 		}
 		end = t.Largest.UserKey
-		// Pebble rewrites a bottom-level table only if a higher level overlaps it, but a table that
-		// was written while a snapshot was open may contain garbage of its own. Deleting a key
-		// that is too long to exist creates the overlap. A table without sequence numbers has only
-		// one version of each key.
+		// Force Pebble to rewrite this bottom-level table, which may hold old versions of keys that
+		// were kept for a snapshot. Pebble rewrites such a table only if a higher level overlaps it, so
+		// write a tombstone in its range. The tombstone's key is too long to match any real key. If
+		// LargestSeqNum is 0, the table has only one version of each key and needs no rewrite.
 		if t.LargestSeqNum != 0 {
 			key := make([]byte, kv.MaxKeySize+1)
 			copy(key, t.Smallest.UserKey)
@@ -94,7 +95,7 @@ func (s *Store) reclaimStep(ctx context.Context, lower []byte) (upper []byte, er
 // checkCompactionSpace returns errNoSpace if compacting [lower, upper] may write more than budget
 // bytes. A compaction frees its inputs only when it ends, and a full disk is fatal to the WAL.
 func (s *Store) checkCompactionSpace(ctx context.Context, levels [][]pebble.SSTableInfo, lower, upper []byte, budget uint64) error {
-	// Compactions take whole tables, so the range grows from level to level.
+	// A compaction reads every overlapping table in full, so the affected key range widens at each level.
 	var input uint64
 	for _, level := range levels {
 		from, to := lower, upper
@@ -139,8 +140,8 @@ func successor(key []byte) []byte { return append(bytes.Clone(key), 0) }
 func (s *Store) ShrinkWAL() error {
 	s.fs.noReuse.Add(1)
 	defer s.fs.noReuse.Add(-1)
-	// Each flush takes one file from Pebble's queue of at most maxMemTables+1, and adds the
-	// current file to it.
+	// Flush enough times to cycle through Pebble's queue of reusable WAL files, which holds at most
+	// maxMemTables+1. Each flush removes one file from the queue and adds the current WAL.
 	for range maxMemTables + 2 {
 		if err := s.Flush(); err != nil {
 			return err

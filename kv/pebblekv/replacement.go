@@ -33,8 +33,8 @@ type replacement struct {
 	table    *sstable.Writer
 	span     int    // index in SpanSet.Spans of the current table's span, or -1
 	hasTable []bool // whether each span in SpanSet.Spans has an SSTable yet
-	// closing receives the result of closing the previous table, which is synced while the next one
-	// is written.
+	// closing receives the result of closing the previous SSTable. That table is synced and closed in
+	// the background while the next one is written.
 	closing chan error
 	doneErr error // kv.ErrCommitted or kv.ErrClosed once the replacement has finished
 }
@@ -81,9 +81,9 @@ func (r *replacement) wrapError(err error) error {
 	return nil
 }
 
-// startTable finishes the current table and starts one for span. A table for one of SpanSet.Local
-// includes a range deletion for the old content. SpanSet.Data needs none, because Commit removes
-// its old content with IngestAndExcise.
+// startTable finishes the current SSTable and starts a new one for the span with the given index. If the
+// span is in SpanSet.Local, the table includes a range deletion that removes the span's old content.
+// SpanSet.Data needs no range deletion, because Commit removes its old content with IngestAndExcise.
 func (r *replacement) startTable(span int) error {
 	if err := r.finishTable(); err != nil {
 		return err
@@ -118,7 +118,7 @@ func (r *replacement) finishTable() error {
 	return err
 }
 
-// wait waits for the background close, if there is one.
+// wait blocks until the SSTable that is being closed in the background, if any, is closed.
 func (r *replacement) wait() error {
 	if r.closing == nil {
 		return nil
@@ -164,9 +164,10 @@ func (r *replacement) Commit(rows []kv.Row) error {
 	return r.wrapError(err)
 }
 
-// checkExciseBounds verifies that the blocks next to lower and upper are readable. Pebble reads
-// them during a flush to trim overlapping tables. If they were corrupt, it would retry forever and
-// stall all writes. Such corruption cannot be removed, so it is fatal.
+// checkExciseBounds verifies that the SSTable blocks next to lower and upper are readable. To
+// excise the range, Pebble must read those blocks during a flush. If they were corrupt, Pebble
+// would retry the flush forever and stall all writes. Replacing the range cannot remove such
+// corruption, so it is treated as fatal.
 func (s *Store) checkExciseBounds(lower, upper []byte) error {
 	err := errors.Join(s.probeBound(lower, (*pebble.Iterator).SeekLT), s.probeBound(upper, (*pebble.Iterator).SeekGE))
 	if err = markCorruption(err); !errors.Is(err, kv.ErrCorruption) {
@@ -191,8 +192,8 @@ func (s *Store) probeBound(key []byte, seek func(*pebble.Iterator, []byte) bool)
 	return errors.Join(it.Error(), it.Close())
 }
 
-// addRows writes each row to a separate table, so that no table covers unrelated keys that are
-// being written concurrently.
+// addRows writes each row to its own SSTable. A single table would also span the unrelated keys
+// between the rows, which may be receiving concurrent writes.
 func (r *replacement) addRows(rows []kv.Row) error {
 	rows = slices.Clone(rows)
 	slices.SortFunc(rows, func(a, b kv.Row) int { return bytes.Compare(a.Key, b.Key) })

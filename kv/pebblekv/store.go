@@ -80,8 +80,8 @@ func Open(dir string, opts Options) (*Store, error) {
 		s.db, err = openDB(dir, p)
 	}
 	if err == nil && !opts.ReadOnly {
-		// Remove uncommitted replacements left by a crash. This is safe only now that the directory
-		// is locked.
+		// Remove the staging files of Replace calls that a crash interrupted. This must happen after
+		// the directory is locked, because another process could otherwise be using the files.
 		if err = s.fs.RemoveAll(s.replacementDir()); err != nil {
 			err = errors.Join(err, s.db.Close())
 		}
@@ -204,8 +204,8 @@ func (s *Store) NewSnapshot() (kv.Snapshot, error) {
 	return n, nil
 }
 
-// Flush implements kv.Store. It returns the first failure, although Pebble keeps retrying in the
-// background.
+// Flush implements kv.Store. It returns an error as soon as one flush attempt fails, although
+// Pebble keeps retrying in the background.
 func (s *Store) Flush() error {
 	if err := s.gate.enter(); err != nil {
 		return err

@@ -95,9 +95,10 @@ func writeSyncMarks(fs vfs.FS, dir string, m syncMarks) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// markingFS is a file system that records a syncMark after every sync of a WAL or MANIFEST.
-// A mark is written only after the sync it describes, so an outdated mark is still true.
-// Commits therefore need not wait for the mark to be synced, nor fail if it cannot be written.
+// markingFS is a file system that records the synced length and checksum of a WAL or MANIFEST, as a
+// syncMark, after every sync. A mark is written only after the data is durable, so an outdated mark
+// merely understates the synced length. Commits therefore do not wait for the mark to be synced,
+// and do not fail if it cannot be written.
 type markingFS struct {
 	vfs.FS
 	dir  string
@@ -195,7 +196,8 @@ func (fs *markingFS) close() {
 	}
 }
 
-// markedFile is a WAL or MANIFEST. Pebble writes and syncs it from one goroutine at a time.
+// markedFile is a WAL or MANIFEST file whose length and checksum are recorded after each sync.
+// Pebble writes and syncs it from one goroutine at a time.
 type markedFile struct {
 	vfs.File
 	fs      *markingFS

@@ -42,8 +42,8 @@ func Verify(dir string) error {
 	return err
 }
 
-// TruncateWAL discards a corrupt write-ahead log from its first unreadable record on, which
-// loses synced batches. The caller must keep other processes from opening the store.
+// TruncateWAL truncates a corrupt write-ahead log at its first unreadable record. The batches from that
+// point on are lost, even if they were synced. The caller must keep other processes from opening the store.
 func TruncateWAL(e *CorruptWALError) error {
 	f, err := os.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -58,9 +58,9 @@ func TruncateWAL(e *CorruptWALError) error {
 	return writeSyncMarks(vfs.Default, dir, marks)
 }
 
-// verify checks the two files in which Pebble treats an unreadable record as a torn write: the
-// MANIFEST and the newest WAL. It returns the synced lengths and checksums from the SYNCED file,
-// omitting those that become invalid when Pebble opens dir.
+// verify checks the MANIFEST and the newest WAL for corruption. Pebble would mistake a corrupt
+// record in these two files for a torn write. verify returns the lengths and checksums recorded in
+// the SYNCED file, except those that will no longer be valid once Pebble opens dir.
 func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, error) {
 	if _, err := fs.Stat(dir); errors.Is(err, os.ErrNotExist) {
 		return syncMarks{}, nil
@@ -124,8 +124,9 @@ func verifyNewestWAL(fs vfs.FS, dir string, mark syncMark, log *slog.Logger) err
 	return err
 }
 
-// verifyRecords returns the length of a file's readable records and whether everything that was
-// synced is intact. It logs an unreadable tail that was not synced, which Pebble will discard.
+// verifyRecords returns the total length of a file's readable records and whether all synced data
+// is intact. If the file ends in unreadable data that was never synced, verifyRecords only logs
+// that, and Pebble later discards the data.
 func verifyRecords(fs vfs.FS, path string, mark syncMark, log *slog.Logger) (valid int64, intact bool, err error) {
 	f, err := fs.Open(path)
 	if err != nil {

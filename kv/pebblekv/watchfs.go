@@ -101,8 +101,9 @@ func (f *watchedFile) Write(p []byte) (int, error) {
 	return n, f.fs.check(err)
 }
 
-// Preallocate does nothing. Pebble would allocate more than a memtable for each WAL, so a flush on
-// a nearly full disk would consume space. Frequently synced WALs use zeroFilledFile instead.
+// Preallocate does nothing. Pebble would otherwise reserve more than a memtable's size for each new
+// WAL. Every flush starts a new WAL, so flushing could fill a nearly full disk. Frequently synced
+// WALs are extended by zeroFilledFile instead.
 func (f *watchedFile) Preallocate(_, _ int64) error { return nil }
 
 func (f *watchedFile) Sync() error     { return f.fs.check(f.File.Sync()) }
@@ -122,8 +123,8 @@ func (f *watchedFile) WriteAt(p []byte, at int64) (int, error) {
 
 // zeroFilledFile is a WAL file that is extended with zeros in advance. Syncing an overwrite is
 // faster than syncing an append, because the file system need not journal a new size. Pebble
-// recycles WALs for the same reason, but that does not help new files. Its reader treats trailing
-// zeros as the end of the log.
+// recycles WALs for the same reason, but that does not help new files. The zeros are harmless,
+// because Pebble treats them as the end of the log.
 type zeroFilledFile struct {
 	vfs.File
 	end    int64 // end offset of the data

@@ -22,7 +22,7 @@ func SystemClock() Clock {
 }
 
 const (
-	// maxMicroseconds is the upper bound of all times in the log.
+	// maxMicroseconds is the largest timestamp that a Raft log entry may have.
 	maxMicroseconds = transport.MaxMicroseconds
 	// clockSampleInterval is how often a leader samples the voters' wall clocks, in µs.
 	clockSampleInterval = int64(time.Minute / time.Microsecond)
@@ -33,10 +33,10 @@ const (
 	clockJumpSamples = 3
 )
 
-// leaderClock assigns the timestamps of one term. Log time, the wall time recorded in Raft log
-// entries, starts at the median wall time of a majority of the voters, advances with the monotonic
-// clock, and is corrected once per minute. If log time is ahead of wall time, it runs at half speed
-// until they meet, so it never stops or runs backward. All times are in µs.
+// leaderClock assigns timestamps to the Raft log entries of one term. The clock starts at the
+// median wall time of a majority of the voters and advances with the local monotonic clock. It is
+// resynchronized with the voters once per minute. If it is ahead of their wall time, it runs at
+// half speed until they catch up, so it never stops or runs backward. All times are in µs.
 type leaderClock struct {
 	read   Clock // only the monotonic reading is used
 	opened int64 // monotonic reading at the start of the term
@@ -70,7 +70,8 @@ func localOffset(read Clock) int64 {
 	return min(max(0, w.UnixMicro()), maxMicroseconds) - m.Microseconds()
 }
 
-// advanceTo ensures that later timestamps are at least now, a time already recorded in the log.
+// advanceTo ensures that future timestamps are not less than the given timestamp, which is already
+// in the Raft log.
 func (c *leaderClock) advanceTo(now int64) { c.last = max(c.last, now) }
 
 // timestamp returns the wall time to record in the next entry and the time since the term started.
@@ -82,8 +83,8 @@ func (c *leaderClock) timestamp() (wall, inTerm int64) {
 	return c.last, max(0, mono-c.opened)
 }
 
-// sampleDue reports whether the caller should sample the clocks now. It returns true once per
-// interval.
+// sampleDue reports whether it is time to read the voters' wall clocks again. It returns true once
+// per clockSampleInterval.
 func (c *leaderClock) sampleDue() bool {
 	mono := c.now()
 	if mono-c.sampledAt < clockSampleInterval {
@@ -122,9 +123,9 @@ type clockSample struct {
 // responded. An unreachable voter delays each leader change by this much.
 const clockStragglerWait = 20 * time.Millisecond
 
-// sampleClocks returns the median clock offset of at least a majority of the voters, so that one
-// wrong clock has no effect. Of two middle values it takes the lower, because a clock that is ahead
-// would expire data early.
+// sampleClocks reads the wall clocks of at least a majority of the voters and returns their median, as an
+// offset from the local monotonic clock. The median protects against one wrong clock. With an even number
+// of samples, it uses the lower middle value, because a clock that is ahead would expire data early.
 func (s *Shard) sampleClocks() (int64, error) {
 	others, need := s.raft().OtherVoters()
 	offsets := []int64{localOffset(s.node.cfg.Clock)}

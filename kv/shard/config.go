@@ -26,17 +26,17 @@ type NodeConfig struct {
 	// ClusterID has at most 64 bytes. Connections from other clusters are rejected. It may be empty
 	// for a standalone node.
 	ClusterID string
-	// Dial connects to the peer port of a node, which must pass connections that start with
-	// HandshakeMagic to Node.Accept. An error that matches syscall.ECONNREFUSED means that the node
-	// is down. If Dial is nil, every group has a single voter.
+	// Dial connects to another node's peer port. That node must call Node.Accept for connections that
+	// start with HandshakeMagic. An error that matches syscall.ECONNREFUSED means that the node is
+	// down. If Dial is nil, every Raft group has a single voter.
 	Dial func(ctx context.Context, nodeID string) (net.Conn, error)
 	// Logger receives shard and Raft events. By default they are discarded.
 	Logger *slog.Logger
 	// Clock provides entry timestamps. The default is SystemClock.
 	Clock Clock
-	// Heartbeat is Raft's heartbeat, election and lease timeout if Dial is nil. A replica then
-	// becomes leader one to two timeouts after it starts. The default is 50 ms and the minimum 10
-	// ms.
+	// Heartbeat is Raft's heartbeat, election and lease timeout on a standalone node, where Dial is
+	// nil. Such a node's replicas become leaders one to two timeouts after they start. The default is
+	// 50 ms and the minimum 10 ms.
 	Heartbeat time.Duration
 	// PeerHeartbeat is used instead of Heartbeat if Dial is set, and must be at least Heartbeat.
 	// The default of 1 s tolerates GC and scheduler pauses. A leader whose process exits is
@@ -51,29 +51,30 @@ type NodeConfig struct {
 // Limits holds the resource limits of a node. A zero field selects the default, given in
 // parentheses.
 type Limits struct {
-	// EntryCommands (4,096, also the maximum) and EntryBytes (1 MiB) limit one log entry. A larger
-	// command gets an entry of its own.
+	// EntryCommands limits the commands in one Raft log entry; its default and maximum is 4,096. EntryBytes
+	// (default 1 MiB) limits the entry's size. A command larger than EntryBytes gets an entry of its own.
 	EntryCommands, EntryBytes int
 	// MaxInflight (default 2) limits the proposed but unapplied entries of a shard. A limit of 2
 	// lets one entry be synced while the previous one is applied.
 	MaxInflight int
-	// QueueCommands (32,768) and QueueBytes (64 MiB) limit the pending proposals of a shard.
+	// QueueCommands (default 32,768) and QueueBytes (default 64 MiB) limit the pending proposals of a shard.
 	QueueCommands, QueueBytes int
-	// LogBytes (256 MiB) is the total log size at which the node flushes the state so that it can
-	// truncate the logs.
+	// LogBytes (default 256 MiB) is the combined size of the node's Raft logs at which the node
+	// flushes the state store, so that the logs can be truncated.
 	LogBytes int64
-	// KeepEntries (1,024) and KeepBytes (16 MiB) limit the applied entries that each log keeps for
-	// lagging followers. The last entry is always kept.
+	// KeepEntries (default 1,024) and KeepBytes (default 16 MiB) limit the applied entries that each
+	// Raft log keeps for lagging followers. The last entry is always kept.
 	KeepEntries uint64
 	KeepBytes   int64
-	// PinBytes (4 GiB) is the size at which a log is truncated even if the recipient of a snapshot
-	// has not caught up. That replica then needs another snapshot.
+	// PinBytes (default 4 GiB) limits how large a Raft log may grow while it keeps entries for a
+	// follower that is catching up from a snapshot. At this size, the log is truncated anyway, and
+	// the follower needs another snapshot.
 	PinBytes int64
 	// TransferBytes limits the combined rate of outgoing snapshots, in bytes per second. By
 	// default, the rate is unlimited.
 	TransferBytes int64
-	// StoreTimeout (10 s) is how long a write of log entries, a term or a vote may take before the
-	// replica fails. The thresholds for detecting a slow disk are derived from it.
+	// StoreTimeout (default 10 s) is how long a write of log entries, a term or a vote may take
+	// before the replica fails. The thresholds for detecting a slow disk are derived from it.
 	StoreTimeout time.Duration
 }
 
@@ -127,8 +128,9 @@ func (c *NodeConfig) validate() error {
 	return nil
 }
 
-// raftTimeout returns Raft's heartbeat, election and lease timeout. It cannot depend on the current
-// members, because Raft cannot change its lease timeout while it runs.
+// raftTimeout returns Raft's heartbeat, election and lease timeout. The value depends on whether
+// the node can have peers, not on whether it has any now, because Raft cannot change its lease
+// timeout while it runs.
 func (c *NodeConfig) raftTimeout() time.Duration {
 	if c.Dial == nil {
 		return c.Heartbeat

@@ -23,8 +23,8 @@ type diskTransfers struct {
 	last int64      // time of the last transfer, from diskmon.Monitor.Now, or 0
 }
 
-// watchDisk moves all leaders off this node while its disk is unhealthy. That includes idle
-// leaders, whose next write would stall.
+// watchDisk transfers the leadership of all shards to other nodes while this node's disk is
+// unhealthy. It includes idle shards, because their next write would stall.
 func (n *Node) watchDisk() {
 	ticker := time.NewTicker(n.disk.CheckInterval())
 	defer ticker.Stop()
@@ -60,7 +60,8 @@ func (n *Node) DiskProblem() string {
 	return problem
 }
 
-// transferForDisk transfers leadership if this replica has it and another voter can take over.
+// transferForDisk responds to a disk problem by transferring leadership, if this replica is the
+// leader and another voter can take over.
 func (s *Shard) transferForDisk(problem string, stalled bool) {
 	transfers := &s.diskTransfers
 	if s.raft().State() != raft.Leader || s.fault.get() != nil || !transfers.mu.TryLock() {

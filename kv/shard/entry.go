@@ -29,8 +29,9 @@ const (
 // logEntry is the decoded payload of a Raft command entry.
 type logEntry struct {
 	kind entryKind
-	// term is the term in which the timestamps were assigned. A replica that loses and regains
-	// leadership may append the entry in a later term, in which inTerm is meaningless.
+	// term is the Raft term in which the entry's timestamps were assigned. If the replica loses and
+	// regains leadership, it may append the entry in a later term. inTerm is then invalid, because it
+	// was measured from the start of the earlier term.
 	term     uint64
 	wall     int64 // log time, in µs since the Unix epoch
 	inTerm   int64 // µs since the leader started its term
@@ -58,7 +59,7 @@ func (e logEntry) encode() []byte {
 	return b
 }
 
-// decodeEntry decodes an entry whose commands share memory with b.
+// decodeEntry decodes a log entry. The commands in the result share memory with b.
 func decodeEntry(b []byte) (logEntry, error) {
 	if len(b) < 2 || b[0] != entryVersion {
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an unknown version", len(b))

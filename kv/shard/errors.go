@@ -48,8 +48,8 @@ var (
 )
 
 // IsCorrupt reports whether err means that a replica's data is corrupt or lost, so that the replica
-// must be rebuilt from the leader. Rows written by a newer version do not count, because a rebuild
-// would receive them again.
+// must be rebuilt from the leader. It returns false for rows that are unreadable because a newer
+// version of Liana wrote them, since a rebuild would copy the same rows again.
 func IsCorrupt(err error) bool {
 	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, snapshot.ErrUnknownRow) || errors.Is(err, ErrLogLost)
 }

@@ -18,14 +18,16 @@ type freshness struct {
 	marks   []freshnessMark // leader indexes that this replica has not applied yet, oldest first
 }
 
-// freshnessMark states that an applied index covers all writes acknowledged before a given time.
+// freshnessMark pairs a Raft index with a time. A replica that has applied the index has every
+// write that was acknowledged before that time.
 type freshnessMark struct {
 	applied uint64
 	before  time.Time
 }
 
-// maxFreshnessMarks limits how many of the leader's applied indexes a lagging replica remembers.
-// Further indexes are ignored, which can only overestimate the staleness.
+// maxFreshnessMarks limits how many applied indexes from the leader's heartbeats a follower
+// remembers while it catches up to them. Dropping further indexes is safe, because the follower
+// then only appears staler than it is.
 const maxFreshnessMarks = 64
 
 func (f *freshness) addMark(m freshnessMark) {

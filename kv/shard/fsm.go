@@ -24,8 +24,8 @@ type writePolicy struct {
 	maxDeferred int // maximum number of entries that a DeferredWriter may leave unwritten
 }
 
-// maxDeferredEntries limits the entries that are applied in memory but not yet written to the
-// store. After a restart they must be replayed, and MaySplit must scan them.
+// maxDeferredEntries limits the Raft entries that are applied in memory but not yet written to the store.
+// The limit bounds the work of replaying those entries after a restart and of scanning them in MaySplit.
 const maxDeferredEntries = 1024
 
 // fsm adapts a statemachine.Machine to raft.BatchingFSM. It stores configuration entries itself,
@@ -48,8 +48,8 @@ type fsm struct {
 	unwritten int // entries applied since the last write
 	isLeader  bool
 	children  []pendingChild // child replicas that the next write must create for splits
-	// installedAt is the last entry of the latest installed snapshot, or zero once a later entry
-	// has been written.
+	// installedAt holds the Raft index and term of the most recently installed snapshot. It is reset
+	// to zero once the effects of a later entry are written to the store.
 	installedAt installedRow
 
 	written      atomic.Pointer[snapshot.Position]
@@ -92,8 +92,9 @@ func newFSM(shard uint32, store kv.Store, m statemachine.Machine, f *fault, time
 	return s, nil
 }
 
-// ApplyBatch applies, writes and publishes entries, skipping those that were applied before a
-// restart. After a failure it applies nothing more, so a restart resumes from the last write.
+// ApplyBatch applies Raft entries, writes their effects to the store and makes them visible to
+// readers. It skips entries that were already applied before a restart. After a failure it applies
+// nothing more, so a restart resumes from the last state that was written.
 func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	s.timers.Apply.Start()
 	defer s.timers.Apply.Stop()
@@ -154,7 +155,8 @@ func (s *fsm) publishUnwritten() bool {
 	return true
 }
 
-// flush writes all applied entries to the store and calls do before anything else is applied.
+// flush writes the effects of all applied entries to the store and then runs the do callback. No
+// entries are applied until the callback returns.
 func (s *fsm) flush(do func()) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -247,8 +249,9 @@ func (s *fsm) writeBatch() error {
 		return fmt.Errorf("shard %v: record applied index %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
 	if s.installedAt != (installedRow{}) {
-		// The log now continues from the snapshot, so delete the installedRow. Otherwise, a restart
-		// after truncation would conclude that the log conflicts with the snapshot and delete the log.
+		// An entry after the installed snapshot has been applied, so delete the record of the
+		// installation. If the record remained and the Raft log were later truncated, the next restart
+		// would wrongly conclude that the log conflicts with the snapshot, and would delete the log.
 		if err := b.Delete(stateRowKey(stateInstalled, s.shard)); err != nil {
 			return fmt.Errorf("shard %v: snapshot installation record: %w", ids.Shard(s.shard), err)
 		}

@@ -21,8 +21,9 @@ const maxClusterID = 64
 
 const stableIdentityKey = "stamp"
 
-// loadIdentity returns the identity that the three stores share, or creates one if they are all
-// new. The stable store is written last, so its identity record marks a complete initialization.
+// loadIdentity returns the node identity that is recorded in the state, log and stable stores, or
+// creates one if all three are new. It writes the stable store last, so an identity there means
+// that initialization has completed.
 func loadIdentity(state, log kv.Store, stable *stablestore.Store, wanted string) (identity, error) {
 	b, err := stable.Get([]byte(stableIdentityKey))
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {

@@ -14,7 +14,8 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// Snapshot implements raft.FSM. Raft never needs to take a snapshot, because the state is stored.
+// Snapshot implements raft.FSM. It never creates a snapshot, because the state machine already
+// keeps its state on disk.
 func (s *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
 
 // OpenSnapshot captures the stored state for sending to another replica, and protects later log
@@ -65,8 +66,9 @@ func (s *fsm) ValidateKey(key []byte) error {
 	return nil
 }
 
-// Restore implements raft.FSM. r holds only the handle of a snapshot that was already received.
-// Restore rejects a snapshot older than the applied index and skips one at exactly that index.
+// Restore implements raft.FSM. r contains no snapshot data, only a reference to a snapshot that
+// ReceiveSnapshot has already received. Restore rejects a snapshot older than the applied index and
+// skips one at exactly that index.
 func (s *fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	b, err := io.ReadAll(io.LimitReader(r, snapshot.MaxHandleBytes))
@@ -118,8 +120,8 @@ func (s *fsm) install(h snapshot.Handle) error {
 	})
 }
 
-// reload resumes from an installed snapshot. Any error stops the replica, because the state
-// machine's in-memory state no longer matches the store.
+// reload resets the in-memory state after a snapshot has been installed in the store. Any error
+// stops the replica, because the in-memory state then no longer matches the store.
 func (s *fsm) reload(p snapshot.Position) error {
 	s.applied, s.unwritten = p, 0
 	s.installedAt = installedRow{p.Index, p.Term}

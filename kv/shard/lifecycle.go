@@ -57,7 +57,7 @@ func (s *Shard) raft() *override.Raft { return s.instance.Load() }
 
 func (s *Shard) storeTimeout() time.Duration { return s.node.cfg.Limits.StoreTimeout }
 
-// supervise owns the replica's goroutines and stops them in order when it is closed or fails.
+// supervise runs the replica's goroutines, and stops them in order when the replica is closed or fails.
 func (s *Shard) supervise() {
 	defer close(s.done)
 	var wg sync.WaitGroup
@@ -112,7 +112,8 @@ func (s *Shard) serve() error {
 	}
 }
 
-// restartRaft starts a new Raft instance after the snapshot at index replaced a divergent log.
+// restartRaft starts a new Raft instance. It is called after installing the snapshot at index has
+// discarded a conflicting local log.
 func (s *Shard) restartRaft(index uint64) error {
 	old := s.raft()
 	// Let the old instance acknowledge the snapshot, or the leader would send it again.
@@ -152,7 +153,7 @@ func (s *Shard) waitForStalledApply() {
 	}
 }
 
-// drain waits up to half the store timeout for pending proposals and reads.
+// drain waits for pending proposals and reads to finish, for at most half of s.storeTimeout.
 func (s *Shard) drain() {
 	pollUntil(s.storeTimeout()/2, func() bool {
 		return s.queue.empty() && s.proposer.futures.Load() == 0 && !s.readIndex.running()

@@ -65,8 +65,8 @@ func (s *Shard) Progress(ctx context.Context) []Member {
 }
 
 // AddLearner adds a non-voting replica. It is idempotent. The learner receives a snapshot if the
-// log is long or the shard was split. The leader first applies its whole log, because an unapplied
-// entry could contain a split.
+// log is long or the shard has ever split. To know whether the shard has split, the leader first
+// applies its whole log.
 func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 	err := s.reconfigure(ctx, "apply the log before adding", replica, s.raft().Barrier)
 	if err != nil {

@@ -39,8 +39,8 @@ type Node struct {
 	stop           chan struct{}
 	wg             sync.WaitGroup
 
-	// replicaMu is held while a replica is created, started or destroyed. It is separate from mu
-	// because these operations wait for the disk, and heartbeats must not.
+	// replicaMu is held while a replica is created, started or destroyed. These operations wait for
+	// the disk, so holding mu instead would block heartbeats.
 	replicaMu sync.Mutex
 
 	mu     sync.Mutex
@@ -48,9 +48,9 @@ type Node struct {
 	shards map[uint32]*Shard
 }
 
-// OpenNode opens a node, or initializes one if all three stores are new. It returns ErrForeignStore
-// if the stores do not belong together, and kv.ErrLocked if another process is using the stable
-// store.
+// OpenNode opens a node, or initializes one if its state, log and stable stores are all new. It
+// returns ErrForeignStore if the stores do not belong to the same node, and kv.ErrLocked if another
+// process is using the stable store.
 func OpenNode(cfg NodeConfig) (*Node, error) {
 	cfg.setDefaults()
 	if err := cfg.validate(); err != nil {

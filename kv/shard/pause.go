@@ -34,8 +34,8 @@ func (p *pauseDetector) run(stop <-chan struct{}) {
 	}
 }
 
-// lastPause returns the time at which the last pause ended. It also checks for a new pause, because
-// after the process resumes, a read request may call it before the ticker goroutine runs.
+// lastPause returns the time at which the process last resumed from a pause. It also detects a
+// pause itself, because a read request may run before the ticker goroutine has noticed the pause.
 func (p *pauseDetector) lastPause() int64 {
 	if now := p.now(); now-p.lastTick.Load() > int64(p.limit) {
 		p.resumedAt.Store(now)
@@ -43,6 +43,7 @@ func (p *pauseDetector) lastPause() int64 {
 	return p.resumedAt.Load()
 }
 
-// WasPaused reports whether the process has paused since the last successful ReadIndex. If so, the
-// age that Leader returns cannot be trusted. It is cheap enough to call for every read.
+// WasPaused reports whether the process was suspended or starved of CPU since the last successful
+// ReadIndex. If so, the result of s.Leader may be more out of date than it reports. WasPaused is
+// cheap enough to call for every read.
 func (s *Shard) WasPaused() bool { return s.verifiedAt.Load() < s.node.pauses.lastPause() }

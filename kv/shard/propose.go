@@ -19,8 +19,9 @@ import (
 // openTermRetryDelay is how long a new leader waits to retry if it fails to commit its first entry.
 const openTermRetryDelay = 20 * time.Millisecond
 
-// minPipelinedCommands is how many commands must be queued before a group with several replicas
-// proposes an entry while another is in flight. Each entry costs as much as dozens of commands.
+// minPipelinedCommands is the number of queued commands needed to propose an entry while another is
+// in flight, in a group with several replicas. Smaller entries are wasteful, because an entry's
+// overhead equals that of dozens of commands.
 const minPipelinedCommands = 64
 
 // proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership and
@@ -148,7 +149,7 @@ func (p *proposer) run() {
 }
 
 // onStored is called by Raft's main goroutine after it has stored n command entries. n may include
-// entries from another term. That is harmless: the next entry is only proposed a little early.
+// entries from another term, which at worst makes the proposer send its next entry a little early.
 func (p *proposer) onStored(n int) {
 	p.stored.Add(int64(n))
 	p.queue.wakeProposer()
@@ -173,8 +174,8 @@ func (p *proposer) startClockSample() {
 	})
 }
 
-// handleClockSample proposes the term's first entry, or corrects the clock if that was already
-// done.
+// handleClockSample uses a sample of the voters' clocks to timestamp and propose the term's first
+// entry. If that entry was already proposed, it adjusts the leader's clock instead.
 func (p *proposer) handleClockSample(sample clockSample) {
 	switch {
 	case sample.epoch != p.epoch || !p.isLeader:
@@ -193,7 +194,8 @@ func (p *proposer) handleClockSample(sample clockSample) {
 func (p *proposer) proposeOpenTerm(offset int64) {
 	p.termClock = newLeaderClock(p.clock, offset)
 	wall, _ := p.termClock.timestamp()
-	// The term is not known for certain yet, and the FSM does not need it for this kind of entry.
+	// Leave the entry's term unset. It is not known for certain yet, and the FSM does not need it for
+	// kindOpenTerm.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
 	epoch, future := p.epoch, p.raft().Apply(data, 0)
 	p.await(future, func(r applyResult, err error) {
@@ -228,9 +230,9 @@ func (p *proposer) stepDown() {
 	p.fsm.setLeader(false)
 }
 
-// dispatch batches queued commands into an entry, unless a sync is in progress or too many entries
-// are in flight. An entry thus holds the commands that arrived during the previous sync, which all
-// groups share.
+// dispatch batches queued commands into a log entry, unless the node's shared log store is syncing
+// or too many entries are in flight. Each entry therefore holds the commands that arrived during
+// the previous sync.
 func (p *proposer) dispatch() {
 	p.queue.setWakeOnPush(true)
 	for p.open {
@@ -328,9 +330,10 @@ func (p *proposer) abandon(reason error) {
 	}
 }
 
-// Propose replicates cmd, which has 1 to MaxCommandBytes bytes, and returns the machine's result
-// once it is visible to local readers. Concurrent commands share log entries. The caller must not
-// modify cmd during the call, or at all after kv.ErrOutcomeUnknown.
+// Propose replicates cmd, which has 1 to MaxCommandBytes bytes, and returns the state machine's
+// result once the write is visible to local readers. Concurrent commands share log entries. The
+// caller must not modify cmd during the call. If the error is kv.ErrOutcomeUnknown, cmd may still
+// be in use and must never be modified.
 //
 // See Proposal.Wait for the errors returned if ctx ends first.
 func (s *Shard) Propose(ctx context.Context, cmd []byte) (any, error) {
@@ -357,8 +360,8 @@ func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal,
 	return s.queue.push(ctx, cmd, class)
 }
 
-// Tick replicates an empty entry and waits until it is applied. This advances the log time, which
-// triggers time-based work such as expiry.
+// Tick replicates an empty entry and waits until it is applied. The entry's timestamp advances the
+// shard's replicated clock, which triggers time-based work such as expiry.
 func (s *Shard) Tick(ctx context.Context) error {
 	p, err := s.queue.push(ctx, nil, System)
 	if err != nil {

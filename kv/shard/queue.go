@@ -25,8 +25,8 @@ type Class uint8
 const (
 	// Client proposals are rejected with ErrBusy if the queue is full or congested.
 	Client Class = iota
-	// System proposals, such as outbox deliveries and job steps, bypass the limits. Their producers
-	// must bound their number.
+	// System proposals, such as updates from other shards and background job steps, bypass the queue
+	// limits. Callers must limit how many they submit.
 	System
 )
 
@@ -50,8 +50,9 @@ func (p *Proposal) Done() <-chan struct{} { return p.done }
 // Result returns the same values as Propose. It must be called only after Done is closed.
 func (p *Proposal) Result() (any, error) { return p.result, p.err }
 
-// Wait waits for the result. If ctx ends while the command is still queued, Wait withdraws it and
-// returns the context's error. If it ends later, the error also matches kv.ErrOutcomeUnknown.
+// Wait waits for the result. If ctx ends while the command is still queued, Wait withdraws the
+// command and returns ctx's error. If the command has already been passed to Raft, the error also
+// matches kv.ErrOutcomeUnknown.
 func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	select {
 	case <-p.done:
@@ -69,8 +70,8 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	}
 }
 
-// expired returns the error of the proposal's context. It also compares the deadline with now,
-// because the timer of a context fires late in an overloaded process.
+// expired returns an error if the proposal's context is done or past its deadline. It checks the
+// deadline explicitly, because context timers fire late in an overloaded process.
 func (p *Proposal) expired(now time.Time) error {
 	if deadline, ok := p.ctx.Deadline(); ok && !now.Before(deadline) {
 		return context.DeadlineExceeded
@@ -155,8 +156,8 @@ func (q *queue) wakeProposer() {
 	}
 }
 
-// take dequeues proposals up to the given limits, but at least one if there is any, and appends
-// them to dst. It drops expired proposals.
+// take moves proposals from the queue to dst, up to the count and byte limits. It takes the first
+// proposal even if that exceeds a limit. It drops expired proposals.
 func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -227,8 +228,8 @@ func (q *queue) open() {
 	q.mu.Unlock()
 }
 
-// close fails queued and future proposals with reason. Any reason other than kv.ErrNotLeader is
-// permanent.
+// close fails queued and future proposals with the given error. The queue can be reopened only if
+// that error is kv.ErrNotLeader.
 func (q *queue) close(reason error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -260,9 +261,9 @@ func (q *queue) length() int {
 	return q.queued
 }
 
-// gather yields the CPU while the queue keeps growing, up to count proposals. This lets callers
-// that just received a result join the next entry. It never sleeps, so a lone caller pays for only
-// one yield.
+// gather yields the CPU until the queue stops growing or its length reaches count. This gives
+// callers that just received a result time to add their next command to the same entry. It never
+// sleeps, so a single caller is delayed by only one yield.
 func (q *queue) gather(count int) {
 	for last := 0; ; {
 		n := q.length()

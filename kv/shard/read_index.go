@@ -95,8 +95,8 @@ func (c *readIndexer) running() bool {
 }
 
 // checkLeadership confirms leadership with a quorum. Unlike standard ReadIndex, it need not wait
-// for the commit index to be applied: a leader applies writes before it acknowledges them, and
-// applies those of earlier leaders before it sets openTerm.
+// for the commit index to be applied. A leader applies its own writes before acknowledging them,
+// and the writes of earlier leaders before it serves requests.
 func (s *Shard) checkLeadership() error {
 	if err := s.fault.get(); err != nil {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)

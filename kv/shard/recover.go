@@ -170,9 +170,9 @@ func (n *Node) TruncateApplied(id uint32) error {
 	return n.cfg.Log.Flush()
 }
 
-// Recover makes a stopped replica the only member of its group and appends commands to its log. If
-// the replica is already the only member, Recover does nothing and returns false. Unlike
-// raft.RecoverCluster, it does not replay the log.
+// Recover makes a stopped replica the only member of its group and appends the given commands to
+// its log. If the replica is already the only member, Recover does nothing and returns false.
+// Unlike raft.RecoverCluster, it does not replay the log.
 func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 	r, err := n.openOffline(id)
 	if err != nil {
@@ -190,15 +190,17 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
 	}}
 	if len(commands) > 0 {
-		// The entry has term 0 and reuses the last timestamp, so it does not advance the clocks.
+		// Leave logEntry's term at 0 and reuse the last applied timestamp, so that the entry does not
+		// advance the shard's replicated clocks.
 		e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
 		logs = append(logs, &raft.Log{Index: r.LastIndex + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 	}
-	// Do not delete the installedRow. If StoreLogs fails, checkLog needs that row to accept an empty log.
+	// Keep the row that records the last installed snapshot. If StoreLogs fails, checkLog needs that
+	// row to accept an empty log.
 	return true, r.log.StoreLogs(logs)
 }
 
-// RecoverLog makes a stopped sole voter usable after the end of its log or its term was lost. It
+// RecoverLog repairs a stopped replica that has lost its stored term or the end of its log. It
 // appends the given commands to the log, so that they are applied before any new proposal. It fails
 // if the shard has other voters.
 func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
@@ -221,9 +223,9 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 	return r.log.StoreLog(&raft.Log{Index: r.LastIndex + 1, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 }
 
-// adoptStateAsSnapshot records the stored state as an installed snapshot if the Raft log ends
-// before the applied index, and otherwise does nothing. When the replica is next opened, its log is
-// discarded and resumes after the applied index.
+// adoptStateAsSnapshot repairs a replica whose Raft log ends before its applied index, and does
+// nothing to other replicas. It marks the stored state as an installed snapshot, so that the next
+// open discards the log and continues from the applied index.
 func (n *Node) adoptStateAsSnapshot(id uint32) error {
 	r, err := readOffline(n.cfg.State, n.committer, id)
 	if err != nil {
@@ -239,8 +241,8 @@ func (n *Node) adoptStateAsSnapshot(id uint32) error {
 	return n.cfg.State.Flush()
 }
 
-// CountUnapplied returns the number of commands in the Raft logs of a stopped node that its state
-// has not applied. It only reads the stores.
+// CountUnapplied returns the number of unapplied commands in the Raft logs of a stopped node. It
+// does not modify the stores.
 func CountUnapplied(state, log kv.Store) (count int, err error) {
 	shards, err := listReplicas(state)
 	if err != nil {
@@ -261,9 +263,9 @@ func CountUnapplied(state, log kv.Store) (count int, err error) {
 // VerifyStable checks the stable store at path. It returns ErrStableCorrupt if it is corrupt.
 func VerifyStable(path string) error { return stablestore.Verify(path) }
 
-// ResetStable replaces the stable store at path with one that belongs to state and has no terms or
-// votes. Forgetting votes is safe only if each replica on the node is the only voter of its shard.
-// The caller must then call Node.RecoverLog for each shard.
+// ResetStable replaces the stable store at path with one that has the state store's node identity,
+// but no terms or votes. Forgetting votes is safe only if each replica on the node is the only
+// voter of its shard. The caller must then call Node.RecoverLog for each shard.
 func ResetStable(path string, state kv.Reader) error {
 	encoded, err := state.Get(nil, stateIdentityKey())
 	if err != nil {

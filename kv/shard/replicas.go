@@ -26,7 +26,8 @@ func (n *Node) NewReplica(shard uint32) (string, error) {
 	return ids.Replica(n.identity.nodeID, row.number), nil
 }
 
-// createReplica creates a replica with a new number, so that it inherits no log or vote.
+// createReplica creates a replica with a new random ID, so that it inherits no log or vote from an
+// earlier replica of the shard.
 func (n *Node) createReplica(shard uint32, origin replicaOrigin) (replicaRow, error) {
 	row := replicaRow{origin: origin, number: randomNumber()}
 	if err := raftlog.Clear(n.cfg.Log, shard); err != nil {
@@ -56,8 +57,9 @@ func readReplica(state kv.Reader, shard uint32) (row replicaRow, err error) {
 	return row, nil
 }
 
-// readUsableReplica is like readReplica, but treats an interrupted bootstrap as ErrNoReplica. Raft
-// saves the term before the first entry, and can neither bootstrap nor elect after a crash in between.
+// readUsableReplica is like readReplica, but returns ErrNoReplica if the replica's bootstrap was
+// interrupted. hashicorp/raft saves the term and then the first entry. After a crash between the
+// two, it can neither bootstrap again nor elect a leader.
 func readUsableReplica(state kv.Reader, shard uint32) (replicaRow, error) {
 	row, err := readReplica(state, shard)
 	if err == nil && row.origin == replicaBootstrapping {
@@ -96,11 +98,12 @@ func (n *Node) ReplicaOf(shard uint32) (string, error) {
 	return ids.Replica(n.identity.nodeID, row.number), nil
 }
 
-// DestroyReplica deletes the state, metadata and log of a stopped replica. parts are the spans of
-// its state. It returns ErrRunning if the replica has not fully stopped.
+// DestroyReplica deletes the state, metadata and log of a stopped replica. parts holds the key
+// spans of its state. It returns ErrRunning if the replica has not fully stopped.
 //
-// If corrupt is set, the spans are excised, so that not even compactions read them again. Excising
-// flushes the whole store, so a healthy replica is deleted with range deletions instead.
+// If corrupt is true, the spans are removed with Pebble's excise operation, so that not even
+// compactions read them again. That operation flushes the whole store, so a healthy replica is
+// removed with range deletions instead.
 func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) error {
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()
@@ -108,7 +111,8 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 		return fmt.Errorf("shard %v: destroy: %w", ids.Shard(shard), err)
 	}
 	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
-	// Delete the state first. Once the replica row is gone, a leftover log or vote is never used.
+	// Delete the state first, including the row that records the replica's existence. If a crash then
+	// leaves the Raft log or vote behind, they are never used.
 	parts.Local = slices.Clone(parts.Local)
 	for _, row := range []byte{stateApplied, stateReplica, stateInstalled} {
 		key := stateRowKey(row, shard)

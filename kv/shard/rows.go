@@ -111,7 +111,7 @@ func decodeIdentity(b []byte) (identity, error) {
 	return s, nil
 }
 
-// holdsOnly reports whether store has no keys other than key.
+// holdsOnly reports whether store is empty apart from the given key.
 func holdsOnly(store kv.Store, key []byte) (bool, error) {
 	it, err := store.NewIter(kv.Span{})
 	if err != nil {
@@ -124,8 +124,8 @@ func holdsOnly(store kv.Store, key []byte) (bool, error) {
 	return only, errors.Join(it.Error(), it.Close())
 }
 
-// installedRow records the last entry of an installed snapshot until a later entry is written.
-// While the row exists, the log may be empty or may conflict with the snapshot.
+// installedRow records the index and term of an installed Raft snapshot. The row is deleted once a later
+// entry is written. While the row exists, the Raft log may be empty or may conflict with the snapshot.
 type installedRow struct{ index, term uint64 }
 
 func (r installedRow) encode() []byte {

@@ -112,9 +112,9 @@ func (s *Shard) open(cfg Config) error {
 		return err
 	}
 	if s.fsm.installedAt != (installedRow{}) {
-		// Rewrite the replica row to force a sync. A split creates a replica in an unsynced batch.
-		// Offline recovery does not replay the parent's log, so that batch must be durable before
-		// the replica acknowledges anything.
+		// Rewrite the replica row to sync the store. If a split created this replica, it did so in an
+		// unsynced batch. That batch must be durable before the replica acknowledges anything, because
+		// offline recovery does not replay the parent shard's log to recreate it.
 		if err := writeReplica(s.node.cfg.State, s.id, row); err != nil {
 			return err
 		}
@@ -147,8 +147,8 @@ func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.Pos
 	return nil
 }
 
-// onInstall discards a log that conflicts with an installed snapshot, and requests a restart of
-// Raft if that log reached the snapshot's index.
+// onInstall discards the Raft log if it conflicts with an installed snapshot. If the discarded log
+// had entries at or beyond the snapshot's index, onInstall also requests a restart of Raft.
 func (s *Shard) onInstall(r installedRow) error {
 	discarded, last, err := s.log.DiscardStale(r.index, r.term)
 	if err == nil && discarded && last >= r.index {
@@ -161,9 +161,9 @@ func (s *Shard) onInstall(r installedRow) error {
 // Close stops the replica and waits for its goroutines. In-flight proposals that do not finish in
 // time fail with kv.ErrOutcomeUnknown.
 //
-// An error means that a store call is stuck. The replica cannot be restarted or destroyed until
-// that call returns, because the call could overwrite the data of the next replica of the shard on
-// this node.
+// Close returns an error if a call to the storage engine hangs. The replica cannot be restarted or
+// destroyed until that call returns, because a late write could overwrite the data of the replica's
+// successor on this node.
 func (s *Shard) Close() error {
 	s.closeOnce.Do(func() { close(s.closing) })
 	<-s.done
@@ -191,9 +191,9 @@ func (s *Shard) unregister() {
 // Fail stops the replica with err. The caller uses it after finding corruption in the state.
 func (s *Shard) Fail(err error) { s.fault.set(fmt.Errorf("shard %v: %w", ids.Shard(s.id), err)) }
 
-// Flush writes all applied entries to the state store and calls do before anything else is applied.
-// do must not block. If the store is stuck, Flush returns kv.ErrStopped after Limits.StoreTimeout,
-// so that readers cannot block process shutdown.
+// Flush writes all applied entries to the state store and runs the callback before anything else is
+// applied. The callback must not block. If the store hangs, Flush returns kv.ErrStopped after
+// Limits.StoreTimeout, so that its callers cannot block process shutdown.
 func (s *Shard) Flush(do func()) error {
 	var decided atomic.Bool // set when the callback starts or the timeout fires
 	done := make(chan error, 1)

@@ -17,7 +17,8 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// pendingChild is a replica that results from a split. The next write to the state store creates it.
+// pendingChild describes the local replica of a shard that was just split off. The next write to
+// the state store creates the replica.
 type pendingChild struct {
 	child uint32
 	at    snapshot.Position
@@ -42,8 +43,8 @@ func (s *fsm) handleEffects() error {
 // maxSplitScan limits the number of entries that MaySplit reads.
 const maxSplitScan = 4096
 
-// MaySplit reports whether log may hold a split that WasSplit does not reflect yet. It returns true
-// if it cannot tell.
+// MaySplit reports whether the Raft log may hold a split command whose effect has not been written
+// to the state store yet. If in doubt, it returns true.
 func (s *fsm) MaySplit(log *raftlog.Log) bool {
 	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {
@@ -92,8 +93,8 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
 		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
 	case err == nil && !bytes.Equal(have, row):
-		// This node lagged for so long that the child's group removed the replica and created a new
-		// one here. Keep the new one, which will receive a snapshot.
+		// This node applies the split so late that the child shard's Raft group has already replaced
+		// its member on this node with a new replica. Keep that replica, which will receive a snapshot.
 		return nil
 	}
 	at := c.at
@@ -112,8 +113,8 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	return nil
 }
 
-// childNumber derives a child's replica number from its parent's, so that all members compute the
-// same IDs without communicating.
+// childNumber derives the numeric part of a new replica's ID from that of the replica being split,
+// so that all members compute the same IDs without communicating.
 func childNumber(parent uint64, child uint32) uint64 {
 	b := binary.BigEndian.AppendUint64([]byte("child"), parent)
 	sum := sha256.Sum256(binary.BigEndian.AppendUint32(b, child))

@@ -16,7 +16,8 @@ type Status struct {
 	CaughtUp bool
 	Term     uint64
 
-	// These are the last log indexes that were flushed, written to the state store, applied and committed.
+	// These are Raft log indexes: the last entry whose effects are flushed to disk (Durable), the
+	// last written to the state store, the last applied in memory and the last committed.
 	Durable, Written, Applied, Commit uint64
 	FirstLog, LastLog                 uint64
 	LogBytes                          int64 // estimated size of the log
@@ -46,7 +47,8 @@ func (s *Shard) ID() uint32 { return s.id }
 // Fault returns the error that stopped the replica, or nil if it has not failed.
 func (s *Shard) Fault() error { return s.fault.get() }
 
-// HasLeader reports whether this replica accepts proposals or knows of another leader.
+// HasLeader reports whether this replica is a leader that accepts proposals, or knows that another
+// replica is the leader.
 func (s *Shard) HasLeader() bool {
 	_, leader := s.raft().LeaderWithID()
 	return leader != "" && (string(leader) != s.replica || s.proposer.openTerm.Load() != 0)
@@ -93,11 +95,11 @@ func (s *Shard) Status() Status {
 	return st
 }
 
-// cachedDurableIndex is the durable index as of a given number of flushes.
+// cachedDurableIndex caches the result of durableIndex. It is valid until the node's flush count changes.
 type cachedDurableIndex struct{ flushes, index uint64 }
 
-// durableIndex returns the applied index that would survive a power loss. It reads the store once
-// per flush.
+// durableIndex returns the applied index that would survive a power loss. The result is cached
+// until the store's next flush.
 func (s *Shard) durableIndex() uint64 {
 	flushes := s.node.flushes.Load()
 	if known := s.durable.Load(); known != nil && known.flushes == flushes {
@@ -110,10 +112,10 @@ func (s *Shard) durableIndex() uint64 {
 	return p.Index
 }
 
-// Leader returns the ID of the leader's node, or "" if it is unknown, and the staleness of this
-// replica: all writes acknowledged more than age ago are visible here. The age is 0 on the leader.
-// A partitioned leader may underestimate it by one heartbeat timeout. Leader is cheap enough to
-// call for every read.
+// Leader returns the ID of the leader's node, or "" if it is unknown. It also returns this
+// replica's staleness (age): every write that was acknowledged longer ago than that is visible
+// here. The age is 0 on the leader, although a partitioned leader may be stale by one heartbeat
+// timeout. Leader is cheap enough to call for every read.
 func (s *Shard) Leader() (node string, age time.Duration) {
 	_, id := s.raft().LeaderWithID()
 	switch {

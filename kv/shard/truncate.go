@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// minFlushInterval is the minimum time between flushes forced by log size. Frequent flushes would
-// create many small tables.
+// minFlushInterval is the minimum time between the state store flushes that are forced when the
+// Raft logs grow too large. Frequent flushes would create many small SSTables.
 const minFlushInterval = time.Second
 
 // StateFlushed notifies the node that the state store has flushed, so that the logs can be
@@ -24,7 +24,8 @@ func (n *Node) StateFlushed() {
 // that snapshot recipients no longer need.
 const maintenanceInterval = 30 * time.Second
 
-// checkLogSize requests a flush if the logs have grown too large.
+// checkLogSize requests a flush of the state store if the Raft logs have grown too large, so that
+// they can be truncated.
 func (n *Node) checkLogSize() {
 	if n.logBytes.Load() > n.flushThreshold.Load() && !n.flushNeeded.Swap(true) {
 		n.StateFlushed()
@@ -73,8 +74,8 @@ func (n *Node) closeUnusedConns() {
 	}
 }
 
-// Truncate deletes the log entries before each shard's durable index, except those that Limits
-// keeps for followers. If flush is set, it flushes the state first.
+// Truncate deletes the Raft log entries whose effects are durable in the state store. It keeps some for
+// lagging followers, as configured in Limits. If flush is true, it flushes the state store first.
 func (n *Node) Truncate(flush bool) error {
 	if flush {
 		if err := n.cfg.State.Flush(); err != nil {
@@ -85,7 +86,8 @@ func (n *Node) Truncate(flush bool) error {
 	return n.truncateLogs(n.cfg.Limits.KeepBytes)
 }
 
-// lowDiskKeepBytes is how much of each log ShrinkLogs keeps. It roughly covers the in-flight entries.
+// lowDiskKeepBytes is how much of each Raft log ShrinkLogs keeps. It is roughly enough for the
+// entries that are still being replicated.
 const lowDiskKeepBytes = 2 << 20
 
 // ShrinkLogs is Truncate for a node that is low on disk space. It keeps fewer entries for
@@ -128,8 +130,8 @@ func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
 	return err
 }
 
-// These constants limit the log when a replica joins. Replaying a long log costs much more CPU than
-// copying a snapshot.
+// These constants control how the Raft log is truncated before a new replica joins, so that the
+// replica receives a snapshot. Replaying a long log would cost much more CPU.
 const (
 	joinBytes   = 1 << 20 // A smaller log is not truncated.
 	joinEntries = 128
@@ -163,8 +165,8 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	return s.truncate(keep, joinBytes)
 }
 
-// advancePins probes the recipients of snapshots and allows truncation of the entries they now
-// have.
+// advancePins queries the last log index of each follower that was sent a snapshot. Entries that
+// were retained for such a follower can be truncated once it has received them.
 func (s *Shard) advancePins(kept uint64) {
 	replicas := s.fsm.pins.Recipients()
 	responses := s.raft().Probe(replicas...)

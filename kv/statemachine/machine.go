@@ -43,8 +43,8 @@ type DeferredWriter interface {
 // ReplaceObserver is an optional interface for a Machine whose readers hold store snapshots.
 // Installing a Raft snapshot removes the old rows even from store snapshots that are already open.
 type ReplaceObserver interface {
-	// BeforeReplace is called just before the rows are removed. Restore follows unless the
-	// installation fails.
+	// BeforeReplace is called just before the installation of a Raft snapshot removes the machine's
+	// rows. Restore is called afterward, unless the installation fails.
 	BeforeReplace()
 }
 
@@ -59,11 +59,12 @@ type KeyValidator interface {
 // Entry is a committed log entry.
 type Entry struct {
 	Index, Term uint64
-	// Now is the log time, which the leader assigns, in microseconds since the Unix epoch. It never
-	// decreases.
+	// Now is the timestamp that the leader assigned to the entry, in microseconds since the Unix
+	// epoch. It never decreases from one entry to the next.
 	Now int64
-	// Elapsed is the deduplication clock in microseconds. It counts the time during which the shard
-	// had a leader. It ignores wall clocks and never runs faster than real time.
+	// Elapsed is the total time during which the shard has had a leader, in microseconds. It is used
+	// to expire the request IDs that deduplicate retries. It ignores wall clocks and never runs
+	// faster than real time.
 	Elapsed int64
 	// Commands holds the commands in the order in which they were proposed.
 	Commands [][]byte
@@ -73,7 +74,8 @@ type Entry struct {
 // parent creates a replica of the child on its own node when it applies the split.
 type Splitter interface {
 	Machine
-	// AfterEntry is called once after each Apply and returns the effects of that entry.
+	// AfterEntry is called once after each Apply. It returns the actions that the shard must take
+	// because of the applied entry.
 	AfterEntry() Effects
 	// IsSplitCommand reports whether applying command could split the shard.
 	IsSplitCommand(command []byte) bool
@@ -87,10 +89,10 @@ type Splitter interface {
 
 // Effects lists the actions that the shard must take after an entry.
 type Effects struct {
-	// Write requests that the batch be written before the next entry is applied.
+	// Write requests that the applied state be written to the store before the next entry is applied.
 	Write bool
-	// Split reports that the entry created the shard Child. It implies Write. The machine adds the
-	// child's state to the batch, and the shard adds its Raft metadata.
+	// Split reports that the entry split off a new shard with the ID Child. It implies Write. The Machine
+	// adds the new shard's state to the write batch, and its caller adds the new shard's Raft metadata.
 	Split bool
 	Child uint32
 }

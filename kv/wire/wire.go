@@ -9,8 +9,8 @@ import (
 	"fmt"
 )
 
-// ErrCorruption is the value of kv.ErrCorruption. It is defined here so that the Go client can decode
-// tokens without linking storage code.
+// ErrCorruption is the same error as kv.ErrCorruption. It is defined here so that the Go client can
+// decode tokens without linking storage code.
 var ErrCorruption = errors.New("kv: corruption")
 
 // AppendBytes appends s to b as a length-prefixed byte string.
@@ -107,8 +107,8 @@ func (d *Decoder) Bytes() []byte {
 	return s
 }
 
-// Count reads the length of a list whose items take at least one byte each. The result cannot
-// exceed the remaining input, which bounds allocations based on it.
+// Count reads the length of a list whose items take at least one byte each. It rejects a length
+// greater than the number of remaining bytes, so malformed input cannot cause a huge allocation.
 func (d *Decoder) Count() int {
 	n := d.Uvarint()
 	if n > uint64(len(d.Rest)) {

@@ -30,7 +30,7 @@ var (
 	ErrRateLimited = errors.New("API key exceeded its rate limit")
 )
 
-// Authenticator maps secrets to callers. It is safe for concurrent use.
+// Authenticator identifies clients by the secrets of their API keys. It is safe for concurrent use.
 type Authenticator struct {
 	insecure  bool
 	nodeAdmin *Caller // nil unless SetAdminSecret was called
@@ -43,7 +43,7 @@ type keyring struct {
 	version uint64
 	keys    []Key
 	callers map[string]*Caller // by key ID
-	// anonymous is the caller for clients without a key. It is nil if a key is required.
+	// anonymous is the identity given to clients without an API key. It is nil if a key is required.
 	anonymous *Caller
 }
 
@@ -65,8 +65,9 @@ func (a *Authenticator) SetAdminSecret(secret string) {
 	a.keyring.Store(&keyring{})
 }
 
-// UpdateKeys replaces the key set with encoded, which is the output of Encode, if version is newer than the
-// current one. If parsing fails, all keys are revoked, because the unreadable update may have revoked some.
+// UpdateKeys replaces the API keys if version is newer than the current version. encoded must be
+// the output of Encode. If it cannot be parsed, all keys are revoked, because there is no way to
+// know which are still valid.
 func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 	a.updateMu.Lock()
 	defer a.updateMu.Unlock()
@@ -193,8 +194,9 @@ func (c *Caller) AdmitRequest() error {
 // HasTypeRestriction reports whether the key is restricted to certain edge types.
 func (c *Caller) HasTypeRestriction() bool { return len(c.key.Types) > 0 }
 
-// CheckEdgeTypes returns ErrForbidden unless a restricted caller may access all the given edge
-// types. An empty list stands for a request that is not specific to edge types, which is forbidden.
+// CheckEdgeTypes checks a request from a caller whose key is restricted to certain edge types. It
+// returns ErrForbidden unless the key allows all the given types. An empty list means that the
+// request is not limited to any edge type, so it is also forbidden.
 func (c *Caller) CheckEdgeTypes(types []string, rename RenameFunc) error {
 	allowed := c.key.CurrentTypes(rename)
 	if len(types) == 0 {

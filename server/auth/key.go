@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 )
 
-// These limits ensure that the encoded key set fits in the catalog.
+// These limits ensure that all API keys together fit in the cluster's metadata store (the catalog).
 const (
 	// MaxKeys limits the keys of a cluster. Keys are meant for applications, not for end users.
 	MaxKeys = 1000
@@ -40,12 +40,12 @@ type Key struct {
 	SchemaVersion uint64 `json:"schema_version,omitempty"`
 }
 
-// A RenameFunc returns the present name of the edge type that had the given name in a version of the
-// schema, or "" if the type was dropped.
+// A RenameFunc takes the name that an edge type had in the given schema version and returns its
+// current name, or "" if the type was dropped.
 type RenameFunc func(name string, schemaVersion uint64) string
 
-// CurrentTypes returns the present names of k.Types. The name of a dropped type gets a suffix, so
-// that it does not match a new type with the same name.
+// CurrentTypes returns k.Types, updated for edge types that have since been renamed. The name of a
+// dropped type gets a suffix, so that it does not match a new type with the same name.
 func (k Key) CurrentTypes(rename RenameFunc) []string {
 	names := make([]string, len(k.Types))
 	for i, t := range k.Types {
@@ -98,7 +98,8 @@ var (
 	quotedPassword = regexp.MustCompile(`("[\w+.:-]+://[^\s"/:]*):(?:[^"\\]|\\.)*@`)
 	// MySQL data source names have no scheme: user:password@tcp(host)/database.
 	dsnPassword = regexp.MustCompile(`:[^\s"](?:[^"\\\n]|\\.)*@(tcp|unix)\(`)
-	// A password=value parameter has no reliable end, so the rest of the quoted string or line is removed.
+	// The end of the value in password=value cannot be detected reliably, so the rest of the quoted
+	// string or line is redacted.
 	parameterPassword = regexp.MustCompile(`(?i)((?:password|passwd|pwd)=)(?:[^"\\\n]|\\.)+`)
 )
 

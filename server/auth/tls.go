@@ -37,9 +37,9 @@ type certBundle struct {
 // reloadInterval is the minimum time between checks for changed files.
 const reloadInterval = time.Second
 
-// LoadCertificates reads the files. If name is not empty, the certificates at both ends of every
-// connection must have it as a DNS name. All nodes share that name, so it identifies a member of
-// the cluster and not a particular host.
+// LoadCertificates reads the files. If name is not empty, both the client and the server
+// certificate of every connection must list it as a DNS name. All nodes use the same name, so it
+// shows cluster membership and does not identify a host.
 func LoadCertificates(files TLSFiles, name string, log *slog.Logger) (*Certificates, error) {
 	c := &Certificates{files: files, name: name, log: log, lastCheck: time.Now()}
 	var err error

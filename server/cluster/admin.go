@@ -23,8 +23,7 @@ type admin struct {
 // Bootstrapped implements backend.Cluster.
 func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 
-// Overview polls all nodes. It returns the cluster's layout and the state that package health
-// evaluates.
+// Overview polls all nodes. It returns the cluster's layout and the input for health checks.
 func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
@@ -127,8 +126,8 @@ func (a *admin) Activate(ctx context.Context, node string) error {
 	})
 }
 
-// Remove permanently removes a node. If the node is unreachable and still has replicas, it is
-// marked as leaving and is removed after they have been rebuilt elsewhere.
+// Remove permanently removes a node. An unreachable node that still has replicas is first marked as
+// leaving, and is removed once those replicas have been rebuilt on other nodes.
 func (a *admin) Remove(ctx context.Context, node string) error {
 	return a.catalog.retryIfStale(ctx, func() error {
 		mp, status := a.clusterStatus(ctx)
@@ -152,8 +151,8 @@ func (a *admin) SetReplication(ctx context.Context, replicas int) error {
 
 const rebalancePollInterval = time.Second
 
-// Rebalance reports progress until no moves remain. The reconciler performs the moves whether or
-// not Rebalance is called.
+// Rebalance reports progress until no replica moves remain. It only observes the moves, which run
+// in the background whether or not Rebalance is called.
 func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error {
 	done := uint32(0)
 	wasMoving := map[uint32]bool{}

@@ -17,7 +17,8 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// catalogClient follows and edits the cluster map, whether or not this node has a catalog replica.
+// catalogClient watches and edits the cluster map. It works whether or not this node has a replica
+// of the catalog, the Raft group that stores the map.
 type catalogClient struct {
 	self    string
 	maps    *catalog.MapCache
@@ -34,9 +35,9 @@ const (
 	saveInterval       = 100 * time.Millisecond
 )
 
-// follow keeps the cluster map current. It reads the map from the local catalog replica while that
-// replica has contact with a leader. Otherwise it watches other nodes, because a replica that was
-// removed during a partition receives no more updates and would never learn of its removal.
+// follow keeps the cached cluster map current. It reads the map from the local catalog replica
+// while that replica has contact with a leader. Otherwise it gets the map from other nodes, because
+// the local replica may have been removed during a partition and would then never be updated again.
 func (c *catalogClient) follow(ctx context.Context) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		timeout := time.Duration(math.MaxInt64)
@@ -115,8 +116,9 @@ func (c *catalogClient) waitForInitialMap(ctx context.Context) error {
 	}
 }
 
-// edit proposes an edit to the catalog leader, waiting for the initial map if necessary. It then
-// waits up to proposeTimeout for the resulting map, so that callers can read their own writes.
+// edit proposes an edit to the catalog leader. If this node has no cluster map yet, it first waits
+// for one. Afterward, it waits up to proposeTimeout for the edited map to reach this node, so that
+// callers can read their own writes.
 func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edit) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -152,7 +154,8 @@ func (c *catalogClient) editForOperator(ctx context.Context, version uint64, e c
 	return err
 }
 
-// retryIfStale calls do again with a newer map whenever it fails with catalog.ErrStale.
+// retryIfStale runs the callback. Whenever the callback returns catalog.ErrStale, it waits for a
+// newer cluster map and retries.
 func (c *catalogClient) retryIfStale(ctx context.Context, do func() error) error {
 	for {
 		version := c.maps.Map().Version
@@ -207,9 +210,9 @@ func (c *catalogClient) proposeAt(ctx context.Context, node string, cmd []byte) 
 	return resultFromProto(res), nil
 }
 
-// checkBootstrapped returns nil once a new cluster has fully replicated every shard. Until then it
-// returns backend.ErrBootstrapping with the reason, and the node must report that it is not ready
-// and reject data writes, which would be stored on too few nodes.
+// checkBootstrapped returns backend.ErrBootstrapping, with the reason, until every shard of a new
+// cluster has all its replicas. During that time, the node must report that it is not ready and
+// must reject data writes, because they would be stored on too few nodes.
 func (c *catalogClient) checkBootstrapped() error {
 	mp := c.maps.Map()
 	if mp.Version == 0 {
@@ -232,7 +235,8 @@ func (c *catalogClient) checkBootstrapped() error {
 		backend.ErrBootstrapping, mp.Replication)
 }
 
-// waitFor calls done with the current map and after each update, until it returns true or ctx ends.
+// waitFor blocks until the cluster map satisfies the done predicate or ctx ends. It tests the
+// current map and then each update.
 func (c *catalogClient) waitFor(ctx context.Context, done func(*catalog.Map) bool) (*catalog.Map, error) {
 	for {
 		mp := c.maps.Map()

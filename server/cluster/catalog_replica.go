@@ -15,7 +15,7 @@ import (
 
 const catalogShard = catalog.CatalogShard
 
-// catalogReplica manages this node's replica of the catalog, which may not exist.
+// catalogReplica manages this node's replica of the catalog, if the node has one.
 type catalogReplica struct {
 	node  *shard.Node
 	store kv.Store

@@ -20,17 +20,18 @@ type Deliverer struct {
 	leaders sync.Map // shard ID to the node that accepted the last delivery
 }
 
-// After deliveryTimeout, a delivery tries the shard's other replicas, because a node that appears
-// alive may have a stalled disk and have lost its leadership. If those replicas report no new
-// leader, the first node is probably just busy. It is then tried again with slowDeliveryTimeout,
-// because each short attempt would time out and start over at the back of its queue. Retries are
-// safe because deliveries are idempotent.
+// deliveryTimeout limits the first attempt to deliver to a node. After it expires, the shard's
+// other replicas are tried, because the node may have a stalled disk and no longer be the leader.
+// If they report no new leader, the node is probably just busy and is retried with
+// slowDeliveryTimeout. With the short timeout, every attempt would expire while waiting in the
+// node's queue. Retries are safe because deliveries are idempotent.
 const (
 	deliveryTimeout     = 3 * time.Second
 	slowDeliveryTimeout = time.Minute
 )
 
-// Deliver sends a delivery to the leader of a shard, following redirects from other replicas.
+// Deliver sends an encoded batch of cross-shard updates to the leader of a shard, following
+// redirects from other replicas.
 func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
 	var lastErr error = &graph.MovedError{Shard: to}
 	nodes := replicaNodes(d.maps.Map(), to)

@@ -19,10 +19,10 @@ type failureTracker struct {
 	since map[string]time.Time // when each replica was first seen to have failed
 }
 
-// update returns the replicas that are due for replacement, and warnings for operators. If more
-// than limit nodes are dead or have failed voters, a common cause is likely and no voter is
-// replaced. Learners are always replaced: no quorum depends on them, and they may be needed to
-// replace a dead node.
+// update returns the failed replicas that are due for replacement, and warnings for operators. If
+// the number of nodes that are dead or have failed voters exceeds limit, the failures probably have
+// a common cause and no voter is replaced. Failed learners are replaced regardless, because no
+// quorum depends on them and they may be needed to take over from a dead node.
 func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup, dead, limit int, delay time.Duration, now time.Time) (due map[string]bool, warnings []string) {
 	failed, nodes := failedReplicas(reports, groups)
 	since := map[string]time.Time{}
@@ -48,8 +48,9 @@ func (m *failureTracker) update(reports nodeReports, groups map[uint32]raftGroup
 	return due, warnings
 }
 
-// remainingDelay returns the time until a failed replica is replaced. A corrupt replica is replaced at once unless
-// its age is less than delay. Such early corruption suggests a bad disk that would corrupt the new one too.
+// remainingDelay returns the time until a failed replica is replaced. A corrupt replica is replaced
+// immediately, unless it is younger than delay. Corruption of such a new replica suggests a bad
+// disk, which would corrupt the replacement too.
 func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, now time.Time) time.Duration {
 	switch {
 	case !s.corrupt:

@@ -30,7 +30,7 @@ type raftGroup struct {
 	members []raftMember
 }
 
-// change is one step toward a shard's desired placement.
+// change is one step toward placing a shard's replicas on the desired nodes.
 type change struct {
 	kind    changeKind
 	shard   uint32
@@ -59,8 +59,8 @@ const maxPromotionLag = 1000
 // accepts no writes until the target has caught up.
 const maxTransferLag = 100
 
-// nextChange returns the next step toward having voters on exactly the nodes in want. It adds
-// members before it removes any, and it never gives up quorum.
+// nextChange returns the next step toward having voters on exactly the nodes listed in want. It adds
+// members before it removes any, and never returns a step that would cost the group its quorum.
 func nextChange(s raftGroup, want []string, alive func(node string) bool) change {
 	if s.leader == "" {
 		return change{kind: changeNone, shard: s.id}
@@ -71,9 +71,9 @@ func nextChange(s raftGroup, want []string, alive func(node string) bool) change
 	return s.removeSurplus(want, alive)
 }
 
-// addMissing returns the next step for a desired node that has no voter, preferring a node that
-// already has a learner. If a group grows from one voter to three or more, no learner is promoted
-// until two have caught up, because a group of two voters tolerates no failure.
+// addMissing returns the next step toward adding a voter on a desired node that lacks one. It
+// prefers a node that already has a learner. If a group grows from one voter to three or more, no
+// learner is promoted until two have caught up, because a group of two voters tolerates no failure.
 func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, bool) {
 	missing, waiting := "", false
 	needsPair := s.voters() == 1 && len(want) >= 3
@@ -171,7 +171,8 @@ func (s raftGroup) isLearner(replica string) bool {
 	return slices.ContainsFunc(s.members, func(m raftMember) bool { return m.replica == replica && !m.voter })
 }
 
-// isSuperseded reports whether another member on the same node takes precedence over m.
+// isSuperseded reports whether m's node has several members of the group and memberOn selects one
+// other than m.
 func (s raftGroup) isSuperseded(m raftMember) bool {
 	v, _ := s.memberOn(m.node)
 	return v.replica != m.replica

@@ -15,8 +15,8 @@ const (
 	// startup.
 	firstPollInterval = 50 * time.Millisecond
 	minPollInterval   = time.Second
-	// pollIntervalPerNode scales the interval with the cluster, so a node sends about 10 requests
-	// per second at most.
+	// pollIntervalPerNode is multiplied by the number of nodes to get the poll interval, so that each
+	// node sends at most about 10 requests per second.
 	pollIntervalPerNode = 100 * time.Millisecond
 	// pollGrace is how overdue a poll may be before the previous result is discarded.
 	pollGrace = 5 * time.Second
@@ -28,8 +28,7 @@ type pollResult struct {
 	expires time.Time
 }
 
-// healthPoller polls all nodes in the background to collect the state that package health
-// evaluates.
+// healthPoller polls all nodes in the background to collect the input for health checks.
 type healthPoller struct {
 	catalog  *catalogClient
 	nodes    *nodeClients
@@ -82,7 +81,8 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 	return c
 }
 
-// groupHealth counts a shard's total and available voters. If there is no leader, it uses the cluster map.
+// groupHealth counts a shard's total and available voters. If the shard has no leader to report its
+// members, they are taken from the cluster map.
 func groupHealth(s catalog.Shard, group raftGroup, running map[replicaLocation]string) health.Group {
 	g := health.Group{HasLeader: group.leader != ""}
 	if s.ID != catalogShard {

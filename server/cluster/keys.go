@@ -8,15 +8,16 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// keyManager edits the API keys in the cluster map and applies them to this node. The last known keys
-// remain valid while the catalog has no leader.
+// keyManager edits the API keys stored in the cluster map and loads them into this node's
+// authenticator. The last known keys remain valid while the catalog's Raft group has no leader.
 type keyManager struct {
 	catalog *catalogClient
 	auth    *auth.Authenticator
 	log     *slog.Logger
 }
 
-// EditKeys replaces the API keys with the result of edit. It calls edit again after a conflict.
+// EditKeys replaces the API keys with the result of edit. If a concurrent update conflicts, it
+// calls edit again with the latest keys.
 func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth.Key, error)) error {
 	return k.catalog.retryIfStale(ctx, func() error {
 		mp := k.catalog.maps.Map()

@@ -36,8 +36,9 @@ type Config struct {
 	Pool *peer.Pool
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration
-	// MaxDead is the largest number of dead nodes that are replaced automatically, because a higher
-	// count suggests a network partition. If 0, it is a quarter of the storage nodes, but at least one.
+	// MaxDead is the largest number of dead nodes that are replaced automatically. If more appear
+	// dead, none is replaced, because the likely cause is a network partition. Zero selects a quarter
+	// of the storage nodes, but at least one.
 	MaxDead int
 	// MaxConcurrentMoves limits how many shards change their membership at the same time.
 	MaxConcurrentMoves int
@@ -131,7 +132,7 @@ func (m *Member) Service() peerv1.ClusterServer { return m.service }
 // Bootstrapped returns backend.ErrBootstrapping until a new cluster is fully replicated.
 func (m *Member) Bootstrapped() error { return m.catalog.checkBootstrapped() }
 
-// ReplicasOf returns the nodes that should have a replica of a shard.
+// ReplicasOf returns the nodes to which the cluster map assigns replicas of the shard.
 func (m *Member) ReplicasOf(id uint32) []string { return replicaNodes(m.cfg.Maps.Map(), id) }
 
 // StartCatalog starts this node's catalog replica. initial is the first map of a new cluster, or nil
@@ -154,7 +155,7 @@ func (m *Member) ReportCorruption(span kv.Span, err error) {
 	m.catalog.replica.reportCorruption(span, err)
 }
 
-// Local provides what this node reports about itself to other nodes.
+// Local holds the callbacks that supply the status that this node reports to other nodes.
 type Local struct {
 	Warnings func() []string
 	Health   func() health.Node
@@ -191,8 +192,8 @@ func (m *Member) updateSlotOwners(mp *catalog.Map) {
 	}
 }
 
-// Stop ends the background work and stops the catalog replica. The node then appears unreachable to
-// the reconciler, so no leadership is transferred to it while it shuts down.
+// Stop ends the background work and stops the catalog replica. It also makes the node appear
+// unreachable, so that the cluster does not transfer shard leadership to it during shutdown.
 func (m *Member) Stop() {
 	if m.cancel != nil {
 		m.service.stopping.Store(true)

@@ -8,8 +8,8 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// keepRegistered updates this node's entry in the cluster map whenever it differs from self. One
-// comparison at startup is not enough, because the map that was loaded from disk may be out of date.
+// keepRegistered updates this node's entry in the cluster map whenever the entry differs from the self
+// argument. One comparison at startup is not enough, because the map loaded from disk may be out of date.
 func keepRegistered(ctx context.Context, client *catalogClient, self catalog.RegisterNode, log *slog.Logger) {
 	outdated := func(mp *catalog.Map) bool { return mp.Version > 0 && !isRegistered(mp, self) }
 	for ctx.Err() == nil {
@@ -30,7 +30,7 @@ func isRegistered(mp *catalog.Map, s catalog.RegisterNode) bool {
 }
 
 // watchForExpulsion calls onExpelled once if the cluster map shows that this node was removed or
-// has an incompatible feature level.
+// that its binary is incompatible with the cluster.
 func watchForExpulsion(ctx context.Context, client *catalogClient, self catalog.RegisterNode, onExpelled func(error)) {
 	_, _ = client.waitFor(ctx, func(mp *catalog.Map) bool {
 		err := CheckMembership(mp, self.ID, self.Level)

@@ -22,7 +22,8 @@ type nodeClients struct {
 // Map returns the latest known cluster map.
 func (c *nodeClients) Map() *catalog.Map { return c.maps.Map() }
 
-// Poll returns the reports of all nodes by node ID. Unreachable nodes are omitted.
+// Poll requests a status report from every node and returns the reports keyed by node ID.
+// Unreachable nodes are omitted.
 func (c *nodeClients) Poll(ctx context.Context, mp *catalog.Map) nodeReports {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()

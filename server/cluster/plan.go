@@ -10,8 +10,8 @@ import (
 // moveLimits returns the limits on concurrent replica moves, which bound the load of copying data.
 func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} }
 
-// clusterStatus returns the status that catalog.MakePlan needs. If too many nodes are dead, it
-// reports them only as unreachable, so that they are not replaced.
+// clusterStatus returns the status that catalog.MakePlan needs. If more nodes appear dead than maxDead
+// allows, it marks them as unreachable but not dead, so that their replicas are not rebuilt elsewhere.
 func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
 	status := catalog.ClusterStatus{
 		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(groups), Blocked: l.tasks.blockedShards(now),
@@ -30,7 +30,7 @@ func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup,
 	return status
 }
 
-// unreachableFor returns the time since the node's last report to this leader.
+// unreachableFor returns the time since the reconciler last received a status report from the given node.
 func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
 	last := l.lastSeen[node]
 	if last.IsZero() {
@@ -39,7 +39,7 @@ func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
 	return now.Sub(last)
 }
 
-// nodesToReplace returns the dead nodes that are active and still have replicas.
+// nodesToReplace returns the dead nodes that the cluster map still lists as active members with replicas.
 func nodesToReplace(mp *catalog.Map, status catalog.ClusterStatus) []string {
 	var out []string
 	for i := range mp.Nodes {
@@ -66,7 +66,7 @@ func maxDead(mp *catalog.Map, configured int) int {
 	return max(1, storage/4)
 }
 
-// hasReplicas reports whether a node has a replica or is the target of a move.
+// hasReplicas reports whether a node holds any replica or has one being moved to it.
 func hasReplicas(mp *catalog.Map, node string) bool {
 	on := func(s *catalog.Shard) bool { return s.ReplicaIndex(node) >= 0 || s.Moving.Adds(node) }
 	for i := range mp.Shards {
@@ -77,8 +77,8 @@ func hasReplicas(mp *catalog.Map, node string) bool {
 	return on(&mp.Catalog)
 }
 
-// maintenanceEdits returns the cluster map edits that raise the feature level once all nodes
-// support it, and that remove leaving nodes with no replicas left.
+// maintenanceEdits returns two kinds of routine cluster map edit. One raises the cluster's feature level
+// once all nodes support a higher one. The other removes a departing node once it has no replicas.
 func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	var edits []catalog.Edit
 	if lowest := mp.LowestLevel(); lowest > mp.Level {
@@ -92,10 +92,12 @@ func maintenanceEdits(mp *catalog.Map) []catalog.Edit {
 	return edits
 }
 
-// moveCompletionEdit returns the next cluster map edit that completes a replica move, or nil if s
-// is not moving. The Raft group must already have the desired members. The first edit records the
-// new replica's ID, and the second finishes the move. If the replica is rebuilt in between, its new
-// ID is not recorded, because the catalog would reject a second ID and the move would never finish.
+// moveCompletionEdit returns the next cluster map edit needed to complete a replica move, or nil if
+// s has no move in progress. Call it only once the Raft group has the desired members.
+//
+// Completion takes two edits: one records the new replica's ID, and the other finishes the move. If
+// the replica is rebuilt between them, the old ID is kept. The catalog would reject an edit that
+// records a second ID, so the move would never finish.
 func moveCompletionEdit(s *catalog.Shard, group raftGroup) catalog.Edit {
 	v := s.Moving
 	if v == nil {
@@ -120,7 +122,8 @@ func plannedEdits(mp *catalog.Map, status catalog.ClusterStatus) []catalog.Edit 
 	return edits
 }
 
-// correctiveEdits returns cluster map edits for shards whose Raft group cannot reach the desired placement.
+// correctiveEdits returns edits that fix the cluster map when it assigns a shard a set of replicas
+// that the shard's Raft group can no longer converge to.
 func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) []catalog.Edit {
 	var edits []catalog.Edit
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
@@ -137,8 +140,9 @@ func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalo
 	return edits
 }
 
-// waitsForLostNode reports whether the map lists a replica that is not in the Raft group and whose
-// node is dead, or leaving and unreachable. Such a replica blocks all moves of the shard.
+// waitsForLostNode reports whether the shard is waiting for a replica that cannot join its Raft
+// group, which blocks all of the shard's replica moves. Such a replica is in the cluster map but
+// not in the group, and its node is either dead or is unreachable while being removed.
 func waitsForLostNode(s *catalog.Shard, group raftGroup, mp *catalog.Map, status catalog.ClusterStatus) bool {
 	return slices.ContainsFunc(s.Replicas, func(r catalog.Replica) bool {
 		_, isMember := group.memberOn(r.Node)
@@ -148,7 +152,8 @@ func waitsForLostNode(s *catalog.Shard, group raftGroup, mp *catalog.Map, status
 	})
 }
 
-// actualReplicas returns the group's voters, and those of its learners that are in the map.
+// actualReplicas returns the Raft group's voters, plus any learners on nodes to which the cluster
+// map assigns the shard.
 func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
 	for _, m := range group.members {
 		if best, _ := group.memberOn(m.node); best.replica == m.replica && (m.voter || s.ReplicaIndex(m.node) >= 0) {
@@ -158,9 +163,9 @@ func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
 	return out
 }
 
-// wasRecovered reports whether a group that has a leader appears to have been recovered offline
-// without an update of the cluster map. The sign is that at least half of the replicas in the map
-// are unreachable and are no longer members of the group.
+// wasRecovered reports whether an offline recovery appears to have changed the Raft group's members
+// without updating the cluster map. It assumes so if at least half of the replicas in the map are
+// both unreachable and missing from the group. Call it only for a group that has a leader.
 func wasRecovered(s *catalog.Shard, group raftGroup, status catalog.ClusterStatus) bool {
 	unreachable := 0
 	for _, r := range s.Replicas {

@@ -19,9 +19,9 @@ const (
 	livenessTimeout    = 3 * time.Second // A node is unreachable after this long without a report.
 )
 
-// reconciler moves the Raft groups toward the placement in the cluster map. It is active only on the
-// catalog leader. Each round starts from the observed state and all changes are idempotent, so a new
-// leader needs no state from its predecessor.
+// reconciler changes the membership of each shard's Raft group to match the cluster map. It runs only on
+// the leader of the catalog, the Raft group that stores the map. Each round starts from the observed state
+// and all changes are idempotent, so a new leader needs no state from its predecessor.
 type reconciler struct {
 	catalog      *catalogClient
 	nodes        *nodeClients
@@ -54,7 +54,8 @@ func (l *reconciler) run(ctx context.Context) {
 	}
 }
 
-// waitForNextRound waits for the round interval, or less if a task finishes.
+// waitForNextRound waits until the next reconciliation round is due. It returns early if a
+// background task finishes.
 func (l *reconciler) waitForNextRound(ctx context.Context) {
 	select {
 	case <-ctx.Done():
@@ -81,7 +82,8 @@ func (l *reconciler) checkLeadership() bool {
 	return leading
 }
 
-// runRound polls all nodes and starts each shard's next step toward its desired placement.
+// runRound polls all nodes and, for each shard, starts the next change needed to make its replicas
+// match the cluster map.
 func (l *reconciler) runRound(ctx context.Context) {
 	mp := l.catalog.replica.mapCache().Map()
 	if mp.Version == 0 {
@@ -130,9 +132,10 @@ func (l *reconciler) runRound(ctx context.Context) {
 // considered lost.
 const missingReplicaTimeout = 10 * time.Second
 
-// findLostMember returns a member that must be removed and rebuilt, because it has failed and is due for
-// replacement or because its node does not have the replica. For example, a node never creates the new
-// shard of a split if it catches up from a Raft snapshot instead of applying the split's log entry.
+// findLostMember returns a Raft group member that must be removed and rebuilt: either a failed
+// replica that is due for replacement, or one that does not exist on its node. The latter can
+// happen after a shard split. A node that catches up from a Raft snapshot skips the split's log
+// entry, and so never creates its replica of the new shard.
 func (l *reconciler) findLostMember(s raftGroup, reports nodeReports, due map[string]bool, now time.Time) (raftMember, bool) {
 	for _, m := range s.members {
 		if due[m.replica] {
@@ -166,8 +169,8 @@ func (l *reconciler) initializeCluster(ctx context.Context) {
 	}
 }
 
-// schedule starts a change in the background. If the Raft group needs no change, it records the
-// completion of the shard's move, if any.
+// schedule starts a Raft membership change in the background. If the membership is already correct,
+// it instead marks any pending replica move as complete in the cluster map.
 func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.Shard, group raftGroup, c change) {
 	switch {
 	case c.kind == changeWait:
@@ -188,7 +191,8 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 	})
 }
 
-// execute applies a change to the Raft group or, for changeNone, to the cluster map.
+// execute performs a Raft membership change. If c.kind is changeNone, the membership is already
+// correct and only the cluster map is updated.
 func (l *reconciler) execute(ctx context.Context, version uint64, c change, leader string) error {
 	l.log.Info("changing shard membership", shardAttr(c.shard), "change", c.String())
 	switch c.kind {
@@ -214,8 +218,8 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 	return fmt.Errorf("unexpected change kind %d", c.kind)
 }
 
-// destroyStaleReplicas destroys replicas that are not members of their Raft group, if they have
-// failed or the cluster map does not place the shard on their node.
+// destroyStaleReplicas deletes leftover replicas that are not members of their Raft group. It deletes one
+// only if the replica has failed or the cluster map does not assign the shard to the replica's node.
 func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup) {
 	for node, rep := range reports {
 		for _, r := range rep.GetReplicas() {
@@ -232,7 +236,7 @@ func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, 
 	}
 }
 
-// proposeEdits updates the desired placement in the cluster map.
+// proposeEdits updates the cluster map's assignment of replicas to nodes.
 func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for _, e := range append(correctiveEdits(mp, groups, status), plannedEdits(mp, status)...) {
 		if err := l.catalog.edit(ctx, mp.Version, e); err != nil {
@@ -241,10 +245,10 @@ func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups m
 	}
 }
 
-// balanceLeaders transfers one leadership per round to even out the number of leaders per node. It
-// skips shards that are moving, and targets that have failed or have a slow disk. The limit of one
-// per round does not apply if the current leader is low on disk space, because that node rejects
-// writes.
+// balanceLeaders transfers shard leadership to even out the number of leaders per node. It skips
+// shards with a replica move in progress, and never transfers to a replica that has failed or has a
+// slow disk. It makes one transfer per round. Transfers away from a node that is low on disk space
+// are exempt from this limit, because that node rejects writes.
 func (l *reconciler) balanceLeaders(ctx context.Context, mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
 	for id, node := range catalog.PreferredLeaders(mp, status) {
 		s, group := mp.Shard(id), groups[id]

@@ -11,7 +11,8 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
-// Survivor describes the stored state of a stopped node that takes part in a recovery.
+// Survivor describes the on-disk state of a node that remains after the cluster has lost quorum.
+// The node is stopped during the recovery.
 type Survivor struct {
 	ClusterID string                `json:"cluster_id"`
 	Node      string                `json:"node"`
@@ -25,13 +26,13 @@ type Recovery struct {
 	LostNodes []string
 	Shards    []RecoveredShard
 	Owners    []graph.ShardDescriptor // slot owners according to the newest map
-	// Edits update the cluster map to match the recovered shards. They are appended to the
-	// catalog's log if the catalog is recovered too. Otherwise the catalog leader detects the
-	// recovered shards and updates the map itself (see correctiveEdits).
+	// Edits update the cluster map to match the recovered shards. If the catalog (the Raft group that
+	// stores the map) also lost quorum, the edits are appended to its log. Otherwise its leader
+	// detects the recovered shards and updates the map itself; see correctiveEdits.
 	Edits []catalog.Edit
 }
 
-// RecoveredShard is a shard that has lost quorum.
+// RecoveredShard is the recovery plan for one shard that has lost quorum.
 type RecoveredShard struct {
 	ID uint32
 	// Newest is the most up-to-date replica and becomes the only voter. The replicas in Others must be destroyed.
@@ -44,13 +45,14 @@ type RecoveredShard struct {
 var (
 	// ErrQuorumIntact means that no shard needs recovery.
 	ErrQuorumIntact = errors.New("every shard has a majority among these nodes, so no recovery is needed: start them, and remove the lost nodes with `liana cluster remove-node`")
-	// ErrUnrecoverable means that the survivors are inconsistent or have no replica of some shard.
+	// ErrUnrecoverable means that the surviving nodes are inconsistent with each other, or that some
+	// shard has no replica on any of them.
 	ErrUnrecoverable = errors.New("these nodes cannot be recovered")
 )
 
-// PlanRecovery returns the plan that makes the survivors a working cluster again. It fails if any
-// shard, including the catalog, has no surviving replica. A node's saved cluster map cannot replace
-// the catalog, because other nodes may have seen a newer map.
+// PlanRecovery returns a plan that turns the surviving nodes into a working cluster. It fails if a
+// data shard or the catalog has no surviving replica. The catalog cannot be rebuilt from a node's
+// cached copy of the cluster map, because other nodes may have seen a newer version.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	mp, surviving, err := newestMap(survivors)
 	if err != nil {
@@ -92,7 +94,8 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	return r, nil
 }
 
-// newestMap returns the newest map among the survivors, and their node IDs.
+// newestMap returns the newest cluster map stored on any surviving node, and the IDs of all
+// surviving nodes.
 func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	var newest *catalog.Map
 	var surviving []string
@@ -124,7 +127,8 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	return newest, surviving, nil
 }
 
-// survivingReplicas returns the nonempty replicas of a shard, newest first.
+// survivingReplicas returns the nonempty replicas of a shard, starting with the one whose Raft log
+// is most up to date.
 func survivingReplicas(id uint32, survivors []Survivor) (replicas []shard.StoredReplica) {
 	for _, s := range survivors {
 		for _, replica := range s.Shards {
@@ -154,8 +158,8 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, surviving []string) 
 	})
 }
 
-// newerFirst orders replicas by their logs, as a Raft election does. Learners are included, because
-// the newest log has the most acknowledged writes.
+// newerFirst orders replicas from the most to the least up-to-date log, as a Raft election does. It treats
+// learners like voters, because choosing the newest log preserves the most acknowledged writes.
 func newerFirst(a, b shard.StoredReplica) int {
 	return cmp.Or(-cmp.Compare(a.Term, b.Term), -cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(a.Replica, b.Replica))
 }

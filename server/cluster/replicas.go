@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Shards is the store of this node's data shard replicas.
+// Shards manages this node's replicas of data shards.
 type Shards interface {
 	StartReplica(id uint32, join bool) error
 	DestroyReplica(id uint32, replica string) error
@@ -82,7 +82,8 @@ func (r *localReplicas) start(id uint32, join bool) error {
 	return r.shards.StartReplica(id, join)
 }
 
-// destroy deletes this node's replica of a shard if it has the given ID.
+// destroy deletes this node's replica of the given shard, but only if the replica's ID matches the
+// replica argument.
 func (r *localReplicas) destroy(id uint32, replica string) error {
 	destroy := r.shards.DestroyReplica
 	if id == catalogShard {

@@ -63,8 +63,8 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 	return out
 }
 
-// lagOf returns how many entries a replica is behind the leader. A replica without a report is
-// treated as too far behind to be promoted.
+// lagOf returns how many log entries a replica is behind the leader. If the replica has not
+// reported its status, the result is large enough to prevent its promotion to voter.
 func lagOf(reports nodeReports, leader *peerv1.Replica, replica string) uint64 {
 	for _, r := range reports[shard.NodeOf(replica)].GetReplicas() {
 		if r.GetShard() == leader.GetShard() && r.GetReplica() == replica {
@@ -74,7 +74,7 @@ func lagOf(reports nodeReports, leader *peerv1.Replica, replica string) uint64 {
 	return leader.GetApplied() + maxPromotionLag + 1
 }
 
-// lowDiskNodes returns the nodes that report less free space than their reserve.
+// lowDiskNodes returns the nodes whose free disk space is below their configured minimum.
 func lowDiskNodes(reports nodeReports) map[string]bool {
 	low := map[string]bool{}
 	for node, report := range reports {
@@ -107,7 +107,8 @@ func faultOf(rep *peerv1.GetReplicasResponse, id uint32) string {
 	return ""
 }
 
-// hasReplica reports whether a node lists the replica. An unreadable replica ID counts as a match.
+// hasReplica reports whether a node's status report includes the given replica. A node reports an
+// empty replica ID if it cannot read the stored one, and that counts as a match.
 func hasReplica(rep *peerv1.GetReplicasResponse, id uint32, replica string) bool {
 	return slices.ContainsFunc(rep.GetReplicas(), func(r *peerv1.Replica) bool {
 		return r.GetShard() == id && (r.GetReplica() == replica || r.GetReplica() == "")

@@ -11,8 +11,9 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// schemaManager edits the schema in the cluster map and passes it to the local shards. Each shard
-// leader then writes it to the shard's log, so that all replicas switch at the same entry.
+// schemaManager edits the schema stored in the cluster map and passes each new version to this
+// node's shards. Each shard leader then writes the schema to its Raft log, so that all replicas
+// adopt it at the same log entry.
 type schemaManager struct {
 	catalog *catalogClient
 	shards  Shards
@@ -24,7 +25,8 @@ const (
 	schemaPollInterval = 200 * time.Millisecond
 )
 
-// EditSchema implements backend.Cluster. In a new cluster it waits for the initial map.
+// EditSchema implements backend.Cluster. In a new cluster, it first waits for the cluster map to be
+// created.
 func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema) (*graph.Schema, error)) error {
 	if err := m.catalog.waitForInitialMap(ctx); err != nil {
 		return err
@@ -65,8 +67,9 @@ func schemaOf(mp *catalog.Map) (*graph.Schema, error) {
 	return s, nil
 }
 
-// run passes each new schema in the map to the local shards. It updates the map if the shards have a
-// newer schema, which happens after a restore or a recovery of the catalog.
+// run watches the cluster map and passes each new schema to this node's shards. If the shards have
+// a newer schema than the map, it copies theirs into the map. That can happen after a backup is
+// restored or the catalog is recovered.
 func (m *schemaManager) run(ctx context.Context) {
 	var settingsVersion uint64
 	var inMap *graph.Schema

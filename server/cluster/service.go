@@ -11,7 +11,7 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// service implements the peer Cluster service.
+// service implements the Cluster gRPC service that nodes call on each other.
 type service struct {
 	peerv1.UnimplementedClusterServer
 	catalog  *catalogClient
@@ -28,12 +28,14 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	if err != nil {
 		return nil, err
 	}
-	// The returned map may not list the joining node yet. That node does not depend on being listed.
+	// The returned cluster map may not list the joining node yet. That is harmless, because the node
+	// can start without its own entry.
 	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode()}, nil
 }
 
 // WatchMap streams cluster map updates. It fails if this node has no contact with the catalog
-// leader, so that two partitioned nodes do not watch each other forever without seeing an update.
+// leader. Otherwise, two nodes that are cut off from the leader could watch each other forever and
+// never see an update.
 func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_WatchMapServer) error {
 	have := req.GetHaveVersion()
 	for {

@@ -11,15 +11,15 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// A split is first recorded in the cluster map (StartSplit). The reconciler then sends split
-// requests to the shard's leader until the new shard has a leader, and finally assigns the slots to
-// the new shard (FinishSplit). A shard can learn the new slot ranges from the map or from other
-// shards. The order does not matter, because the shard descriptor with the higher generation wins.
+// A split is first recorded in the cluster map (StartSplit). The reconciler then sends split requests to
+// the original shard's leader until the new shard has elected a leader. Finally it assigns the slots to the
+// new shard (FinishSplit). Shards may learn the new slot ranges from the map or from each other, in any
+// order. Each range carries a generation number, and the higher one wins.
 
 const splitPollInterval = 100 * time.Millisecond
 
-// SplitShard splits a shard and reports progress until it is done. at is the first slot of the new
-// shard, or 0 to divide the data in half.
+// SplitShard splits a shard and reports progress until the split is done. The argument at is the
+// first slot of the new shard, or 0 to divide the data in half.
 func (a *admin) SplitShard(ctx context.Context, id uint32, at uint16, progress func(*pb.SplitShardResponse) error) error {
 	var v catalog.Split
 	err := a.catalog.retryIfStale(ctx, func() (err error) {
@@ -99,7 +99,8 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 	})
 }
 
-// ShardDescriptors returns the slot range and generation of every shard in the map.
+// ShardDescriptors returns the slot range of every shard in the cluster map, along with its
+// generation number, which increases with each split.
 func ShardDescriptors(mp *catalog.Map) []graph.ShardDescriptor {
 	out := make([]graph.ShardDescriptor, 0, len(mp.Shards))
 	for _, s := range mp.Shards {

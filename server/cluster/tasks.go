@@ -43,8 +43,8 @@ const (
 	// The first retry of a failed task is immediate. The delay before each later retry grows from
 	// minTaskBackoff to maxTaskBackoff.
 	minTaskBackoff, maxTaskBackoff = 500 * time.Millisecond, 30 * time.Second
-	// blockAfterFailures is the number of failures to add a replica after which the planner skips
-	// the shard.
+	// blockAfterFailures is how many times adding a replica to a shard may fail before the placement
+	// planner skips that shard.
 	blockAfterFailures = 5
 )
 
@@ -52,8 +52,8 @@ func newTaskRunner(limit int, log *slog.Logger) *taskRunner {
 	return &taskRunner{limit: max(1, limit), log: log, finished: make(chan struct{}, 1), busy: map[uint32]bool{}, failed: map[task]failure{}}
 }
 
-// start runs f in the background, unless the shard or the runner is busy or the task is backing
-// off.
+// start runs f in the background. It does nothing if the shard already has a running task, the
+// concurrency limit is reached, or t is waiting to be retried after a failure.
 func (w *taskRunner) start(ctx context.Context, t task, f func(context.Context) error) {
 	if !w.acquire(t, time.Now()) {
 		return
@@ -87,8 +87,8 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 	defer w.mu.Unlock()
 	delete(w.busy, t.shard)
 	if err == nil {
-		// A successful task clears the failures recorded for its shard. Failures to add a replica
-		// are cleared only by a task that adds one.
+		// A successful task clears the failures recorded for its shard, with one exception: a failure
+		// to add a replica is cleared only when a replica is added successfully.
 		maps.DeleteFunc(w.failed, func(f task, _ failure) bool { return f.shard == t.shard && (t.addsReplica || !f.addsReplica) })
 	} else {
 		f := w.failed[t]

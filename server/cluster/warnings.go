@@ -42,7 +42,7 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 	return out
 }
 
-// abbreviate joins the first few IDs and counts the rest.
+// abbreviate formats the first few IDs, followed by the number omitted.
 func abbreviate(ids []string) string {
 	const limit = 6
 	if len(ids) <= limit {
@@ -51,7 +51,8 @@ func abbreviate(ids []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(ids[:limit], ", "), len(ids)-limit)
 }
 
-// warningList passes the warnings of the last reconciler round to the node's status report.
+// warningList holds the reconciler's latest warnings so that the node can include them in its
+// status report.
 type warningList struct {
 	log  *slog.Logger
 	mu   sync.Mutex

@@ -8,10 +8,10 @@ import (
 	"syscall"
 )
 
-// Port returns an unused port on 127.0.0.1 that stays available while its server restarts. The port
-// is below the ephemeral range, so no outgoing connection takes it, and this package does not
-// return it to any process again until this process exits. If no free port is found, Port returns
-// one that may be in use.
+// Port returns an unused port on 127.0.0.1 that stays available even while the server using it
+// restarts. The port is below the ephemeral range, so outgoing connections do not take it. Until
+// this process exits, no other call to Port in any process returns it. If no free port is found,
+// Port returns one that may be in use.
 func Port() int {
 	port := 0
 	for range 100 {
@@ -27,13 +27,13 @@ func Port() int {
 	return port
 }
 
-// Addr returns a new Port as host:port.
+// Addr allocates a port with Port and returns its address as host:port.
 func Addr() string { return addr(Port()) }
 
 func addr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-// reserve binds the UDP port with the same number as a lock between processes. The socket stays
-// open until the process exits.
+// reserve claims a TCP port number by binding the UDP port with the same number. The UDP socket
+// acts as a cross-process lock and stays open until this process exits.
 func reserve(port int) bool {
 	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_DGRAM, 0)
 	if err != nil {

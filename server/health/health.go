@@ -1,12 +1,13 @@
-// Package health decides whether a cluster is healthy and whether a node is ready. The CLI, the
-// readiness probes, the metrics and the console all present its Report. It performs no I/O.
+// Package health decides whether a cluster is healthy and whether a node is ready. The CLI, the readiness
+// probes, the metrics and the console all use the same Report. The package performs no I/O.
 //
-// A Raft voter counts as available only if it responded to a poll. Without a recent poll, the state
-// is at best Unknown. Every node polls the others, because a report computed by a leader would be
-// missing when the quorum is lost. Probes use the last poll and never wait for the network.
+// Every node polls all the others, because relying on a leader would leave no report when quorum is
+// lost. A Raft voter counts as available only if it responded to a poll. Without a recent poll, the
+// state is at best Unknown. Probes use the last poll and never wait for the network.
 //
-// A node can be ready while the cluster is unhealthy. A condition that can affect all nodes while
-// reads still work, such as low disk space, must not remove them all from the load balancer.
+// A node can be ready while the cluster is unhealthy. Some conditions, such as low disk space, can
+// affect all nodes at once while reads still work. They must not affect readiness, or the load
+// balancer would remove every node.
 //
 // A new Condition needs an alert in docs/alerts.yml and a row in docs/troubleshooting.md.
 package health
@@ -60,8 +61,8 @@ func Conditions() []Condition {
 	}
 }
 
-// State returns the state that the condition causes. A condition that only a newer version defines
-// causes Unknown.
+// State returns the health state that the condition implies. It returns Unknown for an unrecognized
+// condition, such as one reported by a node that runs a newer version.
 func (c Condition) State() State {
 	switch c {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkStopped:
@@ -92,8 +93,8 @@ type Report struct {
 	self string
 }
 
-// Evaluate combines the facts about the local node with its view of the cluster. A nil cluster means
-// that there is no recent view, so the report is never Healthy.
+// Evaluate builds a Report from the local node's state and the results of polling the cluster.
+// cluster is nil if there is no recent poll, in which case the report is never Healthy.
 func Evaluate(self Node, cluster *Cluster) Report {
 	r := Report{Problems: self.Problems(), self: self.ID}
 	if i := slices.IndexFunc(r.Problems, func(p Problem) bool { return p.blocksReadiness }); i >= 0 {
@@ -109,7 +110,8 @@ func Evaluate(self Node, cluster *Cluster) Report {
 	return r
 }
 
-// withoutSymptoms removes the NotServing problems that a shard's lost quorum already explains.
+// withoutSymptoms removes the NotServing problems of shards that have lost quorum, because the
+// NoQuorum problem already reports the cause.
 func withoutSymptoms(problems []Problem) []Problem {
 	lost := map[uint32]bool{}
 	for _, p := range problems {
@@ -123,7 +125,8 @@ func withoutSymptoms(problems []Problem) []Problem {
 // State returns the state of the whole cluster.
 func (r Report) State() State { return r.worst(func(Problem) bool { return true }) }
 
-// NodeState returns the state of one node, including the data shards that it holds replicas of.
+// NodeState returns the health of one node. It considers the node's own problems and those of the
+// data shards that have a replica on it.
 func (r Report) NodeState(id string, shards map[uint32]bool) State {
 	return r.worst(func(p Problem) bool { return p.Node == id || p.Node == "" && p.Shard != nil && shards[*p.Shard] })
 }
@@ -145,8 +148,9 @@ func (r Report) worst(matches func(Problem) bool) State {
 	return state
 }
 
-// Count returns how many problems of a condition the local node observed itself. It omits those that
-// other nodes reported, so that an alert on a full disk names only the node that has it.
+// Count returns the number of problems with condition c that the local node observed itself. It
+// omits problems reported by other nodes, so that an alert such as low disk space fires only for
+// the affected node.
 func (r Report) Count(c Condition) int {
 	n := 0
 	for _, p := range r.Problems {

@@ -13,7 +13,8 @@ type Node struct {
 	ID string
 	// NotServing, if non-nil, says why the node does not serve, for example because it is starting.
 	NotServing error
-	// Bootstrapping is non-nil while a new cluster rejects writes because its shards lack voters.
+	// Bootstrapping is non-nil while a new cluster rejects writes because its shards do not have
+	// enough Raft voters yet.
 	Bootstrapping error
 	// DiskLow is true while the node rejects writes for lack of space.
 	DiskLow  bool
@@ -32,7 +33,8 @@ type Sink struct {
 }
 
 const (
-	// sinkStoppedAfter is how long a sink may stall before it is reported. It allows for several retries.
+	// sinkStoppedAfter is how long the export of changes to a Redis stream may stall before that is
+	// reported as a problem. It allows time for several retries.
 	sinkStoppedAfter = 10 * time.Second
 	// maxMessageBytes limits Problem.Message, so that a report on thousands of shards fits in a gRPC message.
 	maxMessageBytes = 400
@@ -60,9 +62,9 @@ func (n Node) Problems() []Problem {
 		}
 		explained = explained || r.NotServing != nil
 		if r.Stuck != nil {
-			// An outbox queues changes for other shards. If a destination shard has no leader, the
-			// outboxes of all nodes are stuck. The node then stays ready, because removing all
-			// nodes from the load balancer would cause a total outage.
+			// This replica cannot deliver its queued changes to another shard. If the cause is that the
+			// destination has no leader, keep this node ready. Every node has the same problem in that
+			// case, and removing them all from the load balancer would cause a total outage.
 			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
 		}
 		if r.SlowDisk != "" {

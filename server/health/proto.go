@@ -5,7 +5,7 @@ import pb "github.com/lianadb/liana/proto/liana/v1"
 // maxProblems is the maximum number of problems in a response to a client.
 const maxProblems = 1000
 
-// Proto returns the report as the API presents it.
+// Proto converts the report to the protobuf message that the API returns.
 func (r Report) Proto() *pb.Health {
 	return &pb.Health{State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), maxProblems)])}
 }

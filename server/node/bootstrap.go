@@ -29,13 +29,15 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	hasCatalog := slices.Contains(stored, catalog.CatalogShard)
 	replicas := slices.DeleteFunc(append([]uint32{}, stored...), func(s uint32) bool { return s == catalog.CatalogShard })
 	hasMap := func() bool { return d.maps.Map().Version > 0 }
-	// Bootstrapping creates the catalog first and the cluster map soon after. The cluster therefore already
-	// exists if this node has a map, even a corrupt one, or has data shards but no catalog replica.
+	// Bootstrap only if the cluster does not exist yet. It exists if this node has a cluster map,
+	// even a corrupt one. It also exists if the node has data shards but no catalog replica, because
+	// bootstrapping creates the catalog first.
 	switch {
 	case !id.Joined && !d.mapCorrupt && !hasMap() && (hasCatalog || len(stored) == 0):
 		first := initialMap(id, d.self, cfg.Replication, cmp.Or(schema, graph.DefaultSchema()))
 		if err := n.member.StartCatalog(first); err != nil || hasMap() {
-			// If the catalog already held a map, any missing shards have moved to other nodes.
+			// If the catalog already held a cluster map, do not create shards. Any that this node lacks
+			// have moved to other nodes.
 			return replicas, err
 		}
 		for shardID := range uint32(id.Shards) {

@@ -23,8 +23,8 @@ const (
 	feedsPerStaleness = 10
 )
 
-// cacheStack owns the node's part of the cache. A gateway reads through the cache tiers, and a
-// storage node pushes its changes to Redis.
+// cacheStack holds this node's cache components. A gateway reads through its in-process cache and
+// Redis, and a storage node pushes its changes to Redis.
 type cacheStack struct {
 	reader  *tiers.Reader // nil unless the node is a gateway
 	admin   tiers.Admin
@@ -33,9 +33,9 @@ type cacheStack struct {
 	workers sync.WaitGroup
 }
 
-// openCache starts the cache if Redis is configured. Redis does not have to be reachable. Without
-// Redis the in-process cache is disabled too, because every miss would load a whole cache entry
-// from storage instead of only the requested value.
+// openCache starts the cache if Redis is configured, even if Redis is unreachable. The in-process
+// cache is never used without Redis, because each miss would then load a whole cache entry from
+// storage instead of only the requested value.
 func (n *Node) openCache() error {
 	if n.cfg.Redis.Addrs == "" {
 		return nil
@@ -63,7 +63,8 @@ func (n *Node) openCache() error {
 	return nil
 }
 
-// startCacheReader stacks the tiers of the read path, from storage upward.
+// startCacheReader builds the cached read path: storage, Redis in front of it, and the in-process
+// cache in front of Redis.
 func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClient) {
 	cfg, a := n.cfg.Cache, &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router, n.graph)

@@ -70,11 +70,11 @@ type ClusterConfig struct {
 	Zone string `yaml:"zone"`
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration `yaml:"dead_after"`
-	// MaxDeadNodes is the dead node count above which replicas are not rebuilt; 0 means a quarter
-	// of the storage nodes, but at least one.
+	// MaxDeadNodes suspends the rebuilding of replicas while more than this many nodes are dead. Zero
+	// means a quarter of the storage nodes, but at least one.
 	MaxDeadNodes       int `yaml:"max_dead_nodes"`
 	MaxConcurrentMoves int `yaml:"max_concurrent_moves"`
-	// MoveBytesPerSecond limits outgoing snapshots; 0 means 2 MiB/s per core.
+	// MoveBytesPerSecond limits the rate at which the node sends Raft snapshots; 0 means 2 MiB/s per core.
 	MoveBytesPerSecond int64 `yaml:"move_bytes_per_second"`
 	// ScrubInterval is the time between background consistency checks; 0 disables them.
 	ScrubInterval time.Duration `yaml:"scrub_interval"`
@@ -116,8 +116,8 @@ func (c PeerTLSConfig) Load(log *slog.Logger) (*auth.Certificates, error) {
 
 // StorageConfig sets the memory and disk budgets.
 type StorageConfig struct {
-	// MemoryLimitBytes is the Go runtime's soft memory limit. It affects the whole process, so the
-	// caller of Start applies it.
+	// MemoryLimitBytes is the Go runtime's soft memory limit. Start does not set it, because it
+	// affects the whole process; the caller must.
 	MemoryLimitBytes  int64         `yaml:"memory_limit_bytes"`
 	PageCacheBytes    int           `yaml:"page_cache_bytes"`
 	BlockCacheBytes   int64         `yaml:"block_cache_bytes"`
@@ -177,9 +177,10 @@ func DefaultConfig() Config {
 	}
 }
 
-// defaultShards returns the initial shard count of a new cluster. A shard applies its log on one goroutine, so
-// each core gets one shard, and each node gets at least one to lead. More shards would only shrink the write
-// batches. Applying log entries takes a third of the CPU time, so the maximum of 32 shards suits about 100 cores.
+// defaultShards returns the initial shard count of a new cluster. It is one per core, because each
+// shard applies its log on one goroutine, and at least enough for every node to lead a shard. More
+// shards would only make write batches smaller. The cap of 32 is enough for about 100 cores,
+// because applying entries takes only a third of the CPU time.
 func (c Config) defaultShards(cores int) int {
 	return min(max(cores, c.Cluster.Replication, 2), 32)
 }

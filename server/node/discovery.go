@@ -46,8 +46,8 @@ type discovery struct {
 	overrides map[string]addrOverride // by node ID
 }
 
-// addrOverride corrects an outdated peer address. As long as the cluster map lists a node at stale,
-// connections go to actual, the address at which a probe found the node.
+// addrOverride corrects an outdated peer address in the cluster map. While the map still lists the
+// stale address, connections use the actual address, at which a probe found the node.
 type addrOverride struct{ actual, stale string }
 
 func newDiscovery(self catalog.RegisterNode, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
@@ -123,7 +123,8 @@ func (d *discovery) registerVia(ctx context.Context, seed, nodeID string) (*cata
 	return catalog.DecodeMap(resp.GetMap())
 }
 
-// loadMap publishes the last known cluster map, after checking that it allows this node to run.
+// loadMap loads the cluster map saved on disk, checks that the map allows this node to run, and
+// makes it the current map.
 func (d *discovery) loadMap(dir *datadir.Dir) error {
 	d.self.ID, d.mapFile = dir.Identity().NodeID, catalog.NewFile(dir.MapPath())
 	m, err := d.mapFile.Load()
@@ -209,7 +210,8 @@ func (d *discovery) probe(ctx context.Context, addr string) error {
 	return nil
 }
 
-// peerClients returns a function that maps the ID of every other node to a client of one service.
+// peerClients returns a function that lists a client of the given service for each of the other
+// nodes, keyed by node ID.
 func peerClients[C any](d *discovery, service func(*peer.Client) C) func() map[string]C {
 	return func() map[string]C {
 		clients := map[string]C{}

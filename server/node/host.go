@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// Host holds the settings that the embedding program supplies. They have no configuration keys, so
-// a production binary cannot be configured to inject faults. The zero value is valid.
+// Host holds settings that only the embedding Go program can set. They are absent from the configuration
+// file, so that fault injection cannot be enabled in production. The zero value is valid.
 type Host struct {
 	// Version is reported to clients and peers.
 	Version string
@@ -20,7 +20,7 @@ type Host struct {
 	// failure, so the logger should be rate limited. See NewLogger.
 	Logger *slog.Logger
 	// OnFatal is called when a storage engine cannot continue. It runs with the engine's locks held
-	// and should exit the process. If it is nil or returns, the engine panics.
+	// and should exit the process. The engine panics if OnFatal is nil or if the call returns.
 	OnFatal func(error)
 
 	// The remaining fields override defaults in tests.

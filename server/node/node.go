@@ -80,7 +80,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n.lifetime, n.cancel = context.WithCancelCause(context.Background())
-	// The last fifth of the timeout is left for closing the stores.
+	// Give in-flight requests four fifths of StopTimeout, and leave the rest for closing the stores.
 	n.closeOnce = sync.OnceValue(func() error { return n.shutdown(cfg.StopTimeout * 4 / 5) })
 	if err := n.open(ctx, schema); err != nil {
 		if closeErr := n.shutdown(time.Second); !errors.Is(closeErr, ErrRequestsAborted) {
@@ -152,9 +152,9 @@ func (n *Node) monitor() {
 	}
 }
 
-// Close waits for in-flight requests, transfers leaderships and releases all resources. It returns
-// ErrRequestsAborted if requests were still running after four fifths of Config.StopTimeout and
-// nothing else failed. A stalled disk can block Close indefinitely. Close is idempotent.
+// Close waits for in-flight requests, transfers leaderships and releases all resources. Requests that are
+// still running after four fifths of Config.StopTimeout are aborted; Close then returns ErrRequestsAborted
+// unless another error occurred. A stalled disk can block Close indefinitely. Close is idempotent.
 func (n *Node) Close() error { return n.closeOnce() }
 
 func (n *Node) shutdown(drainTimeout time.Duration) error {

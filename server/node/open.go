@@ -152,8 +152,9 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Writable:   n.member.Bootstrapped,
 		Dictionary: dictionary.Config{CacheBytes: int64(cfg.PageCacheBytes) / 2, Hash: n.cfg.Host.StringIDHash},
 	})
-	// Fail at startup if the catalog would reject the configured schema. A node with peers may have
-	// missed schema changes, so it cannot decide that yet and logs a rejection later.
+	// On a single-node cluster, fail at startup if the catalog would reject the configured schema. A
+	// node with peers skips this check, because its copy of the cluster's schema may be stale. It
+	// logs any rejection later.
 	if schema == nil || len(clusterMap.Nodes) > 1 {
 		return nil
 	}
@@ -169,14 +170,15 @@ const leaderTransferGrace = 3 * time.Second
 
 // admitWrite returns an error if the disk has no space for a write.
 func (n *Node) admitWrite(deleting bool) error {
-	// With fewer than three replicas, every quorum includes this node, so moving leaderships would not help.
+	// Keep accepting writes briefly while leaderships move to other nodes. That helps only with at
+	// least three replicas, because with fewer, every quorum includes this node.
 	if n.disk.BecameLowWithin(leaderTransferGrace) && n.discovery.maps.Map().Replication >= 3 {
 		return nil
 	}
 	return n.disk.Admit(deleting)
 }
 
-// clusterShards returns the store components that the cluster member uses.
+// clusterShards combines parts of the local store to implement cluster.Shards.
 func (n *Node) clusterShards() cluster.Shards {
 	return struct {
 		*graph.Metadata

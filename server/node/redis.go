@@ -47,7 +47,8 @@ const (
 	sentinelPasswordEnv = "LIANA_REDIS_SENTINEL_PASSWORD"
 )
 
-// maxRedisReplyBytes limits the total reply size of one round trip. It fits 1,000 cached lists of maximum size.
+// maxRedisReplyBytes limits the total size of the Redis replies in one round trip. It is enough for
+// 1,000 cached edge lists of maximum size.
 const maxRedisReplyBytes = 64 << 20
 
 // clientOptions reads the credentials and returns the client options. key is the YAML key of c, used in errors.

@@ -116,7 +116,8 @@ func (c RedisConfig) validate(key string) error {
 	if c.Addrs == "" {
 		return errorIf(c != (RedisConfig{}), "%[1]s.addrs: required when other %[1]s keys are set", key)
 	}
-	// The list is checked before it is split, because a password can contain commas and spaces.
+	// Check for credentials before splitting the address list, because a password can contain commas
+	// and spaces.
 	if strings.ContainsAny(c.Addrs, "@=") {
 		return fmt.Errorf("%[1]s.addrs: want host:port; set the user with %[1]s.username "+
 			"and the password with %[1]s.password_file or %[2]s", key, redisPasswordEnv)
@@ -137,8 +138,9 @@ func (c RedisConfig) validate(key string) error {
 	)...)
 }
 
-// validateLocations rejects URLs in paths and credentials in addresses. It runs before all other
-// validation, because the other errors quote the values and could leak a password.
+// validateLocations rejects file path settings that contain a URL, and addresses that contain
+// credentials. It runs before all other validation, because the other error messages quote the
+// values and could leak a password.
 func (c Config) validateLocations() error {
 	paths := map[string]string{
 		"data_dir": c.DataDir, "schema": c.Schema, "audit_file": c.AuditFile, "auth.admin_key_file": c.Auth.AdminKeyFile,

@@ -15,16 +15,18 @@ const (
 	batchBytes = 256 << 10
 )
 
-// setItems adds encoded items to a batch message. Each item is the encoding of a batch with one element.
-// Concatenating protobuf messages merges their repeated fields, so the receiver decodes one typed batch.
+// setItems adds encoded items to a batch message. Each item must be an encoded batch message with
+// one element. Concatenating protobuf messages merges their repeated fields, so the receiver
+// decodes a single batch with all elements.
 //
-// Items are encoded by the goroutines that produce them. An item that cannot be encoded therefore does
-// not break the stream, and a canceled caller can reuse its buffers immediately.
+// This lets each caller encode its own item. An encoding error then fails only that call instead of
+// the whole stream, and a canceled caller can reuse its buffers immediately.
 func setItems(batch proto.Message, items [][]byte) {
 	batch.ProtoReflect().SetUnknown(bytes.Join(items, nil))
 }
 
-// yieldWhileGrowing lets other goroutines add to a queue before it is sent. It calls length with mu held.
+// yieldWhileGrowing yields to other goroutines until a queue stops growing, so that more items are
+// sent in one batch. It calls the length function with mu held.
 func yieldWhileGrowing(mu *sync.Mutex, length func() int) {
 	for last := 0; ; runtime.Gosched() {
 		mu.Lock()

@@ -84,7 +84,7 @@ func (b *batchClient) prepare(ctx context.Context, req *peerv1.Request) (*pendin
 }
 
 // roundTrip sends a call and waits for its response. It gives up if ctx ends or the node becomes
-// unresponsive. The result sent reports whether the request may have reached the node.
+// unresponsive. The boolean result reports whether the request may have reached the node.
 func (b *batchClient) roundTrip(ctx, responsive context.Context, p *pendingCall) (res *peerv1.Response, sent bool, err error) {
 	if responsive.Err() != nil {
 		return nil, false, errUnresponsive
@@ -154,7 +154,8 @@ func (b *batchClient) flush(ctx context.Context) {
 	}
 }
 
-// ensureStream closes the stream if the server is shutting down, and opens one if queued calls have none.
+// ensureStream opens a stream if calls are queued and no stream is open. If the remote server is
+// shutting down, it first closes the current stream.
 func (b *batchClient) ensureStream(ctx context.Context) error {
 	b.mu.Lock()
 	if b.stream != nil && b.stream.closing {
@@ -178,7 +179,8 @@ func (b *batchClient) ensureStream(ctx context.Context) error {
 	return nil
 }
 
-// dequeue assigns up to one batch of calls to the current stream, if there is one.
+// dequeue removes up to one batch of calls from the queue and assigns them to the current stream.
+// If no stream is open, the calls stay queued.
 func (b *batchClient) dequeue() (stream *batchStream, items [][]byte, canceled []uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

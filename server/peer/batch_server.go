@@ -105,7 +105,8 @@ func (b *batchSession) finish(id uint64, response []byte) {
 	notify(b.wake)
 }
 
-// sendLoop sends responses until wake is closed. It ignores send errors, which Recv also reports.
+// sendLoop sends responses until b.wake is closed. It ignores send errors, because a broken stream
+// also makes Recv fail.
 func (b *batchSession) sendLoop(stream peerv1.Calls_BatchServer, stopping <-chan struct{}) {
 	for open := true; open; {
 		select {

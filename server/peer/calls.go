@@ -31,9 +31,9 @@ type callsServer struct {
 	log      *slog.Logger
 	stopping <-chan struct{}
 
-	// maxReads protects the node when many gateways lose their caches at once. Writes are not
-	// limited, because cross-shard updates also arrive as writes. Client writes that wait for such
-	// updates could otherwise use up the limit and block them.
+	// maxReads limits concurrent reads, to protect the node when many gateways lose their caches at
+	// once. Writes have no such limit, because it could cause a deadlock: client writes could use up
+	// the limit while they wait for cross-shard updates, which also arrive as writes.
 	maxReads    int64
 	activeReads atomic.Int64
 }

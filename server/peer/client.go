@@ -37,7 +37,8 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 		node: node, conn: conn, batch: newBatchClient(peerv1.NewCallsClient(conn)), liveness: live,
 		calls: peerv1.NewCallsClient(direct), cluster: peerv1.NewClusterClient(direct),
 		cache: peerv1.NewCacheClient(direct), Activity: pb.NewActivityClient(direct),
-		// Checks and backups are expensive to repeat, so their calls keep waiting if liveness probes fail.
+		// Consistency checks and backups are expensive to repeat, so their RPCs are not canceled when
+		// the node fails a liveness probe.
 		check: peerv1.NewCheckClient(conn), backup: peerv1.NewBackupClient(conn),
 	}
 }
@@ -66,8 +67,9 @@ func (c *Client) callUnbatched(ctx context.Context, write bool, req *peerv1.Requ
 	return callUnary(ctx, c, write, c.calls.Call, req)
 }
 
-// callUnary invokes a unary RPC and converts its error. gRPC sets the peer address only if the call
-// reached a connection, which distinguishes an unsent write from one with an unknown outcome.
+// callUnary invokes a unary RPC and converts its error. To distinguish an unsent write from one
+// with an unknown outcome, it checks the peer address, which gRPC sets only after assigning the
+// call to a connection.
 func callUnary[Req, Res any](ctx context.Context, c *Client, write bool,
 	method func(context.Context, Req, ...grpc.CallOption) (Res, error), req Req,
 ) (Res, error) {

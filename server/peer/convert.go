@@ -280,8 +280,8 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 	return out
 }
 
-// fillFromProto decodes and validates the data that another node returned for the cache entry
-// requested by w.
+// fillFromProto decodes and validates another node's response to w, which is a request for the data
+// of one cache entry.
 func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill, error) {
 	out := graph.Fill{
 		Timeline: e.GetTimeline(), Position: e.GetPosition(), Total: e.GetTotal(), Props: e.GetProperties(), Bits: e.GetBits(),

@@ -30,8 +30,9 @@ type errorKind struct {
 	err    error
 }
 
-// errorKinds lists the errors that errors.Is recognizes across nodes. The codes must not change.
-// The first match wins, so errors that describe the outcome of a write come first.
+// errorKinds lists the sentinel errors that still match with errors.Is after being sent to another
+// node. The codes must not change. An error is encoded as the first sentinel that it matches, so
+// those that describe the outcome of a write come first.
 func errorKinds() []errorKind {
 	return []errorKind{
 		{10, graph.ErrInversePending},
@@ -160,7 +161,8 @@ func fromStatus(node string, err error, write, sent bool) error {
 		cause = graph.ErrConnectionLost
 	}
 	if write {
-		// The status is not wrapped, because the API server would pass it on to its client.
+		// Do not wrap the gRPC status error. The API server would otherwise return this internal status
+		// to its own client.
 		return &remoteError{node, st.Message(), errors.Join(kv.ErrOutcomeUnknown, cause)}
 	}
 	return &remoteError{node, st.Message(), cause}

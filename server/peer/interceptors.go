@@ -14,9 +14,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// targetNodeKey is the metadata key for the ID of the intended recipient. A node that lost its data
-// can return at the same address with a new ID, and must not respond for the old one. Callers that
-// know only an address omit the key.
+// targetNodeKey is the gRPC metadata key for the ID of the node that a call is meant for. A node
+// that lost its data can restart at the same address with a new ID, and must then reject calls
+// meant for its old ID. Callers that know only an address omit the key.
 const targetNodeKey = "liana-node"
 
 // withTargetNode adds targetNodeKey to all calls on a connection.
@@ -38,7 +38,8 @@ func withTargetNode(node string) []grpc.DialOption {
 	}
 }
 
-// serverInterceptors reject calls for other nodes, convert errors, and recover from panics in unary calls.
+// serverInterceptors returns interceptors that reject calls addressed to a different node ID,
+// convert errors to gRPC statuses and recover from panics in unary calls.
 func serverInterceptors(node string, log *slog.Logger) []grpc.ServerOption {
 	check := func(ctx context.Context) error {
 		for _, other := range metadata.ValueFromIncomingContext(ctx, targetNodeKey) {

@@ -12,8 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A node is considered unresponsive if a probe gets no response within probeIntervals * probeInterval.
-// That happens 1.5 to 2 seconds after the node hangs, about when its shards have elected other leaders.
+// A node is considered unresponsive if a probe gets no response within probeIntervals *
+// probeInterval. A hung node is therefore detected in 1.5 to 2 seconds, which is about how long its
+// shards take to elect new leaders.
 const (
 	probeInterval  = 500 * time.Millisecond
 	probeIntervals = 3
@@ -28,7 +29,8 @@ var errUnresponsive = status.Error(codes.Unavailable, "no response to liveness p
 // is 10 seconds.
 type liveness struct {
 	conn *grpc.ClientConn // only for probes, so that they never queue behind calls
-	// responsive is canceled when the node stops responding, and replaced when it responds again.
+	// responsive holds a context that is canceled when the node stops responding. A new context
+	// replaces it when the node responds again.
 	responsive atomic.Pointer[responsivePeriod]
 	stop       context.CancelFunc
 	done       sync.WaitGroup
@@ -63,8 +65,8 @@ func (l *liveness) unresponsive() bool { return l.responsive.Load().ctx.Err() !=
 
 func (l *liveness) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		// A connection error does not change the node's liveness. Calls detect such errors
-		// themselves, and a node that is shutting down still responds to the calls in flight.
+		// Ignore connection errors, which calls detect on their own. Marking the node as unresponsive
+		// would cancel the calls in flight, which a node that is shutting down can still complete.
 		if err := l.probe(ctx); status.Code(err) != codes.Unavailable && l.unresponsive() {
 			l.markResponsive()
 		}

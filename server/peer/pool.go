@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/graph/router"
 )
 
-// Pool holds one client per node, and replaces it when the node's address changes.
+// Pool holds one client per node. It replaces a client when the node's address changes.
 type Pool struct {
 	dialer  dialer
 	address func(node string) string
@@ -120,7 +120,7 @@ func (d dialer) client(node, addr string, opts ...grpc.DialOption) (*Client, err
 
 func (d dialer) clientConn(node, addr string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+addr, append(opts,
-		// The dialer adds TLS, so that gRPC and Raft share one implementation.
+		// gRPC's own TLS is disabled because d.dial already sets up TLS, for both gRPC and Raft connections.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(d.dial),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),

@@ -7,8 +7,8 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// serveRead executes a request of class READ. To add a read, add it to Request in calls.proto, and add
-// a case here and a Client method below.
+// serveRead executes a request of class READ. A new kind of read needs a field in Request in
+// calls.proto, a case here and a Client method below.
 func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.Response, error) {
 	ro := readOptionsFromProto(req.GetOptions())
 	switch body := req.GetBody().(type) {

@@ -24,9 +24,9 @@ import (
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
-// CertificateName is the DNS name that every node certificate must contain. It identifies a role
-// and not an address, because addresses change. It also keeps client certificates from the same CA
-// from being accepted.
+// CertificateName is the DNS name that every node certificate must contain. All nodes use the same
+// name because their addresses can change. Requiring the name also keeps a client with a
+// certificate from the same CA from posing as a node.
 const CertificateName = "liana-node"
 
 const (
@@ -58,8 +58,8 @@ type Server struct {
 	done        sync.WaitGroup
 }
 
-// Services holds the handlers of a Server. AcceptRaft takes ownership of each Raft connection, and
-// can read it from the first byte.
+// Services holds the handlers of a Server. AcceptRaft takes ownership of each Raft connection. The first
+// byte, which the Server inspects to detect the protocol, can still be read from that connection.
 type Services struct {
 	NodeID string // Calls for other node IDs are rejected.
 	Local  Local
@@ -90,7 +90,7 @@ func Listen(addr string, config *tls.Config, log *slog.Logger) (*Server, error) 
 	}, nil
 }
 
-// Addr returns the address that others dial.
+// Addr returns the address on which the server listens for other nodes.
 func (p *Server) Addr() string { return p.listener.Addr().String() }
 
 // Serve starts serving in the background until Stop is called.
@@ -178,8 +178,8 @@ func (p *Server) Stop() {
 	p.done.Wait()
 }
 
-// stoppableClusterServer cancels map watches when the server stops. They never end by themselves
-// and would delay every shutdown.
+// stoppableClusterServer cancels WatchMap streams when the server stops. These streams never end by
+// themselves and would otherwise delay every shutdown.
 type stoppableClusterServer struct {
 	peerv1.ClusterServer
 	stop <-chan struct{}
@@ -220,7 +220,7 @@ func (c *peekedConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// grpcListener yields the connections that route assigns to gRPC.
+// grpcListener is a net.Listener that accepts the connections that Server.route has identified as gRPC.
 type grpcListener struct {
 	p      *Server
 	closed chan struct{}

@@ -7,7 +7,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// formatter converts changes to stream fields, using the schema's names instead of numeric IDs.
+// formatter converts changes to the fields of Redis stream entries, using the schema's names
+// instead of numeric IDs.
 type formatter struct{ *graph.Schema }
 
 func kindName(k graph.ChangeKind) string {

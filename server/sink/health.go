@@ -9,8 +9,8 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-// progress records when a stream last advanced, to detect a stalled sink. The lag metric cannot
-// show that, because it also grows while a working sink catches up.
+// progress records when the export to a Redis stream last advanced, to detect a stall. The lag
+// metric cannot detect one, because lag can also grow while a healthy sink works through a backlog.
 type progress struct {
 	mu  sync.Mutex
 	at  time.Time
@@ -30,7 +30,7 @@ func (p *progress) failed(err error) {
 	p.err = err
 }
 
-// Health returns the progress of the streams that this node writes, ordered by shard.
+// Health returns the progress of each Redis stream that this node writes, ordered by shard.
 func (s *Sink) Health() []health.Sink {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,7 +35,7 @@ type Config struct {
 	OnError func(error)
 }
 
-// Sink writes the streams of the shards that a node leads.
+// Sink exports the changes of each shard that this node leads to a Redis stream.
 type Sink struct {
 	cfg    Config
 	script *redis.Script
@@ -73,7 +73,7 @@ func (s *Sink) Run(ctx context.Context) {
 	}
 }
 
-// reconcile starts and stops workers so that each shard that this node leads has one.
+// reconcile starts a worker for each shard that this node leads, and stops the workers of all other shards.
 func (s *Sink) reconcile(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,7 +97,7 @@ func (s *Sink) reconcile(ctx context.Context) {
 	}
 }
 
-// worker writes the stream of one shard.
+// worker exports the changes of one shard to its Redis stream.
 type worker struct {
 	cfg      *Config
 	script   *redis.Script
@@ -138,18 +138,20 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// errTimelineMismatch means that the stream comes from a different history of the data (timeline),
-// so its last ID does not show where to resume in this shard's change log.
+// errTimelineMismatch means that the Redis stream was written before a restore or by another
+// cluster. Its last entry ID therefore does not show where to resume in this shard's change log.
 var errTimelineMismatch = errors.New("the stream was written before a restore or by another cluster; set sink.stream to a new name")
 
-// write resumes after the stream's last ID and publishes changes until an error occurs.
+// write publishes changes to the Redis stream, resuming after the stream's last entry, until an
+// error occurs.
 func (w *worker) write(ctx context.Context) error {
 	last, timeline, err := w.readTail(ctx)
 	if err != nil {
 		return err
 	}
-	// If consumers deleted all entries, the stream's timeline is unknown. A last ID beyond the end of
-	// the change log still shows that the stream predates a restore or belongs to another cluster.
+	// If consumers have deleted all entries, no entry shows which data history (timeline) the stream
+	// belongs to. Check the stream's last ID instead: if it is beyond the end of the change log, the
+	// stream predates a restore or belongs to another cluster.
 	if timeline == "" && last.pos > 0 {
 		now, err := w.cfg.Source.ChangeRows(ctx, graph.ChangesRequest{Shard: w.shard, After: graph.ChangesNow})
 		if err != nil {
@@ -207,8 +209,8 @@ func (w *worker) write(ctx context.Context) error {
 	}
 }
 
-// writeGap appends a GAP entry if the log was trimmed past the end of an existing stream. It
-// returns the stream's last ID.
+// writeGap appends a GAP entry to an existing Redis stream if changes were trimmed from the change
+// log before they were exported. It returns the stream's last ID.
 func (w *worker) writeGap(ctx context.Context, last entryID, rows *graph.ChangeRows) (entryID, error) {
 	if last.pos == 0 || rows.Floor <= last.pos {
 		return last, nil
@@ -263,7 +265,8 @@ type entry struct {
 	fields []any
 }
 
-// appendChanges writes the changes that follow last and returns the new last ID.
+// appendChanges appends the changes with an entry ID > last to the Redis stream, and returns the
+// stream's new last ID.
 func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64, last entryID, changes []graph.Change) (entryID, error) {
 	if err := w.cfg.Source.AnnotateChanges(ctx, timeline, changes); err != nil {
 		return last, err
@@ -302,11 +305,11 @@ func (w *worker) appendChanges(ctx context.Context, n formatter, timeline uint64
 // stream, a reply was lost, or Redis lost entries in a failover.
 var errConflict = errors.New("the Redis stream does not end at the expected entry ID")
 
-// appendScript atomically appends entries if the stream's last ID is as expected. Redis accepts
-// only increasing IDs, so a skipped entry could never be added later.
+// appendScript atomically appends entries if the stream's last ID is as expected. The check
+// prevents gaps, which could never be filled because Redis accepts only increasing IDs.
 //
-// ARGV holds the expected ID and the maximum length, followed for each entry by its ID, its
-// argument count and its field names and values.
+// ARGV starts with the expected ID and the maximum stream length. Each entry follows as its ID, its
+// argument count, and its field names and values.
 const appendScript = `
 local info, last = redis.pcall('XINFO', 'STREAM', KEYS[1]), '0-0'
 for i = 1, #info, 2 do
@@ -325,7 +328,8 @@ while at <= #ARGV do
 end
 return 1`
 
-// send appends entries. It returns errConflict unless the stream ends at last.
+// send appends entries to the Redis stream. It returns errConflict if the stream's last ID differs
+// from the given one.
 func (w *worker) send(ctx context.Context, last entryID, entries []entry) error {
 	args := []any{last.String(), w.cfg.MaxLen}
 	for _, e := range entries {

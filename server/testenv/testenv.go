@@ -1,8 +1,8 @@
 // Package testenv provides the external resources that tests need: programs, files and fake servers.
 //
 // "make test" runs "go test -short", which skips every test that calls Integration or Program.
-// "make test-integration" runs all tests. A flag selects them instead of a build tag, so that go vet
-// and editors always compile every test.
+// "make test-integration" runs all tests. The -short flag is used instead of a build tag, so that
+// go vet and editors always compile every test.
 package testenv
 
 import (
@@ -46,8 +46,8 @@ func WriteFile(t testing.TB, name, text string) string {
 	return path
 }
 
-// BuildCommand compiles cmd/<name> into dir and returns the path of the binary. It uses the flags of
-// "make build", so it shares that build cache and does not enable the race detector.
+// BuildCommand compiles cmd/<name> into dir and returns the path of the binary. It uses the same
+// flags as "make build" to reuse cached build results, so the race detector is not enabled.
 func BuildCommand(dir, name string) (string, error) {
 	binary := filepath.Join(dir, name)
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", binary, "github.com/lianadb/liana/cmd/"+name)
@@ -58,8 +58,8 @@ func BuildCommand(dir, name string) (string, error) {
 	return binary, nil
 }
 
-// HugeReplyRedis starts a fake Redis server that announces a 300 MB reply to the first command on
-// every connection. It returns the server's address.
+// HugeReplyRedis starts a fake Redis server and returns its address. The server responds to the
+// first command on each connection with a header that declares a 300 MB reply.
 func HugeReplyRedis(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

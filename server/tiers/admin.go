@@ -28,7 +28,7 @@ type Admin struct {
 	Auditor *cache.Auditor
 	Tier    *rediscache.Tier
 	Storage *Storage
-	// Feeder is nil unless the node has the storage role.
+	// Feeder pushes changes to the Redis cache. It is nil unless the node has the storage role.
 	Feeder *rediscache.Feeder
 
 	Self string // this node's ID
@@ -200,8 +200,8 @@ func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 	return out, nil
 }
 
-// Drop invalidates a vertex on all nodes. It starts with Redis, because gateways would otherwise
-// refill their memory tiers from the old entries.
+// Drop removes a vertex from the caches of all nodes. It starts with Redis, because gateways would
+// otherwise refill their in-memory caches from the stale Redis entries.
 func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
 	if a.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)

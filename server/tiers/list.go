@@ -36,7 +36,8 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 		}
 		page, more = singlePage(&buf.results[0])
 	} else {
-		// After a miss, storage merges the variants in one request and skips without reading edges.
+		// The query spans several lists, one per destination type. On a cache miss, send the whole query to
+		// storage, which merges the lists in one request and applies q.Skip without reading the skipped edges.
 		if token, ok = r.cache.ReadCached(ctx, opt, buf.qs, buf.results); !ok {
 			return r.Router.ListEdges(ctx, ro, original)
 		}
@@ -49,7 +50,8 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	return page, nil
 }
 
-// buildPageQueries fills qs with one query per variant of q. It returns false if q is invalid.
+// buildPageQueries fills qs with one cache query for each list that q spans. There is one list per
+// destination type. It returns false if q is invalid.
 func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCursor, qs []cache.Query) bool {
 	page := cache.PageQuery{Skip: q.Skip, Limit: q.PageSize, Since: q.Window.Since, Until: q.Window.Until}
 	if len(qs) > 1 { // Any variant may hold all of the skipped edges.
@@ -84,8 +86,9 @@ func singlePage(result *cache.Result) (page graph.ListPage, more bool) {
 	return page, result.More
 }
 
-// mergePages consumes the cached edges of the variants of q. Cached edges have no properties, so
-// the page cannot reach graph.MaxPageBytes.
+// mergePages merges the cached edges of several lists into one page, newest first, and removes them
+// from results. It need not check graph.MaxPageBytes, because cached edges have no properties and
+// are too small to reach that limit.
 func mergePages(q *graph.ListQuery, results []cache.Result) (page graph.ListPage, more bool) {
 	total := 0
 	for i := range results {

@@ -10,10 +10,9 @@ import (
 	"github.com/lianadb/liana/graph/store"
 )
 
-// Log implements cache.Log for the local store. After a split, reads of the parent shard fail until
-// LeaderShards is called again. Otherwise the feeder, which pushes changes to Redis, would keep
-// reporting the moved slots as up to date, although their new changes are only in the new shard's
-// log.
+// Log implements cache.Log for the local store. After a shard is split, reads of its change log fail until
+// the caller gets the new slot ranges from LeaderShards. Otherwise the caller would keep marking the moved
+// slots as up to date in Redis, although their changes now go to the new shard's log.
 type Log struct {
 	graph *store.Store
 
@@ -71,8 +70,8 @@ func (l *Log) Changes(ctx context.Context, shard uint32, after uint64, limit int
 	if err != nil {
 		return through, err
 	}
-	// A shard never regains slots, so if the range is unchanged now, it was unchanged during the
-	// read.
+	// Check that the shard was not split during the read. One check afterward is enough, because a
+	// shard's slot range can only shrink.
 	if _, err := l.Bounds(shard); err != nil {
 		return after, err
 	}

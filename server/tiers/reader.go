@@ -36,7 +36,7 @@ func (r *Reader) putBuffer(buf *queryBuffer) {
 	r.buffers.Put(buf)
 }
 
-// NewReader returns a Reader. The storage behind c must use the same router.
+// NewReader returns a Reader. The cache reader c must load its misses through the given router.
 func NewReader(router *router.Router, g *store.Store, c *cache.Reader) *Reader {
 	return &Reader{Router: router, graph: g, cache: c, buffers: sync.Pool{New: func() any { return new(queryBuffer) }}}
 }
@@ -146,7 +146,8 @@ func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 	return values, encodeToken(&token), nil
 }
 
-// buildMetricQueries returns a query per ref, or nil unless all refs are valid vertex metrics.
+// buildMetricQueries returns one cache query per counter. It returns nil if any counter is invalid
+// or does not belong to a vertex.
 func (r *Reader) buildMetricQueries(refs []graph.CounterRef) []cache.Query {
 	s := r.graph.Meta().Schema()
 	if len(refs) == 0 || len(refs) > graph.MaxBatch {

@@ -29,7 +29,8 @@ func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollF
 	})
 }
 
-// Load implements cache.Source. Requests beyond the router's batch limit are left as misses.
+// Load implements cache.Source. It loads only the first graph.MaxFills requests and reports the
+// rest as misses.
 func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	reqs = reqs[:min(len(reqs), graph.MaxFills)]
 	req, found := make([]graph.FillRequest, len(reqs)), make([]graph.Fill, len(reqs))
@@ -73,8 +74,9 @@ func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
 	return e
 }
 
-// maxFields limits the size of a cache.Row, which holds a vertex's metrics and edge counts. Field
-// indexes grow with the IDs in the schema, and fields beyond the limit are not cached.
+// maxFields limits the number of fields in a cache.Row, which holds a vertex's counters and edge
+// counts. A field's index is derived from the schema ID of its counter or edge type. Fields with an
+// index beyond the limit are not cached.
 const maxFields = 3 * 256
 
 func rowOf(x *graph.Fill) *cache.Row {

@@ -27,8 +27,9 @@ func parseTokens(texts ...string) (merged graph.Token, ok bool) {
 	return merged, true
 }
 
-// mergeResponseToken merges a token returned by storage into dst. It drops dst's pending inverse
-// edges for the slots that were read, because storage waited for those edges to arrive.
+// mergeResponseToken merges a consistency token returned by storage into dst. It removes the
+// entries of dst.Pending for the slots that were read, because storage has already waited for those
+// writes to be applied.
 func mergeResponseToken(dst, response *graph.Token) {
 	for _, s := range response.Seen {
 		dst.Pending = slices.DeleteFunc(dst.Pending, func(p graph.PendingInverse) bool { return p.Dst == s.Slot })

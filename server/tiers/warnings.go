@@ -7,8 +7,8 @@ import (
 
 const lagWarningThreshold = 5 * time.Second
 
-// Warnings describes this node's cache problems. They increase the load on storage but do not
-// affect correctness.
+// Warnings describes this node's cache problems. Such problems increase the load on storage but do
+// not affect correctness.
 func (a *Admin) Warnings() (out []string) {
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {

@@ -7,7 +7,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// DerivedName identifies the part of a derived counter that covers one destination type.
+// DerivedName identifies a graph.Derived, the definition of a counter that is computed from edges.
+// A metric has one such definition per destination vertex type.
 type DerivedName struct {
 	Vertex graph.VertexType
 	Metric graph.Metric
@@ -29,10 +30,10 @@ func FindDerivedCounter(s *graph.Schema, n DerivedName) *graph.Derived {
 
 // BackfillCursor is a shard's progress in computing a new derived counter from existing edges.
 //
-// At every log entry, the shard has sent the full sum of each vertex up to UpTo and nothing for
-// later vertices. A step sends the sums of the vertices that it passes, and a write sends its delta
-// only if the vertex has been passed. Both are additions, so their order does not matter. Keys sort
-// by slot, so the cursor is valid for both halves of a split.
+// The shard has sent the counter the edge counts of all vertices through UpTo, and of no later vertex. Each
+// BackfillStep advances UpTo and sends the counts of the vertices that it covers. An edge write sends its
+// delta only if its vertex is already covered. Both add to the counter, so their order does not matter.
+// Keys sort by slot, so the cursor stays valid for both shards after a split.
 type BackfillCursor struct {
 	DerivedName
 	UpTo VertexPrefix

@@ -49,8 +49,8 @@ func ErrUnknownCommand(kind byte) error {
 	return fmt.Errorf("command kind %d is unknown to this version of Liana: %w", kind, kv.ErrCorruption)
 }
 
-// CheckDelivery validates a command from another node before it is proposed. A malformed command in
-// the log would stop every replica.
+// CheckDelivery validates a command from another node before it is proposed to Raft. Once
+// committed, a malformed command would stop every replica.
 func CheckDelivery(cmd []byte) error {
 	if len(cmd) == 0 {
 		return errors.New("the command is empty")

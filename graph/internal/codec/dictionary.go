@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// StringIDKey returns the key of the dictionary row of a vertex. The value is the string ID itself.
+// StringIDKey returns the key of the row that maps a vertex's integer ID to its string ID. The
+// row's value is the string.
 func StringIDKey(v graph.Vertex) []byte {
 	return append(AppendVertexKey(make([]byte, 0, len(VertexPrefix{})+1), v), FamilyStringID)
 }
@@ -23,7 +24,7 @@ func ReadStringID(r kv.Reader, v graph.Vertex) (string, error) {
 	return string(row), err
 }
 
-// EncodeIntern returns a command that adds the IDs at the given indexes to the dictionary.
+// EncodeIntern returns a command that assigns integer IDs to the string IDs at the given indexes.
 func EncodeIntern(ids []graph.StringID, indexes []int) []byte {
 	b := encodeUvarints(CmdIntern, uint64(len(indexes)))
 	for _, i := range indexes {
@@ -47,6 +48,7 @@ func DecodeIntern(b []byte) ([]graph.StringID, error) {
 	return ids, d.Finish()
 }
 
-// InternResult is the result of CmdIntern. IDs holds the internal IDs in command order. It ends
-// before the first ID whose slot the shard does not serve or whose type it does not know.
+// InternResult is the result of CmdIntern. IDs holds the integer ID of each string in the command,
+// in order. IDs is cut short at the first string whose slot the shard does not serve or whose
+// vertex type the shard does not know.
 type InternResult struct{ IDs []uint64 }

@@ -19,7 +19,8 @@ type Mark struct {
 	Job         uint64
 	StartTime   int64
 	Total, Done uint64
-	// LastRequest is the position of the job's last request to another shard, or 0.
+	// LastRequest is the change log sequence number of the last request that the job queued for
+	// another shard, or 0.
 	LastRequest uint64
 	Cursor      JobCursor
 	Scanned     bool // the job has visited all lists
@@ -66,7 +67,7 @@ type RunningJob struct {
 	Mark
 }
 
-// JobCursor identifies where a job continues its scan.
+// JobCursor is the point in a vertex's edge lists at which a delete, hide or unhide job resumes.
 type JobCursor struct {
 	Type graph.EdgeType
 	Dir  graph.Direction
@@ -81,8 +82,8 @@ func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
 	return jobOrder(p.Dir) <= jobOrder(l.Dir)
 }
 
-// jobOrder ranks the lists of an edge type in the order in which a job visits them: hidden lists
-// first.
+// jobOrder returns the sort key for the order in which a vertex job visits the lists of one edge
+// type. Lists of hidden edges come first.
 func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
 
 // MarkCommand is the command that starts a job to delete, hide or unhide a vertex.
@@ -106,7 +107,8 @@ func DecodeMarkCommand(b []byte) (MarkCommand, error) {
 	return c, d.Finish()
 }
 
-// JobStep is the command that advances a vertex job from the cursor From. Edges limits the edges processed.
+// JobStep is the command that continues deleting, hiding or unhiding a vertex's edges. From is the
+// cursor to start at, and Edges is the maximum number of edges to process.
 type JobStep struct {
 	Vertex graph.Vertex
 	Job    uint64

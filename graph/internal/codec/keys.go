@@ -40,7 +40,8 @@ const (
 	LocalStreamIn    = 'd' // + peer shard [4]: incoming half of a Stream
 )
 
-// LocalFamilies lists all families of shard-local rows.
+// LocalFamilies lists the key family bytes of all rows that belong to a shard itself rather than to
+// a hash slot.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalPurge,
 	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
@@ -59,14 +60,14 @@ const (
 	PageSuffix = 1 + 4
 )
 
-// AppendHeadKey appends the key of a list's head.
+// AppendHeadKey appends the key of an edge list's head page.
 func AppendHeadKey(b []byte, l graph.ListKey) []byte {
 	b = append(AppendVertexKey(b, l.Vertex), FamilyList)
 	b = binary.BigEndian.AppendUint16(b, uint16(l.Type))
 	return append(b, byte(l.Dir))
 }
 
-// AppendPageKey appends the key of a list page. The zero ID is the head.
+// AppendPageKey appends the key of one page of an edge list. The zero PageID selects the head page.
 func AppendPageKey(b []byte, l graph.ListKey, id edgelist.PageID) []byte {
 	b = AppendHeadKey(b, l)
 	if id == (edgelist.PageID{}) {
@@ -76,14 +77,14 @@ func AppendPageKey(b []byte, l graph.ListKey, id edgelist.PageID) []byte {
 	return append(b, byte(id.Num>>24), byte(id.Num>>16), byte(id.Num>>8), byte(id.Num))
 }
 
-// ListSpan returns the key range of a list's head and pages.
+// ListSpan returns the key range that holds all pages of an edge list, including the head page.
 func ListSpan(l graph.ListKey) kv.Span {
 	head := AppendHeadKey(nil, l)
 	return kv.Span{Lower: head, Upper: append(head[:len(head):len(head)], 0xff)}
 }
 
-// ParseListKey parses the key of a list head or page. page is the page suffix, which is empty for a
-// head.
+// ParseListKey parses the key of an edge list page. page is the key's suffix that identifies the
+// page, or empty for the head page.
 func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
 	if len(k) != HeadSize && len(k) != HeadSize+PageSuffix || k[12] != FamilyList {
 		return graph.ListKey{}, nil, false
@@ -94,7 +95,7 @@ func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
 	return l, k[HeadSize:], l.Dir <= graph.HiddenIn && binary.BigEndian.Uint16(k) < graph.NumSlots && l.Vertex.Type <= graph.MaxTypeID
 }
 
-// IsListKey reports whether key belongs to a list head or page.
+// IsListKey reports whether key belongs to a page of an edge list, including the head page.
 func IsListKey(key []byte) bool {
 	_, _, ok := ParseListKey(key)
 	return ok
@@ -132,7 +133,8 @@ func SlotSpan(first, last graph.Slot) (lower, upper []byte) {
 	return binary.BigEndian.AppendUint16(nil, uint16(first)), binary.BigEndian.AppendUint16(nil, uint16(last)+1)
 }
 
-// DataSpan returns the key range of a descriptor's slots. It is empty if own is nil.
+// DataSpan returns the key range of the hash slots that a shard owns. The range is empty if the
+// descriptor is nil.
 func DataSpan(own *graph.ShardDescriptor) kv.Span {
 	if own == nil {
 		return kv.Span{Lower: []byte{0}, Upper: []byte{0}}
@@ -147,19 +149,20 @@ func ShardParts(id uint32, own *graph.ShardDescriptor) kv.SpanSet {
 	return kv.SpanSet{Data: DataSpan(own), Local: []kv.Span{kv.PrefixSpan(local[:len(local)-1])}}
 }
 
-// AppendLocalKey appends the key, or key prefix, of a family of shard-local rows.
+// AppendLocalKey appends the key or key prefix of a shard's bookkeeping rows. The family byte
+// selects the kind of row, such as LocalMeta.
 func AppendLocalKey(b []byte, shard uint32, family byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, LocalPrefix)
 	b = binary.BigEndian.AppendUint32(b, shard)
 	return append(b, family)
 }
 
-// ChangeKey appends the key of the change log row that ends at pos.
+// ChangeKey appends the key of the change log row whose last sequence number is pos.
 func ChangeKey(b []byte, shard uint32, pos uint64) []byte {
 	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, LocalChange), pos)
 }
 
-// OutboxKey appends the key of the outbox row that ends at pos.
+// OutboxKey appends the key of the outbox row whose last record has sequence number pos.
 func OutboxKey(b []byte, shard, to uint32, pos uint64) []byte {
 	b = binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalOutbox), to)
 	return binary.BigEndian.AppendUint64(b, pos)

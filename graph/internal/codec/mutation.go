@@ -57,8 +57,8 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 	return b
 }
 
-// AppendMutationArgs appends the arguments that must be identical in a retry of m. It omits the
-// fields that the server sets.
+// AppendMutationArgs appends the fields of m that the client supplied, which must be identical in a
+// retry. It omits the fields that the server sets.
 func AppendMutationArgs(b []byte, m graph.Mutation) []byte {
 	if m.TimeAssigned {
 		m.Time = 0
@@ -92,14 +92,15 @@ func DecodeMutation(d *wire.Decoder, requestID string) graph.Mutation {
 type MutationEffect struct {
 	Outcome graph.Outcome
 	Created bool
-	// Detail is the reset time in Unix microseconds for RejectedQuota, and the limit for RejectedDegree.
+	// Detail depends on Outcome. For RejectedQuota, it is when the quota resets, in Unix
+	// microseconds. For RejectedDegree, it is the maximum number of edges.
 	Detail int64
 }
 
 const effectCreated = 0x80
 
-// Pack returns the value that is saved with a request ID. From the highest bit to the lowest, it
-// holds Detail (56 bits), Created (1 bit) and Outcome (7 bits).
+// Pack encodes e as an integer, which is stored so that a retried request gets the same result. From the
+// highest bit to the lowest, it holds Detail (56 bits), Created (1 bit) and Outcome (7 bits).
 func (e MutationEffect) Pack() int64 {
 	v := e.Detail<<8 | int64(e.Outcome)
 	if e.Created {

@@ -31,7 +31,8 @@ func DecodePurge(row []byte) (*Purge, error) {
 	return p, d.Finish()
 }
 
-// PurgeStep is the command that deletes the dropped data with keys in [From, To).
+// PurgeStep is the command that deletes data whose definition was dropped from the schema. It
+// covers the keys in [From, To).
 type PurgeStep struct {
 	Job      uint64
 	From, To []byte

@@ -26,7 +26,7 @@ func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
 	return row, err
 }
 
-// ReadOwners returns the slot owners that a shard has stored, or nil.
+// ReadOwners returns a shard's stored copy of the slot-to-shard map, or nil if it has none.
 func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
 	row, err := ReadLocal(r, shard, LocalOwners)
 	if row == nil || err != nil {
@@ -35,7 +35,7 @@ func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
 	return DecodeOwners(row)
 }
 
-// HasTreeRow reports whether the shard has recorded that the list is in tree form.
+// HasTreeRow reports whether the shard has recorded that list l has been split into B-tree pages.
 func HasTreeRow(rows rowGetter, shard uint32, l graph.ListKey) (bool, error) {
 	_, err := rows.Get(nil, AppendHeadKey(AppendLocalKey(nil, shard, LocalTree), l))
 	if errors.Is(err, kv.ErrNotFound) {
@@ -57,8 +57,8 @@ func ReadPage(r rowGetter, key []byte) (*edgelist.Page, error) {
 }
 
 // UncachedSource reads the pages of one list without the page cache, because a consistency check
-// must neither trust cached pages nor evict them. It keeps the head, which is the only page of most
-// lists.
+// must neither trust cached pages nor evict them. It remembers only the root page (Head). Most
+// lists have no other page.
 type UncachedSource struct {
 	Key  graph.ListKey
 	Rows rowGetter
@@ -87,7 +87,7 @@ func MarkCorruption(err error) error {
 	return err
 }
 
-// OpenHead opens a list from its encoded head. Reading any other page of it fails.
+// OpenHead opens an edge list from its encoded root page. Reading any other page of the list fails.
 func OpenHead(value []byte) (*edgelist.List, error) {
 	head, err := edgelist.DecodePage(value)
 	if err != nil {

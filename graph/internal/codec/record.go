@@ -36,17 +36,19 @@ const (
 	RecCounter
 	RecDerived
 
-	// Only the source's shard changes a forward edge, so the destination's shard sends requests. A
-	// request names the edge and not its state, which makes late or repeated requests harmless.
+	// Only the shard of an edge's source vertex may change the edge, so the shard of the destination
+	// vertex sends it these requests. A request identifies the edge but carries no copy of its data,
+	// so a late or repeated request is harmless.
 	RecRequestDelete
 	RecRequestHide
 	RecRequestShow
-	// The source's shard sends these to update the inverse edge.
+	// The shard of an edge's source vertex sends these records to update the copy of the edge that is
+	// stored with the destination vertex.
 	RecHide         // the edge was hidden
 	RecShow         // the edge is visible again
 	RecDeleteHidden // a hidden edge was deleted
 
-	// RecSplit logs a split. Its value is the child shard << 16 | the child's first slot.
+	// RecSplit records a shard split. Its Value is (new shard's ID << 16) | new shard's first slot.
 	RecSplit
 
 	RecSync     // in an outbox, overwrites the inverse edge with the state of the forward edge
@@ -66,7 +68,7 @@ const (
 	flagPrev    = 0x40
 	flagKey     = 0x80
 
-	// Counter records reuse the flags that apply only to edges.
+	// Counter records reuse two flag bits that have a different meaning in edge records.
 	flagExpires = flagProps
 	flagDeleted = flagPrev
 )
@@ -92,13 +94,14 @@ type Record struct {
 	Deleted, Expires bool
 }
 
-// Flags that record which endpoints hide an edge.
+// These flags record whether an edge is hidden because of its source vertex, its destination vertex
+// or both.
 const (
 	HiddenBySource byte = 1 << iota
 	HiddenByDestination
 )
 
-// States of the forward edge in the Bits of a RecSync.
+// These are the values of Record.Bits in a RecSync record. They give the current state of the forward edge.
 const (
 	SyncAbsent byte = iota
 	SyncVisible
@@ -119,7 +122,7 @@ func (w *RowWriter) Reset() { *w = RowWriter{Buf: w.Buf[:0], WithPrev: w.WithPre
 // Empty reports whether the row has no records.
 func (w *RowWriter) Empty() bool { return len(w.Buf) == 0 }
 
-// Add appends a record. Records must be added in position order.
+// Add appends a record. Records must be added in ascending order of Pos.
 func (w *RowWriter) Add(r *Record) {
 	if w.Empty() {
 		w.Buf = binary.AppendUvarint(append(w.Buf, rowVersion), r.Pos)
@@ -242,8 +245,8 @@ func (r *RowReader) Next() bool {
 // Err returns the decoding error that stopped Next, if any.
 func (r *RowReader) Err() error { return r.in.Err }
 
-// DecodeChanges decodes the changes whose position is greater than after. It skips changes of
-// incoming edge lists. The results alias rows.
+// DecodeChanges decodes the changes with a sequence number > after. It skips changes of incoming
+// edge lists. The results share memory with rows.
 func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
 	var out []graph.Change
 	for _, row := range rows {
@@ -258,7 +261,8 @@ func DecodeChanges(rows [][]byte, after uint64) ([]graph.Change, error) {
 	return out, nil
 }
 
-// ForEachChange calls fn for each change in row whose position is greater than after. It returns the call count.
+// ForEachChange calls fn for each change in row with a sequence number > after. It returns the
+// number of calls.
 func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (n int, err error) {
 	r := ReadRow(row)
 	for r.Next() {
@@ -294,7 +298,7 @@ func changeOf(r *Record) (graph.Change, error) {
 	return c, nil
 }
 
-// ForEachRecordAfter calls fn for each record in a row whose position is greater than cursor.
+// ForEachRecordAfter decodes row and calls fn for each record with Pos > cursor.
 func ForEachRecordAfter(cursor uint64, row []byte, fn func(*Record)) error {
 	r := ReadRow(row)
 	for r.Next() {

@@ -9,9 +9,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// EncodeRepairInverse returns a command that makes the source's shard send a RecSync for each edge.
-// The records use the same stream as ordinary writes, so the repair is safe at any time and can be
-// repeated.
+// EncodeRepairInverse returns a command that makes a shard resend the current state of each edge,
+// as a RecSync record, to the shard of the inverse edge. The records are delivered in order with
+// ordinary writes, so the repair is safe at any time and can be repeated.
 func EncodeRepairInverse(edges []graph.EdgeName) []byte {
 	b := encodeUvarints(CmdRepairInverse, uint64(len(edges)))
 	for _, e := range edges {
@@ -47,9 +47,9 @@ func DecodeClearList(b []byte) (graph.ListKey, error) {
 	return l, nil
 }
 
-// Adjustment is the command that corrects a derived counter or the totals of an edge type.
-// Concurrent writes change the stored value and the true value equally, so a difference measured
-// earlier is still valid. ID deduplicates the command.
+// Adjustment is the command that corrects a derived counter or the edge counts of an edge type by
+// adding a delta. Concurrent writes change the stored value and the correct value by the same
+// amount, so a delta measured earlier is still valid. ID deduplicates the command.
 type Adjustment struct {
 	ID          string
 	Counter     graph.CounterRef // zero to adjust the totals
@@ -82,7 +82,8 @@ func DecodeAdjustment(b []byte) (*Adjustment, error) {
 	return a, d.Finish()
 }
 
-// EncodeCheckpoint returns a command that makes every replica keep a snapshot under a nonzero ID for checksumming.
+// EncodeCheckpoint returns a command that makes every replica take a snapshot, so that their
+// checksums can be compared. The name identifies the snapshot and must not be 0.
 func EncodeCheckpoint(name uint64) []byte { return binary.AppendUvarint([]byte{CmdCheckpoint}, name) }
 
 // DecodeCheckpoint decodes the body of a CmdCheckpoint.

@@ -21,16 +21,18 @@ type SetResult struct{ Outcome counter.Outcome }
 // RemoveResult is the result of CmdRemoveCounter.
 type RemoveResult struct{ Existed, Rejected bool }
 
-// MutateResult is the result of CmdMutate. Waits holds the last outbox position for each remote
-// shard in InverseShards. A WaitBoth write waits until those positions are acknowledged even if it
-// changed nothing, because the inverse edge of an earlier, identical write may still be pending.
+// MutateResult is the result of CmdMutate. For each other shard in InverseShards, Waits holds the
+// sequence number of the last record queued for that shard. In WaitBoth mode, even a no-op write
+// waits until those records are acknowledged, because an earlier, identical write may not have
+// delivered its inverse edge yet.
 type MutateResult struct {
 	Effects       []MutationEffect
 	InverseShards []uint32 // for each mutation, the shard that stores the inverse edge
 	Waits         []StreamPosition
 }
 
-// StreamPosition is a position on the stream to or from Shard.
+// StreamPosition is a sequence number in the stream of outbox records that is sent to or received
+// from Shard.
 type StreamPosition struct {
 	Shard uint32
 	Pos   uint64
@@ -50,16 +52,17 @@ func (r *MutateResult) AddWait(to uint32, pos uint64) {
 	r.Waits = append(r.Waits, StreamPosition{to, pos})
 }
 
-// DeliverResult is the result of a command sent by another shard or node. Cursor is the position up
-// to which the receiver has applied the stream. Rejected, if not empty, says why nothing was
-// applied.
+// DeliverResult is the result of a command sent by another shard or node. Cursor is the sequence
+// number up to which the receiver has applied the sender's records. Rejected, if not empty, says
+// why nothing was applied.
 type DeliverResult struct {
 	Cursor   uint64
 	Rejected string
 	Owners   graph.Owners // set if the sender's slot owners are out of date
 }
 
-// Encode returns cursor | "rejection reason" | optional owners row.
+// Encode returns Cursor as a varint, followed by Rejected with a length prefix, and by Owners if it
+// is non-nil.
 func (r DeliverResult) Encode() []byte {
 	b := wire.AppendBytes(binary.AppendUvarint(nil, r.Cursor), r.Rejected)
 	if r.Owners != nil {
@@ -82,11 +85,12 @@ func DecodeDeliverResult(b []byte) (DeliverResult, error) {
 	return r, nil
 }
 
-// EditsResult is the result of CmdEdit. An outcome is 0 if the slot is not owned or the schema forbids the edit.
+// EditsResult is the result of CmdEdit. An item's outcome is 0 if the shard does not own the
+// counter or the schema forbids the edit.
 type EditsResult struct{ Items []counter.EditResult }
 
-// MarkResult is the result of CmdMark. Rejected is nil if the vertex has reached or is moving to
-// the requested state.
+// MarkResult is the result of CmdMark, which deletes, hides or unhides a vertex. Rejected is nil if
+// the requested change is complete or in progress.
 type MarkResult struct {
 	Job      graph.VertexJob
 	NotOwned bool // the shard does not own the vertex, or does not know its type

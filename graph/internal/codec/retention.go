@@ -30,8 +30,8 @@ type LogRetention struct {
 	Marks   []LogMark
 }
 
-// These constants keep the change log's trim points (LogMarks) far apart, so that all of them fit
-// in a small row and each range tombstone covers many rows.
+// These constants space out the points at which the change log can be trimmed (LogMarks). Wide
+// spacing keeps the stored list of points small and lets each range deletion cover many rows.
 const (
 	marksPerBound   = 64
 	MinMarkEntries  = 1024
@@ -39,7 +39,8 @@ const (
 	minMarkInterval = time.Second
 )
 
-// markSpacing returns the distance between change log trim points for a retention limit.
+// markSpacing returns the distance between the points at which the change log can be trimmed. The
+// result has the same unit as bound, which is a retention limit.
 func markSpacing(bound, minimum uint64) uint64 {
 	if bound == 0 {
 		return math.MaxUint64
@@ -47,20 +48,21 @@ func markSpacing(bound, minimum uint64) uint64 {
 	return max(bound/marksPerBound, minimum)
 }
 
-// markInterval returns the maximum time between a change and the next trim point, in microseconds.
+// markInterval returns how soon after a change a LogMark must be added, in microseconds. The change
+// log can be trimmed only at a LogMark.
 func markInterval(b *graph.Retention) int64 {
 	return int64(min(markSpacing(uint64(b.Age.Microseconds()), uint64(minMarkInterval.Microseconds())), math.MaxInt64))
 }
 
-// exceedsBounds reports whether the changes up to m must be trimmed.
+// exceedsBounds reports whether the changes up to m fall outside the retention limits and must be deleted.
 func (r *LogRetention) exceedsBounds(m LogMark, pos uint64, now int64) bool {
 	b := &r.Bounds
 	return b.Entries > 0 && pos-m.Pos >= b.Entries || b.Bytes > 0 && r.Written-m.Written >= b.Bytes ||
 		b.Age > 0 && now-m.Time >= b.Age.Microseconds()
 }
 
-// Advance adds a trim point to r.Marks if one is due and drops those that exceed the retention
-// limits. It reports whether r.Marks changed.
+// Advance updates r.Marks, the points at which the change log can be trimmed. It adds a point if
+// one is due and drops those outside the retention limits. It reports whether r.Marks changed.
 func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	last, b := r.Marks[len(r.Marks)-1], &r.Bounds
 	if pos > last.Pos && (pos-last.Pos >= markSpacing(b.Entries, MinMarkEntries) || r.Written-last.Written >= markSpacing(b.Bytes, MinMarkBytes) ||
@@ -73,7 +75,8 @@ func (r *LogRetention) Advance(pos uint64, now int64) (changed bool) {
 	return changed
 }
 
-// NextTrimTime returns when Advance will next add or drop a trim point if writes stop, or counter.Never.
+// NextTrimTime returns the time at which Advance will next change r.Marks, assuming no further
+// writes. It returns counter.Never if there is no such time.
 func (r *LogRetention) NextTrimTime(pos uint64) int64 {
 	if r.Bounds.Age == 0 || len(r.Marks) == 0 {
 		return counter.Never
@@ -117,7 +120,8 @@ func (r *LogRetention) Encode() []byte {
 	return b
 }
 
-// DecodeLogRetention decodes a row written by LogRetention.Encode. It does not set Written, which Meta stores.
+// DecodeLogRetention decodes a row written by LogRetention.Encode. It does not set r.Written,
+// because that value is stored in the Meta row.
 func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 	d := rowDecoder("retention", retentionVersion, row)
 	r.Bounds = DecodeRetention(&d)

@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// VertexPrefix is the common prefix of a vertex's keys: slot [2] | vertex type [2] | ID [8].
+// VertexPrefix is the common prefix of a vertex's keys: slot (2 bytes), vertex type (2 bytes) and
+// ID (8 bytes).
 type VertexPrefix [12]byte
 
 // PrefixOf returns the key prefix of a vertex.
@@ -45,7 +46,7 @@ func (p VertexPrefix) ClampTo(own *graph.ShardDescriptor) VertexPrefix {
 	return p
 }
 
-// UpperBound returns a key that sorts after all keys of the vertices up to p.
+// UpperBound returns a key that sorts after every key with prefix p.
 func UpperBound(p VertexPrefix) []byte { return append(p[:], 0xff, 0xff) }
 
 func decodeVertexPrefix(d *wire.Decoder) (p VertexPrefix) {
@@ -57,7 +58,7 @@ func decodeVertexPrefix(d *wire.Decoder) (p VertexPrefix) {
 	return p
 }
 
-// VertexScanner iterates over the stored vertices that have the destination type of an edge type.
+// VertexScanner iterates over the stored vertices that an edge of the given Type can point to.
 type VertexScanner struct {
 	Iter       kv.Iterator
 	Type       *graph.EdgeTypeDef

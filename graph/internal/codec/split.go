@@ -8,7 +8,8 @@ import (
 
 const ownersVersion = 1
 
-// EncodeOwners returns the owners row: version [1] | repeated (first slot | shard | generation).
+// EncodeOwners encodes a slot-to-shard map as a version byte, followed by the first slot, shard ID
+// and generation of each slot range.
 func EncodeOwners(o graph.Owners) []byte {
 	b := []byte{ownersVersion}
 	for _, c := range o {
@@ -72,7 +73,7 @@ func DecodeLineage(b []byte) (*Lineage, error) {
 
 const splitOriginVersion = 1
 
-// EncodeSplitOrigin returns the row version [1] | parent | base.
+// EncodeSplitOrigin encodes b as a version byte, followed by Parent and Base as varints.
 func EncodeSplitOrigin(b graph.SplitOrigin) []byte {
 	return encodeUvarints(splitOriginVersion, uint64(b.Parent), b.Base)
 }
@@ -84,7 +85,7 @@ func DecodeSplitOrigin(row []byte) (*graph.SplitOrigin, error) {
 	return b, d.Finish()
 }
 
-// EncodeSetOwners returns the command that merges o into a shard's slot owners.
+// EncodeSetOwners returns the command that merges o into a shard's copy of the slot-to-shard map.
 func EncodeSetOwners(o graph.Owners) []byte { return append([]byte{CmdSetOwners}, EncodeOwners(o)...) }
 
 // Split is the command that moves a shard's upper slots to a new shard. At is the first slot that moves.

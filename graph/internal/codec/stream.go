@@ -19,19 +19,20 @@ import (
 type Stream struct {
 	Peer uint32
 
-	// The outgoing direction.
+	// These fields track the records that this shard sends to the peer.
 	Trimmed     uint64 // rows up to this position are deleted
 	Last        uint64 // position of the last record, but at least Reach
 	Reach       uint64 // position that the peer must acknowledge even if no record is there
 	Predecessor Predecessor
 
-	// The incoming direction.
+	// These fields track the records that this shard receives from the peer.
 	HasCursor bool   // the cursor was set by a delivery or inherited in a split
 	Cursor    uint64 // all records up to this position are applied
 }
 
-// Predecessor orders a child shard's stream after its parent's. Shard is the parent. The receiver rejects the
-// child's records until it has applied the parent's up to position Base. The zero value means no predecessor.
+// Predecessor keeps outbox records in order when the sending shard is split. A receiver rejects
+// records from the new shard until it has applied those from the parent (Shard) up to sequence
+// number Base. The zero value imposes no such condition.
 type Predecessor struct {
 	Shard uint32
 	Base  uint64
@@ -43,15 +44,16 @@ type Predecessor struct {
 //	incoming  version [1] | cursor (uvarint)
 const streamVersion = 3
 
-// EncodeOutgoing returns the row of the outgoing direction.
+// EncodeOutgoing encodes the fields that track the records sent to the peer shard.
 func (s *Stream) EncodeOutgoing() []byte {
 	return encodeUvarints(streamVersion, s.Trimmed, s.Reach, uint64(s.Predecessor.Shard), s.Predecessor.Base)
 }
 
-// EncodeIncoming returns the row of the incoming direction.
+// EncodeIncoming encodes the cursor that tracks the records received from the peer shard.
 func (s *Stream) EncodeIncoming() []byte { return encodeUvarints(streamVersion, s.Cursor) }
 
-// DecodeOutgoing decodes a row written by EncodeOutgoing. The caller must raise s.Last to cover the outbox rows.
+// DecodeOutgoing decodes a row written by EncodeOutgoing. The row does not include s.Last, so the
+// caller must advance s.Last to the last record stored in the outbox.
 func (s *Stream) DecodeOutgoing(row []byte) error {
 	d := rowDecoder("outgoing stream", streamVersion, row)
 	s.Trimmed, s.Reach, s.Predecessor = d.Uvarint(), d.Uvarint(), Predecessor{d.Uint32(), d.Uvarint()}
@@ -59,14 +61,15 @@ func (s *Stream) DecodeOutgoing(row []byte) error {
 	return d.Finish()
 }
 
-// DecodeIncoming reads the row of the incoming direction.
+// DecodeIncoming decodes a row written by EncodeIncoming.
 func (s *Stream) DecodeIncoming(row []byte) error {
 	d := rowDecoder("incoming stream", streamVersion, row)
 	s.Cursor, s.HasCursor = d.Uvarint(), true
 	return d.Finish()
 }
 
-// ReadStreams returns the streams of a shard by peer.
+// ReadStreams returns the state of outbox delivery between shard id and each peer shard, keyed by
+// the peer's ID.
 func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 	all := map[uint32]*Stream{}
 	load := func(family byte, set func(s *Stream, row []byte) error) error {
@@ -100,7 +103,8 @@ func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
 	return all, readOutboxEnds(r, id, all)
 }
 
-// readOutboxEnds raises Last of each stream to the position of its last outbox row.
+// readOutboxEnds advances each Stream.Last to the sequence number of the last record stored in that
+// stream's outbox.
 func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error {
 	for id, s := range streams { // any order: the streams are independent
 		it, err := r.NewIter(kv.Span{Lower: OutboxKey(nil, shard, id, 0), Upper: OutboxKey(nil, shard, id+1, 0)})
@@ -119,7 +123,8 @@ func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error
 	return nil
 }
 
-// Delivery is the command that carries a sender's outbox rows. After is the position that precedes the rows.
+// Delivery is the command that carries outbox rows from one shard to another. The rows continue
+// from sequence number After, which lets the receiver detect a gap.
 type Delivery struct {
 	From          uint32
 	Epoch         uint64
@@ -183,8 +188,9 @@ func DecodeTrim(b []byte) (Trim, error) {
 	return t, d.Finish()
 }
 
-// EncodeStreamEnd returns a command that reads the last position of the stream to a slot's owner.
-// It goes through the log so that the result covers every write acknowledged before it.
+// EncodeStreamEnd returns a command that reads the sequence number of the last outbox record
+// addressed to the shard that owns slot. The command goes through the Raft log, so its result
+// covers all previously acknowledged writes.
 func EncodeStreamEnd(slot graph.Slot) []byte {
 	return binary.AppendUvarint([]byte{CmdStreamEnd}, uint64(slot))
 }
@@ -196,14 +202,15 @@ func DecodeStreamEnd(b []byte) (graph.Slot, error) {
 	return slot, d.Finish()
 }
 
-// RecoveryGap is the number of positions that a shard skips when it is recovered from a single
-// replica. Receivers may have applied records that the replica lost, and would silently drop new
-// records that reused those positions.
+// RecoveryGap is how many sequence numbers a shard skips when it is recovered from a single
+// replica. Other shards may have applied records that this replica lost, and would drop new records
+// with the same numbers as duplicates.
 const RecoveryGap = 1 << 40
 
-// Skip is the command that makes a receiving shard skip records that it lost in a quorum recovery
-// and that the sender has already deleted. The receiver would otherwise reject all later deliveries
-// because of the gap. A consistency check finds the missing inverse edges.
+// Skip is the command that advances a receiving shard past records that cannot be resent: the
+// receiver lost them while recovering from quorum loss, and the sender has already deleted them.
+// Without it, the receiver would reject all later deliveries because of the gap. A consistency
+// check finds the missing inverse edges.
 type Skip struct {
 	From       uint32
 	Epoch      uint64

@@ -14,8 +14,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// WithFavorites returns the default schema plus the derived counter "favorites_received". The
-// counter sums an existing edge type, so applying this schema can start a backfill.
+// WithFavorites returns the default schema plus the derived counter "favorites_received". Edges
+// that it counts may already exist, so applying this schema can start a backfill of the counter.
 func WithFavorites(t testing.TB) *graph.Schema {
 	t.Helper()
 	const version = 2

@@ -40,7 +40,7 @@ func ApplyCommands(m *state.Machine, at int64, cmds ...[]byte) ([]any, error) {
 	return m.Apply(statemachine.Entry{Index: 1, Term: 1, Now: at, Elapsed: at, Commands: cmds})
 }
 
-// Commit writes m's pending batch and publishes a new view. It stops the test on error.
+// Commit writes m's pending batch and makes it visible to readers. It stops the test on error.
 func Commit(t testing.TB, m *state.Machine) {
 	t.Helper()
 	Must(t, m.Commit())
@@ -64,7 +64,8 @@ func MustApply(t testing.TB, m *state.Machine, at int64, cmds ...[]byte) []any {
 	return res
 }
 
-// OutboxTo returns m's outbox rows for the given shard, up to the size of one delivery.
+// OutboxTo returns the outbox rows that m has queued for the given shard, limited to as many as fit
+// in one delivery.
 func OutboxTo(t *testing.T, m *state.Machine, to uint32) [][]byte {
 	t.Helper()
 	v, err := m.Views().Acquire()

@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Received returns the expected value of a user's derived counter: the number of edges of type sum
-// that point to notes that the user has published.
+// Received returns the expected value of a user's derived counter, such as likes received. It
+// counts the edges of the given type that point to the user's published notes.
 func (m Model) Received(user uint64, sum graph.EdgeType) (n int64) {
 	for k := range m {
 		if k.Type == 4 && k.Src == user {

@@ -20,9 +20,9 @@ type rowGroup struct {
 	at    time.Time
 }
 
-// groupInterval is the time within which rows join the same rowGroup. Grouping bounds memory use
-// during a long outage. The interval is small compared to the backlog age at which writes are
-// rejected.
+// groupInterval is the longest time span that one rowGroup covers. Tracking groups instead of
+// single rows bounds memory use during a long outage. The resulting error in the backlog's age is
+// small compared to the age at which writes are rejected.
 const groupInterval = 100 * time.Millisecond
 
 // maxGroupBytes limits the size of a rowGroup.
@@ -40,9 +40,9 @@ func (s *Sender) addToBacklog(last uint64, size int, now time.Time) {
 	s.unacked = append(s.unacked, rowGroup{last, size, 1, now})
 }
 
-// recountBacklog recomputes the backlog from the store after this replica became leader or a split
-// moved rows. Until then, backpressure uses the previous value. Stored rows have no timestamp, so
-// they get that of the oldest known row, or the current time.
+// recountBacklog recomputes the backlog from the store after this replica becomes the leader or a shard
+// split moves rows. Backpressure uses the old backlog until the recount finishes. Stored rows have no
+// timestamp, so they are assumed to be as old as the oldest tracked row, or new if there is none.
 func (s *Sender) recountBacklog() error {
 	s.mu.Lock()
 	if !s.needsRecount {
@@ -77,7 +77,7 @@ func (s *Sender) recountBacklog() error {
 	return nil
 }
 
-// readGroups summarizes the stored rows in (after, upTo].
+// readGroups summarizes the stored outbox rows with sequence numbers in (after, upTo].
 func (s *Sender) readGroups(after, upTo uint64, at time.Time) ([]rowGroup, error) {
 	v, err := s.views.Acquire()
 	if err != nil {

@@ -33,7 +33,7 @@ type Transport interface {
 	Send(ctx context.Context, to uint32, cmd []byte) (d Future, remote bool, err error)
 	// ProposeLocal proposes a command to the outbox's own shard without waiting.
 	ProposeLocal(own uint32, cmd []byte) error
-	// ObserveOwners is called with the slot owners that a receiver reports.
+	// ObserveOwners is called with the slot-to-shard map that a receiving shard returns.
 	ObserveOwners(o graph.Owners)
 }
 
@@ -67,12 +67,14 @@ const (
 	maxBackoff       = 400 * time.Millisecond // jitter adds up to 25%
 )
 
-// New returns an outbox that reads rows through views. It sends nothing before Start.
+// New returns an outbox that reads its rows from the shard snapshots that views publishes. It sends
+// nothing until Start is called.
 func New(views *view.Publisher, p Transport) *Outbox {
 	return &Outbox{views: views, transport: p, senders: map[uint32]*Sender{}}
 }
 
-// Start starts a Sender for each shard that this shard has ever had records for. The outbox must be stopped.
+// Start starts a Sender for each destination for which records have ever been queued. It must not
+// be called while the outbox is running.
 func (o *Outbox) Start(epoch uint64, streams []*codec.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -107,7 +109,7 @@ func (o *Outbox) Append(s *codec.Stream, last uint64, row []byte) {
 }
 
 // ensureSender returns the Sender for shard s.Peer, starting one if needed. A new Sender begins at the
-// oldest stored row and skips ahead if the receiver reports that it already has it. o.mu must be held.
+// oldest stored row and skips the rows that the receiver reports as already applied. o.mu must be held.
 func (o *Outbox) ensureSender(s *codec.Stream) *Sender {
 	ctx, to := o.ctx, s.Peer
 	if snd := o.senders[to]; snd != nil {
@@ -124,8 +126,8 @@ func (o *Outbox) ensureSender(s *codec.Stream) *Sender {
 	return snd
 }
 
-// Reroute makes a sender reread its stream from the store after a split has moved rows into or out
-// of it.
+// Reroute makes the Sender for shard s.Peer reload its rows from the store. It is called after a
+// shard split has changed the destination of queued records.
 func (o *Outbox) Reroute(s *codec.Stream, routesVersion uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -134,7 +136,8 @@ func (o *Outbox) Reroute(s *codec.Stream, routesVersion uint64) {
 	}
 }
 
-// Sender returns the sender to a shard, or nil if the stream is unused or the outbox is stopped.
+// Sender returns the Sender for a destination shard. It returns nil if nothing was ever queued for
+// that shard or the outbox is stopped.
 func (o *Outbox) Sender(to uint32) *Sender {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -167,7 +170,8 @@ func (o *Outbox) SortedSenders() []*Sender {
 	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *Sender) int { return cmp.Compare(a.to, b.to) })
 }
 
-// Stuck describes a stalled Sender, or returns nil. It prefers one whose destination shard has a leader.
+// Stuck describes a stalled Sender, or returns nil if there is none. If several are stalled, it
+// prefers one whose destination shard has a leader.
 func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 	now := time.Now()
 	for _, s := range o.SortedSenders() {
@@ -178,7 +182,8 @@ func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 	return worst
 }
 
-// AckedUpTo reports whether every record up to pos has been acknowledged on every stream.
+// AckedUpTo reports whether all destination shards have acknowledged their records up to sequence
+// number pos.
 func (o *Outbox) AckedUpTo(pos uint64) bool {
 	for _, s := range o.Senders() { // any order: the result is true only if it holds for every sender
 		s.mu.Lock()

@@ -15,16 +15,17 @@ const outboxStuckAfter = 10 * time.Second
 type deliveryProgress struct {
 	// leaderlessSince is when a delivery first found no leader. It is zero once the receiver responds.
 	leaderlessSince time.Time
-	// since is when the stream last advanced or stopped being idle.
+	// since is when delivery last made progress, or when an idle sender got new records to send.
 	since time.Time
-	// err is the most recent delivery error. It is cleared when the stream advances or stops being idle.
+	// err is the most recent delivery error. It is cleared when delivery makes progress or an idle
+	// sender gets new records.
 	err error
 }
 
 // restart resets the stall timer and clears the last error.
 func (p *deliveryProgress) restart() { p.since, p.err = time.Now(), nil }
 
-// responded records a response of the receiver, even one that rejects the delivery.
+// responded records that the receiving shard is reachable. A rejection also counts as a response.
 func (p *deliveryProgress) responded() { p.leaderlessSince = time.Time{} }
 
 // failed records the error of a delivery.
@@ -43,7 +44,7 @@ func (p *deliveryProgress) leaderless() time.Duration {
 	return time.Since(p.leaderlessSince)
 }
 
-// extend records last as the position of the newest record to deliver. s.mu must be held.
+// extend updates the sequence number of the newest record to deliver. s.mu must be held.
 func (s *Sender) extend(last uint64) {
 	if s.acked >= s.last {
 		s.progress.restart()

@@ -7,9 +7,9 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-// shouldProbe reports whether an idle sender should send an empty delivery, which it does once
-// after each recovery of its receiver. The response reveals whether the receiver lost records.
-// A recovery shows as a jump by RecoveryGap in the stream that comes from the receiver.
+// shouldProbe reports whether an idle sender should send an empty delivery to find out if the destination
+// shard has lost records. It returns true once after each recovery of that shard from quorum loss. A
+// recovery is detected when the sequence numbers received from that shard jump by RecoveryGap.
 func (s *Sender) shouldProbe(sent uint64) bool {
 	if sent == 0 {
 		return false
@@ -19,9 +19,9 @@ func (s *Sender) shouldProbe(sent uint64) bool {
 	return s.probed > before
 }
 
-// handleLostRecords handles a recovered receiver whose cursor has moved backward. It makes the
-// receiver skip the records that are already trimmed. It always returns an error, so that the
-// sender rewinds and resends the rest.
+// handleLostRecords handles a receiver that lost acknowledged records while recovering from quorum
+// loss. It makes the receiver skip the records that this shard has already deleted. It always
+// returns an error, which makes the sender resend the remaining records.
 func (s *Sender) handleLostRecords(ctx context.Context, cursor uint64) error {
 	s.mu.Lock()
 	s.acked = max(cursor, s.trimmed)

@@ -30,7 +30,8 @@ type Sender struct {
 	last       uint64 // position of the last published row
 	reach      uint64 // see codec.Stream.Reach
 	pred       codec.Predecessor
-	// The routing change with version routesVersion may have moved records up to reroutedUpTo to another stream.
+	// routesVersion identifies the last routing change that affected this sender. That change may
+	// have redirected records with sequence numbers up to reroutedUpTo to another shard.
 	reroutedUpTo, routesVersion uint64
 	acked                       uint64
 	unacked                     []rowGroup
@@ -150,7 +151,7 @@ func (s *Sender) ackedPosition() uint64 {
 	return s.acked
 }
 
-// rewind discards the queue and returns the position after which to resend.
+// rewind discards the in-memory queue and returns the sequence number after which records must be resent.
 func (s *Sender) rewind() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,9 +159,9 @@ func (s *Sender) rewind() uint64 {
 	return s.acked
 }
 
-// sendMore sends the rows that follow position sent, up to the limit on in-flight deliveries. Only
-// one delivery to another node is in flight at a time, because the network could reorder two and
-// the receiver would reject the later one.
+// sendMore sends the rows with sequence numbers > sent, up to the limit on in-flight deliveries. If
+// the receiver is on another node, the limit is one, because the network could reorder deliveries
+// and the receiver rejects any that arrives out of order.
 func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) (uint64, []inflight, error) {
 	for len(pending) < maxInflight && (len(pending) == 0 || !pending[0].remote) && ctx.Err() == nil {
 		rows, last, reach, version, err := s.nextRows(sent)
@@ -187,8 +188,9 @@ func (s *Sender) sendMore(ctx context.Context, sent uint64, pending []inflight) 
 	return sent, pending, nil
 }
 
-// nextRows returns the rows that follow position sent, from the queue or the store, and the schema version.
-// If it returns no rows, the receiver's cursor can safely advance to the returned position reach.
+// nextRows returns the next rows with sequence numbers > sent, from the queue or the store, and the
+// schema version. If there are no rows, the result reach is a sequence number to which the receiver
+// can advance without missing a record.
 func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint64, err error) {
 	s.mu.Lock()
 	scanTo := s.scanTo
@@ -219,9 +221,9 @@ func (s *Sender) nextRows(sent uint64) (rows [][]byte, last, reach, version uint
 	return rows, last, reach, v.Schema.Version, err
 }
 
-// sliceRow returns about maxBytes of a row's records after a position, and the last position
-// included. A row can exceed the maximum command size if one log entry unhides many hidden edges
-// with properties.
+// sliceRow extracts about maxBytes of records with sequence numbers > after from row. It also
+// returns the last sequence number included. Slicing is needed because a row can exceed the maximum
+// command size if one log entry unhides many edges with properties.
 func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64, err error) {
 	var w codec.RowWriter
 	r := codec.ReadRow(row)

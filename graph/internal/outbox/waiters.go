@@ -14,9 +14,10 @@ import (
 // for. The caller must look up their destination shard again.
 var ErrRerouted = errors.New("a shard split may have redirected the outbox records to another shard")
 
-// WaitAcked waits until the receiver has applied all records up to pos. It returns
+// WaitAcked waits until the receiver has applied all records up to sequence number pos. It returns
 // graph.ErrInversePending if ctx ends, the sender stops or the receiver is unavailable. It returns
-// ErrRerouted if the records may have moved since routesVersion.
+// ErrRerouted if a routing change newer than routesVersion may have redirected the records to
+// another shard.
 func (s *Sender) WaitAcked(ctx context.Context, pos, routesVersion uint64) error {
 	s.mu.Lock()
 	if pos <= s.reroutedUpTo && routesVersion < s.routesVersion {
@@ -62,8 +63,8 @@ func (s *Sender) markStopped() {
 	s.failWaiters()
 }
 
-// recordError records the error of a delivery. If the receiver has failed, or has had no reachable leader
-// for LeaderTimeout, writes do not wait for it until it responds again.
+// recordError records the error of a delivery. If the receiving shard has failed, or has had no reachable
+// leader for LeaderTimeout, client writes stop waiting for its acknowledgments until it responds again.
 func (s *Sender) recordError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

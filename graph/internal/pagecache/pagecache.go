@@ -1,12 +1,12 @@
 // Package pagecache caches decoded edge list pages for the shards of a node.
 //
-// A reader must not see a page that is newer than its view. Each shard therefore numbers the
-// batches that it writes, and an entry records the generation at which it was written or read.
-// Older views bypass the entry. Newer views can use it, because the state machine replaces or drops
-// a changed page before it publishes the view.
+// A reader must not see a page that is newer than its snapshot. Each shard therefore gives every batch that
+// it writes a number, called a generation, and each cache entry records the generation at which its page
+// was written or read. Readers of older snapshots bypass the entry. Readers of newer snapshots can use it,
+// because the state machine replaces or evicts a changed page before it publishes a snapshot.
 //
-// A replica starts a new epoch of generations when it opens or its state is replaced. That
-// invalidates its entries without affecting other shards.
+// When a replica opens or its state is replaced, it switches to an unused range of generations,
+// called an epoch. That invalidates its entries without affecting other shards.
 package pagecache
 
 import (
@@ -31,8 +31,8 @@ const (
 	entryOverhead = 112 // bytes of map slot, key and entry
 )
 
-// partition approximates LRU with two maps. A hit in old moves the entry to young. When young
-// reaches half of the partition's budget, it replaces old.
+// partition approximates an LRU cache with two maps, young and old. A hit in the old map moves the entry to
+// the young map. When the young map reaches half of the partition's memory budget, it replaces the old map.
 type partition struct {
 	mu         sync.RWMutex
 	young, old map[Key]cacheEntry
@@ -62,7 +62,7 @@ func New(bytes int) *Cache {
 	return c
 }
 
-// NewEpoch returns the first generation of an unused epoch.
+// NewEpoch reserves an unused range of generation numbers, called an epoch, and returns its first number.
 func (c *Cache) NewEpoch() uint64 { return c.epochs.Add(1) << epochShift }
 
 // SameEpoch reports whether two generations belong to the same epoch.
@@ -81,7 +81,8 @@ func (c *Cache) part(k Key) *partition {
 	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%numPartitions]
 }
 
-// Get returns a page as of a generation. It returns (nil, false) on a miss and (nil, true) for a nonexistent page.
+// Get returns a page for a reader whose snapshot has the given generation number. It returns (nil,
+// false) on a miss and (nil, true) if the page is known not to exist.
 func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) {
 	p := c.part(k)
 	p.mu.RLock()
@@ -134,8 +135,8 @@ func entrySize(e cacheEntry) int {
 	return entryOverhead + e.page.MemSize()
 }
 
-// Fill caches a page that was read at a generation. It does nothing if the shard's latest
-// generation has advanced, because the page may then be stale.
+// Fill caches a page that was read from the snapshot with the given generation number. It does
+// nothing if the shard has written a newer generation since, because the page may then be stale.
 func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
 	p := c.part(k)
 	p.mu.Lock()
@@ -166,7 +167,8 @@ func (c *Cache) Drop(k Key) {
 	delete(p.old, k)
 }
 
-// Contains reports whether the page is cached in the epoch of the given generation.
+// Contains reports whether the page has a cache entry whose generation is in the same epoch as the
+// given one. See SameEpoch.
 func (c *Cache) Contains(k Key, generation uint64) bool {
 	p := c.part(k)
 	p.mu.RLock()

@@ -74,7 +74,7 @@ func (bw *blindWrites) forEachStoredTree(fn func(graph.ListKey)) error {
 	})
 }
 
-// setTree records that a list has changed between the packed form and the tree form.
+// setTree records whether a list is now stored as a B-tree of pages or packed into a single page.
 func (bw *blindWrites) setTree(b kv.Batch, l graph.ListKey, isTree bool) error {
 	bw.changed[l] = isTree
 	h := hashList(&l)
@@ -88,7 +88,8 @@ func (bw *blindWrites) setTree(b kv.Batch, l graph.ListKey, isTree bool) error {
 	return b.Delete(treeKey(bw.rows, l))
 }
 
-// moveTrees gives a child shard the rows that mark lists as trees, for all slots >= at.
+// moveTrees is called during a shard split. For all slots >= at, it moves the rows that record
+// which lists are stored as B-trees to the new shard.
 func (bw *blindWrites) moveTrees(b kv.Batch, child shardRows, at graph.Slot) error {
 	trees := map[graph.ListKey]bool{}
 	err := bw.forEachStoredTree(func(l graph.ListKey) { trees[l] = true })

@@ -62,7 +62,8 @@ func (l *changeLog) write(b kv.Batch) error {
 
 func (l *changeLog) key(pos uint64) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
 
-// reserve allocates a position without marking any slot as changed, for example to number an outbox record.
+// reserve allocates a sequence number without marking any slot as changed, for example to number an
+// outbox record.
 func (l *changeLog) reserve() uint64 {
 	l.pos++
 	return l.pos
@@ -76,7 +77,7 @@ func (l *changeLog) next(slot graph.Slot) uint64 {
 	return l.pos
 }
 
-// touch records that the slot last changed at the current position.
+// touch records the current sequence number as that of the slot's latest change.
 func (l *changeLog) touch(slot graph.Slot) {
 	if n := len(l.unpublished); n > 0 && l.unpublished[n-1].Slot == slot {
 		l.unpublished[n-1].Pos = l.pos
@@ -85,7 +86,7 @@ func (l *changeLog) touch(slot graph.Slot) {
 	l.unpublished = append(l.unpublished, graph.SlotPosition{Slot: slot, Pos: l.pos})
 }
 
-// append logs a change of the slot and returns its position.
+// append logs a change to data in the given slot and returns the change's sequence number.
 func (l *changeLog) append(slot graph.Slot, rec codec.Record) uint64 {
 	rec.Pos = l.next(slot)
 	l.records.Add(&rec)
@@ -142,8 +143,8 @@ func (l *changeLog) restartAt(pos uint64, now int64) {
 	}
 }
 
-// split logs that slots have moved to a child shard and returns the child's log. The child
-// continues the parent's position numbering, so clients' consistency tokens stay valid.
+// split logs that slots have moved to a child shard and returns the child's log. The child's
+// sequence numbers continue from the parent's, so clients' consistency tokens stay valid.
 func (l *changeLog) split(child shardRows, at graph.Slot, now int64) *changeLog {
 	l.records.Add(&codec.Record{Pos: l.reserve(), Kind: codec.RecSplit, Value: int64(child.shard)<<16 | int64(at)})
 	l.finishRow()

@@ -13,8 +13,8 @@ import (
 // maxExpiredRows limits the work of one expire command.
 const maxExpiredRows = 256
 
-// counterSet applies counter commands and logs their changes. A zero outcome in a result means that
-// the shard does not serve the slot or its schema does not have the metric.
+// counterSet applies counter commands and logs their changes. A command's outcome is 0 if the shard
+// does not serve the counter's slot or the schema does not define the counter.
 type counterSet struct {
 	store     kv.Store
 	cacheRows int
@@ -50,7 +50,8 @@ func (cs *counterSet) committed() {
 	}
 }
 
-// ref returns the location of a counter without allocating. It is valid until the next call.
+// ref returns the storage location of a counter. The result uses a shared buffer to avoid
+// allocation, and is valid only until the next call.
 func (cs *counterSet) ref(c *graph.CounterRef) counter.Ref {
 	r := codec.AppendCounterRowRef(c, cs.keyBuf[:0])
 	cs.keyBuf = r.Row
@@ -140,8 +141,8 @@ func (cs *counterSet) remove(c graph.CounterRef) (existed bool, err error) {
 	return existed, err
 }
 
-// removeMetrics removes the writable counters of a vertex. Its derived counters decrease as its
-// edges are deleted.
+// removeMetrics removes a vertex's client-writable counters. It skips derived counters, which
+// decrease automatically as the vertex's edges are deleted.
 func (cs *counterSet) removeMetrics(v graph.Vertex) error {
 	for _, def := range cs.meta.schema.Metrics(v.Type) {
 		if def.Derived {
@@ -207,12 +208,13 @@ func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
 	return nil
 }
 
-// firstUse records a request ID and reports whether it is new within the deduplication window.
+// firstUse records a request ID. It returns false if the ID was already used within the
+// deduplication window.
 func (cs *counterSet) firstUse(slot graph.Slot, id string) (bool, error) {
 	return cs.state.Once(uint16(slot), id, cs.meta.clock)
 }
 
-// finishEntry logs the final value of each counter that the entry has changed.
+// finishEntry adds to the change log the final value of each counter that the current Raft entry changed.
 func (cs *counterSet) finishEntry() error {
 	cs.entries++
 	for i := range cs.changed {

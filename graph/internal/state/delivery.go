@@ -6,8 +6,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// applyDeliver applies the records of a delivery that come after the stream's cursor. It rejects a
-// delivery that would leave a gap. The result always carries the cursor, from which the sender resumes.
+// applyDeliver applies a batch of records from another shard, skipping those that are already
+// applied. It rejects the batch if earlier records are missing. The result always carries the last
+// applied sequence number, from which the sender resumes.
 func (m *Machine) applyDeliver(body []byte) (codec.DeliverResult, error) {
 	d, err := codec.DecodeDelivery(body)
 	if err != nil {
@@ -76,8 +77,9 @@ func (m *Machine) applyRecord(rec *codec.Record) error {
 	return kv.Corruptionf("unexpected record kind %d in a delivery", rec.Kind)
 }
 
-// applyStreamEnd returns the last position of the stream to the owner of a slot. The query goes
-// through the log, so the result covers every write that was acknowledged before it.
+// applyStreamEnd returns the sequence number of the last outbox record addressed to the shard that
+// owns the requested slot. The query goes through the Raft log, so the result covers all previously
+// acknowledged writes.
 func (m *Machine) applyStreamEnd(body []byte) (codec.DeliverResult, error) {
 	slot, err := codec.DecodeStreamEnd(body)
 	if err != nil {

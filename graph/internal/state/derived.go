@@ -10,15 +10,15 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// derivedCounters keeps derived counters equal to the sums that they stand for. For example, the
-// likes that an author has received are the sum of the "like" edges (Sum) of all notes that the
-// author has a "published" edge (Over) to. The shard of the note computes each delta and sends it to
+// derivedCounters maintains the counters that are computed from edge counts. For example, an
+// author's received likes are the number of "like" edges (Derived.Sum) on all notes linked to the
+// author by a "published" edge (Derived.Over). The note's shard computes each delta and sends it to
 // the shard of the author, who is called the note's owner here.
 //
-// A derived counter that is added to a schema with existing edges is backfilled. The shard visits its
-// vertices in key order and keeps a cursor. At every entry, it has sent the whole sum of each vertex
-// up to the cursor, and nothing for the vertices after it. Deltas commute, so backfill steps and
-// ordinary writes can interleave freely.
+// If edges already exist when a derived counter is added to the schema, the counter is backfilled.
+// The shard visits its vertices in key order and keeps a cursor. After every Raft entry, the shard
+// has sent the full edge count of each vertex up to the cursor, and nothing for later vertices.
+// Deltas commute, so backfill steps and ordinary writes can interleave freely.
 type derivedCounters struct {
 	rows     shardRows
 	meta     *metadata
@@ -30,7 +30,8 @@ type derivedCounters struct {
 	backfills      codec.BackfillCursors // shared with views, so it is replaced and never modified
 	backfillsDirty bool
 
-	// These are the deltas of the current entry, and their counters in order of first use.
+	// deltas holds each counter's net change in the current Raft entry. order lists those counters in
+	// the order in which they first changed.
 	deltas map[graph.CounterRef]int64
 	order  []graph.CounterRef
 }
@@ -54,13 +55,14 @@ func (dc *derivedCounters) write(b kv.Batch) error {
 	return b.Set(dc.rows.key(codec.LocalBackfills), dc.backfills.Encode())
 }
 
-// split returns the backfills of a child. Keys are ordered by slot, so a cursor is valid for both halves.
+// split returns the backfill state for the new shard of a split. Keys are ordered by slot, so both
+// shards can continue from the same backfill cursors.
 func (dc *derivedCounters) split(child shardRows) *derivedCounters {
 	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
 }
 
-// edgeChanged accounts for an edge from peer that was added to a list (delta 1) or removed from it
-// (delta -1). It sees the effect of the earlier operations in the same entry.
+// edgeChanged updates the derived counters after an edge from peer was added to list l (delta 1) or
+// removed from it (delta -1). Its reads reflect earlier operations in the same Raft entry.
 func (dc *derivedCounters) edgeChanged(l graph.ListKey, peer uint64, delta int64) error {
 	if l.Dir != graph.In || delta == 0 {
 		return nil
@@ -108,7 +110,8 @@ func (dc *derivedCounters) add(d *graph.Derived, owner uint64, delta int64) {
 	dc.deltas[c] += delta
 }
 
-// finishEntry applies the entry's net delta to each counter, or sends it to the counter's shard.
+// finishEntry applies each counter's net change from the current Raft entry. If another shard owns
+// the counter, the change is sent to that shard instead.
 func (dc *derivedCounters) finishEntry() error {
 	for _, c := range dc.order {
 		delta := dc.deltas[c]
@@ -132,9 +135,9 @@ func (dc *derivedCounters) setBackfills(b codec.BackfillCursors) {
 	dc.backfills, dc.backfillsDirty = b, true
 }
 
-// startBackfills starts a backfill for each derived counter that is not in the old schema. It skips a
-// counter if the shard has no incoming edges of one of the two edge types that define the counter.
-// It cancels the backfills of dropped counters.
+// startBackfills starts a backfill for each derived counter that is not in the old schema. A
+// counter is defined by two edge types, and needs a backfill only if the shard has incoming edges
+// of both. startBackfills also cancels the backfills of dropped counters.
 func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 	next := slices.DeleteFunc(slices.Clone(dc.backfills), func(c codec.BackfillCursor) bool {
 		return dc.meta.schema.MetricDropped(c.Vertex, c.Metric)
@@ -150,7 +153,8 @@ func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 	dc.setBackfills(next)
 }
 
-// applyBackfill applies one step. A step that does not start at the cursor is a duplicate and is ignored.
+// applyBackfill applies one step of a derived counter's backfill. A step that does not start where
+// the previous one ended is a duplicate and is ignored.
 func (dc *derivedCounters) applyBackfill(body []byte) error {
 	step, err := codec.DecodeBackfillStep(body)
 	if err != nil {
@@ -178,7 +182,8 @@ func (dc *derivedCounters) applyBackfill(body []byte) error {
 	return nil
 }
 
-// sendSums adds the edge count of each vertex in the step's range to its owners, such as a note's authors.
+// sendSums adds the edge count of each vertex in the step's range to the derived counters that
+// include it. For example, it adds a note's like count to the counter of each of its authors.
 func (dc *derivedCounters) sendSums(step codec.BackfillStep) error {
 	d := codec.FindDerivedCounter(dc.meta.schema, step.DerivedName)
 	vertices, err := dc.ownedVertices(d, step.From.ClampTo(dc.meta.own), step.To)
@@ -197,8 +202,9 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) error {
 	return nil
 }
 
-// ownedVertices returns the vertices in (from, to] that may have an incoming d.Over edge, in key order.
-// It includes unwritten lists, so the sums do not depend on how a replica groups entries into batches.
+// ownedVertices returns the vertices in (from, to] that may have an incoming edge of type d.Over,
+// in key order. It also considers lists that are not yet written to the store, because replicas
+// write at different times and must compute the same counters.
 func (dc *derivedCounters) ownedVertices(d *graph.Derived, from, to codec.VertexPrefix) ([]graph.Vertex, error) {
 	it, err := dc.rows.store.NewIter(kv.Span{Lower: from[:], Upper: codec.UpperBound(to)})
 	if err != nil {

@@ -32,7 +32,8 @@ func edgeOf(rec *codec.Record) edgelist.Edge {
 	return edgelist.Edge{Peer: rec.Peer, Time: rec.Time, Props: rec.Props}
 }
 
-// resolve looks up an edge's type. It returns false if the type is unknown or the shard does not serve the source.
+// resolve looks up an edge's type. It returns false if the type is unknown or this shard does not
+// serve the source vertex.
 func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, bool) {
 	def, ok := ew.meta.schema.EdgeTypeByID(t)
 	f := forwardEdge{def, src, dst}
@@ -86,10 +87,10 @@ func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) e
 	return ew.sendInverse(f, rec)
 }
 
-// logChange logs a change of an open list and returns its position, which is the list's new version.
+// logChange logs a change to l and returns the change's sequence number, which becomes the list's version.
 func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
-	// Omit PrevVersion for an added inverse edge. Another replica may add it without reading the
-	// list, and all replicas must log the same record.
+	// Omit PrevVersion when an inverse edge is added. All replicas must log the same record, and a
+	// replica that adds the edge without reading the list does not know the previous version.
 	if rec.Kind != codec.RecAdd || l.key.Dir != graph.In {
 		rec.PrevVersion = l.w.Version()
 	}
@@ -99,7 +100,8 @@ func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
 	return pos
 }
 
-// logRecord logs a change, counts it in the totals, and returns its position in this shard.
+// logRecord logs a change, updates the shard's edge counts and returns the change's sequence number
+// in this shard.
 func (ew *edgeWriter) logRecord(rec *codec.Record) uint64 {
 	ew.lists.totals.Add(rec.List, rec.Kind)
 	return ew.log.append(graph.SlotOf(rec.List.Vertex), *rec)
@@ -116,9 +118,9 @@ func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 	return nil
 }
 
-// applyInverse applies a change of a forward edge to its inverse list. Records arrive exactly once and
-// in order, so the list normally is in the state that the record expects. If it is not, the list is
-// corrected, because stopping the shard on every node would not help.
+// applyInverse mirrors a change of a forward edge in the destination vertex's list. Records arrive exactly
+// once and in order, so the list normally matches the edge's previous state. On a mismatch, applyInverse
+// corrects the list, because returning an error would only stop every replica of the shard.
 func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 	switch {
 	case rec.Kind == codec.RecSync:
@@ -150,8 +152,8 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 	return ew.enforceMark(rec)
 }
 
-// writeInverse adds, updates or deletes an inverse edge. It changes nothing and returns false if the
-// list is not in the state that the record expects.
+// writeInverse adds, updates or deletes an inverse edge. It changes nothing and returns false if
+// the list is inconsistent with rec, for example if the edge to delete is missing.
 func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) {
 	l, err := ew.lists.open(rec.List)
 	if err != nil {
@@ -161,8 +163,8 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	case codec.RecAdd:
 		matched, err = l.w.Insert(edgeOf(rec))
 		if err == nil && !matched && rec.List.Dir == graph.In && len(rec.Props) == 0 {
-			// The edge already exists. A replica that adds it without reading the list overwrites
-			// it, so this one must too. A repair corrects the edge totals later.
+			// The edge already exists. Overwrite it to match any replica that adds the edge without
+			// reading the list first. A repair corrects the edge totals later.
 			ew.lists.reportMismatch(rec)
 			_, _, err = l.w.Update(edgeOf(rec))
 			matched = true

@@ -10,13 +10,14 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A hidden edge moves to separate lists at both ends, so reads and counts need no filter. The change
-// log reports it as deleted, and as added when it is unhidden. In the hidden forward list, the first
-// byte of its properties says which of its two vertices hide it. The hidden inverse edge has no
-// properties.
+// When an edge is hidden, both of its copies (forward and inverse) move to separate lists of hidden
+// edges, so reads and counts need no filter. The change log reports hiding as a delete and unhiding
+// as an add. The first property byte of a hidden forward edge records which of its two vertices
+// caused it to be hidden. A hidden inverse edge has no properties.
 //
-// Only the shard of the source changes a forward edge. The shard of the destination sends it requests.
-// A request names the edge and the desired state, so it is harmless if it arrives late or twice.
+// Only the shard of the source vertex changes a forward edge. The shard of the destination vertex
+// must send it a request. A request names the edge and the desired state, so it is harmless if it
+// arrives late or twice.
 
 // getHidden looks up a hidden forward edge.
 func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, e edgelist.Edge, found bool, err error) {
@@ -26,8 +27,8 @@ func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, e edgelist.Edge, fo
 	return ew.lists.get(f.list().WithDir(graph.HiddenOut), f.dst)
 }
 
-// checkHidden returns the outcome of a mutation that would add an edge, if the edge is hidden or an
-// endpoint is hidden or being deleted. It returns 0 if the add may proceed.
+// checkHidden returns 0 if mu may add the edge. If the edge is hidden, or one of its vertices is
+// hidden or being deleted, it returns the outcome to report instead.
 func (ew *edgeWriter) checkHidden(f forwardEdge, mu *graph.Mutation) (graph.Outcome, error) {
 	states := []graph.VertexState{ew.marks.state(f.list().Vertex), ew.marks.state(f.inverseList().Vertex), mu.DstState}
 	if slices.Contains(states, graph.VertexDeleting) {
@@ -74,8 +75,8 @@ func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint
 func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 	switch state := ew.marks.state(f.list().Vertex); {
 	case state == graph.VertexDeleting:
-		// Delete the edge now. The delete job scans hidden lists first, so it could miss an edge
-		// that moves to a hidden list afterward.
+		// Delete the edge now instead of hiding it. The job that deletes the vertex scans hidden edges
+		// first, so it could miss an edge that is hidden after that scan.
 		_, err := ew.delete(f)
 		return err
 	case state.HidesEdges():
@@ -124,13 +125,13 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
 		return nil
 	}
-	// The destination vertex may have been unhidden since its shard requested to hide the edge.
-	// This record makes that shard recheck the vertex's state and unhide the edge if necessary.
+	// The destination vertex may have been unhidden while the request to hide this edge was in flight. Send a
+	// RecSync, so that the destination's shard rechecks the vertex and has the edge unhidden if necessary.
 	return ew.sendInverse(f, codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Pos: pos, Time: e.Time})
 }
 
-// move moves an edge from a visible list to its hidden counterpart (RecHide) or back (RecShow). It
-// stores e in the target list and returns the position of the change.
+// move moves edge e from the list of visible edges to the list of hidden edges (RecHide) or back
+// (RecShow). It returns the sequence number of the change.
 func (ew *edgeWriter) move(key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge) (uint64, error) {
 	visible, err := ew.lists.open(key)
 	if err != nil {
@@ -184,9 +185,9 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 	return ew.derived.edgeChanged(rec.List, rec.Peer, visibleDelta(rec.Kind))
 }
 
-// enforceMark is called after an inverse edge changes. If the state of the destination vertex
-// requires it, enforceMark requests that the source's shard delete, hide or unhide the edge. This
-// covers edges that arrive behind a job's cursor, so a job needs to scan each list only once.
+// enforceMark is called after an inverse edge changes. It requests that the source's shard delete, hide or
+// unhide the edge if that is needed to match the state of the destination vertex. The background job that
+// deletes, hides or unhides a vertex can therefore scan each list once and ignore edges that arrive later.
 func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
 	switch state := ew.marks.state(rec.List.Vertex); {
@@ -228,8 +229,8 @@ func (ew *edgeWriter) applyRequest(rec *codec.Record) error {
 	return ew.changeOnBehalfOf(codec.HiddenByDestination, rec.Kind, forwardEdge{def, rec.List.Vertex.ID, rec.Peer})
 }
 
-// changeOnBehalfOf deletes, hides or unhides a forward edge. bit identifies the endpoint that
-// wants the change: HiddenBySource or HiddenByDestination.
+// changeOnBehalfOf deletes, hides or unhides an edge because one of its two vertices is being
+// deleted, hidden or unhidden. bit identifies that vertex: HiddenBySource or HiddenByDestination.
 func (ew *edgeWriter) changeOnBehalfOf(bit byte, request codec.RecordKind, f forwardEdge) error {
 	switch request {
 	case codec.RecRequestHide:

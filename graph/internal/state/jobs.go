@@ -13,12 +13,12 @@ const (
 	maxRunningJobs = 1000 // per shard
 )
 
-// jobRunner applies the commands of the jobs that delete, hide or unhide all edges of a vertex.
+// jobRunner applies the Raft commands of background jobs that delete, hide or unhide all edges of a vertex.
 //
-// CmdMark starts a job. CmdJobStep commands then scan each list of the vertex once. A step changes
-// forward edges directly. For an inverse edge, it sends a request to the shard of the forward edge.
-// Each step names the cursor from which it continues, so a duplicate step does nothing. CmdJobEnd
-// finishes the job once all lists are scanned and all requests are applied.
+// CmdMark starts a job. CmdJobStep commands then scan each of the vertex's edge lists once. A step
+// changes outgoing edges directly. For an incoming edge, it sends a request to the source vertex's
+// shard. Each step includes its starting cursor, so a duplicate step is detected and ignored.
+// CmdJobEnd finishes the job once all lists are scanned and all requests are applied.
 type jobRunner struct {
 	meta     *metadata
 	log      *changeLog
@@ -30,7 +30,7 @@ type jobRunner struct {
 }
 
 // applyMark starts a job that deletes, hides or unhides the edges of a vertex. It does nothing if
-// the vertex is already in the requested state or a running job leads to it.
+// the vertex is already in the requested state, or will be when its current job finishes.
 func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
 	cmd, err := codec.DecodeMarkCommand(body)
 	if err != nil {
@@ -78,8 +78,9 @@ func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState,
 	return s, nil
 }
 
-// listsToScan returns the lists of a job in scan order. The hidden lists of each edge type come first,
-// so that a job does not revisit the edges that it hides.
+// listsToScan returns the edge lists that a delete, hide or unhide job must scan, in order. For
+// each edge type, the lists of hidden edges come first. Hiding an edge moves it to one of those
+// lists, so scanning them later would visit the edge twice.
 func listsToScan(schema *graph.Schema, v graph.Vertex, state graph.VertexState) (lists []graph.ListKey) {
 	for _, def := range schema.EdgeTypes() {
 		add := func(dir graph.Direction, include bool) {
@@ -137,7 +138,8 @@ func (jr *jobRunner) applyStep(body []byte) error {
 	return nil
 }
 
-// peersFrom returns up to limit peers of a list that are at least first, in ascending order.
+// peersFrom returns up to limit neighbor IDs from an edge list, in ascending order, starting with
+// the smallest ID >= first.
 func (jr *jobRunner) peersFrom(key graph.ListKey, first uint64, limit int) (peers []uint64, err error) {
 	l, err := jr.lists.open(key)
 	if err != nil {
@@ -163,15 +165,15 @@ func (jr *jobRunner) processEdge(l graph.ListKey, peer uint64, state graph.Verte
 		request = codec.RecRequestHide
 	}
 	def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
-	// The forward edge of a symmetric type is stored at the endpoint with the smaller ID.
+	// For a symmetric edge type, the vertex with the smaller ID stores the authoritative copy of the edge.
 	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= peer {
 		return jr.edges.request(request, l, peer)
 	}
 	return jr.edges.changeOnBehalfOf(codec.HiddenBySource, request, forwardEdge{def, l.Vertex.ID, peer})
 }
 
-// applyEnd finishes a job if it is complete. A deleted vertex must have no edges left, and a hidden
-// vertex must have no visible ones.
+// applyEnd ends a vertex's job if the work is complete. A delete job is complete only if the vertex
+// has no edges left, and a hide job only if it has no visible ones.
 func (jr *jobRunner) applyEnd(body []byte) error {
 	cmd, err := codec.DecodeJobEnd(body)
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// listSet holds the edge lists that the current batch has opened, and the shard's edge totals.
+// listSet holds the edge lists opened by the current write batch, and the shard's total edge count
+// for each edge type.
 type listSet struct {
 	rows  shardRows
 	cfg   *Config
@@ -77,7 +78,8 @@ func (ls *listSet) mayHave(t graph.EdgeType, dir graph.Direction) bool {
 	return ls.totals.Of(t).Edges[dir] > 0
 }
 
-// open returns a list with its writer, and reads the list if necessary.
+// open returns an edge list that is ready to be modified. It reads the list unless the current
+// batch has already done so.
 func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 	l, ok := ls.opened[key]
 	if !ok {
@@ -144,20 +146,21 @@ func (ls *listSet) openEmpty(key graph.ListKey) (l *openList, err error) {
 	})
 }
 
-// noPages is the source of a list that has no stored pages.
+// noPages is an edgelist.Source for a list that has no stored pages.
 type noPages struct{}
 
 func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 
 // canAddBlind reports whether a record can be applied to its list without reading the list.
 func (ls *listSet) canAddBlind(rec *codec.Record) bool {
-	// An edge with properties needs a read, because it could grow the list far beyond the page size limit.
+	// An edge with properties can be large. Adding it without reading the list would skip the size
+	// check and could grow the page far beyond its limit.
 	if rec.Kind != codec.RecAdd || rec.List.Dir != graph.In || len(rec.Props) > 0 {
 		return false
 	}
 	if l, ok := ls.opened[rec.List]; ok {
-		// After a quorum recovery, the sending shard may add the same edge twice. One merge operand
-		// cannot hold duplicates, so the second add must read the list.
+		// A shard that was recovered after losing quorum may send the same edge twice. One merge
+		// operand cannot hold duplicates, so the second add must read the list.
 		duplicate := slices.ContainsFunc(l.blindAdds, func(e edgelist.Edge) bool { return e.Peer == rec.Peer })
 		return l.w == nil && !duplicate && ls.blind.allow(&rec.List)
 	}
@@ -165,7 +168,8 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 	return !cached && ls.blind.allow(&rec.List)
 }
 
-// addBlind adds rec's edge without reading the list, whose version becomes pos. canAddBlind must have allowed it.
+// addBlind adds rec's edge to its list without reading the list, and sets the list's version to
+// pos. Call it only if canAddBlind returned true.
 func (ls *listSet) addBlind(rec *codec.Record, pos uint64) {
 	l, ok := ls.opened[rec.List]
 	if !ok {
@@ -183,8 +187,9 @@ func (ls *listSet) reportMismatch(rec *codec.Record) {
 	}
 }
 
-// tolerate returns nil if err is corruption of an inverse list and no other replica can replace this
-// one. The shard then keeps running, and a repair later rebuilds the list from the forward edges.
+// tolerate suppresses err if it reports a corrupt list of incoming edges and the shard would lose
+// quorum without this replica. The replica then keeps running, and a later repair rebuilds the list
+// from the source vertices' outgoing edges.
 func (ls *listSet) tolerate(key graph.ListKey, err error) error {
 	if err == nil || !key.IsInverse() || !ls.views.Tolerate(err) {
 		return err
@@ -234,7 +239,8 @@ func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 	return ls.blind.setTree(b, l.key, l.w.IsTree())
 }
 
-// updateCache applies a committed batch to the page cache. Call it before publishing the next view.
+// updateCache applies a committed batch to the page cache. Call it before making the batch visible
+// to readers.
 func (ls *listSet) updateCache() {
 	generation := ls.views.Generation()
 	for _, p := range ls.writtenPages {
@@ -247,7 +253,7 @@ func (ls *listSet) updateCache() {
 	reset(&ls.stalePages)
 }
 
-// finishBatch closes the lists after their changes have been published.
+// finishBatch closes the batch's edge lists once their changes are visible to readers.
 func (ls *listSet) finishBatch() {
 	for _, l := range ls.opened { // any order: at most one list has the fault
 		if l.cleared {
@@ -266,7 +272,7 @@ type pageSink struct {
 	buf     [codec.HeadSize + codec.PageSuffix]byte
 }
 
-// track remembers a page for the cache and returns its key in the store.
+// track queues a page to be added to the page cache after the commit, and returns the page's storage key.
 func (s *pageSink) track(id edgelist.PageID, p *edgelist.Page) []byte {
 	*s.written = append(*s.written, writtenPage{pagecache.MakeKey(&s.list, id), p})
 	return codec.AppendPageKey(s.buf[:0], s.list, id)

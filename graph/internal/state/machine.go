@@ -21,23 +21,25 @@ type Config struct {
 	Lists edgelist.Options
 	// CounterRows limits the cache of decoded counter rows. Zero selects the default.
 	CounterRows int
-	// Activity, if non-nil, collects the statistics that the replicas of a node share.
+	// Activity, if non-nil, collects read and write statistics. All replicas on a node share it.
 	Activity *view.Activity
 
-	// OnOwnersChanged is called when a view with new slot owners has been published.
+	// OnOwnersChanged is called after a change to the slot-to-shard assignment becomes visible to readers.
 	OnOwnersChanged func(graph.Owners)
-	// OnSplit is called when the initial state of a child shard has been written.
+	// OnSplit is called once a split has written the initial state of the new shard.
 	OnSplit func(child uint32)
-	// OnTimeline is called before a view is published. It receives the cluster history ID, which
-	// changes when a backup is restored.
+	// OnTimeline is called before new state becomes visible to readers. It receives the cluster
+	// history ID, which changes when a backup is restored.
 	OnTimeline func(timeline uint64)
 	// OnSchemaReplaced, if non-nil, is called before each view is published once a restore has
 	// replaced the schema. It must not block.
 	OnSchemaReplaced func(*graph.Schema)
-	// OnCorrupt is called when the replica finds a fault. It reports whether it stopped the replica.
+	// OnCorrupt is called when the replica detects corruption or another storage failure. The
+	// callback returns true if it stopped the replica.
 	OnCorrupt func(error) (stopped bool)
-	// OnMismatch is called when a change conflicts with an inverse list, such as an add of an edge
-	// that is already there, or when a corrupt inverse list is skipped.
+	// OnMismatch is called when an update cannot be applied normally to a list of incoming edges.
+	// Either the update contradicts the list, for example by adding an edge that is already there, or
+	// the list is corrupt.
 	OnMismatch func(error)
 	// OtherReplicas returns the slot ranges of the node's replicas, except for the given shard.
 	OtherReplicas func(except uint32) []graph.ShardDescriptor
@@ -79,7 +81,7 @@ type entryState struct {
 	effects   statemachine.Effects
 }
 
-// batchState describes the entries that were applied after the last write.
+// batchState describes the Raft entries that have been applied but not yet written to the store.
 type batchState struct {
 	startPos     uint64
 	startTime    int64
@@ -89,8 +91,8 @@ type batchState struct {
 	lostSlots    bool
 }
 
-// Open loads the state of a shard and publishes its first view. A shard without rows is empty until
-// it applies an init command.
+// Open loads a shard's state and makes it visible to readers. A shard with no stored state stays
+// uninitialized until it applies CmdInit.
 func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.Activity == nil {
 		cfg.Activity = new(view.Activity)
@@ -103,7 +105,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	return m, m.RenewView()
 }
 
-// load creates the components and reads their rows.
+// load creates the state machine's components and loads their state from the store.
 func (m *Machine) load(clock counter.Clock) error {
 	rows := shardRows{store: m.cfg.Store, shard: m.cfg.ID}
 	m.batch = batchState{checkpoint: m.batch.checkpoint}
@@ -135,7 +137,7 @@ func (m *Machine) load(clock counter.Clock) error {
 	return m.openSlots()
 }
 
-// openSlots loads the state that is stored under the shard's slots.
+// openSlots loads the part of the shard's state whose keys are prefixed by slot instead of by shard ID.
 func (m *Machine) openSlots() error {
 	own := m.meta.own
 	if own == nil {
@@ -147,10 +149,11 @@ func (m *Machine) openSlots() error {
 	return errors.Join(m.counters.open(), m.marks.load(m.cfg.Store, own))
 }
 
-// Views returns the publisher through which the state is read.
+// Views returns the Publisher from which readers get snapshots of the shard.
 func (m *Machine) Views() *view.Publisher { return m.views }
 
-// SetOutboxListener sets the listener. It must be called before the first entry is applied.
+// SetOutboxListener sets the listener that is notified of updates to send to other shards. It must
+// be called before the first entry is applied.
 func (m *Machine) SetOutboxListener(l OutboxListener) { m.outbox = l }
 
 // Close stops the outbox listener and closes the publisher.
@@ -260,7 +263,7 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 	return nil, codec.ErrUnknownCommand(kind)
 }
 
-// applyInit applies the first command of a shard. The same command installs each later schema.
+// applyInit applies CmdInit, which initializes a new shard or updates the schema of an existing one.
 func (m *Machine) applyInit(body []byte) error {
 	timeline, schema, shards, err := codec.DecodeInit(body)
 	old := m.meta.schema
@@ -279,8 +282,9 @@ func (m *Machine) applyInit(body []byte) error {
 	if own == nil {
 		return kv.Corruptionf("shard %d is not one of the %d initial shards", m.cfg.ID, shards)
 	}
-	// A new replica of a shard that has been split normally starts from a snapshot. Replaying the log from
-	// the start instead could overwrite the data of a child shard on the same node, so reject any overlap.
+	// Replaying the Raft log from the start gives this shard its original slot range. If the shard
+	// has since been split, that could overwrite a child shard's data on this node, so reject any
+	// overlap. Such a replica normally starts from a snapshot instead.
 	for _, other := range m.otherReplicas() {
 		if other.First <= own.Last && other.Last >= own.First {
 			return fmt.Errorf("cannot replay the Raft log because the log begins before a split: slots %d to %d belong to shard %d on this node",
@@ -293,8 +297,9 @@ func (m *Machine) applyInit(body []byte) error {
 	return m.openSlots()
 }
 
-// finishEntry turns the records of the entry into rows. There is one row per entry, not per batch, so
-// that replicas write the same rows however they group entries.
+// finishEntry encodes the change records produced by the current Raft entry as storage rows.
+// Records are grouped by entry, not by write batch, so that replicas write identical rows even if
+// they batch entries differently.
 func (m *Machine) finishEntry() error {
 	if err := m.derived.finishEntry(); err != nil {
 		return err
@@ -304,7 +309,8 @@ func (m *Machine) finishEntry() error {
 	}
 	m.log.finishEntry(m.meta.clock.Now)
 	m.streams.finishEntry()
-	// Force a write after a checkpoint or a restore step, because the checksum or the next step reads the store.
+	// Write the batch now if this entry requested a checksum or advanced a restore. Both the checksum
+	// and the next restore step read from the store, so they would miss buffered changes.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
 	if m.entry.owners != nil {
 		if err := m.adoptOwners(m.entry.owners); err != nil {
@@ -323,8 +329,8 @@ func (m *Machine) AfterEntry() statemachine.Effects { return m.entry.effects }
 // WriteBatch implements statemachine.Machine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
 	m.views.BeginWrite()
-	// The restore state is written first because it deletes key ranges. A split's child is written
-	// last because it takes over rows that the other components write.
+	// Write the restore state first, so that its range deletions do not erase the other writes. Write
+	// the new shard of a split last, because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
 		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.ids.write, m.log.write, m.streams.write,
 		m.derived.write, m.purge.write, m.meta.write, m.writeChild,
@@ -336,8 +342,8 @@ func (m *Machine) WriteBatch(b kv.Batch) error {
 	return nil
 }
 
-// Commit writes and publishes everything that was applied, without a sync. It is for a machine that
-// runs without a Raft group.
+// Commit writes all applied changes to the store, without syncing, and makes them visible to
+// readers. Use it only when the Machine runs without a Raft group.
 func (m *Machine) Commit() error {
 	b := m.cfg.Store.NewBatch()
 	defer b.Close()

@@ -12,8 +12,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// markSet holds a mark (vertex state and job progress) for each vertex that is hidden or has a
-// running job. A mark is stored under the slot of its vertex, so a split does not have to move it.
+// markSet holds a mark (vertex state and job progress) for each vertex that is hidden or is being
+// deleted, hidden or unhidden. Marks are keyed by the vertex's slot, not by shard, so a shard split
+// does not have to move them.
 type markSet struct {
 	byVertex map[graph.Vertex]codec.Mark
 	running  map[graph.Vertex]struct{} // indexed separately, because hidden vertices can be numerous

@@ -71,7 +71,8 @@ func (md *metadata) write(b kv.Batch) error {
 	return setRows(b, rows)
 }
 
-// serves reports whether commands may change the slot now.
+// serves reports whether the shard accepts writes to slot s: it owns the slot, and no restore is
+// blocking writes.
 func (md *metadata) serves(s graph.Slot) bool { return md.own.Owns(s) && !md.restore.closed() }
 
 // shardOf returns the shard that owns a vertex, and whether it is this shard.
@@ -91,7 +92,8 @@ func (md *metadata) setOwners(o graph.Owners) {
 	md.dirty, md.ownersPublished = true, false
 }
 
-// publishOwners publishes the slot owners if they have changed, and reports whether it did.
+// publishOwners makes the slot-to-shard assignment visible to readers if it has changed, and
+// reports whether it had.
 func (md *metadata) publishOwners(views *view.Publisher) bool {
 	if md.ownersPublished || md.owners == nil {
 		return false
@@ -101,8 +103,8 @@ func (md *metadata) publishOwners(views *view.Publisher) bool {
 	return true
 }
 
-// split assigns all slots >= at to a child shard and returns the child's metadata. pos is the
-// position of the split, and totals are the edge totals that the child inherits.
+// split assigns all slots >= at to a child shard and returns the child's metadata. pos is the parent's
+// change log position at the split, and totals are the edge counts that the child inherits.
 func (md *metadata) split(child shardRows, at graph.Slot, pos uint64, totals codec.Totals) *metadata {
 	own := md.own
 	if md.lineage == nil {
@@ -120,7 +122,8 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos uint64, totals cod
 	}
 }
 
-// The row that counts recoveries is: version [1] | count [8].
+// recoveriesVersion is the format version of the row that counts the shard's recoveries from quorum
+// loss. The row holds a 1-byte version followed by an 8-byte count.
 const recoveriesVersion = 1
 
 func encodeRecoveries(n uint64) []byte {

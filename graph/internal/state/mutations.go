@@ -10,8 +10,9 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// The request IDs and quotas of edge writes are stored in the slot of the source vertex. They
-// therefore change atomically with the forward edge and stay with it in a split.
+// The request IDs and quota usage of edge writes are stored in the source vertex's slot, as is the
+// outgoing edge. They are therefore updated atomically with the edge, and a shard split never
+// separates them from it.
 
 func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 	d := wire.Decoder{Rest: body}
@@ -31,8 +32,9 @@ func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 		if res.Effects[i], err = ew.mutateOnce(f, &mu); err != nil {
 			return nil, err
 		}
-		// Even if the mutation changed nothing, the caller must wait for the outbox. It may be a
-		// retry of a mutation whose inverse edge has not been delivered yet.
+		// Even if the mutation changed nothing, the caller must wait for pending updates to reach the
+		// destination vertex's shard. The mutation may be a retry, and the first attempt's update may
+		// not have been delivered yet.
 		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
 		if res.InverseShards[i] = shard; !local {
 			res.AddWait(shard, ew.streams.get(shard).Last)
@@ -41,8 +43,9 @@ func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 	return res, d.Finish()
 }
 
-// mutateOnce applies a mutation, or returns its original effect if it is a retry. Rejections are
-// saved too. Otherwise a retry could apply a mutation after those that follow it in its batch.
+// mutateOnce applies a mutation, or returns the saved result if the mutation is a retry. Rejections
+// are saved too. Otherwise a rejected mutation could succeed when its batch is retried, and so take
+// effect after the later mutations in that batch.
 func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
 	if mu.RequestID == "" {
 		return ew.mutate(f, mu)
@@ -97,8 +100,8 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (codec.MutationE
 }
 
 // enforceLimits checks max_out_degree and charges a new edge to the quota, which may be nil. It
-// returns the zero effect if the edge may be added. No other check may follow it, because a rejected
-// write must not consume the quota.
+// returns a zero MutationEffect if the edge may be added. It must be the last check on a write, so
+// that a rejected write never consumes quota.
 func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
 	if limit := f.def.MaxOutDegree; limit > 0 {
 		if degree, err := ew.outDegree(f); degree >= uint64(limit) || err != nil {
@@ -115,8 +118,8 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 	return codec.MutationEffect{}, nil
 }
 
-// outDegree counts the edges of f's source to all destination types of its edge type. It includes
-// hidden edges, so that unhiding a vertex cannot exceed max_out_degree.
+// outDegree counts the source vertex's outgoing edges of f's edge type, across all destination
+// vertex types. It includes hidden edges, so that unhiding them later cannot exceed max_out_degree.
 func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {
 	for _, def := range f.def.Variants() {
 		for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {

@@ -10,9 +10,9 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Entries that change only counters are published from memory, on top of the last snapshot. A hot
-// counter is therefore written only occasionally, and a restart replays the unwritten entries.
-// These limits bound the memory and the duration of the eventual write.
+// Raft entries that change only counters are not written to the store immediately. Readers get the new
+// values from memory, and a restart replays the unwritten entries. A hot counter is therefore written only
+// occasionally. These limits bound the memory used and the time that the eventual write takes.
 const (
 	maxUnwrittenChanges = 1 << 15
 	maxUnwrittenTime    = time.Second
@@ -56,7 +56,7 @@ func (m *Machine) Publish(uint64) {
 		err = m.RenewView()
 	}
 	if err != nil {
-		// Readers keep the previous view, and health checks report the fault.
+		// Readers continue to see the previous snapshot, and health checks report the error.
 		_ = m.views.Fail(fmt.Errorf("shard %d: making applied writes visible to readers: %w", m.cfg.ID, err))
 	}
 	m.lists.finishBatch()
@@ -65,7 +65,8 @@ func (m *Machine) Publish(uint64) {
 	m.views.Notify()
 }
 
-// RenewView publishes a view on a new snapshot. Everything applied must have been written.
+// RenewView gives readers a new storage snapshot. Call it only when all applied entries have been
+// written to the store.
 func (m *Machine) RenewView() error {
 	snap, err := m.cfg.Store.NewSnapshot()
 	if err != nil {

@@ -11,12 +11,12 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// purger deletes the rows of dropped types.
+// purger deletes the rows of types that have been dropped from the schema.
 //
-// From the entry that installs a schema, the shard neither reads nor writes the types that the schema
-// has dropped. Their rows only take up space, so each shard deletes its own without change records or
-// outbox records. The leader finds the rows and lists them in CmdPurge commands. The effect of a command
-// therefore does not depend on how a replica groups entries into batches or divides lists into pages.
+// Once a shard applies the new schema, it never reads or writes those rows again. Each shard can
+// therefore delete its own rows without logging changes or notifying other shards. The leader finds
+// the rows and lists their keys in CmdPurge commands. All replicas thus delete the same data,
+// regardless of how they batch entries or divide lists into pages.
 type purger struct {
 	rows     shardRows
 	meta     *metadata
@@ -36,12 +36,14 @@ func (p *purger) load() error {
 
 func (p *purger) set(running *codec.Purge) { p.running, p.dirty = running, true }
 
-// split returns the purger of a child. Keys are ordered by slot, so the cursor is valid for both halves.
+// split returns the purger for the new shard in a split. The split does not change any keys, so
+// both shards can resume the purge from the parent's cursor.
 func (p *purger) split(child shardRows) *purger {
 	return &purger{rows: child, running: p.running, dirty: true}
 }
 
-// start begins at the first key if anything was dropped after the given schema version.
+// start starts or restarts the purge from the shard's first key if any type was dropped after the
+// given schema version.
 func (p *purger) start(since uint64) {
 	schema := p.meta.schema
 	if len(schema.DroppedSince(since)) == 0 || p.meta.own == nil {
@@ -54,14 +56,15 @@ func (p *purger) start(since uint64) {
 	p.set(&codec.Purge{Job: p.log.reserve(), Since: since})
 }
 
-// applyStep applies one step. A step that does not start at the cursor is a duplicate and is ignored.
+// applyStep deletes the rows listed in one purge command. It ignores the command as a duplicate
+// unless the command starts where the previous one ended.
 func (p *purger) applyStep(body []byte) error {
 	step, err := codec.DecodePurgeStep(body)
 	if err != nil || p.running == nil || p.running.Job != step.Job || !bytes.Equal(p.running.Next, step.From) {
 		return err
 	}
 	for _, key := range step.Keys {
-		// The shard may have been split after the step was proposed.
+		// Skip keys that this shard no longer owns. It may have been split after the command was proposed.
 		if v, ok := codec.VertexOfKey(key); ok && p.meta.serves(graph.SlotOf(v)) {
 			if err := p.purgeRow(v, key); err != nil {
 				return err
@@ -102,12 +105,13 @@ func (p *purger) purgeRow(v graph.Vertex, key []byte) error {
 	return nil
 }
 
-// write must follow the writes of the components whose rows it deletes.
+// write adds the purge's deletions and progress to b. Call it after the other components have
+// written to b, so that they cannot recreate a deleted row.
 func (p *purger) write(b kv.Batch) (err error) {
 	if !p.dirty {
 		return nil
 	}
-	// A purge that restarts within one batch can list a key twice.
+	// Remove duplicates. A key can be queued for deletion twice if the purge restarted during this batch.
 	slices.SortFunc(p.deletes, bytes.Compare)
 	for _, key := range slices.CompactFunc(p.deletes, bytes.Equal) {
 		if l, _, isList := codec.ParseListKey(key); isList {
@@ -123,8 +127,9 @@ func (p *purger) write(b kv.Batch) (err error) {
 	return cmp.Or(err, b.Set(p.rows.key(codec.LocalPurge), p.running.Encode()))
 }
 
-// deleteList uses a range deletion only for a tree, because many range deletions slow down reads.
-// Cached pages are left to be evicted, since views refuse to open a dropped list.
+// deleteList deletes all pages of a list. It uses a range deletion only if the list has several
+// pages, because range tombstones slow down reads. The pages can stay in the cache until they are
+// evicted, because readers cannot open a list of a dropped type.
 func (p *purger) deleteList(b kv.Batch, l graph.ListKey) error {
 	span := codec.ListSpan(l)
 	it, err := p.rows.store.NewIter(span)

@@ -20,7 +20,8 @@ import (
 func (m *Machine) applyRecover() {
 	m.meta.countRecovery()
 	m.entry.recovered = true
-	// Watchers and caches may have seen the lost changes, so they must start over.
+	// Watchers and caches may have seen changes that the recovery lost. Restart the change log to
+	// force them to resynchronize.
 	m.log.restartAt(m.log.pos+codec.RecoveryGap, m.meta.clock.Now)
 	for s := range graph.Slot(graph.NumSlots) {
 		if m.meta.serves(s) {
@@ -30,9 +31,10 @@ func (m *Machine) applyRecover() {
 	m.extendAllStreams()
 }
 
-// extendAllStreams moves the end of every outgoing stream to the current position. After a recovery,
-// a receiver's cursor may be past the end that this replica knows. Such a stream could never be
-// trimmed, which would block vertex jobs and backups.
+// extendAllStreams advances the last sequence number of every stream to another shard to the
+// current change log position. After recovery from quorum loss, a receiver may have applied records
+// that this replica has lost, and so be past the stream's end. Such a stream could never be
+// trimmed, and vertex jobs and backups that wait for the trim would block.
 func (m *Machine) extendAllStreams() {
 	for _, owner := range m.meta.owners {
 		if owner.Shard != m.cfg.ID {
@@ -41,9 +43,9 @@ func (m *Machine) extendAllStreams() {
 	}
 }
 
-// applySkip advances this shard's cursor on an incoming stream past records that the sender has
-// already deleted. It ignores an outdated command. Only a quorum recovery can lose records, so a
-// shard that has never had one ignores every skip command.
+// applySkip skips incoming records that this shard is waiting for but that the sending shard has
+// already deleted. That can happen only if this shard lost data in a recovery from quorum loss. The
+// command is ignored if there has been no such recovery or if the command is outdated.
 func (m *Machine) applySkip(body []byte) (codec.DeliverResult, error) {
 	skip, err := codec.DecodeSkip(body)
 	if err != nil {
@@ -56,8 +58,8 @@ func (m *Machine) applySkip(body []byte) (codec.DeliverResult, error) {
 	return codec.DeliverResult{Cursor: s.Cursor}, nil
 }
 
-// ForEachUnappliedRecord calls fn with each record of a delivery command that is addressed to this
-// shard and has not been applied yet. It is for offline recovery only.
+// ForEachUnappliedRecord decodes cmd, which delivers records from another shard. It calls fn for each
+// record that is addressed to this shard and has not been applied yet. It is for offline recovery only.
 func (m *Machine) ForEachUnappliedRecord(cmd []byte, fn func(*codec.Record)) error {
 	d, err := codec.DecodeDelivery(cmd[1:])
 	if err != nil || d.Epoch != m.restore.epoch {
@@ -73,7 +75,7 @@ func (m *Machine) ForEachUnappliedRecord(cmd []byte, fn func(*codec.Record)) err
 	return err
 }
 
-// ReplaceList replaces the content of a list outside the log. It is for offline recovery only.
+// ReplaceList replaces the edges of a list, bypassing the Raft log. It is for offline recovery only.
 func (m *Machine) ReplaceList(key graph.ListKey, edges []edgelist.Edge) error {
 	l, err := m.lists.openEmpty(key)
 	if err != nil {

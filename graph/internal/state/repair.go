@@ -27,7 +27,8 @@ func (m *Machine) applyCheckpoint(body []byte) (res codec.DeliverResult, err err
 	return codec.DeliverResult{Cursor: m.log.pos}, err
 }
 
-// applyAdjust corrects a derived counter or the totals of an edge type.
+// applyAdjust applies a repair command that corrects either a counter computed from edges or the
+// shard's total edge counts for one edge type.
 func (m *Machine) applyAdjust(body []byte) error {
 	a, err := codec.DecodeAdjustment(body)
 	if err != nil || m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) {
@@ -58,8 +59,8 @@ func (m *Machine) applyAdjust(body []byte) error {
 	return err
 }
 
-// applyClearList empties an inverse list. Totals and derived counters keep counting its edges, because
-// the repair adds them back.
+// applyClearList empties a list of incoming edges so that a repair can rebuild it. It does not decrement
+// edge totals or counters, because the repair adds the edges back without incrementing them.
 func (ew *edgeWriter) applyClearList(body []byte) error {
 	key, err := codec.DecodeClearList(body)
 	if err != nil || !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) {
@@ -83,7 +84,8 @@ func (ew *edgeWriter) applyRepairInverse(body []byte) error {
 	return err
 }
 
-// sendSync sends the current state of a forward edge: visible, hidden or absent.
+// sendSync sends an edge's current state (visible, hidden or absent) to the destination vertex's
+// shard, so that the copy stored there can be repaired.
 func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	_, e, found, err := ew.lists.get(f.list(), f.dst)
 	rec := codec.Record{Kind: codec.RecSync, Bits: codec.SyncVisible, Props: bytes.Clone(e.Props)}
@@ -100,8 +102,8 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	return ew.sendInverse(f, rec)
 }
 
-// repairMismatch handles a record that conflicts with its inverse list, such as a delete of a
-// missing edge. It forces the inverse edge into the state that the record should have produced.
+// repairMismatch handles an update that contradicts a list of incoming edges, such as the deletion of an
+// edge that is not there. It forces the edge into the state that the update should have produced.
 func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
 	ew.lists.reportMismatch(rec)
 	want := *rec
@@ -115,8 +117,9 @@ func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
 	return ew.syncInverse(&want)
 }
 
-// syncInverse makes the visible and hidden inverse lists agree with a RecSync record. It leaves totals
-// and derived counters alone, because they usually count the edge correctly already.
+// syncInverse repairs one edge in a vertex's visible and hidden incoming lists to match rec, a
+// RecSync record. It does not adjust edge totals or counters, because those are usually correct
+// even when the list is wrong.
 func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
 	changed, err := ew.syncList(rec.List, edgeOf(rec), rec.Bits == codec.SyncVisible)
 	if err != nil {

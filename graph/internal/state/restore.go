@@ -11,7 +11,8 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// maxSwitchBytes limits the data that one command moves, because it blocks the apply loop.
+// maxSwitchBytes limits the backup data that one restore command moves from staging to its final
+// keys. The limit keeps the command from blocking the apply loop for long.
 const maxSwitchBytes = 4 << 20
 
 // applyRestore applies one step of a restore. Every step is idempotent.
@@ -67,7 +68,7 @@ func (m *Machine) applyRestore(body []byte) (res codec.DeliverResult, err error)
 	return res, err
 }
 
-// switchRows moves the next staged rows into place.
+// switchRows moves the next batch of backup rows from staging to their final keys.
 func (m *Machine) switchRows() error {
 	r := m.restore
 	if r.phase == graph.RestoreClosed {
@@ -116,7 +117,8 @@ func (m *Machine) deleteOldData() {
 	}
 }
 
-// installRow writes one restored row and updates the edge totals and the index of tree lists.
+// installRow writes one restored row. It also updates the shard's edge counts and its index of
+// lists that have been split into B+ tree pages.
 func (m *Machine) installRow(key, value []byte) error {
 	r := m.restore
 	if _, isMark := codec.ParseMarkKey(key); isMark {
@@ -155,14 +157,15 @@ func (m *Machine) startNewTimeline() error {
 	m.restore.finishSwitch()
 	m.log.timeline = consistency.NextTimeline(m.log.timeline)
 	m.log.restartAt(m.log.pos, m.meta.clock.Now)
-	// A delayed command from before the restore may have created a stream while the rows were being moved.
+	// Discard the streams to and from other shards. A delayed command from before the restore may
+	// have created one while the backup's rows were being installed.
 	m.streams.discard()
 	m.restore.deleteFamilies(codec.LocalStreamOut, codec.LocalStreamIn)
 	return nil
 }
 
-// reload rebuilds the in-memory state from the restored data. Outbox records that were pending
-// before the restore are not delivered.
+// reload rebuilds the in-memory state from the restored data. Updates that were queued for other
+// shards before the restore are dropped.
 func (m *Machine) reload() error {
 	m.outbox.Stop()
 	if err := m.Restore(); err != nil {
@@ -172,8 +175,8 @@ func (m *Machine) reload() error {
 	return nil
 }
 
-// ignoredDuringRestore reports whether a command is dropped while a restore has stopped the shard
-// from serving. These commands have no result, and their proposers retry them.
+// ignoredDuringRestore reports whether commands of this kind are dropped while the shard is offline
+// for a restore. Dropping them is safe because they return no result and are proposed again later.
 func ignoredDuringRestore(kind byte) bool {
 	switch kind {
 	case codec.CmdInit, codec.CmdTrim, codec.CmdExpire, codec.CmdSetOwners, codec.CmdBackfill, codec.CmdPurge,

@@ -18,9 +18,10 @@ import (
 
 const (
 	restoreRowVersion = 2
-	// restoreActivityInterval is the resolution of restoreState.lastActive.
+	// restoreActivityInterval is the minimum time between updates of restoreState.lastActive.
 	restoreActivityInterval = time.Minute
-	// restoreIdleTimeout is how long an abandoned restore prevents splits.
+	// restoreIdleTimeout is how long a restore continues to block shard splits after its client's
+	// last command.
 	restoreIdleTimeout = 10 * time.Minute
 )
 
@@ -47,7 +48,7 @@ type restoreState struct {
 	needsReload bool // the other components still describe the replaced data
 }
 
-// closed reports whether the shard has stopped serving for a restore.
+// closed reports whether the shard is rejecting requests because a restore is in progress.
 func (r *restoreState) closed() bool { return r.phase >= graph.RestoreClosed }
 
 func (r *restoreState) blocksSplit(now int64) bool {
@@ -56,7 +57,7 @@ func (r *restoreState) blocksSplit(now int64) bool {
 
 func (r *restoreState) setPhase(p graph.RestorePhase) { r.phase, r.dirty = p, true }
 
-// touch records that the client is still active.
+// touch records that the client performing the restore is still active.
 func (r *restoreState) touch(now int64) {
 	if r.phase != graph.RestoreStaging && r.phase != graph.RestoreStaged {
 		r.lastActive = 0
@@ -65,7 +66,8 @@ func (r *restoreState) touch(now int64) {
 	}
 }
 
-// begin starts staging. It returns the reason if it rejects the command.
+// begin starts a restore by preparing the shard to receive backup data. It returns the reason for
+// rejecting the command, or "" on success.
 func (r *restoreState) begin(cmd *codec.RestoreCommand, current *graph.Schema) (rejected string) {
 	if r.closed() {
 		return "another restore is being completed"
@@ -77,8 +79,8 @@ func (r *restoreState) begin(cmd *codec.RestoreCommand, current *graph.Schema) (
 	if err != nil {
 		return err.Error()
 	}
-	// If the schema arrived after the data, its derived counters would be backfilled on top of their
-	// restored values.
+	// The shard must have the backup's schema before its data. Installing the schema later would
+	// recount the edges behind each derived counter and add the result to the restored value.
 	if err := current.Extends(schema); err != nil && !schema.Replaces {
 		return "the shard does not have the backup's schema yet: " + err.Error()
 	}
@@ -91,7 +93,8 @@ func (r *restoreState) begin(cmd *codec.RestoreCommand, current *graph.Schema) (
 	return ""
 }
 
-// schemaChanged aborts a restore that would replace the current schema without raising its version.
+// schemaChanged is called after a schema change. It aborts a pending restore that would replace the
+// current schema with one of the same or a lower version.
 func (r *restoreState) schemaChanged(current *graph.Schema) {
 	if r.phase == graph.RestoreNone {
 		return
@@ -101,7 +104,8 @@ func (r *restoreState) schemaChanged(current *graph.Schema) {
 	}
 }
 
-// stage stores one part of the backup next to the live data. It returns the reason if it rejects it.
+// stage stores one part of the backup without touching the live data. It returns the reason for
+// rejecting the part, or "" on success.
 func (r *restoreState) stage(cmd *codec.RestoreCommand, own *graph.ShardDescriptor) (rejected string) {
 	if cmd.Part < r.parts {
 		return ""
@@ -135,7 +139,7 @@ func (r *restoreState) abort() {
 	r.deleteStaged()
 }
 
-// finishSwitch records that all staged rows are in place.
+// finishSwitch records that all of the backup's rows have been moved from staging to their final keys.
 func (r *restoreState) finishSwitch() {
 	r.setPhase(graph.RestoreSwitched)
 	r.epoch++

@@ -7,7 +7,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// shardRows addresses the rows that are stored under a shard's ID and not under a slot.
+// shardRows provides access to the rows whose keys are prefixed by a shard's ID instead of by a slot.
 type shardRows struct {
 	store kv.Store
 	shard uint32

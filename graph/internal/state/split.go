@@ -12,11 +12,11 @@ import (
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// A split or a change of slot owners takes effect at the end of its entry, and the batch is written
-// immediately. The parent therefore never holds unwritten changes for slots that it has given away.
-// Lists, counters and marks are keyed by slot and stay where they are.
+// A split or a change of slot ownership takes effect at the end of its Raft entry, and the batch is
+// written immediately. A shard therefore never holds unwritten changes for slots that it no longer
+// owns. Edge lists, counters and vertex states are keyed by slot, so they do not need to be moved.
 
-// childShard is the initial state of a shard that the current batch splits off.
+// childShard is the initial state of the new shard created by a split in the current batch.
 type childShard struct {
 	rows       shardRows
 	firstSlot  graph.Slot
@@ -60,7 +60,8 @@ func (m *Machine) applySplit(body []byte) (res codec.SplitResult, err error) {
 func (m *Machine) split(s codec.Split) {
 	rows := shardRows{store: m.cfg.Store, shard: s.Child}
 	log := m.log.split(rows, s.At, m.meta.clock.Now)
-	// Dividing the edge totals would require reading every list, so both shards keep them as upper bounds.
+	// Computing each shard's exact edge counts would require reading every list. Instead, both shards
+	// keep the counts from before the split as upper bounds.
 	totals := slices.Clone(m.lists.totals)
 	child := &childShard{rows: rows, firstSlot: s.At}
 	child.components = append(child.components,
@@ -83,7 +84,8 @@ func (m *Machine) writeChild(b kv.Batch) error {
 	return m.lists.blind.moveTrees(b, child.rows, child.firstSlot)
 }
 
-// finishSplit drops the in-memory state of the slots that the committed batch has given away.
+// finishSplit drops the in-memory state of the slots that the shard no longer owns. It runs after
+// the batch is committed.
 func (m *Machine) finishSplit() error {
 	if !m.batch.lostSlots {
 		return nil
@@ -111,15 +113,16 @@ func (m *Machine) applySetOwners(body []byte) error {
 	return nil
 }
 
-// adoptOwners records the splits of other shards and reroutes the outbox records for the moved slots.
+// adoptOwners updates the slot-to-shard table after other shards have split. It redirects
+// undelivered records for the moved slots to their new owners.
 func (m *Machine) adoptOwners(owners graph.Owners) error {
 	if !m.meta.owners.OlderThan(owners) {
 		return nil
 	}
 	next := m.meta.owners.Merge(owners)
 	own := next.OfShard(m.cfg.ID)
-	// Ignore an update that changes this shard's own slots, because only a split entry in its log
-	// may do that. The exception is a quorum recovery, which may have lost the split entry.
+	// Ignore an update that changes this shard's own slots, because only a split entry in its Raft log may do
+	// that. Allow it during recovery from quorum loss, because the split entry may have been lost.
 	if own == nil || m.meta.own == nil || *own != *m.meta.own && !m.entry.recovered {
 		return nil
 	}
@@ -127,8 +130,8 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 	delete(children, m.cfg.ID)
 	parents := slices.Sorted(maps.Keys(children))
 	for _, parent := range parents {
-		// Slots move only to new shards, to which this shard cannot have sent records yet. If it
-		// has, the update is inconsistent and is ignored.
+		// A split always moves slots to a newly created shard, so no records can have been queued for
+		// the new owner yet. If any have, ignore the update as inconsistent.
 		if slices.ContainsFunc(children[parent], func(id uint32) bool { return m.streams.get(id).Last > 0 }) {
 			return nil
 		}
@@ -139,8 +142,9 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 		}
 	}
 	if *own != *m.meta.own {
-		// The recovery lost a split, so the edge totals no longer add up with those of related shards. Clear
-		// the lineage, so that a consistency check verifies and repairs this shard's totals on their own.
+		// Consistency checks normally verify edge counts jointly for all shards split from the same
+		// ancestor. The recovery lost a split, so the combined counts are wrong. Clear the split
+		// history so that this shard's counts are verified and repaired separately.
 		m.meta.setLineage(nil)
 		m.batch.lostSlots = true
 	}
@@ -164,9 +168,10 @@ func childrenByParent(before, after graph.Owners) map[uint32][]uint32 {
 	return children
 }
 
-// PartsToReplace implements statemachine.Splitter. An incoming snapshot replaces its own slots and the
-// replica's current ones, but never those of another replica on this node. A snapshot that overlaps
-// another replica predates a split. It is rejected, and the leader sends a newer one.
+// PartsToReplace implements statemachine.Splitter. Installing a Raft snapshot replaces the data in
+// both the snapshot's slots and the replica's current slots, but never in slots of another shard on
+// this node. A snapshot that includes such slots was taken before a split. It is rejected, and the
+// leader sends a newer one.
 func (m *Machine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) {
 	if len(in.Data.Lower) != 2 || len(in.Data.Upper) != 2 {
 		return in, nil // The snapshot has no slots.

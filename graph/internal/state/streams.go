@@ -13,16 +13,18 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// OutboxListener is notified of the outbox rows that have to be delivered. Its methods must not keep
-// the streams that they are given.
+// OutboxListener is notified of the updates that must be delivered to other shards. Its methods
+// must not retain their *codec.Stream arguments.
 type OutboxListener interface {
-	// Start is called with all streams when the replica becomes the leader.
+	// Start is called when the replica becomes the leader. streams describes the update stream to
+	// each other shard.
 	Start(epoch uint64, streams []*codec.Stream)
 	// Stop is called when the replica stops leading or its streams are discarded.
 	Stop()
-	// Append is called for each new row of a stream, after readers can see it.
+	// Append is called for each new row of updates queued for another shard, once the row is visible
+	// to readers.
 	Append(s *codec.Stream, last uint64, row []byte)
-	// Reroute is called after a split has moved rows to or from a stream.
+	// Reroute is called after a destination shard has split and queued rows have been moved into or out of s.
 	Reroute(s *codec.Stream, routesVersion uint64)
 }
 
@@ -33,7 +35,7 @@ func (noOutbox) Stop()                                {}
 func (noOutbox) Append(*codec.Stream, uint64, []byte) {}
 func (noOutbox) Reroute(*codec.Stream, uint64)        {}
 
-// streamSet holds the streams between this shard and all others.
+// streamSet tracks the ordered streams of updates that this shard exchanges with each other shard.
 type streamSet struct {
 	rows    shardRows
 	streams []*stream // ordered by peer
@@ -58,7 +60,8 @@ type outboxRow struct {
 
 func (s *stream) setCursor(pos uint64) { s.Cursor, s.HasCursor, s.inDirty = pos, true, true }
 
-// extendTo makes the sender advance the receiver's cursor to pos, even if no record has that position.
+// extendTo sets the stream's last sequence number to pos. The receiving shard is then advanced to
+// pos even if no record has that number.
 func (s *stream) extendTo(pos uint64) { s.Last, s.Reach, s.outDirty, s.rerouted = pos, pos, true, true }
 
 func (ss *streamSet) load() error {
@@ -69,7 +72,7 @@ func (ss *streamSet) load() error {
 	return err
 }
 
-// get returns the stream to and from a peer, which it creates if necessary.
+// get returns the state of the update stream to and from the given shard, creating the state if necessary.
 func (ss *streamSet) get(peer uint32) *stream {
 	i, ok := slices.BinarySearchFunc(ss.streams, peer, func(s *stream, peer uint32) int { return cmp.Compare(s.Peer, peer) })
 	if !ok {
@@ -86,10 +89,10 @@ func (ss *streamSet) states() []*codec.Stream {
 	return states
 }
 
-// discard forgets all streams. The caller deletes their rows.
+// discard drops the in-memory state of all streams. The caller must delete their stored rows.
 func (ss *streamSet) discard() { ss.streams, ss.trims = nil, nil }
 
-// send adds a record to the outbox.
+// send queues a record for delivery to the given shard.
 func (ss *streamSet) send(peer uint32, rec *codec.Record) {
 	s := ss.get(peer)
 	s.outDirty = s.outDirty || s.Last == 0
@@ -164,7 +167,8 @@ func (ss *streamSet) publishCursors(views *view.Publisher) {
 	}
 }
 
-// notify passes the changes of a published batch to the listener.
+// notify passes the last batch's new and redirected outbox rows to the listener. Call it once the
+// batch is visible to readers.
 func (ss *streamSet) notify(outbox OutboxListener, routes *view.Routes) {
 	for _, r := range ss.appended {
 		if !r.stream.rerouted {
@@ -180,9 +184,10 @@ func (ss *streamSet) notify(outbox OutboxListener, routes *view.Routes) {
 	}
 }
 
-// split returns the streams of a child of this shard. The child inherits the incoming cursors. The
-// outbox stays with the parent, so each outgoing stream of the child names the parent's stream as its
-// predecessor. A receiver applies that one first.
+// split returns the stream state for a child shard that is split off from this one. The child
+// inherits the parent's progress on each incoming stream. Undelivered outgoing records stay with
+// the parent. To preserve order, each of the child's outgoing streams refers to the parent's
+// stream, and the receiver applies the parent's records first.
 func (ss *streamSet) split(child shardRows) *streamSet {
 	c := &streamSet{rows: child}
 	for _, parent := range ss.streams {
@@ -198,9 +203,9 @@ func (ss *streamSet) split(child shardRows) *streamSet {
 	return c
 }
 
-// reroute handles the split of a receiver. It moves the records for the children's slots from the
-// parent's stream to theirs. The records keep their positions, because each child has inherited the
-// parent's cursor.
+// reroute handles the split of a destination shard (parent) into new shards (children). It moves
+// each queued record whose slot now belongs to a child into that child's stream. The records keep
+// their sequence numbers, because each child resumes from the last number that the parent applied.
 func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owners) error {
 	from := ss.get(parent)
 	if from.Last == 0 {

@@ -11,15 +11,16 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// Freshness specifies what a replica must have applied before it serves a read: its own shard's
-// changes up to sequence number Pos, and other shards' records up to the numbers in Incoming.
+// Freshness specifies what a replica must have applied before it serves a read. Pos is the required
+// sequence number in the shard's own change log. Incoming gives, for each sending shard, the
+// sequence number of the last update required from that sender.
 type Freshness struct {
 	Pos      uint64
 	Incoming []codec.StreamPosition
 }
 
-// Acquire returns the current view, which the caller must release. It returns kv.ErrStopped if the
-// replica has been closed.
+// Acquire returns the shard's current snapshot, which the caller must release. It returns
+// kv.ErrStopped if the replica has been closed.
 func (p *Publisher) Acquire() (*View, error) {
 	for {
 		v := p.view.Load()

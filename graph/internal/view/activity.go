@@ -40,10 +40,12 @@ func (a *Activity) ListWritten(l graph.ListKey, length, deletedBytes uint64) {
 // DeletedBytes returns the sum of the deleted bytes that ListWritten has recorded.
 func (a *Activity) DeletedBytes() uint64 { return a.deleted.Load() }
 
-// LongLists returns roughly the longest lists seen, with their lengths. The caller must not modify the map.
+// LongLists returns an approximate set of the longest edge lists seen, with their lengths. The
+// caller must not modify the map.
 func (a *Activity) LongLists() map[graph.ListKey]uint64 { return a.longest.candidates() }
 
-// longestLists approximates the longest lists without a scan, from the lengths of lists in use.
+// longestLists estimates which edge lists are the longest. It avoids a scan by observing the
+// lengths of lists as they are accessed.
 type longestLists struct {
 	// floor is the length of the most recently evicted list. Only longer lists are added.
 	floor atomic.Uint64

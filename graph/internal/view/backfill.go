@@ -6,9 +6,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// NextBackfill plans the next step of computing a new derived counter from existing edges, or
-// returns false if there is none. The step covers at most maxScanned vertices, of which at most
-// maxSums contribute to the counter.
+// NextBackfill plans the next step of computing a newly defined counter from existing edges. It
+// returns false if no work remains. A step scans at most maxScanned vertices, and stops early once
+// maxSums of them contribute to the counter.
 func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok bool, err error) {
 	if len(v.Backfills) == 0 || v.Descriptor == nil {
 		return s, false, nil
@@ -39,7 +39,8 @@ func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok b
 	return s, true, it.Error()
 }
 
-// BackfillProgress returns the progress of the running backfills.
+// BackfillProgress returns the progress of each new counter that is still being computed from
+// existing edges.
 func (v *View) BackfillProgress() []graph.Backfill {
 	if v.Descriptor == nil {
 		return nil
@@ -48,7 +49,8 @@ func (v *View) BackfillProgress() []graph.Backfill {
 	for _, f := range v.Backfills {
 		done := max(0, float64(f.UpTo.Slot())-float64(v.Descriptor.First))
 		b := graph.Backfill{Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1)}
-		// A metric has one cursor for each destination type. Report the slowest.
+		// A metric is backfilled separately for each destination vertex type. Report the progress of
+		// the slowest.
 		if n := len(out) - 1; n >= 0 && out[n].Vertex == b.Vertex && out[n].Metric == b.Metric {
 			out[n].Done = min(out[n].Done, b.Done)
 		} else {

@@ -5,11 +5,12 @@ import (
 	"time"
 )
 
-// checkpointTTL limits how long an unread view is pinned, because it keeps compactions from freeing
-// space.
+// checkpointTTL limits how long a snapshot that was saved for a checksum is kept if nobody uses it.
+// An open snapshot prevents compactions from freeing space.
 const checkpointTTL = time.Minute
 
-// Checkpoint pins at most one view, so that replicas can compute checksums at the same log entry.
+// Checkpoint holds at most one saved snapshot of the shard, so that all replicas can compute a
+// checksum as of the same Raft log entry.
 type Checkpoint struct {
 	mu       sync.Mutex
 	id       uint64

@@ -27,8 +27,9 @@ func (p *Publisher) Fault() error {
 	return nil
 }
 
-// Tolerate reports whether err is corruption and the replica must keep running anyway, because the shard has
-// no quorum without it. If the shard can spare the replica, Tolerate stops the replica on corruption.
+// Tolerate reports whether the replica should keep running despite a corruption error. It returns
+// true if the shard would lose quorum without this replica. Otherwise it stops the replica and
+// returns false. For errors other than corruption, it only returns false.
 func (p *Publisher) Tolerate(err error) bool {
 	if err = codec.MarkCorruption(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
 		return false
@@ -49,7 +50,7 @@ type listFault struct {
 func (f *listFault) Error() string { return fmt.Sprintf("list %v: %v", f.list, f.err) }
 func (f *listFault) Unwrap() error { return f.err }
 
-// ClearListFault clears the recorded fault if it was caused by list l.
+// ClearListFault clears the error recorded by Fail if that error came from reading list l.
 func (p *Publisher) ClearListFault(l graph.ListKey) {
 	fault, listErr := p.fault.Load(), (*listFault)(nil)
 	if fault != nil && errors.As(*fault, &listErr) && listErr.list == l {

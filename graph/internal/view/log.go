@@ -52,8 +52,8 @@ func (v *View) scanChanges(ctx context.Context, after uint64, fn func(row []byte
 	return after, err
 }
 
-// ChangeRows returns up to about graph.MaxChangeBytes of change log rows, which cover the sequence
-// numbers in (after, through].
+// ChangeRows returns the change log rows for sequence numbers in (after, through]. It chooses
+// through so that the rows total at most about graph.MaxChangeBytes.
 func (v *View) ChangeRows(ctx context.Context, after uint64) (rows [][]byte, through uint64, err error) {
 	size := 0
 	through, err = v.scanChanges(ctx, after, func(row []byte) (bool, error) {
@@ -76,9 +76,9 @@ func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func
 	})
 }
 
-// OutboxRows returns the outbox rows in (after, upTo] for the given shard, and the sequence number
-// of the last row returned. Their total size is at most maxBytes, unless the first row alone is
-// larger.
+// OutboxRows returns the rows queued for delivery to the given shard with sequence numbers in
+// (after, upTo]. It also returns the sequence number of the last row returned. The rows total at
+// most maxBytes, unless the first row alone is larger.
 func (v *View) OutboxRows(to uint32, after, upTo uint64, maxBytes int) (rows [][]byte, last uint64, err error) {
 	lower, upper := codec.OutboxKey(nil, v.Shard, to, after+1), codec.OutboxKey(nil, v.Shard, to, upTo+1)
 	size := 0

@@ -11,16 +11,15 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// A Publisher hands the views of one replica from its state machine to readers. It also holds the
-// little mutable state that readers need besides a view. The methods that publish or set something
-// are called by the state machine only. All others are safe for concurrent use.
+// A Publisher passes snapshots (views) of one replica from its state machine to readers. It also
+// holds a small amount of mutable state that readers need. Only the state machine may call the
+// methods that publish a view or set that state. All other methods are safe for concurrent use.
 type Publisher struct {
 	// Reads counts the reads that the replica has served.
 	Reads paddedCounter
-	// Mismatches counts edge updates from other shards that were inconsistent with the local inverse
-	// edge list.
+	// Mismatches counts updates from other shards that contradicted a local list of incoming edges.
 	Mismatches atomic.Uint64
-	// Checkpoint holds the view that a checksum command has pinned.
+	// Checkpoint holds the snapshot that was saved for comparing checksums between replicas.
 	Checkpoint Checkpoint
 
 	shard     uint32
@@ -49,8 +48,8 @@ type paddedCounter struct {
 	_ [56]byte
 }
 
-// NewPublisher returns a publisher without a view. onCorrupt, if non-nil, is called with the first
-// fault and reports whether it stopped the replica. It must not block.
+// NewPublisher returns a Publisher that has not published a View yet. onCorrupt, if non-nil, is called with
+// the first error passed to Fail, and returns true if it stopped the replica. onCorrupt must not block.
 func NewPublisher(shard uint32, cache *pagecache.Cache, activity *Activity, onCorrupt func(error) bool) *Publisher {
 	p := &Publisher{shard: shard, cache: cache, activity: activity, onCorrupt: onCorrupt}
 	p.blockedFrom.Store(NoSlot)
@@ -61,8 +60,8 @@ func NewPublisher(shard uint32, cache *pagecache.Cache, activity *Activity, onCo
 // Shard returns the ID of the shard.
 func (p *Publisher) Shard() uint32 { return p.shard }
 
-// Peek returns the current view without acquiring it, or nil after Close. The caller must not read
-// from the view's snapshot.
+// Peek returns the current view without taking a reference, or nil after Close. The caller may read
+// the view's fields but must not use its storage snapshot, which can be closed at any time.
 func (p *Publisher) Peek() *View { return p.view.Load() }
 
 // Changed returns a channel that the next call of Notify closes.
@@ -71,7 +70,7 @@ func (p *Publisher) Changed() <-chan struct{} { return p.changed.Changed() }
 // Notify wakes the readers that wait for a newer view.
 func (p *Publisher) Notify() { p.changed.Notify() }
 
-// IsLeader reports whether the replica leads and has applied every acknowledged write.
+// IsLeader reports whether the replica is the leader and has applied every acknowledged write.
 func (p *Publisher) IsLeader() bool { return p.isLeader.Load() }
 
 // SetLeader records whether the replica is the leader and has applied every acknowledged write.
@@ -124,7 +123,7 @@ type Routes struct {
 // Routes returns the shard's current routing table, or nil before the shard is initialized.
 func (p *Publisher) Routes() *Routes { return p.routes.Load() }
 
-// SetRoutes publishes new slot owners under the next version number.
+// SetRoutes replaces the slot-to-shard routing table and increments its version.
 func (p *Publisher) SetRoutes(o graph.Owners) {
 	next := &Routes{o, 1}
 	if old := p.routes.Load(); old != nil {
@@ -140,8 +139,8 @@ func (p *Publisher) Generation() uint64 { return p.generation.Load() }
 // pages read through older views may be out of date, so they do not enter the page cache.
 func (p *Publisher) BeginWrite() { p.generation.Add(1) }
 
-// Invalidate starts a new cache epoch because the replica's state is being replaced. The shard's
-// cached pages become invisible, and existing views fail Validate.
+// Invalidate is called when the replica's state is being replaced. It invalidates the shard's
+// cached pages and makes existing views fail Validate.
 func (p *Publisher) Invalidate() { p.generation.Store(p.cache.NewEpoch()) }
 
 // Pages returns a source that reads the latest pages of a list from r through the page cache.
@@ -149,8 +148,8 @@ func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
 	return &pageSource{key: l, cache: p.cache, read: r, generation: p.Generation(), latest: &p.generation}
 }
 
-// Publish makes v the current view and takes ownership of snap. If checkpoint is not 0, the view is
-// also pinned under that ID.
+// Publish makes v the current view and takes ownership of snap. A nonzero checkpoint is an ID under
+// which the view is also saved in p.Checkpoint.
 func (p *Publisher) Publish(v *View, snap kv.Snapshot, checkpoint uint64) {
 	v.Snapshot = newSnapshot(snap)
 	p.install(v, checkpoint)
@@ -175,7 +174,8 @@ func (p *Publisher) install(v *View, checkpoint uint64) {
 	if old := p.view.Swap(v); old != nil {
 		old.Release()
 	}
-	// Close may have run while the caller was blocked in the store. If so, release the new view too.
+	// Close may have run while the state machine was waiting on storage, in which case it missed the
+	// new view. Release that view here.
 	if p.closed.Load() {
 		p.dropView()
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// NextPurge plans the next step of v.Purge, which must not be nil. The step visits at most
-// maxScanned rows and deletes at most maxKeys.
+// NextPurge plans the next step of deleting the rows of types dropped from the schema. v.Purge must
+// not be nil. The step scans at most maxScanned rows and deletes at most maxKeys.
 func (v *View) NextPurge(maxKeys, maxScanned int) (step codec.PurgeStep, err error) {
 	step = codec.PurgeStep{Job: v.Purge.Job, From: v.Purge.Next}
 	step.Keys, step.To, err = v.findDropped(drops{after: v.Schema}, step.From, maxKeys, maxScanned)
@@ -35,11 +35,13 @@ func (v *View) PurgeProgress() (p graph.PurgeProgress) {
 	return p
 }
 
-// MayLoseData reports whether changing the schema to next might delete data of this shard. It returns
-// true if it cannot decide after visiting maxScanned rows. The view must have no unwritten counters.
+// MayLoseData reports whether switching to the given schema might delete any of this shard's data.
+// It returns true if it cannot decide within maxScanned rows. Call it only on a view whose counter
+// updates have all been written to the store.
 func (v *View) MayLoseData(next *graph.Schema, maxScanned int) (bool, error) {
 	d := drops{before: v.Schema, after: next}
-	// The totals are only upper bounds after a split, so they can rule edges out but not confirm them.
+	// A zero edge count proves that there are no edges to lose. A nonzero count still requires a
+	// scan, because the counts are only upper bounds after a shard split.
 	if next.DroppedOnlyEdgesSince(v.Schema.Version) &&
 		!slices.ContainsFunc(v.Totals, func(t codec.Total) bool { return d.edgeType(t.Type) && t.Edges != [4]uint64{} }) {
 		return false, nil
@@ -48,7 +50,8 @@ func (v *View) MayLoseData(next *graph.Schema, maxScanned int) (bool, error) {
 	return len(keys) > 0 || !bytes.Equal(reached, codec.DataSpan(v.Descriptor).Upper), err
 }
 
-// findDropped returns the keys of dropped rows starting at from, and the key at which to continue.
+// findDropped scans from the given key for rows of types that were dropped from the schema. It
+// returns their keys and the key at which to resume.
 func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys [][]byte, next []byte, err error) {
 	span := codec.DataSpan(v.Descriptor)
 	it, err := v.Snapshot.NewIter(span)
@@ -81,14 +84,15 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 	return keys, span.Upper, it.Error()
 }
 
-// drops selects the types that one schema has dropped and an earlier one, which may be nil, has not.
+// drops identifies the types that were dropped between two schemas. If the earlier schema is nil,
+// it includes every type dropped so far.
 type drops struct{ before, after *graph.Schema }
 
 func (d drops) edgeType(t graph.EdgeType) bool {
 	return d.after.EdgeTypeDropped(t) && !d.before.EdgeTypeDropped(t)
 }
 
-// row reports whether the iterator's row holds dropped data.
+// row reports whether the iterator's current row holds data of a type that was dropped from the schema.
 func (d drops) row(it kv.Iterator) (bool, error) {
 	if l, _, isList := codec.ParseListKey(it.Key()); isList {
 		return d.edgeType(l.Type), nil

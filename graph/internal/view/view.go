@@ -18,8 +18,8 @@ type View struct {
 	publisher *Publisher
 	Shard     uint32
 	Snapshot  *snapshot
-	// Overlay, if non-nil, holds counter updates that are not in Snapshot yet. It is read at
-	// OverlayVersion. The change log in Snapshot lacks these updates too.
+	// Overlay, if non-nil, holds counter updates that are not yet in Snapshot or its change log. This
+	// view sees the updates up to OverlayVersion.
 	Overlay        *counter.Overlay
 	OverlayVersion uint64
 	generation     uint64
@@ -41,10 +41,10 @@ type View struct {
 	RestoreID uint64
 	Lineage   *codec.Lineage
 	Origin    *graph.SplitOrigin
-	// Backfills lists the derived counters that are still incomplete.
+	// Backfills lists the new counters that are still being computed from existing edges.
 	Backfills codec.BackfillCursors
 	Purge     *codec.Purge // non-nil while the shard may have rows of dropped types
-	// MarkCount is the number of vertices that are hidden or have a running job.
+	// MarkCount is the number of vertices that are hidden or are being deleted, hidden or unhidden.
 	MarkCount int
 	Jobs      []codec.RunningJob
 
@@ -114,8 +114,9 @@ func (v *View) Count(l graph.ListKey) (uint64, error) {
 	return list.Count(), nil
 }
 
-// ListError annotates an error from reading list l and records corruption as a fault. If the view
-// is no longer valid, missing rows are expected, and it returns the error of Validate instead.
+// ListError annotates an error from reading list l and reports corruption to Publisher.Fail. If the
+// view is no longer valid, ListError returns the error from Validate instead, because missing rows
+// then do not indicate corruption.
 func (v *View) ListError(err error, l graph.ListKey) error {
 	if err == nil {
 		return nil
@@ -161,7 +162,8 @@ func (v *View) counterRow(key []byte) ([]byte, error) {
 // StringID returns the string ID of a vertex, or "" if it has none.
 func (v *View) StringID(x graph.Vertex) (string, error) { return codec.ReadStringID(v.Snapshot, x) }
 
-// Mark returns the state and job progress of a vertex, or the zero Mark if it is visible and has no job.
+// Mark returns a vertex's state and the progress of any job that is deleting, hiding or unhiding
+// it. It returns the zero Mark for a visible vertex with no such job.
 func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	if v.MarkCount == 0 {
 		return codec.Mark{}, nil

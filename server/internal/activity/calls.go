@@ -22,7 +22,8 @@ func LatencyBounds() []float64 {
 type CallStats struct {
 	Count  uint64
 	Failed uint64 // server errors only
-	// Latencies counts the requests in each bucket of LatencyBounds, followed by the slower ones.
+	// Latencies counts the requests in each bucket of LatencyBounds. The last element counts requests
+	// that exceeded the largest bound.
 	Latencies [buckets + 1]uint64
 }
 

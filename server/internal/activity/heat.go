@@ -26,8 +26,8 @@ type heatMap struct {
 
 type load[N uint32 | uint64] struct{ reads, writes N }
 
-// RecordSlots adds the reads and writes since the previous call to the current minute. The
-// forEachSlot function must yield the cumulative totals of every slot.
+// RecordSlots adds the reads and writes since the previous call to the heat map's row for the
+// current minute. forEachSlot must yield the cumulative totals of every slot.
 func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot int, reads, writes uint64))) {
 	var totals [Ranges]load[uint64]
 	forEachSlot(func(slot int, reads, writes uint64) {
@@ -50,8 +50,8 @@ func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot i
 
 func saturatingAdd(a uint32, b uint64) uint32 { return uint32(min(uint64(a)+b, math.MaxUint32)) }
 
-// HeatMap returns the reads and writes per slot range for the last minutes, including the current
-// one.
+// HeatMap returns the reads and writes per slot range for the given number of minutes, ending with
+// the current minute.
 func (r *Recorder) HeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	out := NewHeatMap(now, minutes)
 	r.mu.Lock()

@@ -13,11 +13,12 @@ const SampleInterval = 10 * time.Second
 
 const (
 	maxPoints = int(time.Hour / SampleInterval)
-	// samplesPerMinute is the number of sample intervals that Recorder.Methods covers.
+	// samplesPerMinute is the number of sample intervals in one minute, the period that
+	// Recorder.Methods reports on.
 	samplesPerMinute = int(time.Minute / SampleInterval)
 )
 
-// Kind selects the chart series that a method counts toward.
+// Kind classifies an RPC method as a read, a write or neither for the console's charts.
 type Kind uint8
 
 // Read and Write methods are charted. Administrative methods have the kind Other and are not
@@ -55,7 +56,8 @@ type Recorder struct {
 // New returns a Recorder that starts from the given sample.
 func New(initial Sample) *Recorder { return &Recorder{samples: []Sample{initial}} }
 
-// Record adds a point with the rates since the previous sample.
+// Record computes the rates between the previous sample and s, and adds them to the history as one
+// data point.
 func (r *Recorder) Record(s Sample) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

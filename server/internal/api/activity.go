@@ -102,7 +102,8 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	return out, nil
 }
 
-// GetListShape falls back to the other nodes if this node has no replica of the list.
+// GetListShape returns the page layout of an edge list. It queries the other nodes if this node has
+// no replica of the list's shard.
 func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
 	out, err := s.local.GetListShape(ctx, req)
 	if !errors.Is(err, kv.ErrNotLeader) {

@@ -130,7 +130,7 @@ func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRe
 	return out, nil
 }
 
-// addShape adds the shape of one stored list to a response.
+// addShape adds the page layout statistics of one edge list to the response.
 func addShape(out *pb.GetListShapeResponse, shape edgelist.Shape) {
 	if shape.Count == 0 {
 		return

@@ -19,7 +19,7 @@ import (
 
 type replicaInspector interface {
 	Status() []replica.Status
-	// Check verifies the data on this node. It calls progress from one goroutine.
+	// Check verifies the data on this node. Calls to progress are never concurrent.
 	Check(ctx context.Context, progress func(check.Progress)) (check.Report, error)
 }
 
@@ -37,7 +37,8 @@ type adminService struct {
 	scans chan struct{}
 }
 
-// maxScans allows an export to run concurrently with a check.
+// maxScans limits concurrent full scans of the data. Two allow an export and a consistency check to
+// run at the same time.
 const maxScans = 2
 
 func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
@@ -101,7 +102,8 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	report.ResolveStringIDs(s.schema(), func(vertices []graph.Vertex) []string {
-		// The findings are useful even if a shard is unavailable and they keep the internal IDs.
+		// Ignore the error. If a string ID cannot be looked up, for example because a shard is
+		// unavailable, the report shows the internal numeric ID and is still useful.
 		texts, _ := s.ids.dict.Strings(ctx, s.ids.dict.Meta().Timeline(), vertices)
 		return texts
 	})

@@ -53,7 +53,8 @@ type LocalBackend interface {
 	listInspector
 }
 
-// Metrics records the measurements that only a handler can take.
+// Metrics records measurements that RPC handlers must report themselves because the interceptor
+// cannot observe them.
 type Metrics interface {
 	CountOutcomes([]pb.Outcome)
 	ObserveStreamBatch(time.Duration)
@@ -63,7 +64,8 @@ type Metrics interface {
 type Node struct {
 	ID, ClusterID, Version string
 	Health                 func() health.Node
-	// Usage returns a new message in which all fields except Points and Methods are set.
+	// Usage returns the node's current resource usage in a new message. It leaves the Points and
+	// Methods fields unset.
 	Usage func() *pb.NodeActivity
 }
 
@@ -84,8 +86,9 @@ type Dependencies struct {
 	Log           *slog.Logger
 }
 
-// Services holds the public services. The zero value can be registered, which lets a node listen
-// while it opens its storage. The caller must reject all calls until Attach has returned.
+// Services holds the public gRPC services. Register may be called on the zero value, so a node can
+// start listening while it is still opening its storage. The server must reject all RPCs to these
+// services until Attach has returned.
 type Services struct {
 	graph         graphService
 	counters      counterService

@@ -201,7 +201,8 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	return out, nil
 }
 
-// encodeChangedVertex encodes a vertex of a change, which already carries any string ID.
+// encodeChangedVertex converts a vertex in a change event to protobuf. It needs no dictionary
+// lookup, because the event already includes the vertex's string ID, if any.
 func (sc schemaCodec) encodeChangedVertex(v graph.Vertex, stringID string) *pb.Vertex {
 	out := &pb.Vertex{Type: sc.VertexTypeName(v.Type), Id: stringID}
 	if !sc.StringIDs(v.Type) {
@@ -212,8 +213,8 @@ func (sc schemaCodec) encodeChangedVertex(v graph.Vertex, stringID string) *pb.V
 
 func (sc schemaCodec) encodeCounter(c graph.CounterRef, stringID string) *pb.CounterRef {
 	if c.Key != "" {
-		// Redis clients can create keys that are not valid UTF-8. Protobuf cannot encode such a
-		// string, which would fail every watch that reaches the change.
+		// Redis clients can create keys that are not valid UTF-8, which protobuf cannot encode. Replace
+		// the invalid bytes, or every watch that includes this change would fail.
 		return &pb.CounterRef{Key: strings.ToValidUTF8(c.Key, "\uFFFD")}
 	}
 	out := &pb.CounterRef{Vertex: sc.encodeChangedVertex(c.Vertex, stringID)}

@@ -28,7 +28,8 @@ type counterService struct {
 	log     *slog.Logger
 }
 
-// These maps translate field paths in validation errors for requests with a single counter.
+// The backend validates a single-counter request as a batch of one. These maps convert the field
+// paths in its errors to those of the client's request.
 var (
 	incrementFields = fieldMap{"increments[0]", "increment", "expire_at", "increment.expire_at"}
 	counterFields   = fieldMap{"token", "consistency.token", "counters[0]", "counter"}
@@ -134,8 +135,8 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 	return &pb.GetCounterResponse{Counters: encodeCounters(requested, values), Token: token}, nil
 }
 
-// decodeGet returns the requested counters, both by name and by ID. If the request names a vertex
-// but no metric, it returns all metrics of the vertex.
+// decodeGet returns the requested counters in two forms: with schema names and with numeric IDs. If
+// the request names a vertex but no metric, it returns all metrics of the vertex.
 func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
 	ref := req.GetCounter()
 	wanted := req.GetMetrics()
@@ -177,8 +178,8 @@ func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []g
 	return requested, refs, checkKeyBytes("metrics", requested)
 }
 
-// maxKeyBytes limits the total size of the keys, IDs and names in a read, because the response
-// repeats them and must stay below 4 MiB.
+// maxKeyBytes limits the total size of the keys, IDs and names in a read request. The response
+// echoes them and must stay below gRPC's 4 MiB message limit.
 const maxKeyBytes = 3 << 20
 
 func checkKeyBytes(field string, refs []*pb.CounterRef) error {

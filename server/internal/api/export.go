@@ -54,7 +54,8 @@ func (s *adminService) export(
 		return err
 	}
 	defer end()
-	// All pages use the timeline of the start, so that a restore cannot change the meaning of their IDs.
+	// Restoring a backup can change which string ID each internal ID stands for. To avoid mixing the
+	// two mappings, resolve every page against the cluster history ID from the start of the export.
 	first := s.ids.codec()
 	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
 		sc := s.ids.codec()

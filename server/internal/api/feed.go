@@ -10,7 +10,8 @@ import (
 )
 
 type lookupReader interface {
-	// Lookup stores the result of qs[i] in results[i]. The window applies only to counts.
+	// Lookup stores the result of qs[i] in results[i]. The time range w applies only to lookups that
+	// count edges.
 	Lookup(ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult) (string, error)
 }
 
@@ -63,7 +64,7 @@ func checkFeedSize(req *pb.GetVerticesRequest) error {
 	return checkFeedValues(feedValues(req))
 }
 
-// feedValues returns the number of values in the response.
+// feedValues returns the number of values that the response to req will contain.
 func feedValues(req *pb.GetVerticesRequest) int {
 	return len(req.GetVertices()) * (len(req.GetCounts()) + len(req.GetMetrics()) + len(req.GetViewerEdges()))
 }
@@ -76,8 +77,9 @@ func checkFeedValues(n int) error {
 		"the request reads at least %d values; request fewer vertices", n)
 }
 
-// feedPlan translates a GetVertices request to lookups, and their results to the response. The
-// response is a table with a row per vertex and a column per count, metric and viewer edge.
+// feedPlan converts a GetVertices request to storage lookups and builds the response from their
+// results. The response is a table with one row per vertex. It has one column for each requested
+// count, metric and type of edge to check for the viewing user.
 type feedPlan struct {
 	sc       schemaCodec
 	vertices []graph.Vertex
@@ -85,14 +87,16 @@ type feedPlan struct {
 	cells    []feedCell // cells[i] receives the result of lookups[i]
 }
 
-// feedCell locates a value in the response. The kind of the lookup selects the field.
+// feedCell locates one value in a GetVertices response. row is the index of the vertex. column is
+// an index into that vertex's Counts, Metrics or ViewerEdges, depending on the kind of lookup.
 type feedCell struct{ row, column uint16 }
 
 func (p *feedPlan) add(row, column int, q graph.Lookup) {
 	p.lookups, p.cells = append(p.lookups, q), append(p.cells, feedCell{uint16(row), uint16(column)})
 }
 
-// decode adds the lookups column by column, so that those in the viewer's list are adjacent.
+// decode builds the lookups for req. It groups them by requested field instead of by vertex, so
+// that lookups in the same edge list of the viewing user are adjacent.
 func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 	p.vertices = make([]graph.Vertex, len(req.GetVertices()))
 	p.lookups, p.cells = make([]graph.Lookup, 0, feedValues(req)), make([]feedCell, 0, feedValues(req))
@@ -125,7 +129,8 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 		if err := p.addCount(i, list); err != nil {
 			return prefixField(elementPath("counts", i), err)
 		}
-		// A count needs a lookup for each destination type.
+		// Check the limit again, because one requested count expands to a separate lookup for each
+		// destination vertex type.
 		if err := checkFeedValues(len(p.lookups)); err != nil {
 			return err
 		}
@@ -200,7 +205,8 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 			p.add(row, column, graph.Lookup{Kind: graph.LookupCount, List: list})
 		}
 	}
-	// Zeros would hide a forgotten direction.
+	// If the request omits the direction and the vertices can have only incoming edges of this type,
+	// the caller probably meant IN. Return an error instead of counts that are all zero.
 	isDestination := func(v graph.Vertex) bool { return len(k.def.Select(v.Type, graph.In, 0)) > 0 }
 	if len(p.lookups) == before && k.dir == graph.Out && req.GetDirection() == pb.Direction_DIRECTION_UNSPECIFIED &&
 		slices.ContainsFunc(p.vertices, isDestination) {
@@ -225,7 +231,8 @@ func (p *feedPlan) encode(req *pb.GetVerticesRequest, results []graph.LookupResu
 		case graph.LookupMetric:
 			row.Metrics[cell.column] = r.Value
 		default:
-			// One edge per vertex always fits. See maxPageOverhead for the size on the wire.
+			// Limit the total size of edge properties. A request for only one edge per vertex never
+			// exceeds the limit. See maxPageOverhead for the encoded size of the response.
 			if propBytes += len(r.Props); propBytes > graph.MaxPageBytes {
 				return nil, graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties", graph.MaxPageBytes),
 					"the response is too large; request fewer vertices or viewer edges")
@@ -241,7 +248,7 @@ func (p *feedPlan) encode(req *pb.GetVerticesRequest, results []graph.LookupResu
 	return rows, nil
 }
 
-// newMessages returns n empty messages with two allocations.
+// newMessages returns n empty messages, using only two allocations in total.
 func newMessages[M any](n int) []*M {
 	messages, pointers := make([]M, n), make([]*M, n)
 	for i := range messages {

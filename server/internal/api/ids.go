@@ -12,16 +12,17 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// idCodec converts between the vertex IDs of callers and the integers that storage uses.
+// idCodec converts between the vertex IDs that clients use and the integer IDs that storage uses.
 type idCodec struct {
 	schema schemaFunc
 	dict   *dictionary.Dictionary
 }
 
-// read calls decode, which must decode all vertex IDs of a read request, and returns the codec that
-// decode used. It may call decode twice, first to collect string IDs and again after it has
-// resolved them in one batch, so decode must overwrite its results and must decode the same IDs in
-// the same order.
+// read resolves the vertex IDs of a read request and returns the codec that it passed to decode.
+// The decode callback must decode every vertex ID in the request.
+//
+// decode may run twice: once to collect the string IDs, and again after they have been looked up in one
+// batch. It must decode the same IDs in the same order each time, and overwrite its earlier results.
 func (c idCodec) read(ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error) (schemaCodec, error) {
 	sc := c.codec()
 	if err := decode(sc); err != nil || sc.stringIDs == nil {
@@ -30,9 +31,9 @@ func (c idCodec) read(ctx context.Context, opts graph.ReadOptions, decode func(s
 	return sc, sc.resolve(ctx, opts, decode)
 }
 
-// write is like read for a write request, and returns the context to write with. If the request has
-// string IDs, write calls validate before it adds any to the dictionary (see schemaCodec.creating),
-// so that an invalid request changes nothing. validate may be nil.
+// write resolves the vertex IDs of a write request, as idCodec.read does for reads. It returns the
+// context to use for the write. It calls validate, if non-nil, before adding any new string IDs to
+// the dictionary (see schemaCodec.creating), so that an invalid request changes nothing.
 func (c idCodec) write(
 	ctx context.Context, decode func(schemaCodec) error, validate func(*graph.Metadata) error,
 ) (context.Context, error) {
@@ -94,8 +95,9 @@ func (sc schemaCodec) decodeStringID(field string, t graph.VertexType, text stri
 	}
 }
 
-// pageConsistency returns the consistency for resolving the IDs of a paged read. A later page must
-// find every ID that the first page found, even on a replica that lags.
+// pageConsistency returns the read options for resolving string IDs in a paginated read. Pages
+// after the first use linearizable reads, because a lagging replica might not know an ID that was
+// resolved for the first page.
 func pageConsistency(opts graph.ReadOptions, pageToken string) graph.ReadOptions {
 	if pageToken != "" {
 		opts.Level = graph.Linearizable
@@ -103,8 +105,8 @@ func pageConsistency(opts graph.ReadOptions, pageToken string) graph.ReadOptions
 	return opts
 }
 
-// creating returns a codec for the IDs of an operation. If create is set, the operation can give a
-// vertex its first data, so unknown string IDs are added to the dictionary.
+// creating returns a copy of the codec that, if create is true, adds unknown string IDs to the
+// dictionary. Pass true for operations that can write data for a new vertex.
 func (sc schemaCodec) creating(create bool) schemaCodec {
 	sc.create = create
 	return sc
@@ -127,7 +129,7 @@ func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (u
 		rpcerr.Truncate(text, 64), sc.VertexTypeName(t))
 }
 
-// decodeVertexID is like decodeID for the id of the Vertex message in the given field.
+// decodeVertexID decodes v.Id like decodeID. field is the path of v in the request, for use in errors.
 func (sc schemaCodec) decodeVertexID(field string, t graph.VertexType, v *pb.Vertex) (uint64, error) {
 	id, err := sc.decodeID("id", t, v.GetId())
 	if err != nil {
@@ -136,8 +138,8 @@ func (sc schemaCodec) decodeVertexID(field string, t graph.VertexType, v *pb.Ver
 	return id, nil
 }
 
-// decodeIDs decodes a repeated ID field, or its alternative with the prefix "packed_". The caller
-// must have checked the number of IDs.
+// decodeIDs decodes a list of vertex IDs. A request gives them either as strings in the named field, or as
+// integers in the matching "packed_" field. The caller must have checked the number of IDs.
 func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string, packed []uint64) ([]uint64, error) {
 	if len(packed) > 0 {
 		if len(texts) > 0 {
@@ -174,7 +176,7 @@ func (sc schemaCodec) maxIDBytes(t graph.VertexType) int {
 	return maxIntIDBytes
 }
 
-// encoder builds response messages. Their vertex IDs are complete only after flush.
+// encoder builds response messages. String vertex IDs are missing from the messages until flush is called.
 type encoder struct {
 	schemaCodec
 	digits strings.Builder // backs all integer IDs, to save allocations
@@ -184,14 +186,16 @@ type encoder struct {
 	targets []*string      // where to store the ID of each pending vertex
 }
 
-// encoder returns an encoder for about n vertex IDs. sc must come from c.
+// encoder returns an encoder with space preallocated for about n vertex IDs. sc must have been
+// created by c.
 func (c idCodec) encoder(sc schemaCodec, n int) *encoder {
 	enc := &encoder{schemaCodec: sc, dict: c.dict}
 	enc.digits.Grow(n * maxIntIDBytes / 2)
 	return enc
 }
 
-// setID arranges for *dst to hold the caller's ID of v.
+// setID stores the client-visible ID of v in *dst. If v has a string ID, *dst is not set until
+// flush is called.
 func (enc *encoder) setID(dst *string, v graph.Vertex) {
 	if enc.stringIDs != nil && enc.StringIDs(v.Type) {
 		enc.pending, enc.targets = append(enc.pending, v), append(enc.targets, dst)

@@ -7,7 +7,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// decodeDirectedType resolves the edge type name of a read. An inverse name reverses the direction.
+// decodeDirectedType resolves the edge type name in a read request. If name is the schema's name
+// for the reverse of an edge type, it returns that edge type and the opposite of dir.
 func (sc schemaCodec) decodeDirectedType(field, name string, dir graph.Direction) (*graph.EdgeTypeDef, graph.Direction, error) {
 	if def, ok := sc.EdgeTypeByInverse(name); ok {
 		return def, graph.In - dir, nil
@@ -23,7 +24,8 @@ type edgeRequest interface {
 	GetDst() *pb.Vertex
 }
 
-// decodeEdgeRead is like decodeEndpoints, but swaps the endpoints if the type is an inverse name.
+// decodeEdgeRead is like decodeEndpoints, but also accepts the schema's name for the reverse of an
+// edge type. In that case it swaps the source and destination.
 func (sc schemaCodec) decodeEdgeRead(req edgeRequest) (def *graph.EdgeTypeDef, src, dst uint64, err error) {
 	forward, ok := sc.EdgeTypeByInverse(req.GetType())
 	if !ok {
@@ -33,7 +35,8 @@ func (sc schemaCodec) decodeEdgeRead(req edgeRequest) (def *graph.EdgeTypeDef, s
 	return def, src, dst, fieldMap{"src", "dst", "dst", "src"}.rename(err)
 }
 
-// decodeHasEdgesType returns the variant that a request reads, and the direction from its src_ids.
+// decodeHasEdgesType returns the definition of the edge type that req reads, and the direction of
+// the edges as seen from the vertices in src_ids.
 func (sc schemaCodec) decodeHasEdgesType(req *pb.HasEdgesRequest) (*graph.EdgeTypeDef, graph.Direction, error) {
 	def, dir, err := sc.decodeDirectedType("type", req.GetType(), graph.Out)
 	if err != nil {
@@ -50,12 +53,14 @@ func (sc schemaCodec) decodeHasEdgesType(req *pb.HasEdgesRequest) (*graph.EdgeTy
 	return def, dir, err
 }
 
-// reverseEdges swaps the endpoints of a batch. srcs holds one source, or one per destination.
+// reverseEdges swaps the sources and destinations of a batch of edges. srcs holds either a single
+// source for all edges or one source per destination.
 func reverseEdges(srcs, dsts []uint64) (newSrcs, newDsts []uint64) {
 	return dsts, slices.Repeat(srcs, len(dsts)/len(srcs))
 }
 
-// listTypes returns the vertex types of the owner and of the peers of an edge list.
+// listTypes returns the type of the vertex that an edge list belongs to, and the type of the
+// vertices at the other end of its edges.
 func listTypes(def *graph.EdgeTypeDef, dir graph.Direction) (owner, peer graph.VertexType) {
 	if dir == graph.In {
 		return def.To, def.From

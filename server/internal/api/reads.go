@@ -10,7 +10,8 @@ import (
 )
 
 type edgeReader interface {
-	// HasEdges sets exists[i] if there is an edge to dsts[i]. srcs holds one source, or one per destination.
+	// HasEdges sets exists[i] to whether there is an edge from srcs[i] to dsts[i]. If srcs has only
+	// one element, that source is used for all destinations.
 	HasEdges(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, srcs, dsts []uint64, exists []bool) (string, error)
 	// GetEdge returns graph.ErrNoEdge if the edge does not exist.
 	GetEdge(ctx context.Context, opts graph.ReadOptions, t graph.EdgeType, src, dst uint64) (edgelist.Edge, string, error)
@@ -19,7 +20,8 @@ type edgeReader interface {
 	ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error)
 }
 
-// These maps translate field paths in validation errors for read requests.
+// These maps translate the field paths in the backend's validation errors to the field paths of
+// read requests.
 var (
 	readFields     = fieldMap{"token", "consistency.token"}
 	edgeReadFields = fieldMap{"token", "consistency.token", "src_ids[0]", "src.id", "dst_ids[0]", "dst.id"}
@@ -141,7 +143,7 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 	return &pb.CountEdgesResponse{Count: counts[0], Token: token}, nil
 }
 
-// listRequest is a request that names one list.
+// listRequest is a request that identifies one edge list.
 type listRequest interface {
 	GetVertex() *pb.Vertex
 	listKindRequest
@@ -297,9 +299,9 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	return &pb.ListEdgesResponse{Edges: edges, NextPageToken: page.Next, Token: page.Token}, enc.flush(ctx)
 }
 
-// maxPageOverhead is the part of a 4 MiB message that remains for everything except properties. On
-// the wire, properties take at most three times their stored size, because each pair becomes a map
-// entry with two fields.
+// maxPageOverhead is the space left for a page of edges in a 4 MiB gRPC message after reserving
+// space for their properties. Properties can take up to three times their stored size, because
+// protobuf encodes each name and value as a map entry with two fields.
 const maxPageOverhead = 4<<20 - 3*graph.MaxPageBytes - 64<<10
 
 // pageSize validates the requested page size and reduces it if long type names would make the
@@ -320,8 +322,9 @@ func (sc schemaCodec) edgeOverhead(variants ...*graph.EdgeTypeDef) int {
 	for _, v := range variants {
 		dst = max(dst, sc.maxVertexBytes(v.To))
 	}
-	// The edge's tag and length take 4 bytes. Three names need 2 bytes of framing each, and the
-	// two vertices and their IDs at most 3. The time takes at most 11 bytes.
+	// In the protobuf encoding, the edge's tag and length take 4 bytes. The tag and length take 2
+	// bytes for each of the three type names, and at most 3 bytes for each of the two vertices and
+	// two IDs. The time takes at most 11 bytes.
 	return 4 + 3*2 + 4*3 + 11 + len(def.Name) + sc.maxVertexBytes(def.From) + dst
 }
 

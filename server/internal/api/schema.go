@@ -63,7 +63,8 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	return resp, nil
 }
 
-// confirmationReason returns why a change needs confirmation, or "" if it does not.
+// confirmationReason returns why the user must confirm the schema change from current to next, or
+// "" if no confirmation is needed.
 func (s *adminService) confirmationReason(ctx context.Context, current, next *graph.Schema) string {
 	const maxNames = 3
 	dropped := next.DroppedSince(current.Version)
@@ -89,7 +90,8 @@ func abbreviate(items []string, limit int) []string {
 	return append(items[:limit:limit], fmt.Sprintf("%d more", len(items)-limit))
 }
 
-// encodeDropJob returns nil if all shards have deleted the rows of all dropped types.
+// encodeDropJob reports the progress of deleting the data of types that were dropped from the
+// schema. It returns nil if all shards have finished.
 func (sc schemaCodec) encodeDropJob(shards []graph.ShardJobs) *pb.DropJob {
 	const maxNames = 100
 	var names []string

@@ -61,7 +61,8 @@ func (sc schemaCodec) decodeVertexType(field, name string) (graph.VertexType, er
 	return 0, unknownNameError(field, name, "vertex type", known)
 }
 
-// decodeEndpoints returns the variant, source ID and destination ID of an edge.
+// decodeEndpoints returns the edge type definition that matches name and dst's vertex type, along
+// with the IDs of src and dst.
 func (sc schemaCodec) decodeEndpoints(prefix, name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
 	if def, err = sc.decodeEdgeType(prefix+"type", name); err != nil {
 		return nil, 0, 0, err
@@ -124,7 +125,7 @@ func (sc schemaCodec) decodeMetric(field string, t graph.VertexType, name string
 	return 0, unknownNameError(field, name, sc.VertexTypeName(t)+" metric", known)
 }
 
-// maxKnownNames limits the valid names that an error suggests.
+// maxKnownNames limits how many valid names are listed in the error for an unknown name.
 const maxKnownNames = 8
 
 func unknownNameError(field, name, kind string, known []string) error {

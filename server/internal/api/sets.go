@@ -64,13 +64,16 @@ func (sc schemaCodec) decodeSetSide(field string, l *pb.EdgeList) (query.SetSide
 	return query.SetSide{List: list.ListKey, PeerType: list.peer, Window: decodeWindow(l.GetWindow())}, nil
 }
 
-// maxMemberBytes is the part of a 4 MiB message that the members of a set operation may take.
+// maxMemberBytes limits the encoded size of the vertices in a set operation's response, so that the
+// response fits in a 4 MiB gRPC message.
 const maxMemberBytes = 4<<20 - 64<<10
 
-// fittingMembers returns how many of the first members are certain to fit in size bytes.
+// fittingMembers returns the length of the longest prefix of ms whose encoding is certain to fit in
+// size bytes.
 func (sc schemaCodec) fittingMembers(ms []query.SetMember, size int) int {
 	for i, m := range ms {
-		// The member, its ID and its type need 8 bytes of framing, and each time takes at most 11 bytes.
+		// The protobuf tags and lengths of the member, its ID and its type take 8 bytes. Each of its
+		// two timestamps takes at most 11 bytes.
 		if size -= 8 + 2*11 + sc.maxVertexBytes(m.Type); size < 0 {
 			return i
 		}

@@ -14,20 +14,22 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// StreamConfig holds the dependencies of StreamMutations. An interceptor sees a stream as a single
-// call, so the handler applies the limits to each batch itself.
+// StreamConfig holds the dependencies of StreamMutations. gRPC interceptors run only once per
+// stream, so the handler itself must apply the memory limit and timeout to each batch.
 type StreamConfig struct {
 	Limiter      Limiter
 	BatchTimeout time.Duration
 	// Stopping is closed when the server starts to shut down.
 	Stopping <-chan struct{}
-	// Go starts a goroutine that may outlive its handler. Shutdown waits for it.
+	// Go starts a goroutine that may outlive the RPC handler. Server shutdown waits for the goroutine
+	// to exit.
 	Go func(func())
 }
 
 // Limiter protects the server from overload.
 type Limiter interface {
-	// ReserveBytes charges req to the memory budget. The caller releases size even after an error.
+	// ReserveBytes counts the size of req against the server's memory budget. The caller must pass
+	// size to ReleaseBytes, even if err is non-nil.
 	ReserveBytes(req any) (size int64, err error)
 	ReleaseBytes(size int64)
 	// PaceRejection may sleep if err is an overload error, to slow down clients that retry immediately.
@@ -65,8 +67,9 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 			}
 		}
 	})
-	// A client sends batches before it has the earlier responses, so the stream accumulates their
-	// tokens. Compaction could wait for other shards, and is left to the session's next unary call.
+	// token accumulates the consistency tokens of all batches. The client cannot pass each token to
+	// the next batch, because it sends batches without waiting for responses. Compacting the token
+	// could block on other shards, so that is left to the client's next unary call.
 	var token graph.Token
 	for {
 		select {

@@ -13,12 +13,14 @@ import (
 )
 
 type tokenExtender interface {
-	// ExtendToken adds result, the token of a completed call, to session, the token of its request.
+	// ExtendToken merges result into session. session is the consistency token that the client sent,
+	// and result is the token that the completed call produced.
 	ExtendToken(ctx context.Context, session, result *graph.Token, write bool)
 }
 
-// Invoke calls a unary handler. If the request has a consistency token, Invoke validates it first
-// and makes the token of the response cover it. Handlers return only the token of their own work.
+// Invoke calls a unary handler. If the request has a consistency token, Invoke validates the token
+// first and afterward merges it into the response's token. A handler therefore only needs to return
+// a token for its own reads and writes.
 func (s *Services) Invoke(ctx context.Context, req any, handle grpc.UnaryHandler) (any, error) {
 	session, err := parseSession(req)
 	if err != nil {
@@ -36,7 +38,7 @@ func (s *Services) Invoke(ctx context.Context, req any, handle grpc.UnaryHandler
 	return resp, err
 }
 
-// tokenMessage is a write request or a response with a consistency token.
+// tokenMessage is a message that has a consistency token field. Write requests and responses implement it.
 type tokenMessage interface {
 	proto.Message
 	GetToken() string
@@ -61,11 +63,13 @@ func parseSession(req any) (s session, err error) {
 	return s, err
 }
 
-// extend returns the token for a response, given the token that the backend returned.
+// extend merges result, the consistency token from the backend, with the request's token. It
+// returns the token to send to the client.
 func (s session) extend(ctx context.Context, backend tokenExtender, result string) string {
 	if s.token == nil {
-		// Like ExtendToken, omit the positions of a large read, which would make the next read
-		// linearizable. A short token has too few positions to overflow and is not worth parsing.
+		// If a read touched more slots than a token can hold, return a token without positions, as
+		// ExtendToken does. An overflowed token would force the client's next read to be linearizable.
+		// The length check avoids parsing tokens that are too short to have overflowed.
 		if !s.write && len(result) > 4*graph.MaxTokenSlots {
 			if t, err := graph.ParseToken(result); err == nil && t.Overflow {
 				return (&graph.Token{Timeline: t.Timeline}).Encode()
@@ -77,8 +81,9 @@ func (s session) extend(ctx context.Context, backend tokenExtender, result strin
 	return s.token.Encode()
 }
 
-// resultToken parses a token from the backend. A completed write must not fail, so a malformed
-// token becomes one that covers every write on the session's timeline.
+// resultToken parses a consistency token from the backend. It returns no error, because a completed
+// write must not be reported as failed. If text is malformed, it returns a conservative token that
+// makes later reads include all earlier writes.
 func resultToken(session *graph.Token, text string) *graph.Token {
 	t, err := graph.ParseToken(text)
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// decodeVariant returns the variant of def for a destination type. An empty name selects the first.
+// decodeVariant returns the definition of edge type def for the destination vertex type dstType. If
+// dstType is empty, it uses the first destination type that the schema declares for def.
 func (sc schemaCodec) decodeVariant(field string, def *graph.EdgeTypeDef, dstType string) (*graph.EdgeTypeDef, error) {
 	if dstType == "" {
 		return def.Variants()[0], nil
@@ -33,7 +34,8 @@ func endpointTypeError(field, side string, def *graph.EdgeTypeDef, got, allowed 
 	return graph.Invalidf(field, allowed, "edge type %q does not accept %s type %q", def.Name, side, rpcerr.Truncate(got, 64))
 }
 
-// listKind selects the edges of a vertex.
+// listKind selects which edges of a vertex to read, by edge type, direction and, optionally, the
+// type of the other vertex.
 type listKind struct {
 	def  *graph.EdgeTypeDef
 	dir  graph.Direction
@@ -63,16 +65,18 @@ func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error
 	return k, nil
 }
 
-// edgeList is a list as clients see it. It consists of one stored list per variant.
+// edgeList is an edge list as clients see it. In storage, it is divided into one list per
+// destination vertex type.
 type edgeList struct {
-	// ListKey has the lowest variant ID. Page tokens depend on it, and it does not change if
-	// destination types are added or reordered.
+	// ListKey identifies the stored list that has the lowest edge type ID. That choice keeps page
+	// tokens, which depend on this key, valid if the schema adds or reorders destination types.
 	graph.ListKey
 	peer     graph.VertexType // see listKind
 	variants []*graph.EdgeTypeDef
 }
 
-// selectList returns a list of v, or an error for the field vertex.type if v cannot have it.
+// selectList returns the edge list of v that k selects. If vertices of v's type cannot have such
+// edges, it returns a validation error for the field vertex.type.
 func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 	variants, err := sc.SelectVariants(k.def, v.Type, k.dir, k.peer)
 	if err != nil {
@@ -85,7 +89,7 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 	return l, nil
 }
 
-// appendKeys appends the keys of the stored lists.
+// appendKeys appends to keys the key of each stored list that l consists of.
 func (l *edgeList) appendKeys(keys []graph.ListKey) []graph.ListKey {
 	for _, def := range l.variants {
 		keys = append(keys, graph.ListKey{Vertex: l.Vertex, Type: def.ID, Dir: l.Dir})
@@ -93,8 +97,9 @@ func (l *edgeList) appendKeys(keys []graph.ListKey) []graph.ListKey {
 	return keys
 }
 
-// mergedTypes returns the value of graph.ListQuery.PeerTypes. It is set even for a single variant
-// if the list can gain another one before the next page is read.
+// mergedTypes returns the destination types whose stored lists a read of l must merge, for use as
+// graph.ListQuery.PeerTypes. The result is non-nil even for a single type if a schema change could
+// add another type between two pages.
 func (l *edgeList) mergedTypes() []graph.VertexType {
 	if l.Dir == graph.In || l.peer != 0 || l.variants[0].Symmetric {
 		return nil
@@ -102,7 +107,8 @@ func (l *edgeList) mergedTypes() []graph.VertexType {
 	return graph.PeerTypes(l.variants, l.Dir)
 }
 
-// countLists returns the number of edges of each list in a window, and a consistency token.
+// countLists returns the number of edges that each list has in the time window w, along with a
+// consistency token.
 func (s *graphService) countLists(ctx context.Context, opts graph.ReadOptions, w graph.Window, lists ...edgeList) ([]uint64, string, error) {
 	keys := make([]graph.ListKey, 0, len(lists)*len(lists[0].variants))
 	for i := range lists {

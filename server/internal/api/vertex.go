@@ -36,7 +36,8 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 	var x graph.Vertex
 	var unknown bool
 	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		// Hiding a vertex without data has an effect, because it rejects later edges.
+		// For a hide request, add an unknown string ID to the dictionary. Even a vertex without data
+		// must be marked as hidden, so that new edges are rejected.
 		x, err = sc.creating(op == graph.VertexHide).decodeVertex("vertex", v)
 		unknown = sc.StringIDs(x.Type) && x.IsPlaceholder()
 		return err

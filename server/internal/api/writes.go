@@ -29,7 +29,8 @@ type graphService struct {
 	log     *slog.Logger
 }
 
-// These maps translate field paths in validation errors for requests with a single mutation.
+// These maps translate the field paths in the backend's validation errors to the field paths of
+// requests that write a single edge.
 var (
 	edgeFields = fieldMap{
 		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0].quota", "quota",
@@ -128,9 +129,10 @@ func (s *graphService) writeEdge(
 	return r, nil
 }
 
-// needsStableIDs reports whether a mutation must add unknown string IDs to the dictionary. A delete
-// with a request ID must do so too. Its retry would otherwise not be recognized if the edge has been
-// added in the meantime.
+// needsStableIDs reports whether a mutation must assign permanent internal IDs to string IDs that
+// have none yet. Mutations that may add an edge need them, and so do deletes with a request ID.
+// Otherwise, if the edge were added between a delete and its retry, the retry would have different
+// internal IDs and would not be recognized as a duplicate.
 func needsStableIDs(op graph.Op, requestID string) bool { return op.MayAdd() || requestID != "" }
 
 // mutateOne applies a single mutation. If the edge is stored but its inverse edge (the copy in the
@@ -153,9 +155,10 @@ func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait gra
 	return r, token, r.Err
 }
 
-// countAfterWrite returns the length of a list, including the write that returned token. It returns
-// nil if the read fails, because an error would suggest that the write has failed. For the same
-// reason, it leaves half of the remaining time for the response.
+// countAfterWrite returns the number of edges in list, as of a state that includes the write that
+// returned token. If the read fails, it returns nil instead of an error, so that the successful
+// write is not reported as failed. The read may use only half of the time until ctx's deadline, so
+// that the write's response is still sent in time.
 func (s *graphService) countAfterWrite(ctx context.Context, list graph.ListKey, token string) *uint64 {
 	timeout := graph.LeaderTimeout
 	if deadline, ok := ctx.Deadline(); ok {

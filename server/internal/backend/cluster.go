@@ -21,15 +21,18 @@ type Cluster interface {
 	Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster)
 	// LastPoll returns the cluster state from the last background poll of all nodes, or nil if none is recent.
 	LastPoll() *health.Cluster
-	// Bootstrapped returns an ErrBootstrapping until the shards of a new cluster have their voters.
+	// Bootstrapped returns an error that matches ErrBootstrapping until every shard of a new cluster
+	// has all its Raft voters.
 	Bootstrapped() error
 	Drain(ctx context.Context, node string) error
 	Activate(ctx context.Context, node string) error
 	Remove(ctx context.Context, node string) error
-	// SplitShard calls progress from one goroutine until the split completes. at is the first slot
-	// of the new shard, or 0 to split the data into equal halves.
+	// SplitShard splits a shard in two. The at parameter is the first slot of the new shard, or 0 to
+	// split the data into equal halves. SplitShard calls progress from a single goroutine until the
+	// split completes.
 	SplitShard(ctx context.Context, shard uint32, at uint16, progress func(*pb.SplitShardResponse) error) error
-	// Rebalance calls progress from one goroutine until the replicas are evenly distributed.
+	// Rebalance moves replicas until they are evenly distributed over the nodes. Meanwhile, it calls
+	// progress from a single goroutine.
 	Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error
 	SetReplication(ctx context.Context, replicas int) error
 	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
@@ -37,8 +40,8 @@ type Cluster interface {
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
 	// ScrubStats returns the results of the background checks that this node has run.
 	ScrubStats() ScrubStats
-	// EditSchema replaces the schema with the result of edit, unless edit fails or returns its
-	// argument. It calls edit again after a concurrent update.
+	// EditSchema replaces the schema with the result of edit. Nothing changes if edit fails or returns
+	// current. If the schema is updated concurrently, EditSchema calls edit again with the new schema.
 	EditSchema(ctx context.Context, edit func(current *graph.Schema) (*graph.Schema, error)) error
 	// EditKeys replaces the API keys with the result of edit. It calls edit again after a
 	// concurrent update. If edit fails, nothing is changed.
@@ -55,8 +58,8 @@ type ScrubStats struct {
 }
 
 var (
-	// ErrBootstrapping rejects a write to a new cluster whose shards do not have all their
-	// voters yet. Nothing was changed.
+	// ErrBootstrapping is returned for a write to a new cluster whose shards do not have all their
+	// Raft voters yet. The write had no effect.
 	ErrBootstrapping = errors.New("the new cluster does not accept writes yet")
 	// ErrOperationRejected means that a cluster operation is not possible. The wrapping error
 	// explains the cause and the remedy.

@@ -26,7 +26,7 @@ type Config struct {
 	MaxConns int
 	// MaxUnauthenticated limits the connections that have not authenticated.
 	MaxUnauthenticated int
-	// MaxReserved limits the bytes that unauthenticated connections reserve together.
+	// MaxReserved limits the estimated memory use of all unauthenticated connections combined, in bytes.
 	MaxReserved int
 	// OnReject, if non-nil, is called before a new connection is closed because MaxConns
 	// authenticated connections are open. It must not block.
@@ -109,7 +109,8 @@ func sourceAddr(remote net.Addr) netip.Addr {
 	return addr
 }
 
-// evictLocked closes the oldest of the unauthenticated connections with the greatest weight.
+// evictLocked closes the unauthenticated connection for which weight returns the highest value. If
+// there is a tie, it closes the oldest.
 func (l *Listener) evictLocked(weight func(*Conn) int) {
 	_ = slices.MaxFunc(l.pending, func(a, b *Conn) int { return weight(a) - weight(b) }).closeLocked()
 }
@@ -137,7 +138,8 @@ type Conn struct {
 	released int // bytes to subtract from reserved once no write is in progress
 }
 
-// From returns the Conn behind conn, which TLS may have wrapped, or nil if no Listener accepted it.
+// From returns the *Conn that underlies conn, unwrapping TLS if needed. It returns nil if conn was
+// not accepted by a Listener from this package.
 func From(conn net.Conn) *Conn {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()
@@ -149,7 +151,7 @@ func From(conn net.Conn) *Conn {
 // Authenticated reports whether MarkAuthenticated has been called.
 func (c *Conn) Authenticated() bool { return c.authenticated.Load() }
 
-// MarkAuthenticated exempts the connection from eviction and drops its reservations.
+// MarkAuthenticated exempts the connection from eviction and stops counting its memory toward MaxReserved.
 func (c *Conn) MarkAuthenticated() {
 	if !c.Authenticated() {
 		c.update(c.untrackLocked)
@@ -157,8 +159,9 @@ func (c *Conn) MarkAuthenticated() {
 	}
 }
 
-// Reserve records that the server holds n more bytes for an unauthenticated connection. If that
-// exceeds MaxReserved, it closes the connections that hold the most, which may include c.
+// Reserve records that the server uses n more bytes of memory for an unauthenticated connection. If
+// the listener's total then exceeds MaxReserved, Reserve closes the connections that use the most
+// memory, which may include c.
 func (c *Conn) Reserve(n int) { c.update(func() { c.reserveLocked(n) }) }
 
 // Release gives n reserved bytes back to the listener's budget. If a write is in progress, the bytes stay
@@ -191,8 +194,9 @@ func (c *Conn) reserveLocked(n int) {
 	c.l.reserved += n
 }
 
-// queuedPerByte estimates the memory that a byte of input adds to the queue behind a blocked
-// write. For example, an HTTP/2 server queues an acknowledgment for each PING frame.
+// queuedPerByte estimates how many bytes of memory the server uses for queued responses per byte
+// that it reads while a write is blocked. For example, an HTTP/2 server queues an acknowledgment
+// for each PING frame.
 const queuedPerByte = 8
 
 // Read implements net.Conn.

@@ -114,7 +114,8 @@ func (p *cachesPage) addStats(nodes []*pb.NodeCacheStats) {
 	}
 }
 
-// add adds stat to t's hits or misses. The "reader" tier covers all caches, so a storage read is a miss.
+// add adds stat to t's hits or misses. The "reader" tier stands for all cache tiers combined, so
+// its misses are the reads that went to storage.
 func (t *tier) add(stat *pb.CacheStat) {
 	cause := stat.GetReason()
 	switch stat.GetName() {

@@ -30,10 +30,11 @@ const (
 	colorRedis
 )
 
-// pointSeconds is the sampling interval. Timestamps are rounded down to it to align the nodes.
+// pointSeconds is the interval between chart samples. Timestamps are rounded down to a multiple of
+// it, so that the samples of different nodes line up.
 const pointSeconds = 10
 
-// pointIndex holds activity points by time and node ID.
+// pointIndex holds the nodes' activity samples, indexed by time and then by node ID.
 type pointIndex struct {
 	times  []int64
 	points map[int64]map[string]*pb.ActivityPoint
@@ -54,7 +55,7 @@ func indexPoints(nodes []*pb.NodeActivity) pointIndex {
 	return t
 }
 
-// series builds a series by applying value to the points at each time.
+// series builds one line of a chart. For each timestamp, it calls value with the samples of all nodes.
 func (t *pointIndex) series(name string, color int, value func(map[string]*pb.ActivityPoint) *float64) series {
 	s := series{Name: name, Color: color, Values: make([]*float64, len(t.times))}
 	for i, at := range t.times {

@@ -40,7 +40,8 @@ type shardRow struct {
 // Slots returns the number of slots that the shard owns.
 func (s shardRow) Slots() uint32 { return s.GetLastSlot() - s.GetFirstSlot() + 1 }
 
-// clusterTotals sums the latest points of all nodes. Latencies are those of the slowest node.
+// clusterTotals holds cluster-wide totals, computed from each node's latest activity sample.
+// Latencies are those of the slowest node.
 type clusterTotals struct {
 	Reachable, Nodes      int
 	WithLeader, Shards    int

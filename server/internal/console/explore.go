@@ -28,7 +28,8 @@ type explorePage struct {
 	Selected *listDetail
 }
 
-// listRow summarizes one edge list. Counts holds the total, followed by the count in each window.
+// listRow summarizes one edge list. Counts holds the total number of edges, followed by the number
+// in each of the recent time periods that windows defines.
 type listRow struct {
 	Type      string
 	Direction pb.Direction
@@ -120,7 +121,7 @@ func parseVertex(text string) (*pb.Vertex, error) {
 	return &pb.Vertex{Type: kind, Id: id}, nil
 }
 
-// addLists adds the lists that a vertex of this type can have.
+// addLists adds a row to p.Lists for each edge type and direction that the displayed vertex can have.
 func (p *explorePage) addLists(schema *graph.Schema, q url.Values) {
 	add := func(def *graph.EdgeTypeDef, d pb.Direction) {
 		l := listRow{Type: def.Name, Direction: d}

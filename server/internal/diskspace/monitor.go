@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Level classifies the free space relative to the reserve.
+// Level describes how the free disk space compares with the reserve, the amount that should stay free.
 type Level int32
 
 // The levels, from best to worst.
@@ -37,7 +37,8 @@ type Monitor struct {
 	watcher sync.WaitGroup
 }
 
-// pollInterval must be short enough that the writes between two polls fit in half the reserve.
+// pollInterval is how often free space is measured. It must be short enough that the data written
+// between two polls cannot exceed half of the reserved disk space.
 const pollInterval = time.Second
 
 // The Level improves only when free space exceeds the threshold by reserve/hysteresisDivisor bytes.
@@ -134,14 +135,15 @@ func (m *Monitor) Admit(isDelete bool) error {
 	return fmt.Errorf("%w: %d bytes are free, the reserve is %d", graph.ErrDiskFull, m.lastFree.Load(), m.reserve)
 }
 
-// BecameLowWithin reports whether the free space fell below the reserve less than d ago and is
-// still above half of the reserve.
+// BecameLowWithin reports whether the level is Low and became Low within the last d. At that level,
+// free space is below the reserve but above half of it.
 func (m *Monitor) BecameLowWithin(d time.Duration) bool {
 	return Level(m.level.Load()) == Low && time.Since(*m.lowSince.Load()) < d
 }
 
-// Shortfall returns how many more bytes must be free before writes are admitted again, or 0 if
-// they are admitted. It measures again, so it reflects space that was just freed.
+// Shortfall returns how many bytes must be freed before writes are accepted again, or 0 if writes
+// are being accepted. It measures the free space instead of using the last poll, so it reflects
+// space that was just freed.
 func (m *Monitor) Shortfall() uint64 {
 	free, level := m.State()
 	if level == OK {

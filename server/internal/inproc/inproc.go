@@ -79,9 +79,9 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 	return shallowCopy(reply, response)
 }
 
-// shallowCopy copies the top-level fields of a message. Nested values are shared, so a sender must
-// not modify a message after sending it. Pre-encoded fields, which Watch stores as unknown fields,
-// are decoded as they would be by a remote client.
+// shallowCopy copies the top-level fields of a message. Nested values are shared, so a sender must not
+// modify a message after sending it. Watch sends already encoded data as protobuf unknown fields.
+// shallowCopy decodes those, so the receiver sees the same message as a remote client would.
 func shallowCopy(to, from any) error {
 	dst, src := to.(proto.Message).ProtoReflect(), from.(proto.Message).ProtoReflect()
 	src.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -139,8 +139,8 @@ func (c *clientSide) CloseSend() error {
 	return nil
 }
 
-// Header waits for the first response, so that the gateway can report an early failure with an HTTP
-// error status.
+// Header blocks until the handler sends its first response or fails. The HTTP gateway can then
+// report an early failure with an HTTP error status.
 func (c *clientSide) Header() (metadata.MD, error) {
 	select {
 	case <-c.started:

@@ -33,7 +33,8 @@ type Store interface {
 	ShrinkWAL() error
 }
 
-// Replicas are the state machines that share the state store. graph.Space implements it.
+// Replicas gives access to the node's shard replicas, which share one state store. replica.Space
+// implements it.
 type Replicas interface {
 	DeletedBytes() uint64
 	RenewSnapshots()
@@ -45,7 +46,8 @@ type Replicas interface {
 type Config struct {
 	State, RaftLog Store
 	Replicas       Replicas
-	// TruncateRaftLogs deletes the log entries that the flushed state does not need.
+	// TruncateRaftLogs deletes the Raft log entries that are no longer needed because their effects
+	// have been flushed to disk.
 	TruncateRaftLogs func() error
 	// Shortfall returns how many more bytes must be free before the node accepts writes again,
 	// or 0 if it accepts them.
@@ -62,16 +64,18 @@ const (
 	lowDiskDivisor  = 128
 	minGarbageBytes = 256 << 10
 
-	// A bulk delete is considered finished once the latest interval accounts for at most 1/quietDivisor of
-	// the bytes deleted since the last compaction. Compacting earlier would rewrite data that is about to be
-	// deleted. With a steady rate of deletes, compactions are at least quietDivisor intervals apart.
+	// quietDivisor is used to detect the end of a bulk delete. Compaction waits until at most
+	// 1/quietDivisor of the bytes deleted since the last compaction were deleted in the latest
+	// polling interval. Compacting earlier would rewrite data that is about to be deleted. With a
+	// steady rate of deletes, compactions are at least quietDivisor intervals apart.
 	quietDivisor = 100
 
 	// retryDelay is the pause after a failed compaction.
 	retryDelay = 15 * time.Second
 	// lowDiskPeriod is the minimum time between compactions triggered only by low disk space.
 	lowDiskPeriod = time.Hour
-	// trimWindow is how long after the compaction of a bulk delete the change logs may be trimmed.
+	// trimWindow is the period during which change logs may be trimmed to free more space. It starts
+	// with the compaction that follows a bulk delete.
 	trimWindow = 5 * time.Minute
 )
 
@@ -153,8 +157,8 @@ func (r *Reclaimer) round(ctx context.Context) error {
 	return errors.Join(logErr, err)
 }
 
-// countGarbage adds the bytes deleted since the previous round to r.garbage, and reports whether
-// the deletes have subsided.
+// countGarbage adds the bytes deleted since its previous call to r.garbage. It reports whether the
+// rate of deletes has dropped enough to start a compaction.
 func (r *Reclaimer) countGarbage(low bool) (quiet bool) {
 	deleted, changeLog := r.cfg.Replicas.DeletedBytes(), r.cfg.Replicas.ChangeLogBytes()
 	added := deleted - r.deleted
@@ -166,8 +170,8 @@ func (r *Reclaimer) countGarbage(low bool) (quiet bool) {
 	return added <= r.garbage/quietDivisor
 }
 
-// shrinkLogs frees the Raft logs and the write-ahead logs, unless little was written since the
-// last time.
+// shrinkLogs frees the disk space that the Raft logs and write-ahead logs no longer need. It does
+// nothing if little data has been written since its last successful run.
 func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 	written := r.cfg.State.Stats().BytesIn + r.cfg.RaftLog.Stats().BytesIn
 	if written < r.shrinkAt {
@@ -181,8 +185,8 @@ func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 	return err
 }
 
-// compact compacts the state store. start is the time at which the replicas renewed their
-// snapshots.
+// compact compacts the state store. start is when the replicas replaced their store snapshots with
+// new ones. Any older snapshot that is still open keeps deleted data from being freed.
 func (r *Reclaimer) compact(ctx context.Context, start time.Time, size uint64, low bool) error {
 	pinned := r.hasSnapshotBefore(start)
 	if err := r.cfg.State.Reclaim(ctx); err != nil {
@@ -206,8 +210,9 @@ func (r *Reclaimer) hasSnapshotBefore(t time.Time) bool {
 	return time.Duration(r.cfg.State.Stats().OldestSnapshotSecs)*time.Second > time.Since(t)
 }
 
-// trimChangeLogs drops change history as a last resort. The change logs record both the insert and
-// the delete of an edge, so a node can use more space after a bulk delete than before it.
+// trimChangeLogs deletes the oldest part of the change logs, as a last resort to free disk space.
+// The logs record both the insertion and the deletion of an edge, so a bulk delete can increase
+// disk usage instead of reducing it.
 func (r *Reclaimer) trimChangeLogs(shortfall uint64) {
 	if shortfall == 0 || shortfall > r.changeLog {
 		return // trimming is unnecessary or cannot free enough space

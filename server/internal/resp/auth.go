@@ -49,8 +49,9 @@ const (
 	errWrongPass   = "WRONGPASS invalid username-password pair or user is disabled."
 )
 
-// login checks the credentials of AUTH or HELLO. The only user is "default", and its passwords are the API
-// keys. login runs before the batch is executed, so that it applies to later commands in the same batch.
+// login checks the credentials of AUTH or HELLO. The only user is "default", and its passwords are
+// the API keys. login runs while a batch of pipelined commands is being parsed, so that the later
+// commands in that batch are already authenticated.
 func (c *conn) login(user, secret []byte) (errText string) {
 	caller, err := c.server.host.Authenticator.Authenticate(string(secret), c.isLocal)
 	switch {

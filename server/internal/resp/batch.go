@@ -11,7 +11,8 @@ import (
 // Backend stores the counters.
 type Backend interface {
 	Schema() *graph.Schema
-	// Timeline returns the ID of the data history that consistency tokens refer to. Restoring a backup changes it.
+	// Timeline returns an ID that changes whenever a backup is restored. A consistency token is valid
+	// only for the timeline in which it was issued.
 	Timeline() uint64
 	// EditCounters applies the edits of each shard atomically and in order. An error means that
 	// nothing was changed.
@@ -19,7 +20,7 @@ type Backend interface {
 	GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
 }
 
-// replyFunc writes a command's reply, given the results of its edits.
+// replyFunc writes the reply to a Redis command, given the results of the command's counter operations.
 type replyFunc func(c *conn, s *pendingReply, res []graph.EditResult)
 
 // pendingReply describes how to build a command's reply once its batch has been executed.
@@ -39,8 +40,8 @@ type batch struct {
 
 	replies []pendingReply
 	edits   []graph.CounterEdit
-	// startsKey[i] is true if edits[i] is the first edit for its Redis key. Commands such as DEL
-	// count keys, and a key can have several edits.
+	// startsKey[i] is true if edits[i] is the first edit for its Redis key. One key can need several
+	// edits, so commands such as DEL use these flags to count keys instead of edits.
 	startsKey []bool
 	// transactions holds the ranges of edits that must be applied in one backend call.
 	transactions []span
@@ -48,7 +49,8 @@ type batch struct {
 	refs         []graph.CounterRef
 
 	stringEdits []stringEdit
-	// stringID is the string ID in the last parsed key, or "". New edits of a vertex belong to that key.
+	// stringID is the vertex's string ID in the most recently parsed Redis key, or "" if that key has
+	// none. It applies to the vertex edits that are added until the next key is parsed.
 	stringID string
 }
 
@@ -107,9 +109,9 @@ func (b *batch) isPlainRead(i int) bool {
 	return true
 }
 
-// execute fills in b.results. Reads before the first write and after the last are ordinary reads,
-// which caches and followers may serve. Reads between two writes go through the Raft log together
-// with the writes, which preserves the command order without splitting the log entry.
+// execute runs the batch and fills in b.results. Reads before the batch's first write or after its
+// last write may be served by caches and followers. Reads between two writes go through the Raft
+// log with the writes, which preserves the command order without needing separate log entries.
 func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dictionary.Dictionary, s *graph.Session) {
 	n := len(b.edits)
 	if cap(b.results) < n {

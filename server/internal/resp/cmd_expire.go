@@ -12,8 +12,9 @@ func isUnit(b []byte) bool {
 	return equalFold(b, "EX") || equalFold(b, "PX") || equalFold(b, "EXAT") || equalFold(b, "PXAT")
 }
 
-// isCompatibleUnit reports whether b is an expiry option that may follow previous. As in Redis, the
-// same option may be repeated, and its last value applies.
+// isCompatibleUnit reports whether b is an expiry option, such as EX, that does not conflict with
+// previous, the command's earlier expiry option. As in Redis, the same option may be repeated, and
+// its last value applies.
 func isCompatibleUnit(b []byte, previous string) bool {
 	return isUnit(b) && (previous == "" || equalFold(b, previous))
 }
@@ -45,8 +46,8 @@ func (p *planner) invalidExpiryError() string {
 	return "ERR invalid expire time in '" + p.cmd.name + "' command"
 }
 
-// expiryTime converts n units to Unix microseconds; ok is false on overflow. The result is at least
-// 1, because 0 means no expiry.
+// expiryTime converts n, the argument of an expiry option such as EX, to Unix microseconds. ok is
+// false on overflow. The result is at least 1, because 0 means no expiry.
 func (p *planner) expiryTime(unit string, n int64) (at int64, ok bool) {
 	unitMicros, fromNow := parseUnit(unit)
 	switch {
@@ -171,8 +172,8 @@ func replyExpireTime(c *conn, _ *pendingReply, res []graph.EditResult) {
 
 func replyPExpireTime(c *conn, _ *pendingReply, res []graph.EditResult) { writeTTL(c, res, 0, 1000) }
 
-// writeTTL writes a key's expiry relative to since, in units of unitMicros. Like Redis, it rounds
-// milliseconds to the nearest second.
+// writeTTL replies with a key's expiry time minus since, in units of unitMicros microseconds. Like
+// Redis, it rounds a result in seconds to the nearest second.
 func writeTTL(c *conn, res []graph.EditResult, since, unitMicros int64) {
 	b := res[0].Before
 	switch {

@@ -7,9 +7,9 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// hashKey returns the vertex that a hash command addresses. If the key does not name a vertex,
-// hashKey queues the command's reply and returns done == true. That reply is WRONGTYPE if the key
-// holds a counter. Otherwise ifMissing writes the reply.
+// hashKey parses the key of a Redis hash command as a vertex. If the key does not name a vertex,
+// hashKey queues the command's reply and sets done. The reply is then WRONGTYPE if the key holds a
+// counter, or the output of ifMissing if the key does not exist.
 func (p *planner) hashKey(name []byte, ifMissing replyFunc) (v graph.Vertex, done bool) {
 	k, errText := p.parseKey(name)
 	switch {
@@ -35,8 +35,8 @@ func (p *planner) writableHashKey(name []byte) (v graph.Vertex, done bool) {
 	return p.hashKey(name, func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.error(errNoVertex) })
 }
 
-// lookupMetric resolves a hash field. errText is set if the metric cannot be written; ref.Metric is
-// 0 if it does not exist.
+// lookupMetric returns the counter of v that a Redis hash field names. errText is set if that
+// counter cannot be written. ref.Metric is 0 if the schema has no such metric.
 func (p *planner) lookupMetric(v graph.Vertex, name []byte) (ref graph.CounterRef, errText string) {
 	def, ok := p.schema.Metric(v.Type, string(name))
 	switch {
@@ -144,7 +144,8 @@ func planHExists(p *planner, args [][]byte) { p.readField(args, replyZero, reply
 
 func replyNull(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.null() }
 
-// readField adds a read of one hash field to the batch. ifMissing replies if the schema has no such field.
+// readField adds a read of one hash field to the batch. If the schema has no such field, the
+// ifMissing callback writes the reply.
 func (p *planner) readField(args [][]byte, ifMissing, reply replyFunc) {
 	v, done := p.hashKey(args[1], ifMissing)
 	if done {
@@ -239,7 +240,8 @@ func replyValues(c *conn, s *pendingReply, res []graph.EditResult) {
 
 func replyLen(c *conn, _ *pendingReply, res []graph.EditResult) { c.w.int(int64(countExisting(res))) }
 
-// writeFields writes the hash fields that exist. The names and values flags select which parts it writes.
+// writeFields replies with the existing fields of a Redis hash. It includes their names if names is
+// true, and their values if values is true.
 func (c *conn) writeFields(s *pendingReply, res []graph.EditResult, names, values bool) {
 	edits := c.batch.edits[s.from:s.to]
 	for i := range res {

@@ -28,7 +28,8 @@ func replyExisting(c *conn, s *pendingReply, res []graph.EditResult) {
 	c.w.int(c.countKeys(s, res, func(r *graph.EditResult) bool { return r.Before.Exists }))
 }
 
-// countKeys counts the keys that have at least one matching result.
+// countKeys returns how many of a command's Redis keys have at least one result for which match
+// returns true.
 func (c *conn) countKeys(s *pendingReply, res []graph.EditResult, match func(*graph.EditResult) bool) (n int64) {
 	startsKey := c.batch.startsKey[s.from:s.to]
 	counted := false

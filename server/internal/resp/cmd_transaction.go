@@ -8,8 +8,8 @@ import (
 )
 
 // transaction holds the commands queued since MULTI. Their keys must hash to one slot, so that one
-// Raft log entry applies them atomically. Sharing a shard is not enough, because a shard split
-// could separate the keys.
+// Raft log entry applies them atomically. It is not enough for the keys to be on the same shard,
+// because a shard split could separate them.
 type transaction struct {
 	open    bool
 	aborted bool // a command was rejected, so EXEC fails
@@ -109,9 +109,10 @@ func (p *planner) isSingleSlot(from int) bool {
 	return true
 }
 
-// isSingleVertexKey reports whether p.batch.edits[from:] all use one Redis key that names a vertex, and do
-// not store values in both the key's string counter and its hash. The counter and the hash are in different
-// slots, but commands such as DEL and TTL address both and must remain usable in a transaction.
+// isSingleVertexKey reports whether p.batch.edits[from:] qualify for an exception to the rule that a
+// transaction must use one slot. A Redis key that names a vertex can refer to both a plain counter and a
+// hash, which are in different slots. Commands such as DEL and TTL access both, and must still work in a
+// transaction. The edits qualify if they all use one such key and store values in at most one of the two.
 func (p *planner) isSingleVertexKey(from int) bool {
 	var first graph.Vertex
 	var storesNumber, storesHash bool

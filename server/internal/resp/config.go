@@ -17,15 +17,15 @@ type Config struct {
 	MaxArgs int `yaml:"-"`
 	// MaxCommandBytes limits the total size of a command's arguments.
 	MaxCommandBytes int `yaml:"max_command_bytes"`
-	// MaxOutputBytes limits the unread replies buffered for one client. A client that reads none of
-	// them for WriteTimeout is disconnected.
+	// MaxOutputBytes limits the size of the replies that are buffered for one client. A client is
+	// disconnected if it has pending replies and reads nothing for the duration of WriteTimeout.
 	MaxOutputBytes int           `yaml:"-"`
 	WriteTimeout   time.Duration `yaml:"-"`
-	// MaxBufferBytes limits the buffers of all connections together, excluding 8 KiB per
-	// connection.
+	// MaxBufferBytes limits the combined buffer size of all connections. The first 8 KiB of each
+	// connection does not count.
 	MaxBufferBytes int `yaml:"max_buffer_bytes"`
-	// RequestTimeout limits the execution of one batch. It should be shorter than the clients'
-	// timeout, because a client that times out and retries can increment twice.
+	// RequestTimeout limits the time to execute one batch of pipelined commands. It should be shorter than
+	// the clients' timeout, because a client that times out and retries can increment a counter twice.
 	RequestTimeout time.Duration `yaml:"request_timeout"`
 }
 

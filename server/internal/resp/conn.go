@@ -35,8 +35,8 @@ type conn struct {
 	out         *outputBuffer
 	w           replyWriter
 	batch       *batch // the batch in progress
-	// session tracks the changes that the client has seen, so that later reads include them. The
-	// first command creates it, because the backend may not be available before that.
+	// session tracks the changes that the client has seen, so that later reads include them. It is created on
+	// the first command, because the backend may not be available yet when the client connects.
 	session       *graph.Session
 	tx            transaction
 	caller        *auth.Caller // nil while unauthenticated
@@ -161,8 +161,8 @@ func (c *conn) fill() error {
 	return err
 }
 
-// updateReservation charges the server's budget for the queued transaction and for the input buffer
-// in excess of smallBufferSize.
+// updateReservation updates how much of the server's buffer budget this connection holds. The amount covers
+// the commands queued by MULTI and the part of the input buffer that exceeds smallBufferSize.
 func (c *conn) updateReservation() error {
 	want := max(0, cap(c.in.buf)-smallBufferSize) + c.tx.bytes
 	if want > c.reserved && !c.server.buffers.tryReserve(want-c.reserved) {
@@ -175,8 +175,8 @@ func (c *conn) updateReservation() error {
 	return nil
 }
 
-// updateReadDeadline extends the idle timeout if a complete command has arrived. It cannot wait for the
-// input buffer to empty, because on a busy connection every read may end in the middle of a command.
+// updateReadDeadline restarts the idle timeout if a complete command has arrived. It does so even if the
+// input buffer still holds a partial command, because on a busy connection the buffer may never be empty.
 func (c *conn) updateReadDeadline() {
 	if c.caller == nil {
 		_ = c.net.SetReadDeadline(c.preAuthSince.Add(preAuthTimeout)) // the next read reports any error
@@ -186,8 +186,8 @@ func (c *conn) updateReadDeadline() {
 	if idle == 0 || !c.gotCommand {
 		return
 	}
-	// Setting a deadline costs about as much as a small read, so do it at most eight times per
-	// timeout.
+	// Setting a deadline costs about as much as a small read, so skip it if the deadline was set
+	// within the last eighth of the idle timeout.
 	if now := time.Now(); now.Sub(c.deadlineSetAt) > idle/8 {
 		c.deadlineSetAt, c.gotCommand = now, false
 		_ = c.net.SetReadDeadline(now.Add(idle)) // the next read reports any error
@@ -195,7 +195,8 @@ func (c *conn) updateReadDeadline() {
 }
 
 // sharedTimeout reuses one timeout context for consecutive batches, because creating a context
-// costs as much as a read. Each batch gets at least 7/8 of the timeout.
+// costs as much as serving a read. The context is replaced often enough that each batch gets at
+// least 7/8 of the timeout.
 type sharedTimeout struct {
 	limit     time.Duration
 	createdAt time.Time
@@ -226,7 +227,8 @@ func (c *conn) processBatch(args [][]byte) error {
 	backend := c.server.host.Backend()
 	if backend == nil {
 		c.w.error("LOADING Liana is loading the dataset in memory")
-		// Clients resend a whole pipeline after LOADING, so the rest of it must not be executed.
+		// Close the connection if more commands are buffered. Clients resend the whole pipeline after a
+		// LOADING error, so those commands could otherwise be executed twice.
 		c.quit = c.in.start < len(c.in.buf)
 		return c.flush()
 	}
@@ -275,8 +277,8 @@ func (c *conn) isRetrySafe() bool {
 		!slices.ContainsFunc(c.batch.results, func(r graph.EditResult) bool { return r.Changed })
 }
 
-// planBatch adds the buffered commands to the batch until it is full. If planBatch returns a
-// decoding error, the caller must still execute the commands added so far.
+// planBatch adds buffered commands to the batch, stopping if the batch becomes full. If planBatch
+// returns a decoding error, the caller must still execute the commands added so far.
 func (c *conn) planBatch(args [][]byte) (err error) {
 	p := newPlanner(c, c.batch)
 	for ok := true; ok && err == nil; {

@@ -12,8 +12,8 @@ type protocolError string
 
 func (e protocolError) Error() string { return "ERR Protocol error: " + string(e) }
 
-// crossProtocolError means that the input looks like HTTP. A web page can make a browser send
-// commands in a request body, so the connection is closed without executing anything more.
+// crossProtocolError means that the input looks like HTTP. A malicious web page can make a browser send
+// Redis commands in an HTTP request body, so the server closes the connection without executing them.
 type crossProtocolError struct{ word string }
 
 func (e crossProtocolError) Error() string {
@@ -35,8 +35,9 @@ type decoder struct {
 	// Invariant: start <= pos <= len(buf). Commands before start have been returned, and bytes
 	// before pos have been parsed.
 	start, pos int
-	// These fields describe the array being parsed. argsLeft is 0 between commands, bulkLen is -1
-	// until the next length is known, and spans locates the complete arguments.
+	// These fields track the partly parsed command. argsLeft is 0 between commands. bulkLen is the
+	// length of the next argument, or -1 if not yet known. spans holds the buffer ranges of the
+	// arguments parsed so far.
 	argsLeft, bulkLen, argBytes int
 	spans                       []span
 	args                        [][]byte // reused for each returned command
@@ -46,8 +47,9 @@ func newDecoder(maxArgs, maxBytes int) decoder {
 	return decoder{maxArgs: maxArgs, maxBytes: maxBytes, bulkLen: -1}
 }
 
-// next returns the arguments of the next command, or ok == false if it is incomplete. The slice is
-// valid until the next call, and the bytes until compact is called.
+// next returns the arguments of the next command. ok is false if the command has not fully arrived.
+// The args slice is valid until the following call, and the bytes of each argument are valid until
+// compact is called.
 func (d *decoder) next() (args [][]byte, ok bool, err error) {
 	args, ok, err = d.readCommand()
 	if ok && isHTTP(args[0]) {
@@ -205,7 +207,7 @@ func (d *decoder) freeSpace(n int) []byte {
 
 func (d *decoder) commitRead(n int) { d.buf = d.buf[:len(d.buf)+n] }
 
-// bytesNeeded returns the minimum number of bytes that can complete the current argument.
+// bytesNeeded returns the minimum number of additional bytes needed to complete the current argument.
 func (d *decoder) bytesNeeded() int {
 	if d.argsLeft == 0 || d.bulkLen < 0 {
 		return 1

@@ -21,9 +21,9 @@ const (
 // errKey is the reply to an empty or overlong key. Unlike Liana, Redis accepts such keys.
 var errKey = fmt.Sprintf("ERR invalid key (allowed: 1 to %d bytes)", graph.MaxCounterKey)
 
-// key is a parsed Redis key. Every key can hold a named counter. A key that names a vertex also
-// exposes the vertex's metrics as a hash. The two are independent, so adding a vertex type to the
-// schema does not affect existing counters.
+// key is a parsed Redis key. String commands such as INCR access a standalone counter with that name. If
+// the key names a vertex, such as "note:7", hash commands also access the vertex's metrics. The counter and
+// the metrics are independent, so adding a vertex type to the schema does not affect existing counters.
 type key struct {
 	ref      graph.CounterRef // the named counter
 	vertex   graph.Vertex
@@ -41,7 +41,8 @@ func (p *planner) parseKey(b []byte) (key, string) {
 	return key{ref: graph.CounterRef{Key: string(b)}, vertex: v, isVertex: ok}, ""
 }
 
-// parseVertex parses type:id. For a string ID, which may contain colons, v is its placeholder.
+// parseVertex parses type:id. A string ID, which may contain colons, is returned in stringID. v
+// then has a placeholder integer ID until resolveStringIDs looks up the real one.
 func (p *planner) parseVertex(b []byte) (v graph.Vertex, stringID string, ok bool) {
 	name, text, _ := bytes.Cut(b, []byte(":"))
 	if len(text) == 0 {
@@ -60,16 +61,18 @@ func (p *planner) parseVertex(b []byte) (v graph.Vertex, stringID string, ok boo
 	return v, "", ok && v.ID <= graph.MaxID && (text[0] != '0' || len(text) == 1)
 }
 
-// stringKey returns the counter that a string command addresses.
+// stringKey returns the counter for the key of a Redis string command, such as GET or INCR.
 func (p *planner) stringKey(b []byte) (graph.CounterRef, string) {
 	k, errText := p.parseKey(b)
 	return k.ref, errText
 }
 
-// readKey adds reads of a key's named counter and, for a vertex, of its metrics.
+// readKey adds a read of the counter named k to the batch. If k names a vertex, it also adds a read
+// of each metric.
 func (p *planner) readKey(k key) { p.editKey(k, counter.Read, true) }
 
-// editKey adds an edit of a key's named counter and, for a vertex, one for each of its metrics.
+// editKey adds an operation on the counter named k to the batch. If k names a vertex, it also adds
+// one for each metric.
 func (p *planner) editKey(k key, kind counter.EditKind, includeDerived bool) {
 	p.batch.addEdit(graph.CounterEdit{Counter: k.ref, Kind: kind})
 	if k.isVertex {
@@ -86,7 +89,8 @@ func (p *planner) editMetrics(v graph.Vertex, kind counter.EditKind, includeDeri
 	}
 }
 
-// hasOnlyHash reports whether the results of editKey show metrics but no named counter.
+// hasOnlyHash reports whether a key exists only as a Redis hash: its vertex has metrics, but no
+// standalone counter has its name. res holds the results of the operations that editKey added.
 func hasOnlyHash(res []graph.EditResult) bool {
 	return !res[0].Before.Exists && countExisting(res[1:]) > 0
 }

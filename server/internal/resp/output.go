@@ -47,8 +47,8 @@ type outputBuffer struct {
 	max     int
 	budget  *budget
 	written *atomic.Uint64
-	// If isTLS is set, the background goroutine performs all writes. A direct write may exceed
-	// directWriteTimeout, and a TLS connection is unusable after a write has timed out.
+	// If isTLS is set, the background goroutine performs all writes. Trying a write with the short
+	// directWriteTimeout first is not possible, because a TLS connection is unusable after a timeout.
 	isTLS bool
 
 	mu       sync.Mutex

@@ -12,7 +12,8 @@ import (
 	"github.com/lianadb/liana/server/auth"
 )
 
-// planner translates commands into the edits and pending replies of a batch.
+// planner translates Redis commands into a batch of counter operations (edits), and the replies to
+// render from their results.
 type planner struct {
 	conn   *conn
 	batch  *batch
@@ -27,14 +28,14 @@ func newPlanner(c *conn, b *batch) planner {
 	return planner{conn: c, batch: b, schema: b.schema, now: time.Now().UnixMicro()}
 }
 
-// addReply completes the current command. The render function later receives the results of its
-// edits.
+// addReply queues the reply to the current command. After the batch runs, render receives the
+// results of the command's counter operations.
 func (p *planner) addReply(render replyFunc) *pendingReply {
 	p.batch.replies = append(p.batch.replies, pendingReply{cmd: p.cmd, from: p.from, to: len(p.batch.edits), render: render})
 	return &p.batch.replies[len(p.batch.replies)-1]
 }
 
-// fail discards the current command's edits and replies with an error.
+// fail removes the current command's operations from the batch and queues an error reply.
 func (p *planner) fail(errText string) {
 	p.batch.truncate(len(p.batch.replies), p.from)
 	p.addReply(replyError).text = errText
@@ -100,7 +101,7 @@ func arityError(name string) string {
 	return "ERR wrong number of arguments for '" + name + "' command"
 }
 
-// maxEcho limits the bytes of client input that an error repeats, as in Redis.
+// maxEcho limits the bytes of client input that are quoted in an error message, as in Redis.
 const maxEcho = 128
 
 func unknownCommandError(args [][]byte) string {
@@ -131,7 +132,8 @@ func (c *conn) renderReply(s *pendingReply) {
 	}
 }
 
-// resultError returns the error reply if any edit failed. UnknownOutcome overrides other errors.
+// resultError returns the error reply if any operation failed, or "". An UnknownOutcome error takes
+// precedence over others.
 func (c *conn) resultError(res []graph.EditResult) string {
 	errText := ""
 	for i := range res {

@@ -29,7 +29,8 @@ const UnknownOutcome = "UNKNOWNOUTCOME"
 type Host struct {
 	// Backend returns the backend, or nil while the node is starting.
 	Backend func() Backend
-	// Dictionary resolves string IDs. It is called only if the schema of the backend has any.
+	// Dictionary returns the mapping from string vertex IDs to integers. It is called only if the
+	// schema has a type with string IDs.
 	Dictionary func() *dictionary.Dictionary
 	// FormatError converts an error to a Redis error: an uppercase prefix, such as UnknownOutcome,
 	// and a message.
@@ -131,7 +132,8 @@ func (s *Server) Serve() error {
 // reject notifies a client that the connection limit has been reached.
 func (s *Server) reject(n net.Conn) {
 	s.stats.rejected.Add(1)
-	// With TLS, the message would require a handshake, which could block the accept loop.
+	// Skip the message on a TLS connection, where sending it would require a handshake that could
+	// block the accept loop.
 	if s.host.TLS == nil {
 		_ = n.SetWriteDeadline(time.Now().Add(directWriteTimeout))
 		_, _ = n.Write([]byte("-ERR max number of clients reached\r\n"))
@@ -170,8 +172,8 @@ func (s *Server) removeConn(c *conn, err error) {
 	}
 }
 
-// cancelGracePeriod is how long canceled commands have to send their error replies. Without a
-// reply, a client sees only a disconnect and may resend commands that were already applied.
+// cancelGracePeriod is the time allowed for canceled commands to send their error replies. Without
+// a reply, a client sees only a disconnect and may resend commands that were already applied.
 const cancelGracePeriod = 250 * time.Millisecond
 
 // Stop closes the listener and waits for running commands to finish. If ctx ends first, it cancels
@@ -213,7 +215,7 @@ func (s *Server) forEachConn(f func(*conn)) {
 	}
 }
 
-// maxListedClients limits the reply to CLIENT LIST.
+// maxListedClients is the maximum number of clients in a CLIENT LIST reply.
 const maxListedClients = 1000
 
 func (s *Server) clientList() string {

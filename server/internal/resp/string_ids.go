@@ -8,14 +8,15 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// stringEdit marks an edit of a vertex that has a string ID. Until the batch is executed, the edit
-// refers to the placeholder of the ID, which is in the correct slot.
+// stringEdit identifies a counter operation whose vertex has an unresolved string ID. Until the batch runs,
+// the operation uses a placeholder integer ID that hashes to the same slot as the real one.
 type stringEdit struct {
 	index int // in batch.edits
 	id    string
 }
 
-// resolveStringIDs replaces the placeholders in the edits. It returns the context for the edits.
+// resolveStringIDs looks up the integer ID of each string vertex ID and stores it in b.edits. It
+// returns the context with which the edits must be executed.
 func (b *batch) resolveStringIDs(ctx context.Context, dict *dictionary.Dictionary, s *graph.Session) (context.Context, error) {
 	var opts graph.ReadOptions
 	ids := dict.NewBatch()

@@ -46,23 +46,23 @@ var (
 	ErrSlowWatcher  = errors.New("the client did not read the watch stream in time")
 )
 
-// reasonInvalid is the reason of a graph.InvalidError.
+// reasonInvalid is the ErrorInfo reason for a graph.InvalidError.
 const reasonInvalid = "INVALID_FIELD"
 
-// reasonInternal is the reason of an error that matches no rule.
+// reasonInternal is the ErrorInfo reason for an error that matches no entry in rules.
 const reasonInternal = "INTERNAL"
 
-// rule describes how clients see the errors that wrap target.
+// rule describes how to present an error to clients. It applies if errors.Is(err, target).
 type rule struct {
 	target error
 	Code   codes.Code
 	Reason string
 	// retryAfter is the suggested retry delay, or 0 if the error is not retryable.
 	retryAfter time.Duration
-	// fullText exposes the whole error text. By default clients see only the text of target,
-	// because errors from lower layers may contain file paths and keys.
+	// fullText sends clients the whole error message. By default they see only the message of the
+	// sentinel error in target, because errors from lower layers may contain file paths and keys.
 	fullText bool
-	// text, if set, replaces the text of target.
+	// text, if set, is the message that clients see instead of target.Error().
 	text string
 	// longText raises the length limit to maxLongMessageLen.
 	longText bool
@@ -70,9 +70,9 @@ type rule struct {
 	respPrefix string
 }
 
-// rules is searched in order. Rules about the outcome of a write come first, because those errors
-// wrap their cause: an unknown outcome must not be reported as the timeout that caused it.
-// docs/api.md documents every reason.
+// rules maps Go errors to client errors; the first match wins. Errors about the outcome of a write
+// come first, because they also match their cause. For example, an unknown outcome must not be
+// reported as the timeout that caused it. docs/api.md documents every reason.
 var rules = []rule{
 	{target: graph.ErrInversePending, Code: codes.Aborted, Reason: "INVERSE_PENDING", fullText: true},
 	{target: kv.ErrOutcomeUnknown, Code: codes.Unknown, Reason: "OUTCOME_UNKNOWN", respPrefix: resp.UnknownOutcome},
@@ -85,7 +85,8 @@ var rules = []rule{
 	{target: graph.ErrOldTimeline, Code: codes.FailedPrecondition, Reason: "OLD_TIMELINE", fullText: true},
 	{target: graph.ErrUnconfirmed, Code: codes.FailedPrecondition, Reason: "CONFIRMATION_REQUIRED", fullText: true},
 	{target: graph.ErrSchema, Code: codes.InvalidArgument, Reason: "INVALID_SCHEMA", fullText: true},
-	// ResourceExhausted would make proxies retry a used-up quota, and dashboards count it as overload.
+	// Avoid ResourceExhausted for an exceeded quota, because proxies would retry the request and
+	// dashboards would count it as overload.
 	{target: graph.ErrQuotaExceeded, Code: codes.FailedPrecondition, Reason: "QUOTA_EXCEEDED", fullText: true},
 	{target: graph.ErrDegreeLimit, Code: codes.FailedPrecondition, Reason: "DEGREE_LIMIT_EXCEEDED", fullText: true},
 	{target: graph.ErrDiskFull, Code: codes.ResourceExhausted, Reason: "DISK_FULL", retryAfter: 10 * time.Second,
@@ -222,8 +223,8 @@ func matchRule(err error) Error {
 	return Error{rule: rule{Code: codes.Internal, Reason: reasonInternal}, Message: "internal error"}
 }
 
-// Report classifies err. If it indicates a bug or data loss, Report also logs it with attrs and
-// adds a reference to the message, which lets an operator find the details in the log.
+// Report is like Classify, but also logs err with attrs if it indicates a bug or data loss. The
+// client's message then includes a reference ID with which an operator can find the log entry.
 func Report(ctx context.Context, log *slog.Logger, err error, attrs ...any) Error {
 	e := Classify(err)
 	if e.Code != codes.Internal && e.Code != codes.DataLoss {
@@ -299,7 +300,7 @@ func WithMetadata(err error, keysAndValues ...string) error {
 	return &metadataError{error: err, meta: meta}
 }
 
-// UpdateMetadata replaces a value that WithMetadata has attached to err, if there is one.
+// UpdateMetadata applies update to the value that WithMetadata attached to err under key, if there is one.
 func UpdateMetadata(err error, key string, update func(string) string) {
 	var extra *metadataError
 	if errors.As(err, &extra) && extra.meta[key] != "" {

@@ -45,7 +45,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody, message: "failed to read the request body"}
 	}
 	_ = rc.SetReadDeadline(time.Time{}) // Clear the deadline: net/http keeps reading to detect a disconnect.
-	// Some HTTP libraries send an empty object with every request.
+	// Tolerate "{}" even if the method takes no body, because some HTTP libraries send it with every request.
 	if content := bytes.TrimSpace(b); !hasBody && len(content) > 0 && string(content) != "{}" {
 		return &requestError{httpStatus: http.StatusBadRequest, code: codes.InvalidArgument, reason: reasonBody,
 			message: "a " + r.Method + " request takes no body; put its fields in the query string"}
@@ -102,8 +102,8 @@ func (w *timeoutWriter) setDeadline() {
 	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(w.timeout))
 }
 
-// FlushError flushes the response and clears the write deadline. A stream can be idle for a long
-// time, and HTTP/2 resets it at the deadline even if nothing is left to write.
+// FlushError flushes the response and clears the write deadline. Otherwise HTTP/2 would reset an
+// idle stream when the deadline passes, even with nothing left to write.
 func (w *timeoutWriter) FlushError() error {
 	rc := http.NewResponseController(w.ResponseWriter)
 	err := rc.Flush()

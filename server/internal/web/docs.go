@@ -14,7 +14,7 @@ import (
 var docs embed.FS
 
 // docsPolicy is the Content Security Policy of the API reference. It forbids inline code and
-// requests to other servers. The icons of Swagger UI are data URLs.
+// requests to other servers. It allows data: images, which Swagger UI uses for icons.
 const docsPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
@@ -25,7 +25,8 @@ func docsFile(name string) http.HandlerFunc {
 	}
 }
 
-// swaggerUIFile serves a precompressed asset. Only browsers load these, and they all accept gzip.
+// swaggerUIFile serves a gzip-compressed Swagger UI file. No uncompressed version is needed,
+// because all browsers accept gzip.
 func swaggerUIFile(name, contentType string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", contentType+"; charset=utf-8")

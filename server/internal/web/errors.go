@@ -75,7 +75,7 @@ func newStatus(code codes.Code, message, reason, field, limit string) *status.St
 	return full
 }
 
-// handleRPCError responds with the error of an RPC or of decoding its request.
+// handleRPCError writes the HTTP response for a failed RPC or a request that could not be decoded.
 func handleRPCError(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
 	st := status.Convert(err)
 	var malformed *runtime.HTTPStatusError

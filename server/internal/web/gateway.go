@@ -27,8 +27,8 @@ type Config struct {
 	Authenticate func(*http.Request) error
 	// MaxBodyBytes limits the size of a request body.
 	MaxBodyBytes int
-	// ReserveBytes charges n body bytes to a memory budget; a negative n releases them. To reject
-	// the request, ReserveBytes returns a gRPC status error. It must charge the bytes even then,
+	// ReserveBytes charges n body bytes to a memory budget; a negative n releases them. It returns a
+	// gRPC status error to reject the request. It must charge the bytes even if it returns an error,
 	// because the gateway always releases them.
 	ReserveBytes func(n int) error
 	// IOTimeout limits the time to read a request body, and the time for each write of a response.
@@ -74,8 +74,8 @@ func New(cfg Config) (*Gateway, error) {
 	)
 }
 
-// dropHeader prevents copying between HTTP headers and gRPC metadata. The grpc-gateway runtime
-// handles Grpc-Timeout separately.
+// dropHeader is a header matcher that copies nothing between HTTP headers and gRPC metadata.
+// Grpc-Timeout still works, because grpc-gateway handles it separately.
 func dropHeader(string) (string, bool) { return "", false }
 
 // Handler serves the API under /v1/ and passes other paths to next. Do not mount it in an
@@ -121,14 +121,15 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r.URL.RawPath != "" && strings.HasPrefix(r.URL.Path, "/v1/counters/") {
-		// The mux unescapes slashes in a vertex ID, but not in a counter key, which spans segments.
+		// Decode %2F here. The mux does so for a single path segment such as a vertex ID, but not for a
+		// counter key, which may span several.
 		r.URL.RawPath = strings.NewReplacer("%2F", "/", "%2f", "/").Replace(r.URL.RawPath)
 	}
 	g.mux.ServeHTTP(w, r.WithContext(withPeer(r)))
 }
 
-// withPeer returns the request's context with the client's address and Authorization header in the
-// form that a gRPC server provides them.
+// withPeer adds the client's address and Authorization header to the request's context, as a gRPC
+// server would.
 func withPeer(r *http.Request) context.Context {
 	ctx := metadata.NewIncomingContext(r.Context(), metadata.Pairs("authorization", r.Header.Get("Authorization")))
 	addr, err := netip.ParseAddrPort(r.RemoteAddr)

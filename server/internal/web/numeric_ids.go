@@ -15,8 +15,9 @@ func isIDField(key string) bool {
 	return false
 }
 
-// quoteNumericIDs puts quotes around the numbers in vertex ID fields, which are protobuf strings.
-// It copies the digits, so large IDs lose no precision. It leaves syntax errors to the decoder.
+// quoteNumericIDs converts JSON numbers in vertex ID fields to strings, as the protobuf fields
+// require. It copies the digits verbatim, so large IDs lose no precision. Syntax errors are left
+// for the JSON decoder to report.
 func quoteNumericIDs(body []byte) []byte {
 	var out, lastString, key []byte
 	copied, inProperties := 0, false // Property keys are chosen by the caller and are never IDs.
@@ -38,7 +39,8 @@ func quoteNumericIDs(body []byte) []byte {
 			for i+1 < len(body) && strings.IndexByte("0123456789+-.eE", body[i+1]) >= 0 {
 				i++
 			}
-			// A fraction or exponent suggests that the client has already rounded the ID.
+			// Leave a number with a fraction or exponent unquoted, so that it is rejected. The client has
+			// probably rounded the ID.
 			number := body[start : i+1]
 			if !inProperties && isIDField(string(key)) && !bytes.ContainsAny(number, ".eE") && json.Valid(number) {
 				out = append(append(out, body[copied:start]...), '"')

@@ -87,9 +87,8 @@ func methodAndPattern(r *annotations.HttpRule) (method, pattern string) {
 	return "", ""
 }
 
-// validate is a middleware that rejects input that grpc-gateway would silently accept. For example,
-// a misspelled filter must not return unfiltered results, and path values must be valid UTF-8 as in
-// gRPC.
+// validate is a middleware that rejects invalid input that grpc-gateway would silently accept, such
+// as a misspelled query parameter or a path value that is not valid UTF-8.
 func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request, params map[string]string) {
 		pattern, _ := runtime.HTTPPattern(r.Context())

@@ -10,8 +10,9 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 )
 
-// RecoverLists rebuilds unreadable lists of outgoing edges from their inverse edges. The node must
-// hold the only replica of its shards. The corrupt rows are saved to a file in the data directory.
+// RecoverLists rebuilds unreadable lists of outgoing edges from the copies stored with their
+// destination vertices. The node must hold the only replica of its shards. The corrupt rows are
+// saved to a file in the data directory.
 func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 	replicas, err := d.loadReplicas()
 	if err != nil {

@@ -84,9 +84,9 @@ func (d *Dir) repairLog(problems []error) error {
 	return errors.Join(os.Remove(d.dir.RecoveryMarkerPath()), dir.Sync())
 }
 
-// recoverReplicaLogs appends recovery commands to each replica's Raft log. This prevents the reuse
-// of change sequence numbers and cluster map versions that clients, caches and other nodes have
-// already seen.
+// recoverReplicaLogs appends recovery commands to each replica's Raft log. The commands prevent the
+// reuse of change sequence numbers and cluster map versions from lost entries, which clients,
+// caches and other nodes may have seen.
 func (d *Dir) recoverReplicaLogs() error {
 	stored, err := d.stores.Shards.Replicas()
 	if err != nil {

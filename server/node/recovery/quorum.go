@@ -20,7 +20,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// probeTimeout is how long a node that is presumed lost has to respond.
+// probeTimeout is how long to wait for a response when checking that a node is really lost.
 const probeTimeout = 2 * time.Second
 
 // WriteReport prints the state of this node's replicas as JSON, as input for RecoverQuorum.
@@ -34,9 +34,9 @@ func (d *Dir) WriteReport() error {
 	return enc.Encode(report)
 }
 
-// RecoverQuorum makes the newest surviving replica the only member of each shard that has lost its
-// majority. It must run on every surviving node with the reports of all of them. reportPaths may be
-// empty if this node is the only survivor.
+// RecoverQuorum repairs each shard that has lost its majority by making its most up-to-date
+// surviving replica the only member. It must run on every surviving node. reportPaths lists the
+// WriteReport output of all survivors, and may be empty if this node is the only one.
 func (d *Dir) RecoverQuorum(ctx context.Context, reportPaths []string, apply bool) error {
 	reports, err := d.readReports(reportPaths)
 	if err != nil {
@@ -65,7 +65,7 @@ func (d *Dir) readReports(paths []string) ([]cluster.Survivor, error) {
 	if err != nil || len(paths) == 0 {
 		return []cluster.Survivor{local}, err
 	}
-	// An interrupted recovery has already changed the node, so its report is expected to differ.
+	// If an earlier recovery was interrupted, this node's state is expected to differ from its saved report.
 	resuming := slices.ContainsFunc(local.Shards, isSoleMember)
 	reports := make([]cluster.Survivor, len(paths))
 	for i, path := range paths {
@@ -145,7 +145,8 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 	if err != nil {
 		return err
 	}
-	// The catalog has the highest ID and is recovered last, so it cannot act on a partial recovery.
+	// Sorting by ID puts the catalog shard last, so that it cannot make decisions while other shards
+	// are still unrecovered.
 	slices.SortStableFunc(plan.Shards, func(a, b cluster.RecoveredShard) int { return cmp.Compare(a.ID, b.ID) })
 	catalogRecovered := false
 	for _, s := range plan.Shards {

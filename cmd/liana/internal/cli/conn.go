@@ -90,8 +90,8 @@ func (c *Conn) dial() (*client.Conn, error) {
 	return conn, nil
 }
 
-// CheckUTF8 returns a usage error that names a field of req with invalid UTF-8, if there is one.
-// gRPC would reject the request without naming the field.
+// CheckUTF8 returns a usage error if a field of req contains invalid UTF-8. The error names the
+// field, which gRPC's own error would not do.
 func CheckUTF8(req proto.Message) error {
 	if field := invalidUTF8Field(req.ProtoReflect()); field != "" {
 		return Usagef("%s: must be valid UTF-8", field)

@@ -23,14 +23,15 @@ type Env struct {
 	// Out prints the command's result to Stdout.
 	Out  Printer
 	Conn Conn
-	// StallTimeout is the value of --timeout if the user set it, and otherwise 0. Streaming
-	// commands have longer defaults, because one message can take a long time to produce.
+	// StallTimeout limits the wait for each message of a stream. It is the value of --timeout, or 0
+	// if the user did not set the flag. Streaming commands then use their own, longer defaults,
+	// because the server can take a long time to produce one message.
 	StallTimeout time.Duration
 }
 
-// UseBulkMode configures the connection for a long transfer. By default, calls are then retried for
-// long enough to outlast a server restart. Edge writes carry no request ID, which the server would
-// have to store. UseBulkMode must be called before the connection is used.
+// UseBulkMode configures the connection for a long transfer. It raises the default timeout so that
+// retries can outlast a server restart. It also omits request IDs from edge writes, so that the
+// server does not have to store them. UseBulkMode must be called before the connection is used.
 func (env *Env) UseBulkMode() {
 	env.Conn.bulk, env.Conn.Timeout = true, cmp.Or(env.StallTimeout, time.Minute)
 }

@@ -39,7 +39,7 @@ func (e *ExitError) Error() string {
 
 func (e *ExitError) Unwrap() error { return e.Err }
 
-// ErrorDomain is the domain of the ErrorInfo that a Liana server attaches.
+// ErrorDomain is the Domain field of the ErrorInfo detail that a Liana server attaches to gRPC errors.
 const ErrorDomain = "liana.dev"
 
 // ErrorInfo returns the details that the server attached to err, or nil.

@@ -23,7 +23,8 @@ type Printer struct {
 	JSON bool
 }
 
-// Message prints m as JSON if p.JSON is set. Otherwise it prints the tab-separated cells that table writes.
+// Message prints m as JSON if p.JSON is set. Otherwise it calls the table function and prints that
+// function's tab-separated output in aligned columns.
 func (p Printer) Message(m proto.Message, table func(w io.Writer)) error {
 	return p.Value(ProtoJSON[proto.Message]{m}, table)
 }
@@ -77,8 +78,8 @@ func FormatVertex(v *lianav1.Vertex) string {
 	return v.GetType() + ":" + Escape(v.GetId())
 }
 
-// Escape quotes text if printing it could break a table, control the terminal or make it look like
-// a different value. IDs and counter keys are untrusted.
+// Escape quotes text if the raw text could break a table's layout, send control codes to the terminal or be
+// mistaken for another value. It is needed for vertex IDs and counter keys, which are untrusted.
 func Escape(text string) string {
 	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) || !utf8.ValidString(text) ||
 		strings.HasPrefix(text, `"`) || strings.TrimSpace(text) != text {

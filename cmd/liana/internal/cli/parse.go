@@ -12,8 +12,8 @@ import (
 )
 
 // ParseVertex parses type:id, such as "user:42" or "user:did:plc:abc". The ID is everything after
-// the first colon. The server validates it, because its syntax depends on the schema. Errors refer
-// to the argument by name.
+// the first colon. Its syntax depends on the schema, so validation is left to the server. name
+// identifies the argument in error messages.
 func ParseVertex(name, text string) (*lianav1.Vertex, error) {
 	vertexType, id, _ := strings.Cut(text, ":")
 	if vertexType == "" || id == "" {
@@ -25,7 +25,7 @@ func ParseVertex(name, text string) (*lianav1.Vertex, error) {
 	return &lianav1.Vertex{Type: vertexType, Id: id}, nil
 }
 
-// ParseInt parses a signed 64-bit integer. Errors refer to the argument by name.
+// ParseInt parses text as a signed 64-bit integer. name identifies the argument in error messages.
 func ParseInt(name, text string) (int64, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	switch {
@@ -39,8 +39,8 @@ func ParseInt(name, text string) (int64, error) {
 
 const timeFormats = `RFC 3339 ("2013-09-01T12:00:00Z"), a date, a month (2013-09), a year, microseconds since 1970, an integer with s, ms or us, now, or relative (-1h, -30d, +1d)`
 
-// An integer in this range needs a unit. It is more likely to be seconds, milliseconds or a date
-// such as 20130901 than a time in microseconds before March 1973.
+// A timestamp in this range is ambiguous and must have a unit. Read as microseconds, it would be before
+// March 1973, so the user more likely meant seconds, milliseconds or a date such as 20130901.
 const minAmbiguousTime, maxAmbiguousTime = 1e7, 1e14
 
 // parseTime returns microseconds since 1970. A number with both a sign and a unit is relative to

@@ -22,7 +22,8 @@ type Progress struct {
 	now      func() time.Time
 
 	start, lastShown time.Time
-	// Resumed is the number of units completed by earlier runs. They do not count toward the rate.
+	// Resumed is the amount of work, such as rows, that earlier runs completed. It is excluded from
+	// the displayed rate.
 	Resumed uint64
 	drawn   bool
 }

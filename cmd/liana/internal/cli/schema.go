@@ -34,8 +34,8 @@ func HasStringIDs(schema *graph.Schema, vertexType string) bool {
 	return ok && schema.StringIDs(t)
 }
 
-// CanonicalID validates a vertex ID and returns it as the server would. An integer ID loses its
-// leading zeros, and a string ID is unchanged.
+// CanonicalID validates a vertex ID and normalizes it in the same way as the server. It strips
+// leading zeros from an integer ID and leaves a string ID unchanged.
 func CanonicalID(id string, stringIDs bool) (string, error) {
 	switch {
 	case id == "":

@@ -74,7 +74,8 @@ out. If the command fails after printing, keep the output and follow its instruc
 	return cmd
 }
 
-// keyOutcomeUnknown is printed if CreateKey may have succeeded. Its argument is the key id.
+// keyOutcomeUnknown is the message for a CreateKey call that failed but may still have created the
+// key. Its format argument is the key ID.
 const keyOutcomeUnknown = `key %s may be active. Keep the printed key; do not overwrite its file. To check, run:
   liana auth list --key-file FILE
 with an admin key in FILE (the printed key, if it is the first). If the id is listed, the key

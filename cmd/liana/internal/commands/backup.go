@@ -118,8 +118,8 @@ type backupWriter struct {
 
 func blockKey(shard uint32, after []byte) string { return fmt.Sprintf("%d/%s", shard, after) }
 
-// loadKnownBlocks indexes the blocks of the latest backup. It ignores errors, which only make the
-// new backup slower.
+// loadKnownBlocks records the blocks of the latest backup, so that the new backup can reuse them.
+// It ignores errors, because a backup without reuse is only slower.
 func (s *backupWriter) loadKnownBlocks() {
 	names, err := s.dir.Names()
 	if err != nil || len(names) == 0 {

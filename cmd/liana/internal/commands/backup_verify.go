@@ -197,7 +197,8 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 	if err := a.DrainOutboxes(ctx); err != nil {
 		return a, err
 	}
-	// No repair can recover a lost string ID, so one must not make all later backups unusable.
+	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make
+	// every later backup of the cluster unusable.
 	if a.report, err = a.Check(ctx, nil); err == nil && a.report.Faults > a.report.LostStringIDs {
 		err = fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
 	} else if err == nil && a.report.Skipped > 0 {

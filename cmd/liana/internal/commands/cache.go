@@ -50,7 +50,8 @@ func printHotKeys(w io.Writer, resp *lianav1.ListHotKeysResponse) {
 	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
-// formatStoredList returns a description such as "like in" or "like out to comment".
+// formatStoredList describes an edge list by its edge type, direction and optional peer type, such
+// as "like in" or "like out to comment".
 func formatStoredList(edgeType string, dir lianav1.Direction, peerType string) string {
 	text := edgeType + " " + strings.ToLower(dir.String())
 	if peerType != "" {

@@ -101,7 +101,8 @@ func describeReplicas(s *lianav1.ClusterShard) []string {
 	return out
 }
 
-// shortNodeID abbreviates a node ID for display. If id is empty, it returns the placeholder text in absent.
+// shortNodeID abbreviates a node ID for display. If id is empty, it returns the absent argument as
+// a placeholder.
 func shortNodeID(id, absent string) string {
 	if id == "" {
 		return absent
@@ -248,8 +249,8 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 	}
 }
 
-// replicasOn counts the shards that have a replica on node or an unfinished move from it. Either
-// prevents the node's removal.
+// replicasOn counts the shards that have a replica on node or are still moving a replica off it.
+// The node cannot be removed until the count is zero.
 func replicasOn(resp *lianav1.GetClusterResponse, node string) int {
 	n := 0
 	for _, s := range resp.GetShards() {

@@ -13,8 +13,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// The demo data imitates the MovieTweetings 100k data set of movie ratings. It has the same size
-// and time span, and its Zipf exponents are fitted to that data set.
+// The demo data has the same size and time span as MovieTweetings 100k, a data set of movie ratings. User
+// activity and note popularity follow Zipf distributions that are fitted to that data set.
 const (
 	demoLikes    = 100_000
 	demoUsers    = 16_554

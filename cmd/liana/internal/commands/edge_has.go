@@ -87,8 +87,8 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	})
 }
 
-// readType fills in the results for the destinations of one type. It passes on the token of the
-// previous type, so that the last token covers all results.
+// readType checks the edges to the destinations of type dstType and stores the results in out. It sends the
+// consistency token from the previous call, so that the final out.Token covers the reads of all types.
 func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, out *lianav1.HasEdgesResponse) error {
 	request := &lianav1.HasEdgesRequest{
 		Type: m.edgeType, SrcType: m.src.Type, SrcIds: []string{m.src.Id}, DstType: dstType, Consistency: m.consistency,

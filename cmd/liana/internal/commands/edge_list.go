@@ -109,8 +109,8 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// listEdges prints up to limit edges, or all of them if limit is -1. The server also limits pages
-// by size, so even a small limit can take several requests.
+// listEdges prints up to limit edges, or all of them if limit is -1. The server caps the bytes per
+// page, so even a few edges can take several requests.
 func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequest, limit int64) error {
 	pages := &edgePagePrinter{Printer: env.Out}
 	for {
@@ -136,8 +136,8 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 	}
 }
 
-// edgePagePrinter prints pages as they arrive, in bounded memory. Together they form one table, or
-// one ListEdgesResponse in JSON.
+// edgePagePrinter prints pages of edges as they arrive, so its memory use is bounded. The output is
+// a single table or, in JSON mode, a single ListEdgesResponse.
 type edgePagePrinter struct {
 	cli.Printer
 	printed int
@@ -184,7 +184,8 @@ func (p *edgePagePrinter) end(nextPageToken, token string) error {
 	if p.printed == 0 {
 		head = "{\"edges\":[]"
 	}
-	// Encoding strings cannot fail. The object's opening brace is dropped to continue the document.
+	// Marshaling strings cannot fail. tail[1:] drops the opening brace, so that the fields become
+	// part of the enclosing JSON object.
 	tail, _ := json.Marshal(map[string]string{"next_page_token": nextPageToken, "token": token})
 	if _, err := fmt.Fprintf(p.W, "%s,%s\n", head, tail[1:]); err != nil {
 		return fmt.Errorf("writing output: %w", err)

@@ -71,7 +71,8 @@ type edgeWriteResponse interface {
 	GetToken() string
 }
 
-// print prints the given columns, followed by the count if it was requested, and the token.
+// print prints the result of a write. The table has the given header and row, followed by columns
+// for the edge count, if requested, and the consistency token.
 func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row string, count *uint64) error {
 	if w.count {
 		text := "unavailable"

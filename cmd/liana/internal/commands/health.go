@@ -10,7 +10,8 @@ import (
 	"github.com/lianadb/liana/server/health"
 )
 
-// exitDegraded is the exit code of the status commands if requests succeed with reduced redundancy.
+// exitDegraded is the exit code of the status commands if the cluster still serves requests but has
+// reduced redundancy.
 const exitDegraded = 3
 
 const healthHelp = `The node at --addr polls all nodes and reports the health of the whole cluster.

@@ -12,8 +12,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-// configureImport adds the common import flags to cmd, and makes it import the source that open
-// returns for its argument.
+// configureImport turns cmd into an import command and adds the common import flags. The command
+// passes its argument to open and imports the source that open returns.
 func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(context.Context, string) (migrate.Source, error)) {
 	var f migrate.ImportOptions
 	var wait waitFlag

@@ -11,8 +11,8 @@ import (
 	"github.com/lianadb/liana/kv/localpath"
 )
 
-// checkLocalPaths rejects URLs in the path flags of a command, and in the arguments that its
-// usage line calls DIR or FILE.
+// checkLocalPaths returns an error if cmd was given a URL instead of a local path. It checks the
+// path flags and the arguments named DIR or FILE in the usage line.
 func checkLocalPaths(cmd *cobra.Command, args []string) error {
 	var errs []error
 	for i, name := range strings.Fields(cmd.Use)[1:] {

@@ -97,7 +97,8 @@ The check, verify and status commands list their own exit codes.`,
 		},
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		// pflag would echo the whole argument, which could be a MySQL-style -pPASSWORD.
+		// Report only the flag's name. The error from pflag includes the whole argument, which could be
+		// a MySQL-style -pPASSWORD.
 		var unknown *pflag.NotExistError
 		if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() != "" {
 			return cli.Usagef("unknown flag: -%s", unknown.GetSpecifiedName())
@@ -159,8 +160,9 @@ const takesNegatives = "liana.takes-negatives"
 
 var negativeNumber = regexp.MustCompile(`^-[0-9]+$`)
 
-// escapeNegativeArgs moves negative numbers after "--" for commands marked with takesNegatives, so
-// that -3 is not parsed as a flag. The number is their last argument, so the order is preserved.
+// escapeNegativeArgs moves negative numbers to the end of args, after "--", so that -3 is not
+// parsed as a flag. It applies only to commands marked with takesNegatives. Those commands take the
+// number last, so the order of their arguments does not change.
 func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	cmd, _, err := root.Find(args)
 	if err != nil || cmd.Annotations[takesNegatives] == "" {

@@ -82,8 +82,8 @@ func getVertexJob(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex)
 	return g.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
 }
 
-// runVertexCall prints the state of a vertex after a call. It shows VERTEX_ACTIVE as finalState,
-// because the server also reports that state once a deletion has finished.
+// runVertexCall calls startJob and prints the resulting state of the vertex. It prints finalState in place
+// of VERTEX_ACTIVE, because the server reports VERTEX_ACTIVE even for a vertex whose deletion has finished.
 func runVertexCall(ctx context.Context, env *cli.Env, name string, wait bool, finalState string, startJob vertexCall) error {
 	v, err := cli.ParseVertex("VERTEX", name)
 	if err != nil {

@@ -117,9 +117,9 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	return r, nil
 }
 
-// snapshotPending is a marker stored after the token in the resume file until the snapshot is
-// complete. After an interruption, the next run repeats the snapshot but keeps the original token.
-// With a new token, it would miss the deletions of edges that the first run printed.
+// snapshotPending follows the resume token in the resume file while the initial snapshot is being printed.
+// If a run is interrupted, the next run sees this marker and prints the snapshot again, but keeps the saved
+// token. A newer token would skip the deletions of edges that the interrupted run had already printed.
 const snapshotPending = "snapshot"
 
 func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lianav1.WatchRequest) error {
@@ -129,7 +129,8 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	if !env.Out.JSON {
 		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
-	// The first message after each reconnection has no changes, even if the watch has not caught up.
+	// The first message after each reconnection never contains changes, so it must not be taken as a
+	// sign that the watch has caught up.
 	first, lastReason := true, ""
 	env.Conn.OnRetry = func(err error) {
 		first = true
@@ -245,8 +246,8 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 	return nil
 }
 
-// matchesVertexFilters reports whether e passes the vertex filters of r, whose ID must be canonical.
-// ExportEdges cannot apply them on the server.
+// matchesVertexFilters reports whether e passes the vertex filters of r. The filtering is done here because
+// ExportEdges does not support it. The ID in r.Vertex must have been normalized with cli.CanonicalID.
 func matchesVertexFilters(r *lianav1.WatchRequest, e *lianav1.Edge) bool {
 	if r.Vertex != nil && !proto.Equal(r.Vertex, e.GetSrc()) && !proto.Equal(r.Vertex, e.GetDst()) {
 		return false

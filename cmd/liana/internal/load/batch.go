@@ -8,7 +8,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Batch holds consecutive rows of a source.
+// Batch holds consecutive rows of the data that is being imported.
 type Batch struct {
 	Mutations []*lianav1.Mutation
 	// RowNumbers and RowTexts, if non-nil, identify the source row of each mutation.
@@ -33,7 +33,8 @@ type Batch struct {
 	Fraction float64
 }
 
-// AddWarning records that a warning applies to a number of rows. An empty text is ignored.
+// AddWarning adds times to the number of rows that caused the warning text. It does nothing if text
+// is empty.
 func (b *Batch) AddWarning(text string, times uint64) {
 	if text == "" || times == 0 {
 		return
@@ -51,7 +52,7 @@ type RejectedRow struct {
 	Text   []byte
 }
 
-// Result counts the outcomes of a batch.
+// Result holds the outcomes of importing the rows of one batch.
 type Result struct {
 	Created, Existing uint64
 	// InversePending counts the created edges whose inverse, the copy stored with the destination

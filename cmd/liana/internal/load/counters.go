@@ -25,11 +25,12 @@ type CounterRow struct {
 	Err             error // non-nil if the value is not an integer
 }
 
-// CounterSync copies counters from a source while the application increments both copies.
+// CounterSync copies counters from a source database to Liana while the application increments them
+// in both systems.
 //
 // Overwriting Liana's value would lose concurrent increments, so CounterSync increments it by the
-// difference between the source's value and Liana's. CounterSync
-// reads the source before and after reading Liana, and retries if the source changed.
+// difference between the source's value and Liana's. CounterSync reads the source before and after
+// reading Liana, and retries if the source changed.
 type CounterSync struct {
 	Client lianav1.CountersClient
 	// ReadSource updates the rows with their current values in the source.
@@ -80,8 +81,8 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 // ReasonVanished describes a key that Redis SCAN returned but that no longer exists.
 const ReasonVanished = "the key expired or was deleted before it was read"
 
-// ReadBoth reads the source, then Liana, then the source again. It returns the first source values
-// and Liana's counters, and leaves the second source values in rows.
+// ReadBoth reads the counters from the source, then from Liana, then from the source again. It returns the
+// results of the first two reads as before and stored. It writes the results of the third read to rows.
 func (c *CounterSync) ReadBoth(ctx context.Context, rows []*CounterRow) (before []int64, stored []*lianav1.Counter, err error) {
 	request := &lianav1.BatchGetCountersRequest{Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 	if err := c.ReadSource(ctx, rows); err != nil {

@@ -1,9 +1,9 @@
 // Package load writes a sequence of batches to Liana over one StreamMutations call.
 //
 // Batches complete strictly in order, so one position in the source is enough to resume. Edge
-// writes are idempotent, so unacknowledged batches are resent after a failure. A row that was
-// applied but not acknowledged then counts as existing. If the server rejects a batch, the loader
-// isolates the invalid rows with unary calls and continues on a new stream.
+// writes are idempotent, so unacknowledged batches are resent after a failure. If a resent edge had
+// already been written, it is counted as existing instead of created. If the server rejects a
+// batch, the loader isolates the invalid rows with unary calls and continues on a new stream.
 package load
 
 import (
@@ -41,7 +41,8 @@ type Options struct {
 	Wait     lianav1.Wait
 	// InFlight is the maximum number of unacknowledged batches.
 	InFlight int
-	// Overwrite gives existing edges the time and properties of their rows.
+	// Overwrite replaces the time and properties of an edge that already exists with those of the
+	// imported row.
 	Overwrite bool
 	// StallTimeout limits the wait for a response on the stream. Zero means one minute.
 	StallTimeout time.Duration
@@ -186,7 +187,8 @@ type mutationStream struct {
 	stream grpc.BidiStreamingClient[lianav1.StreamMutationsRequest, lianav1.StreamMutationsResponse]
 	// acks has room for every outstanding response, so the receiving goroutine never blocks.
 	acks chan ack
-	// broken is set if a send failed. The cause arrives on acks after the earlier responses.
+	// broken is set if a send failed. The stream's error arrives on the acks channel, after the
+	// responses to earlier sends.
 	broken bool
 }
 

@@ -92,7 +92,8 @@ func (t *batchTally) record(indexes []int, outcomes []lianav1.Outcome, failures 
 	return resend, nil
 }
 
-// handleResponse records the stream's response to the oldest batch, and completes the batch.
+// handleResponse records the server's results for b, the oldest pending batch, and then calls
+// completeBatch.
 func (l *loader) handleResponse(ctx context.Context, b *Batch, outcomes []lianav1.Outcome, failures []*lianav1.MutationError) error {
 	t := &batchTally{batch: b}
 	resend, err := t.record(allIndexes(len(b.Mutations)), outcomes, failures)
@@ -133,8 +134,8 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 	return err
 }
 
-// resendOldest sends the oldest batch with unary calls after the stream rejected it, so that only
-// its invalid rows are dropped.
+// resendOldest resends the oldest pending batch after the server has rejected it as a whole. It
+// uses unary calls to find the invalid rows, so that only those are dropped.
 func (l *loader) resendOldest(ctx context.Context) error {
 	if len(l.pending) == 0 {
 		return nil
@@ -152,7 +153,8 @@ func allIndexes(n int) []int {
 }
 
 // sendUnary calls MutateEdges until each mutation at indexes is applied or rejected. The client
-// retries most failures itself, but not a mutation that a later one in the same list has overtaken.
+// library retries most failures itself. This loop is needed because the library does not retry a
+// mutation if a later mutation of the same edge list may already have been applied.
 func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) error {
 	for delays := retry.NewBackOff(); len(indexes) > 0; {
 		request := &lianav1.MutateEdgesRequest{Wait: l.opts.Wait}

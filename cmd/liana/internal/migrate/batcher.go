@@ -17,7 +17,7 @@ import (
 type row struct {
 	// number is the line number or row number, starting at 1.
 	number uint64
-	// fields are in the column order of mapping. A nil field is SQL NULL.
+	// fields holds the row's values, in the column order that mapping defines. A nil value is SQL NULL.
 	fields  [][]byte
 	mapping *Mapping
 	// counter is set if the row is a counter instead of an edge.
@@ -47,8 +47,9 @@ type batcher struct {
 	batchRows    int
 	throttle     load.Throttle
 
-	// lastRows is the number of rows in the previous batch. They are charged to the rate limiter
-	// before the next batch is read, so that rows never wait between being read and being sent.
+	// lastRows is the number of rows in the previous batch. The batcher waits for the rate limiter to
+	// allow that many rows before it reads the next batch. Waiting after the read would delay rows
+	// that are ready to be sent.
 	lastRows int
 	pos      any   // position after the last batched row
 	err      error // read error, deferred until the rows before it are returned
@@ -108,7 +109,8 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 	return s.finish(b)
 }
 
-// finish sets the position of a batch and returns it. For an empty batch, it returns s.err.
+// finish records in b where to resume reading the source, and returns b. If b is empty, finish
+// returns s.err instead.
 func (s *batcher) finish(b *load.Batch) (*load.Batch, error) {
 	if b.Rows == 0 {
 		return nil, s.err

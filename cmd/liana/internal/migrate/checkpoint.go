@@ -17,7 +17,7 @@ type Counts struct {
 	Rejected uint64 `json:"rejected"`
 }
 
-// Balanced reports whether every row that was read has exactly one outcome.
+// Balanced reports whether the created, existing and rejected rows add up to the number of rows read.
 func (c Counts) Balanced() bool { return c.Read == c.Created+c.Existing+c.Rejected }
 
 // checkpoint is the content of a progress file. All rows before Position have been imported or rejected.
@@ -26,8 +26,8 @@ type checkpoint struct {
 	Mapping string `json:"mapping"`
 	// Cluster is the ID of the target cluster. An import into a different cluster starts from the beginning.
 	Cluster string `json:"cluster"`
-	// Token is a consistency token from the start of the import. A cluster that has since been
-	// restored from a backup rejects it.
+	// Token is a consistency token from the start of the import. It is used to detect a restore from
+	// a backup, after which the cluster rejects the token.
 	Token string `json:"token,omitempty"`
 	// Position is where to resume reading, in a format specific to the source. Nil means the start.
 	Position json.RawMessage `json:"position,omitempty"`
@@ -39,7 +39,8 @@ type checkpoint struct {
 	RejectsSize int64 `json:"rejects_size"`
 }
 
-// mismatch compares the saved checkpoint c with the current run's. It returns why they are incompatible, or "".
+// mismatch returns the reason that the current run cannot resume from the saved checkpoint c, or ""
+// if it can.
 func (c *checkpoint) mismatch(now *checkpoint, noun string) (reason string) {
 	switch {
 	case c.Source != now.Source:
@@ -105,7 +106,7 @@ func (f *progressFile) save(c *checkpoint) error {
 	if err != nil {
 		return fmt.Errorf("writing %s: %w", f.name, err)
 	}
-	// The rename ensures that a killed process leaves a complete checkpoint.
+	// Write a temporary file and rename it, so that a killed process never leaves a partial checkpoint.
 	if err := os.WriteFile(f.tempName(), append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("writing the progress file: %w", err)
 	}

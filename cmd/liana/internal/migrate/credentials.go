@@ -13,12 +13,13 @@ import (
 // PasswordEnv is the environment variable that holds the password of a source.
 const PasswordEnv = "LIANA_SOURCE_PASSWORD"
 
-// Credentials locates the password of a source. If PasswordFile is empty, PasswordEnv is used.
+// Credentials specifies where to read the source database's password: from PasswordFile if it is
+// set, and otherwise from the environment variable named by PasswordEnv.
 type Credentials struct {
 	PasswordFile string
 }
 
-// passwordParameter matches a password among the parameters of a URL, whatever separates them.
+// passwordParameter matches a password parameter anywhere in a URL, regardless of the separator before it.
 var passwordParameter = regexp.MustCompile(`(?i)(password|passwd|pwd)=`)
 
 // parseURL parses a source URL and loads the password. It rejects a URL that contains a password,
@@ -33,8 +34,8 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; use %s or --password-file",
 			PasswordEnv)
 	}
-	// A "/", "?" or "#" in a password ends the URL's authority early, so url.Parse finds no password.
-	// Driver errors would then leak parts of the password as the port, the database or a parameter.
+	// If a password contains "/", "?" or "#", url.Parse mistakes parts of it for the port, the
+	// database or a parameter. Reject such a URL, because driver errors would print those parts.
 	_, rest, _ := strings.Cut(text, "//")
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 && strings.Contains(rest[end:], "@") {
 		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, and write any other @ after the host as %%40", PasswordEnv)

@@ -158,7 +158,7 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
-// fraction returns the share of the file that has been read, or -1 if it is unknown.
+// fraction returns how much of the file has been read, from 0 to 1, or -1 if that is unknown.
 func (f *inputFile) fraction() float64 {
 	if f.file == nil || f.size == 0 {
 		return -1

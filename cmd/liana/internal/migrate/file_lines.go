@@ -23,7 +23,7 @@ type line struct {
 	// ending is "\n", "\r\n", or empty at the end of the file.
 	ending string
 	number uint64
-	// after is the start of the next line.
+	// after holds the file position at which the next line starts.
 	after filePosition
 	// tooLong is set if the line exceeds MaxRecordBytes. The text is then incomplete.
 	tooLong bool
@@ -87,7 +87,7 @@ func (l *lineReader) read() (text []byte, tooLong bool, err error) {
 	return l.buf, tooLong, err
 }
 
-// unread pushes lines back, to be read again in order. They must have been cloned.
+// unread pushes lines back, to be read again in order. The caller must clone the lines first.
 func (l *lineReader) unread(lines []line) {
 	for i := len(lines) - 1; i >= 0; i-- {
 		l.pushedBack = append(l.pushedBack, lines[i])

@@ -13,9 +13,9 @@ type record struct {
 	// line is the number of the record's first line.
 	line   uint64
 	fields [][]byte
-	// after is the start of the next record.
+	// after holds the file position at which the next record starts.
 	after filePosition
-	// text identifies the row in the rejects file.
+	// text is the raw input to show in the --rejects file if the row is rejected.
 	text []byte
 }
 
@@ -28,15 +28,15 @@ func rejectf(format string, args ...any) error {
 	return &rowError{fmt.Sprintf(format, args...)}
 }
 
-// recordReader splits lines into records and skips blank lines. A one-character delimiter selects
-// CSV quoting (RFC 4180); a longer one disables quoting. Unlike encoding/csv, it bounds the record
-// size and recovers from a stray quote at the next line.
+// recordReader splits lines into records and skips blank lines. A one-character delimiter enables
+// CSV quoting (RFC 4180); a longer one disables it. Unlike encoding/csv, recordReader limits the
+// record size, and continues with the next line after a stray quote.
 type recordReader struct {
 	lines     *lineReader
 	delimiter []byte
 	quoting   bool
 	fields    [][]byte
-	// scratch holds unescaped quoted fields. The current one is scratch[start:].
+	// scratch holds the contents of quoted fields after unescaping. The current field is scratch[start:].
 	scratch []byte
 	start   int
 }

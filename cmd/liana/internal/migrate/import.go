@@ -59,8 +59,8 @@ type Target struct {
 type Source interface {
 	io.Closer
 	info() sourceInfo
-	// rows reads from a position that an earlier row reported, or from the start if after is nil.
-	// pageRows is a hint for how many rows to fetch at once.
+	// rows returns a reader that resumes at the given position, which comes from a previously read
+	// row. A nil position means the start. pageRows is a hint for how many rows to fetch at once.
 	rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error)
 }
 
@@ -69,18 +69,20 @@ type sourceInfo struct {
 	// An import resumes only if identity and the JSON encoding of settings have not changed.
 	identity string
 	settings any
-	// noun and rowNoun name the source and one of its rows in messages, such as "file" and "line".
+	// noun is the word for the source in messages, such as "file". rowNoun is the word for a row,
+	// such as "line".
 	noun, rowNoun string
 	// path is the input file, if there is one. The import must not overwrite it.
 	path string
 	// progressFile is the default checkpoint file. It is empty if an import of this source cannot resume.
 	progressFile string
-	// defaultTime is the time given to rows without one, in microseconds, or 0.
+	// defaultTime is the timestamp for rows that have none, in Unix microseconds. Zero means no default.
 	defaultTime int64
 	mappings    []*Mapping
 	// bind, if non-nil, receives the schema before any row is read.
 	bind func(*graph.Schema)
-	// readCounters fills in the current source values of counters. It is nil if the source has no counters.
+	// readCounters sets each row to its counter's current value in the source. It is nil if the
+	// source has no counters.
 	readCounters func(context.Context, []*load.CounterRow) error
 }
 
@@ -122,7 +124,8 @@ func Import(ctx context.Context, source Source, target Target, opts ImportOption
 func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptions) error {
 	batchRows := opts.BatchSize
 	if opts.Rate > 0 {
-		// Responses are not processed during a throttle delay, so keep each delay near 100 ms.
+		// Responses are not processed while the rate limiter sleeps between batches. Limit the batch
+		// size so that each sleep lasts about 100 ms.
 		batchRows = min(batchRows, max(1, opts.Rate/10))
 	}
 	rows, err := source.rows(ctx, r.checkpoint.Position, batchRows)
@@ -166,8 +169,8 @@ func newCheckpoint(ctx context.Context, target Target, info sourceInfo) (checkpo
 	return checkpoint{Source: info.identity, Mapping: string(settings), Cluster: node.GetClusterId(), Token: resp.GetToken()}, err
 }
 
-// tokenRequest returns a read that makes the server validate a consistency token, if one is given,
-// and return a current one. The counter does not need to exist.
+// tokenRequest returns a dummy counter read whose response carries a current consistency token. The
+// server also validates the given token, if any. The counter does not need to exist.
 func tokenRequest(token string) *lianav1.GetCounterRequest {
 	return &lianav1.GetCounterRequest{
 		Counter:     &lianav1.CounterRef{Key: "import"},

@@ -76,8 +76,8 @@ func (r *importer) restoredSince(ctx context.Context, token string) (bool, error
 	return false, err
 }
 
-// checkNotRestored fails if a restore may have discarded imported rows. The next run detects the
-// same restore and starts from the beginning.
+// checkNotRestored returns an error if the cluster was restored from a backup during the import, which may
+// have discarded imported rows. The next run also detects the restore and starts from the beginning.
 func (r *importer) checkNotRestored(ctx context.Context) error {
 	restored, err := r.restoredSince(ctx, r.checkpoint.Token)
 	if restored {
@@ -208,7 +208,7 @@ func (r *importer) finish(err error) error {
 	r.bar.Clear()
 	var bad *badRowError
 	if errors.As(err, &bad) && !r.stopped {
-		// The batcher stopped before this row, so no batch has counted it.
+		// The invalid row was never added to a batch, so it must be counted here.
 		r.stopped = true
 		r.counts.Read++
 		if reportErr := r.reportRejected(bad.RejectedRow); reportErr != nil {
@@ -244,7 +244,8 @@ func (r *importer) closeFiles(complete bool) error {
 	return errors.Join(err, r.rejects.Error(), r.rejectsFile.Close())
 }
 
-// minPlausibleTime is about the year 1980. An earlier time suggests that the unit is wrong.
+// minPlausibleTime is about the year 1980. An earlier timestamp suggests a wrong unit, such as
+// seconds that were read as milliseconds.
 const minPlausibleTime = int64(10 * 365 * 24 * time.Hour / time.Microsecond)
 
 func (r *importer) printWarnings() {

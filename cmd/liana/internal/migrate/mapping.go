@@ -211,8 +211,8 @@ func setProperty(m *lianav1.Mutation, name, value string) error {
 	return nil
 }
 
-// apply fills mutation from the fields of a row. It sets the vertices first, because Verify needs
-// them even if the row is rejected.
+// apply fills mutation from the fields of a row. It sets the source and destination first, because
+// Verify must identify the edge even if another field is invalid.
 func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if len(fields) != len(m.columns) {
 		return rejectf("the row has %s, want %d", cli.Plural(len(fields), "field"), len(m.columns))

@@ -13,17 +13,18 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// endpoint is a vertex type whose IDs appear in a source.
+// endpoint describes the vertex type at one end of the imported edges.
 type endpoint struct {
 	name string
 	// label is the value that selects this type in a dst_type column.
 	label string
-	// stringIDs is set by bindSchema.
+	// stringIDs is true if the vertex type has string IDs instead of integers. bindSchema sets it.
 	stringIDs bool
 }
 
-// parseID returns the canonical form of an ID. An integer ID may always have a "type:" prefix. A
-// string ID could itself begin with that text, so the caller must know whether there is one.
+// parseID returns the canonical form of an ID, without its "type:" prefix. The prefix is optional
+// for integer IDs. A string ID could itself begin with "type:", so its prefix is removed only if
+// prefixed is true.
 func (e endpoint) parseID(text string, prefixed bool) (string, error) {
 	name, id, found := strings.Cut(text, ":")
 	switch {
@@ -46,7 +47,7 @@ type vertexColumns struct {
 	to   []endpoint
 	// These are column indexes. dstType is -1 if there is no such column.
 	src, dst, dstType int
-	// prefixed is set for the layout of an export, in which vertices have the form type:id.
+	// prefixed is true if vertices are written as type:id, as they are in exported files.
 	prefixed bool
 }
 
@@ -94,7 +95,7 @@ func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
 	return endpoint{}, rejectf("%s: destination type %q is not listed in --to", role, label)
 }
 
-// apply sets the vertex fields of m. If it fails, the fields before the invalid one are still set.
+// apply sets the vertex fields of m. On error, m keeps the fields that were parsed so far.
 func (c *vertexColumns) apply(m *lianav1.Mutation, fields [][]byte) (err error) {
 	if m.SrcId, err = c.parseID("src", c.from, fields[c.src]); err != nil {
 		return err
@@ -119,7 +120,8 @@ func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, 
 	return id, nil
 }
 
-// warning returns a message if m may come from an export that was read as plain IDs, or "".
+// warning returns a warning if a string ID in m still begins with "type:", which suggests that an
+// exported file is being read with the wrong --columns. Otherwise it returns "".
 func (c *vertexColumns) warning(m *lianav1.Mutation) string {
 	if c.prefixed || !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, func(e endpoint) bool { return e.looksPrefixed(m.DstId) }) {
 		return ""
@@ -127,8 +129,8 @@ func (c *vertexColumns) warning(m *lianav1.Mutation) string {
 	return `a "type:" prefix was kept as part of a string ID; to import an export, include type in --columns`
 }
 
-// bindSchema checks a source against the server's schema and configures how it parses IDs. It must
-// be called before any row is read.
+// bindSchema checks an import source against the server's schema, and records which vertex types
+// have string IDs. It must be called before any row is read.
 func bindSchema(ctx context.Context, target Target, info sourceInfo) error {
 	schema, err := cli.FetchSchema(ctx, target.Admin)
 	if err != nil {
@@ -161,8 +163,8 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 	return nil
 }
 
-// CheckEdgeType verifies that the server accepts edges of a type between two vertex types.
-// Mutations do not contain the source's type, so the server could not detect a wrong one later.
+// CheckEdgeType verifies that the server's schema allows edgeType between the two vertex types. Mutations
+// omit the type of the source vertex, so the server could not detect a wrong type during the import.
 func CheckEdgeType(ctx context.Context, client lianav1.GraphClient, from, edgeType, to string) error {
 	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: &lianav1.Vertex{Type: from, Id: "1"}, Type: edgeType, Dst: &lianav1.Vertex{Type: to, Id: "1"}})

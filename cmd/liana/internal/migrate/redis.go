@@ -79,7 +79,8 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	return err
 }
 
-// bind makes the patterns of vertex types with string IDs match any text instead of only digits.
+// bind updates the Redis key patterns from the schema. If a vertex type has string IDs, the ID in
+// its pattern matches any text instead of only digits.
 func (o *RedisOptions) bind(schema *graph.Schema) {
 	for _, key := range o.keys {
 		if key.vertex != "" {
@@ -125,7 +126,7 @@ func (s *redisSource) info() sourceInfo {
 	return info
 }
 
-// redisPosition is a scan position and the number of members read before it.
+// redisPosition records where a Redis scan resumes and how many collection members it has read.
 type redisPosition struct {
 	Members  uint64              `json:"members"`
 	Position *rediskeys.Position `json:"position"`

@@ -16,9 +16,11 @@ type keyMapping struct {
 	edges *Mapping
 	// inbound is set if the ID in the key is the destination and the members are sources.
 	inbound bool
-	// vertex is the vertex type of the ID in the key. It is empty for counters named only by a key.
+	// vertex is the vertex type of the ID in the Redis key. It is empty for counters that belong to
+	// no vertex.
 	vertex string
-	// metrics lists the hash fields to import, or the one metric of a string key.
+	// metrics names the vertex counters to import: one per field for a Redis hash, or just one for a
+	// Redis string.
 	metrics []string
 }
 
@@ -27,7 +29,8 @@ const (
 	counterPatternUsage = "want PATTERN=VERTEX:METRIC, such as 'views:{note}=note:views', or a prefix such as 'quota:*'"
 )
 
-// placeholder matches the position of the ID in a key pattern. Any other braces are literal.
+// placeholder matches the part of a key pattern that stands for the ID, such as "{id}". Other
+// braces are literal.
 var placeholder = regexp.MustCompile(`\{(\w+)\}`)
 
 // parseEdgeKeys parses PATTERN=FROM:TYPE:TO. For hashes it also accepts PATTERN=VERTEX:METRICS.

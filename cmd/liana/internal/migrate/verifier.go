@@ -28,7 +28,7 @@ type verifier struct {
 	source  LiveSource
 	target  Target
 	console cli.Console
-	// defaultTime is the placeholder time of source rows without one. It is not compared.
+	// defaultTime is the timestamp given to source rows that have none. Comparisons ignore this timestamp.
 	defaultTime int64
 	counters    *load.CounterSync
 	inactive    *inactiveVertices
@@ -39,13 +39,13 @@ type verifier struct {
 	suspects []edgeID
 	// overflow counts the differences beyond MaxSuspects. They are not rechecked.
 	overflow uint64
-	// seenInSource records, for each edge in suspects, whether it was found when the source was read.
+	// seenInSource records, for each edge in v.suspects, whether a row for that edge was seen in the source.
 	seenInSource map[edgeID]bool
 }
 
 const (
-	// MaxSuspects limits the number of differences that are rechecked or repaired. More than that
-	// suggests a missing import or the wrong source.
+	// MaxSuspects limits the number of differences that are rechecked or repaired. A larger number
+	// suggests that the data was never imported or that the wrong source was given.
 	MaxSuspects = 10_000
 	// A difference is rechecked up to maxRechecks times. recheckDelay gives the application time to
 	// finish writing to both the source and Liana.
@@ -60,7 +60,7 @@ type comparedType struct {
 	symmetric bool
 }
 
-// canonicalID identifies an edge. Both orientations of a symmetric edge have the same result.
+// canonicalID returns the ID of an edge. For a symmetric edge type, swapping src and dst gives the same ID.
 func (v *verifier) canonicalID(typeIndex int, src, dst string) edgeID {
 	if v.types[typeIndex].symmetric && compareIDs(src, dst) > 0 {
 		src, dst = dst, src
@@ -78,8 +78,9 @@ func (v *verifier) typeIndex(edgeType, dstType string) int {
 	return slices.IndexFunc(v.types, func(t comparedType) bool { return t.name == edgeType && t.to.name == dstType })
 }
 
-// protectInvalidRow keeps a repair from deleting the edge of an invalid row. m holds the fields that
-// could be parsed. If the destination type is not recognized, the row may describe any of them.
+// protectInvalidRow keeps a repair from deleting an edge whose source row exists but is invalid. m
+// holds the fields that could be parsed. If the row's destination type is not recognized, the edge
+// is protected for every possible destination type.
 func (v *verifier) protectInvalidRow(r row, m *lianav1.Mutation) {
 	columns := &r.mapping.vertices
 	for _, to := range columns.to {
@@ -94,7 +95,8 @@ func (v *verifier) protectInvalidRow(r row, m *lianav1.Mutation) {
 	}
 }
 
-// readSource passes every valid edge in rows to the callback. It compares any counter rows with Liana.
+// readSource passes every valid edge in rows to the callback. Rows that hold counters are compared
+// with Liana's counters instead.
 func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edgeRecord, *lianav1.Mutation) error) error {
 	bar := v.console.NewProgress("rows")
 	defer bar.Clear()
@@ -180,7 +182,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	return v.resolveSuspects(ctx)
 }
 
-// readStored adds Liana's edges of the compared types to stored.
+// readStored exports the edges of the types in v.types from Liana and adds them to the sorter.
 func (v *verifier) readStored(ctx context.Context, stored *edgeSorter) error {
 	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
 	exported := make(map[string]bool)
@@ -252,8 +254,9 @@ func (v *verifier) merge(ctx context.Context, source, stored *runMerger) error {
 	return v.addMissing(ctx, missing)
 }
 
-// addMissing queues source edges that Liana's export lacks for a recheck. It first drops the edges of
-// hidden or otherwise inactive vertices, because one such vertex can have more than MaxSuspects edges.
+// addMissing schedules a recheck of edges that are in the source but not in Liana's export. It
+// skips the edges of hidden or otherwise inactive vertices, because one such vertex could use up
+// the MaxSuspects limit.
 func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	all := len(ids)
 	if v.overflow > 0 { // More than MaxSuspects edges differ, so further vertex lookups cannot change the verdict.
@@ -276,8 +279,8 @@ func (v *verifier) addSuspect(id edgeID, seenInSource bool) {
 	v.suspects, v.seenInSource[id] = append(v.suspects, id), seenInSource
 }
 
-// differenceKind returns "time" or "properties" if two versions of an edge differ, and otherwise
-// "".
+// differenceKind returns what differs between two versions of an edge: "time", "properties", or ""
+// if they match.
 func (v *verifier) differenceKind(source, stored edgeRecord) string {
 	delta := source.time - stored.time
 	switch {
@@ -378,7 +381,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	if err := workers.Wait(); err != nil {
 		return nil, err
 	}
-	// Restore the count of rejected rows afterward, so that rereading a row does not count it twice.
+	// These rows may already have been counted as rejected, so undo any change to that count on return.
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
 	source := make(map[edgeID][]*sourceEdge)
 	for typeIndex, m := range v.types {
@@ -416,8 +419,8 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 }
 
 // chooseRow picks one of the source rows for an edge according to --duplicates, or returns nil if
-// there are none. If a symmetric edge has rows in both directions, Liana may match either row.
-// Redis scans are unordered, so it is unknown which row the import read first.
+// there are none. If a symmetric edge has rows in both directions, it prefers the row that matches
+// Liana's edge. The import may have read either row first, because Redis scans are unordered.
 func (v *verifier) chooseRow(rows []*sourceEdge, stored *lianav1.Edge) *sourceEdge {
 	if len(rows) == 0 {
 		return nil
@@ -443,8 +446,9 @@ type sourceEdge struct {
 func (v *verifier) repairMutation(id edgeID, source *sourceEdge, stored *lianav1.Edge) *lianav1.Mutation {
 	switch {
 	case source == nil && v.seenInSource[id]:
-		// The scan saw this edge but the lookup did not. The row may have just been deleted, or its
-		// ID may have leading zeros, such as 007, so deleting the edge is not safe.
+		// The source scan found this edge, but the later lookup by ID did not. The row may have been
+		// deleted, but it may also still exist with an ID such as 007 instead of 7. Deleting the edge
+		// from Liana is not safe.
 		return nil
 	case source == nil:
 		t := v.types[id.typeIndex]

@@ -37,8 +37,8 @@ func (o *VerifyOptions) Validate() error {
 
 // Difference describes an edge, edge count or counter that differs between the source and Liana.
 type Difference struct {
-	// Kind is missing (only in the source), extra (only in Liana), time, properties, count or
-	// counter.
+	// Kind is "missing" (only in the source), "extra" (only in Liana), "time", "properties", "count"
+	// or "counter".
 	Kind string `json:"kind"`
 	Item string `json:"item"`
 	// Source and Liana are the values on each side.
@@ -63,11 +63,12 @@ type Report struct {
 	Differences     []Difference `json:"differences"`
 	// Skipped counts the edges not compared because a vertex is hidden, or is being unhidden or deleted.
 	Skipped uint64 `json:"skipped_edges"`
-	// SkippedCounts is the number of edge counts not verified because the list exceeds MaxNeighbors.
+	// SkippedCounts is the number of edge lists whose length was not verified because it exceeds
+	// MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`
 	// Plan describes what a repair would change. It is set only in a dry run.
 	Plan *RepairPlan `json:"plan,omitempty"`
-	// Saved lists the files that hold the edges that the repair deleted or overwrote.
+	// Saved lists the files with copies of the edges that the repair deleted or overwrote.
 	Saved []string `json:"saved_files,omitempty"`
 }
 
@@ -94,8 +95,8 @@ func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOp
 	return v.report, err
 }
 
-// addTypes adds each combination of an edge type and a destination type that the source declares.
-// Edges to other destination types are neither compared nor repaired.
+// addTypes adds each (edge type, destination type) pair in mappings to the types to verify. Edges
+// to other destination types are neither compared nor repaired.
 func (v *verifier) addTypes(mappings []*Mapping) {
 	for _, m := range mappings {
 		for _, to := range m.vertices.to {
@@ -115,7 +116,7 @@ type LiveSource interface {
 	lookup(ctx context.Context, t comparedType, edges []edgeID) (rowReader, error)
 	// count returns the number of edges of a vertex. known is false if counting would be expensive.
 	count(ctx context.Context, t comparedType, d lianav1.Direction, id string) (n uint64, known bool, err error)
-	// neighbors returns the IDs of a vertex's neighbors. It may be called only if count reported a
-	// known result for the same list. It may stop after limit IDs, and may return duplicates.
+	// neighbors returns the IDs of a vertex's neighbors. It may be called only if count returned known=true
+	// for the same arguments. It may stop once it reaches the limit, and may return duplicates.
 	neighbors(ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int) ([]string, error)
 }

@@ -30,8 +30,8 @@ func planRepair(found []mismatch) *RepairPlan {
 	return &RepairPlan{ops[lianav1.MutationOp_ADD], ops[lianav1.MutationOp_UPDATE], ops[lianav1.MutationOp_DELETE]}
 }
 
-// repair makes Liana agree with the source. Before it changes anything, it saves a copy of every
-// edge that it will delete or overwrite to local files.
+// repair makes Liana agree with the source. It first writes local backup files with every edge that
+// it will delete or overwrite.
 func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	var deletes, writes []*lianav1.Mutation
 	replaced := make([][]*lianav1.Edge, len(v.types))

@@ -12,10 +12,12 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// maxCountedLists limits the number of lists whose lengths a sampled verification compares.
+// maxCountedLists is the maximum number of edge lists whose lengths are compared when Verify checks
+// a sample.
 const maxCountedLists = 100
 
-// MaxNeighbors is the longest edge list that is read from the source to investigate a mismatched edge count.
+// MaxNeighbors is the maximum length of an edge list that Verify reads from the source to explain a
+// difference in edge counts.
 const MaxNeighbors = 100_000
 
 // compareSamples checks random source edges against Liana. It also compares the edge counts of some
@@ -45,7 +47,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	return v.compareCounts(ctx, ids)
 }
 
-// countedList identifies an edge list whose length is compared.
+// countedList identifies an edge list whose length is compared between the source and Liana.
 type countedList struct {
 	typeIndex int
 	direction lianav1.Direction
@@ -144,7 +146,8 @@ func (t comparedType) peer(d lianav1.Direction) endpoint {
 	return t.to
 }
 
-// directions returns the directions to read from the source to match Liana's edge list in direction d.
+// directions returns the edge directions in the source that together make up Liana's list in
+// direction d. A symmetric edge type needs both directions.
 func (t comparedType) directions(d lianav1.Direction) []lianav1.Direction {
 	if t.symmetric {
 		return []lianav1.Direction{lianav1.Direction_OUT, lianav1.Direction_IN}
@@ -152,7 +155,7 @@ func (t comparedType) directions(d lianav1.Direction) []lianav1.Direction {
 	return []lianav1.Direction{d}
 }
 
-// sourceList returns the distinct, valid edges that the source has in a list.
+// sourceList reads edge list l from the source, omitting duplicate and invalid edges.
 func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, error) {
 	m := v.types[l.typeIndex]
 	var edges []edgeID
@@ -176,9 +179,9 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 	return slices.Compact(edges), nil
 }
 
-// visibleCount returns the length that edge list l should have in Liana, based on the source. It
-// excludes edges that Liana omits because a vertex is hidden or otherwise inactive. If an edge is
-// missing for any other reason, the counts differ anyway, so the result is then only an upper bound.
+// visibleCount returns the expected length of edge list l in Liana: the source's edges, minus those
+// of hidden or otherwise inactive vertices. If Liana lacks an edge for any other reason,
+// visibleCount stops early and returns an upper bound.
 func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, error) {
 	edges, err := v.sourceList(ctx, l)
 	if err != nil {

@@ -45,10 +45,11 @@ func compareRecords(a, b edgeRecord) int {
 }
 
 const (
-	// recordHeaderBytes is the size of a record in a run, without the two IDs that follow it:
-	// time [8], properties [8], order [8], typeIndex [4], len(src) [2], len(dst) [2].
+	// recordHeaderBytes is the size of a record's header in a temporary sort file. The fields and
+	// their sizes are time [8], properties [8], order [8], typeIndex [4], len(src) [2] and len(dst)
+	// [2]. The two IDs follow.
 	recordHeaderBytes = 32
-	// runBytes is the encoded size of the records that are sorted in memory at once.
+	// runBytes limits the total encoded size of the records that are sorted in memory at once.
 	runBytes = 24 << 20
 )
 

@@ -26,7 +26,7 @@ func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {
 	return s.readerFor(all), nil
 }
 
-// lookup ignores the destination type, so that it also finds rows with an unrecognized one.
+// lookup does not filter by destination type, so that it also finds rows whose type is not recognized.
 func (s *tableSource) lookup(ctx context.Context, _ comparedType, edges []edgeID) (rowReader, error) {
 	columns := &s.opts.Mapping.vertices
 	var filters []sqltable.Filter
@@ -37,7 +37,8 @@ func (s *tableSource) lookup(ctx context.Context, _ comparedType, edges []edgeID
 	return s.readerFor(rows), err
 }
 
-// listRows returns the column that holds a vertex's neighbors in direction d, and a filter for their rows.
+// listRows returns the index of the neighbor ID column, and a filter that selects a vertex's edges
+// in direction d.
 func (s *tableSource) listRows(t comparedType, d lianav1.Direction, id string) (int, sqltable.Filter) {
 	columns := &s.opts.Mapping.vertices
 	owner, neighbor := columns.src, columns.dst
@@ -67,7 +68,7 @@ func (s *redisSource) sample(ctx context.Context, n int) (rowReader, error) {
 	return &redisRows{opts: s.opts, reader: &items}, err
 }
 
-// holds reports whether the keys contain edges of type t.
+// holds reports whether the Redis keys that match k store edges of type t.
 func (k *keyMapping) holds(t comparedType) bool {
 	return k.edges != nil && k.edges.Type == t.name && k.edges.To == t.to.name
 }
@@ -97,7 +98,8 @@ func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeID
 	return &redisRows{opts: s.opts, reader: &items}, err
 }
 
-// listKey returns the Redis key of a vertex's edge list. ok is false unless one non-bitmap key holds it all.
+// listKey returns the Redis key of a vertex's edge list. ok is true only if a single key holds the
+// whole list and that key is not a bitmap.
 func (s *redisSource) listKey(t comparedType, d lianav1.Direction, id string) (kind rediskeys.Kind, name string, ok bool) {
 	var keys []*keyMapping
 	for _, key := range s.opts.keys {

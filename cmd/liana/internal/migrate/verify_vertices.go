@@ -23,8 +23,8 @@ type vertexID struct {
 }
 
 // inactiveVertices finds the vertices that are hidden, or are being hidden, unhidden or deleted.
-// Reads do not return their edges, so these cannot be compared with a source. Only inactive
-// vertices are cached: an active one may be hidden at any moment.
+// Liana does not return their edges, so those edges cannot be verified. Active vertices are not
+// cached, because they may become hidden at any moment.
 type inactiveVertices struct {
 	client lianav1.GraphClient
 	known  map[vertexID]bool
@@ -35,7 +35,8 @@ func (s *inactiveVertices) cached(vertices []vertexID) bool {
 	return slices.ContainsFunc(vertices, func(v vertexID) bool { return s.known[v] })
 }
 
-// withoutInactive removes, in place, the items with a vertex that is hidden, or is being unhidden or deleted.
+// withoutInactive filters items in place. It drops each item that refers to a vertex that is
+// hidden, or is being unhidden or deleted.
 func withoutInactive[T any](ctx context.Context, s *inactiveVertices, items []T, verticesOf func(T) []vertexID) ([]T, error) {
 	if s.known == nil || len(s.known) > maxInactive {
 		s.known = make(map[vertexID]bool)

@@ -35,7 +35,8 @@ const dialTimeout = 5 * time.Second
 
 // Client is a connection to a Redis server or cluster.
 type Client struct {
-	// client can reach every key. cluster is the same client, or nil for a standalone server.
+	// client routes each command to the right Redis node. In cluster mode, the cluster field holds
+	// the same client; otherwise it is nil.
 	client  redis.UniversalClient
 	cluster *redis.ClusterClient
 	// logf receives notices for the user, such as retries.

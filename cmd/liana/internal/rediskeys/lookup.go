@@ -24,7 +24,8 @@ func (i *Items) Next(context.Context) (*Item, error) {
 	return item, nil
 }
 
-// Lookup checks each query's member against its Redis key. It returns those found, with Value and ID set.
+// Lookup returns the queries whose Member exists in the Redis collection at Key, with Value and ID
+// filled in.
 func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item) (Items, error) {
 	replies := make([]redis.Cmder, len(queries))
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
@@ -99,8 +100,8 @@ func (c *Client) Size(ctx context.Context, kind Kind, key string) (uint64, error
 	return uint64(n.Val()), nil
 }
 
-// Scan returns the members of one key. It reads in small steps, and stops once it has at least
-// limit members. As with SSCAN, a member can appear more than once.
+// Scan returns the members of one Redis key. It reads in small steps, and stops once the number of
+// members reaches limit. As with SSCAN, a member can appear more than once.
 func (c *Client) Scan(ctx context.Context, kind Kind, key string, limit int) ([]string, error) {
 	var names []string
 	for v := (&keyScan{key: key}); ; {

@@ -18,7 +18,8 @@ type Item struct {
 	// Pattern is the index of the matching pattern, and ID is the variable part of the key.
 	Pattern int
 	ID      string
-	// Value is the member's score or hash value. A counter has a Value but no Member.
+	// Value is the member's score in a sorted set, or its value in a Redis hash. A counter has a
+	// Value but no Member.
 	Member, Value string
 	// The expiration time is in microseconds since 1970, or 0 if the key has no TTL.
 	ExpireAt int64
@@ -31,9 +32,10 @@ type Item struct {
 	After *Position
 }
 
-// Position is the progress of a Reader. Its cursors are valid for only one Redis process.
+// Position is the progress of a Reader. Its cursors become invalid if the Redis server restarts or
+// is replaced.
 type Position struct {
-	// Only restricts a rescan to the Redis Cluster hash slots that moved. Nil means all slots.
+	// Only, if non-nil, lists the Redis Cluster hash slots to rescan because they moved. Nil means all slots.
 	Only slotMap `json:"only,omitempty"`
 	// Slots records the owner of each hash slot at the start of this round. A round is one pass over all nodes.
 	Slots slotMap `json:"slots,omitempty"`
@@ -56,7 +58,8 @@ type Reader struct {
 	started  bool
 	nodes    []*redis.Client
 
-	// page holds the unfinished keys of the current SCAN page. They are processed from the end.
+	// page holds the keys from the latest SCAN reply that have not been fully read. They are
+	// processed last to first.
 	page                []*keyScan
 	pageStart, nextPage Position
 	// lastPage is set if the current node has no more pages.
@@ -64,7 +67,7 @@ type Reader struct {
 	items    []Item
 }
 
-// Read returns a Reader that starts at from, or at the beginning if from is nil.
+// Read returns a Reader that starts at the given position, or at the beginning if the position is nil.
 func (c *Client) Read(patterns []Pattern, from *Position) *Reader {
 	r := &Reader{client: c, patterns: patterns}
 	if from != nil {
@@ -73,7 +76,7 @@ func (c *Client) Read(patterns []Pattern, from *Position) *Reader {
 	return r
 }
 
-// Next returns the next item, or io.EOF. It is valid until the following call.
+// Next returns the next item, or io.EOF. The item is valid until the following call.
 func (r *Reader) Next(ctx context.Context) (*Item, error) {
 	for len(r.items) == 0 {
 		if err := r.fill(ctx); err != nil {
@@ -108,8 +111,8 @@ func (r *Reader) fill(ctx context.Context) error {
 	return r.readPage(ctx)
 }
 
-// emit turns the current chunk of v into items. Only the last item gets the position after the
-// chunk, because resuming from an earlier item must reread the chunk.
+// emit converts the chunk of members in v to items. A scan cannot resume in the middle of a chunk,
+// so every item but the last gets the start of the chunk as its resume position.
 func (r *Reader) emit(v *keyScan, before, after *Position) {
 	item := Item{Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Vanished: v.vanished, Err: v.err, After: after}
 	if v.vanished || v.err != nil {
@@ -126,7 +129,7 @@ func (r *Reader) emit(v *keyScan, before, after *Position) {
 	}
 }
 
-// readPage reads the next page of keys, and the first chunk of each.
+// readPage fetches the next page of keys with SCAN, and reads the first chunk of each key's members.
 func (r *Reader) readPage(ctx context.Context) error {
 	if !r.started {
 		if err := r.startRound(ctx, nil); err != nil {
@@ -185,8 +188,8 @@ func (r *Reader) restartNode(run string) {
 	r.pos.RunID, r.pos.Cursor, r.pos.Key, r.pos.MemberCursor, r.lastPage = run, 0, "", 0, false
 }
 
-// finishNode marks the current node as done. If the node has restarted, its member cursors were
-// invalid, so it is scanned again instead.
+// finishNode marks the current Redis node as fully scanned. If the node restarted during the scan,
+// which invalidates cursors, finishNode starts the node's scan again instead.
 func (r *Reader) finishNode(ctx context.Context) error {
 	var info *redis.StringCmd
 	err := r.client.pipeline(ctx, r.nodes[0], func(pipe redis.Pipeliner) { info = pipe.Info(ctx, "server") })
@@ -263,7 +266,7 @@ func (r *Reader) handleNodeError(ctx context.Context, err error) error {
 	return r.startRound(ctx, r.pos.Only)
 }
 
-// startRound starts a pass over all nodes. If only is non-nil, it reads only those slots.
+// startRound starts a scan of all Redis nodes. A non-nil slot map restricts the scan to those hash slots.
 func (r *Reader) startRound(ctx context.Context, only slotMap) error {
 	slots, err := r.client.slots(ctx)
 	if err != nil {

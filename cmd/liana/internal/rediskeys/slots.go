@@ -69,11 +69,12 @@ func (c *Client) slots(ctx context.Context) (slotMap, error) {
 	return newSlotMap(&owners), nil
 }
 
-// migratingMark is appended to the owner ID of a migrating slot, so that slotMap.changed always reports the slot.
+// migratingMark is appended to the owner ID of a migrating slot, so that slotMap.changed treats the
+// slot as moved.
 const migratingMark = "*"
 
-// parseOwnSlots parses the "myself" line of a CLUSTER NODES reply, which is authoritative. It
-// records the node's slots in owners, and returns those that are migrating in or out.
+// parseOwnSlots parses the "myself" line of a CLUSTER NODES reply, in which a Redis node lists its own
+// slots. It records those slots in owners, and returns the slots that are migrating to or from the node.
 func parseOwnSlots(clusterNodes string, owners *[slotCount]string) (migrating []int) {
 	for line := range strings.Lines(clusterNodes) {
 		f := strings.Fields(line)
@@ -122,7 +123,8 @@ func (m slotMap) owner(slot int) string {
 	return m[i].Owner
 }
 
-// changed returns the slots whose keys may have moved between m and a later map. The result has no owners.
+// changed returns the slots whose keys may have moved to another node between the two maps. The
+// owner fields of the result are empty.
 func (m slotMap) changed(later slotMap) slotMap {
 	var out slotMap
 	for slot := range slotCount {

@@ -17,17 +17,18 @@ const (
 	bytesPerRead   = 16 << 10 // for bitmaps
 )
 
-// member is an element of a collection. Its value is the score or hash value, if any.
+// member is an element of a Redis collection. value is its sorted set score or hash field value, if any.
 type member struct{ name, value string }
 
-// keyScan is the scan state of one key. members holds the most recent chunk.
+// keyScan is the progress of reading one Redis key in chunks. Its members field holds the latest chunk.
 type keyScan struct {
 	key, id string
 	pattern int
 	// The expiration time is in microseconds since 1970, or 0 if the key has no TTL.
 	expireAt int64
 	members  []member
-	// chunkStart and cursor are the cursors of this chunk and the next. cursor is 0 at the end.
+	// chunkStart is the cursor at which the current chunk was read. cursor locates the next chunk, or
+	// is 0 at the end.
 	chunkStart, cursor uint64
 	vanished           bool
 	err                error // an error for this key only, such as WRONGTYPE
@@ -72,8 +73,8 @@ func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind
 	}
 }
 
-// parseReply stores the members from one reply in v. Redis collections and bitmaps are never empty,
-// so if the first reply is empty and also ends the scan, the key no longer exists.
+// parseReply stores the members from one reply in v. If the first reply is empty and also ends the
+// scan, the key is marked as vanished, because Redis never stores an empty collection or bitmap.
 func (v *keyScan) parseReply(reply redis.Cmder) {
 	v.members = nil
 	v.chunkStart, v.cursor = v.cursor, 0
@@ -105,7 +106,8 @@ func (v *keyScan) parseReply(reply redis.Cmder) {
 	}
 }
 
-// parseMembers converts a scan reply. For HSCAN and ZSCAN, it consists of name and value pairs.
+// parseMembers converts a scan reply to members. If pairs is true, names and values alternate, as
+// in HSCAN and ZSCAN.
 func parseMembers(names []string, pairs bool) []member {
 	var out []member
 	if !pairs {

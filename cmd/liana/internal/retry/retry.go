@@ -1,5 +1,5 @@
-// Package retry defines the backoff for what graph/client does not retry: SQL and Redis sources, and
-// the mutation stream of an import.
+// Package retry retries SQL queries, Redis commands and the mutation stream of an import with
+// backoff. Package graph/client retries other calls itself.
 package retry
 
 import (
@@ -9,7 +9,8 @@ import (
 	"github.com/cenkalti/backoff/v5"
 )
 
-// NewBackOff returns delays that start at about 100 ms and double. With jitter, they reach 2 s.
+// NewBackOff returns an exponential backoff that starts at about 100 ms and doubles up to 2 s,
+// including jitter.
 func NewBackOff() backoff.BackOff {
 	return &backoff.ExponentialBackOff{
 		InitialInterval:     100 * time.Millisecond,
@@ -23,14 +24,14 @@ func NewBackOff() backoff.BackOff {
 type Policy struct {
 	// Retryable reports whether an error is temporary.
 	Retryable func(error) bool
-	// Timeout limits the retries. Zero means no limit.
+	// Timeout limits the total time spent retrying. Zero means no limit.
 	Timeout time.Duration
 	// OnFirstRetry, if non-nil, receives the error that causes the first retry.
 	OnFirstRetry func(error)
 }
 
-// Do calls op until it succeeds or the policy gives up, and returns its last error. If ctx is
-// canceled between attempts, Do returns the cause.
+// Do calls op until it succeeds or the policy gives up, and returns op's last error. If ctx is
+// canceled between attempts, Do returns context.Cause(ctx).
 func (p Policy) Do(ctx context.Context, op func() error) error {
 	attempt := func() (struct{}, error) {
 		err := op()

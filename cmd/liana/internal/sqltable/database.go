@@ -44,12 +44,14 @@ type dialect interface {
 	// NULL or 0 for invalid dates. Other columns are unchanged. zoneless reports that the column
 	// type has no time zone.
 	toMicros(column, sqlType string) (expression string, zoneless bool)
-	// argument converts a column's text value to a query argument that compares exactly.
+	// argument converts a value that was read as text to a query argument that equals the stored
+	// value exactly.
 	argument(sqlType string, value []byte) (any, error)
-	// lookupArgument is like argument, but for a test of equality with arbitrary text. It fails if
-	// the column cannot hold the value.
+	// lookupArgument converts arbitrary text to a query argument for an equality test on a column of
+	// type sqlType. It fails if such a column cannot hold the value.
 	lookupArgument(sqlType, value string) (any, error)
-	// bytewise returns an expression for a column that distinguishes case, accents and trailing spaces.
+	// bytewise wraps a column in an SQL expression so that comparisons distinguish case, accents and
+	// trailing spaces.
 	bytewise(column, sqlType string) string
 	// uniqueKeysQuery selects (index, column, type, nullable) for the unique indexes of a table,
 	// starting with the primary key.
@@ -90,7 +92,7 @@ func Open(ctx context.Context, address *url.URL, password, timeZone string, logf
 	return d, nil
 }
 
-// Zone returns the time zone that is assumed for columns without one.
+// Zone returns the time zone that is assumed for date columns that do not store a time zone.
 func (d *Database) Zone(ctx context.Context) (string, error) {
 	return d.queryValue(ctx, d.timeZoneQuery())
 }

@@ -39,7 +39,7 @@ func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, e
 	return strconv.ParseUint(text, 10, 64)
 }
 
-// Distinct is like Count, but returns up to limit of the distinct values themselves, as text.
+// Distinct is like Count, but returns the distinct values themselves, as text. limit caps their number.
 func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit int) ([]string, error) {
 	where, args, err := t.where(filter)
 	if err != nil || where == "" {
@@ -55,9 +55,9 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 	return values, nil
 }
 
-// where returns the condition that a row matches any of the filters, or "" if no row can match. An
-// inexact column type is an error, because a lookup could miss existing rows and a repair would
-// then delete their edges.
+// where returns an SQL condition for the rows that match any of the filters, or "" if no row can
+// match. It fails if a column's type cannot be compared exactly. A lookup on such a column could
+// miss existing rows, and a repair would then delete their edges.
 func (t *Table) where(filters ...Filter) (condition string, args []any, err error) {
 	var alternatives []string
 nextFilter:
@@ -74,7 +74,7 @@ nextFilter:
 			if err != nil {
 				continue nextFilter // The column cannot hold this value.
 			}
-			// Only the plain comparison can use an index.
+			// Compare the column twice: the plain comparison can use an index, and the bytewise one is exact.
 			for _, operand := range slices.Compact([]string{name, t.db.bytewise(name, sqlType)}) {
 				extended = append(extended, arg)
 				terms = append(terms, operand+" = "+t.db.placeholder(len(extended)))

@@ -97,7 +97,8 @@ func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
 	return nil, errInexactType
 }
 
-// lookupArgument also accepts TEXT and ENUM columns, whose sort order is unsuitable for pagination.
+// lookupArgument is like argument, but also accepts TEXT and ENUM columns. Their sort order is
+// unsuitable for pagination, but a lookup needs only equality.
 func (d mysqlDialect) lookupArgument(sqlType, value string) (any, error) {
 	if hasCollation(sqlType) {
 		return value, nil

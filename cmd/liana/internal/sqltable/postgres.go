@@ -44,7 +44,8 @@ func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {
 	return "(" + strings.Join(key, ", ") + ") > (" + strings.Join(placeholders, ", ") + ")", values
 }
 
-// toMicros uses the session's time zone for types without one, and maps infinity to NULL.
+// toMicros returns a SQL expression that converts the column to Unix microseconds. Values without a
+// time zone use the session's time zone, and infinity becomes NULL.
 func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
 	switch sqlType {
 	case "TIMESTAMP", "TIMESTAMPTZ", "DATE":
@@ -85,7 +86,8 @@ func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
 	return d.argument(sqlType, []byte(value))
 }
 
-// bytewise returns the column, because equality is bytewise in the default collations.
+// bytewise returns the column unchanged, because PostgreSQL's default collations already test
+// equality byte by byte.
 func (postgresDialect) bytewise(column, _ string) string { return column }
 
 func (postgresDialect) uniqueKeysQuery() string {

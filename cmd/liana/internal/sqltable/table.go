@@ -16,8 +16,8 @@ var errInexactType = errors.New("the column type cannot be compared exactly")
 // Column is a column to read.
 type Column struct {
 	Name string
-	// IsTime converts dates to microseconds since 1970. Invalid dates, such as '0000-00-00' and
-	// infinity, become 0 or NULL.
+	// IsTime, if true, causes dates in the column to be read as microseconds since 1970. Invalid
+	// dates, such as '0000-00-00' and infinity, become 0 or NULL.
 	IsTime bool
 }
 
@@ -96,8 +96,8 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) error {
 	return rows.Close()
 }
 
-// findKey selects the first unique key whose columns are NOT NULL and compare exactly. With any
-// other key, rows could be lost between pages.
+// findKey selects the key to paginate by: the first unique key whose columns are NOT NULL and
+// support exact comparison. With any other key, pagination could skip rows.
 func (t *Table) findKey(ctx context.Context) error {
 	type part struct{ name, kind string }
 	keys := make(map[string][]part)

@@ -10,7 +10,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// Caller is a measure.Worker that executes the operations of a stream on a session.
+// Caller is a measure.Worker that takes operations from a generated workload and sends them to the
+// system under test.
 type Caller struct {
 	session target.Session
 	stream  *workload.Stream
@@ -99,8 +100,8 @@ func resize[T any](s []T, n int) []T {
 	return s[:n]
 }
 
-// Pool is a set of workers that send requests to one system. Their operation streams continue
-// across rounds, so that no round repeats earlier writes.
+// Pool is a set of workers that send requests to one system. In each benchmark round, a worker
+// continues its sequence of operations, so that it does not repeat the writes of earlier rounds.
 type Pool struct {
 	Callers     []*Caller
 	Workers     []measure.Worker

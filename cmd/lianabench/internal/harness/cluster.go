@@ -9,7 +9,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
-// defaultClusterShards is fixed so that the compared clusters differ only in nodes and voters.
+// defaultClusterShards is the same for all cluster sizes, so that the compared clusters differ only
+// in their numbers of nodes and voters.
 const defaultClusterShards = 4
 
 // StartCluster starts and registers a Liana cluster. If shards is 0, the cluster has four shards.

@@ -72,7 +72,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	return nil
 }
 
-// runRound applies the load to one entry and accumulates the results.
+// runRound runs one benchmark round against the system of e and accumulates the results.
 func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round int) error {
 	var live atomic.Int64
 	load := c.Load
@@ -121,8 +121,8 @@ func (c *Comparison) result() report.Comparison {
 	return out
 }
 
-// maxPositiveShareGap is the largest plausible difference, between systems with the same data, in
-// the fraction of lookups and writes that found or changed an edge.
+// maxPositiveShareGap is the largest plausible difference in PositiveShare between systems that hold the
+// same data. PositiveShare is the fraction of lookups and writes that found or changed an edge.
 const maxPositiveShareGap = 0.1
 
 // addWarnings notes conditions that make a comparison unreliable.
@@ -141,7 +141,8 @@ func (h *Harness) addWarnings(c *report.Comparison) {
 	}
 }
 
-// MeasureDuring measures an open-loop load of rate calls per second while the function do runs.
+// MeasureDuring applies and measures an open-loop load until the callback returns. The rate is in
+// calls per second.
 func (h *Harness) MeasureDuring(
 	ctx context.Context, rate float64, callers *Pool, label string, do func(context.Context) error) (*measure.Result, error,
 ) {
@@ -152,7 +153,7 @@ func (h *Harness) MeasureDuring(
 	return runLoadDuring(ctx, measure.Load{Duration: 2 * time.Second, Rate: rate, Progress: &live}, callers, do)
 }
 
-// runLoadDuring repeats the load until do returns, and merges the results.
+// runLoadDuring repeats the load until the callback returns, and merges the results.
 func runLoadDuring(
 	ctx context.Context, load measure.Load, callers *Pool, do func(context.Context) error) (*measure.Result, error,
 ) {

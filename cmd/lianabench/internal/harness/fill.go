@@ -19,8 +19,8 @@ const (
 	FillBatchSize = 1000
 )
 
-// Fill writes all edges that next emits to s. It returns the number of new edges and the elapsed
-// time. The label and total are used only to display progress.
+// Fill loads system s with the edges produced by the next function. It returns the number of new
+// edges and the elapsed time. The label and total are used only to display progress.
 func (h *Harness) Fill(
 	ctx context.Context, s *System, label string, total int, next func(emit func(workload.Edge) error) error) (int, time.Duration, error,
 ) {
@@ -47,7 +47,8 @@ func (h *Harness) Fill(
 	return int(created.Load()), time.Since(start), sendErr
 }
 
-// sendBatches sends the edges that next emits to the channel in batches, and then closes the channel.
+// sendBatches groups the edges produced by the next function into batches, sends them on the
+// channel and then closes the channel.
 func sendBatches(ctx context.Context, batches chan<- []workload.Edge, next func(emit func(workload.Edge) error) error) error {
 	defer close(batches)
 	batch := make([]workload.Edge, 0, FillBatchSize)
@@ -90,7 +91,7 @@ func writeBatches(ctx context.Context, s *System, batches <-chan []workload.Edge
 	return nil
 }
 
-// Preload writes the initial graph of a mix, if it has one, and verifies the edge count.
+// Preload writes the workload's initial graph, if any, to s and verifies the edge count.
 func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error {
 	if m.Graph == nil {
 		return nil

@@ -80,7 +80,8 @@ func (h *Harness) Notef(format string, args ...any) {
 	h.Report.Notes = append(h.Report.Notes, fmt.Sprintf(format, args...))
 }
 
-// Start starts and registers the named system with an empty store. The lists argument sets target.Options.Lists.
+// Start starts and registers the named system with an empty store. If lists is true, Redis and
+// PostgreSQL also maintain time-ordered edge lists.
 func (h *Harness) Start(ctx context.Context, name string, lists bool) (*System, error) {
 	dir, err := h.NewDir(name)
 	if err != nil {

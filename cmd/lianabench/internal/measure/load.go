@@ -43,7 +43,7 @@ type Load struct {
 	// Poisson selects exponentially distributed arrival intervals instead of constant ones.
 	Poisson bool
 	Seed    uint64
-	// Progress, if non-nil, is increased by the units of each measured operation.
+	// Progress, if non-nil, is increased by the Outcome.Units of each measured operation.
 	Progress *atomic.Int64
 }
 
@@ -147,8 +147,8 @@ func contextEnded(ctx context.Context) bool {
 	return ctx.Err() != nil
 }
 
-// grace returns how long after the end a response still counts. An open loop must include late
-// responses, or it would understate tail latency.
+// grace returns how long after the measurement period a response is still recorded. An open-loop
+// load must include late responses, or it would understate tail latency.
 func (r *run) grace() time.Duration {
 	if r.schedule != nil {
 		return r.load.Duration
@@ -175,7 +175,8 @@ func (r *run) next(ctx context.Context) (time.Time, bool) {
 	return due, true
 }
 
-// schedule assigns the start times of an open loop to whichever worker is free.
+// schedule generates the start times of the operations in an open-loop load. Each time goes to
+// whichever worker is free.
 type schedule struct {
 	mu   sync.Mutex
 	next time.Time
@@ -191,8 +192,8 @@ func newSchedule(l Load, start time.Time) *schedule {
 	return s
 }
 
-// take waits for the next scheduled time before end and returns it. Overdue times are returned
-// immediately, until the grace period is over.
+// take waits until the next operation is due and returns its scheduled time. It returns false if no
+// more operations are scheduled before end, or if the current time is past end + grace.
 func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration) (time.Time, bool) {
 	if time.Now().After(end.Add(grace)) {
 		return time.Time{}, false

@@ -61,8 +61,8 @@ func SelfCPU() time.Duration {
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// ProcessTree returns pids followed by their descendants. It reads the kernel's lists of children,
-// because procfs can find them only by scanning every process on the machine.
+// ProcessTree returns pids followed by their descendants. It reads each process's children directly
+// from /proc, because package procfs would have to scan every process on the machine.
 func ProcessTree(pids []int) []int {
 	all := slices.Clone(pids)
 	for i := 0; i < len(all); i++ {
@@ -79,8 +79,9 @@ func ProcessTree(pids []int) []int {
 	return all
 }
 
-// cpuTime returns the larger of two measurements. Scheduler statistics have nanosecond resolution
-// but omit exited threads. Process ticks are coarse but include exited threads and reaped children.
+// cpuTime measures the CPU time of proc in two ways and returns the larger value. Scheduler
+// statistics have nanosecond resolution but omit exited threads. Process ticks are coarse but
+// include exited threads and reaped children.
 func cpuTime(proc procfs.Proc) time.Duration {
 	var scheduled, ticks time.Duration
 	threads, _ := procfs.AllThreads(proc.PID) // The process may have exited.
@@ -101,8 +102,8 @@ type Sampler struct {
 	peak       atomic.Uint64
 }
 
-// sampleInterval keeps the overhead low. Sampling three nodes five times per second costs about 4%
-// of two cores.
+// sampleInterval is the time between memory samples. It is long because sampling three nodes five
+// times per second costs about 4% of two cores.
 const sampleInterval = time.Second
 
 // StartSampler starts sampling pids and their descendants. The caller must call Stop.

@@ -87,7 +87,7 @@ func (r *Result) Rate() float64 {
 	return float64(r.Units) / r.Elapsed.Seconds()
 }
 
-// All returns the latencies of all kinds together.
+// All returns one histogram with the latencies of all kinds of operations.
 func (r *Result) All() *hdrhistogram.Histogram {
 	all := NewHistogram()
 	for _, h := range r.Kinds {
@@ -119,8 +119,8 @@ func SpreadOf(values []float64) Spread {
 	return Spread{Median: median, Min: v[0], Max: v[len(v)-1]}
 }
 
-// RatioOf returns the spread of a[i]/b[i], skipping zero denominators. Pairing rounds cancels out
-// temporary slowdowns that affect both systems.
+// RatioOf returns the median and range of a[i]/b[i], skipping zero denominators. Dividing results
+// from the same benchmark round cancels out temporary slowdowns that affect both systems.
 func RatioOf(a, b []float64) Spread {
 	var ratios []float64
 	for i := range min(len(a), len(b)) {

@@ -8,14 +8,16 @@ import (
 // OverloadPhase holds the results of one overload workload and of the point reads that ran alongside it.
 type OverloadPhase struct {
 	Name string `json:"name"`
-	// Goodput is the work per second done by calls that fully succeeded in time. Unit names the unit of work.
+	// Goodput is the throughput per second, counting only calls that fully succeeded before their
+	// timeout. Unit names what is counted, such as "likes".
 	Goodput float64 `json:"goodput"`
 	Unit    string  `json:"unit"`
 	// ShareOfPeak is Goodput divided by the highest goodput of the phases with the same unit.
 	ShareOfPeak float64 `json:"share_of_peak"`
 	Calls       Calls   `json:"calls"`
 	Reads       Calls   `json:"point_reads"`
-	// LeaderChanges is the number of Raft terms that began in data shards, or nil if unknown.
+	// LeaderChanges is how much the Raft terms of all data shards increased in total during the
+	// phase, or nil if unknown.
 	LeaderChanges *int `json:"leader_changes"`
 }
 

@@ -60,7 +60,8 @@ type Cell struct {
 	// PerRound holds the throughput of each round. Rate is their median and range.
 	PerRound []float64      `json:"per_round"`
 	Rate     measure.Spread `json:"rate"`
-	// Ratio is the throughput of the first cell divided by that of this cell, per round.
+	// Ratio is the throughput of the first system in the comparison divided by that of this system,
+	// computed for each round.
 	Ratio   measure.Spread     `json:"first_to_this"`
 	Latency []measure.Quantile `json:"latency"`
 	Kinds   []KindLatency      `json:"kinds,omitempty"`
@@ -77,7 +78,7 @@ type Cell struct {
 	Missed        int64   `json:"missed,omitempty"`
 }
 
-// KindLatency is the latency of one kind of operation in a mix.
+// KindLatency is the latency of one kind of operation in a mixed workload.
 type KindLatency struct {
 	Kind  string  `json:"kind"`
 	Calls int64   `json:"calls"`
@@ -103,7 +104,8 @@ type Curve struct {
 	Points      []Point `json:"points"`
 }
 
-// Point compares operations on a list of one length with those on a small reference list.
+// Point holds the cost of each operation on an edge list of a given length, compared with its cost
+// on a small reference list.
 type Point struct {
 	Edges int      `json:"edges"`
 	Small int      `json:"small_list_edges"`
@@ -117,7 +119,8 @@ type OpCost struct {
 	Calls int64   `json:"calls"`
 	P50   float64 `json:"p50_us"`
 	P99   float64 `json:"p99_us"`
-	// SmallP50 and SmallP99 are the latencies on the reference list. Ratio is P50 / SmallP50.
+	// SmallP50 and SmallP99 are the latencies of the same operation on a small reference list. Ratio
+	// is P50 / SmallP50.
 	SmallP50 float64 `json:"small_p50_us"`
 	SmallP99 float64 `json:"small_p99_us"`
 	Ratio    float64 `json:"ratio"`
@@ -135,7 +138,7 @@ type Size struct {
 	Likes    int     `json:"likes"`
 	LoadRate float64 `json:"load_rate"`
 	Parts    []Part  `json:"parts"`
-	// PerLike is the total size of the parts that are not excluded, divided by Likes.
+	// PerLike is the disk usage in bytes per like. It omits the parts that are marked Excluded.
 	PerLike      float64 `json:"bytes_per_like"`
 	PeakResident uint64  `json:"peak_resident_bytes"`
 }

@@ -107,7 +107,8 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 	t.writeTable("  by operation", "  system\toperation\tcalls\tp50\tp99", rows)
 }
 
-// errorSummary describes failed and missed calls. It is empty if there were none.
+// errorSummary describes the calls that failed or were scheduled but never started. It returns ""
+// if there were none.
 func (c *Cell) errorSummary() string {
 	var s []string
 	if c.Errors > 0 {

@@ -56,8 +56,9 @@ cache saves in the feed mix. The run takes about three minutes.`,
 			if c.Liana.Addr != "" {
 				return errors.New("--liana-addr: this command starts its own gateways and Redis; remove the flag")
 			}
-			// This process has a tiny live heap, so gRPC allocations would trigger constant garbage
-			// collection. The direct Redis client does not allocate and is unaffected.
+			// Collect garbage less often. This process has a tiny live heap, so gRPC allocations would
+			// trigger constant collections. The Redis client that serves as the baseline does not
+			// allocate and is unaffected.
 			debug.SetGCPercent(1000)
 			return harness.Run(&c, "Liana benchmark: cache", cmd.OutOrStdout(), func(h *harness.Harness) error {
 				run.h, run.ids = h, ids
@@ -87,8 +88,8 @@ type cacheBackends struct {
 	redisAddr string
 }
 
-// startBackends starts Redis and a storage node that publishes its changes to it. The same Redis
-// server holds the data of the direct client.
+// startBackends starts Redis and a storage node that publishes changes to Redis. The same Redis
+// server holds the data for the baseline, which reads Redis without a gateway.
 func (r *cacheScenario) startBackends(ctx context.Context) (backends cacheBackends, err error) {
 	if backends.redis, err = r.h.Start(ctx, "redis-bitmap", false); err != nil {
 		return backends, err
@@ -178,8 +179,9 @@ const cacheCallers = 16
 // gateway needs them to check that cached entries are fresh, and bypasses the cache until it has them.
 const positionPollDelay = time.Second
 
-// warm fills the caches by reading all data several times. The gateway first fetches each slot's
-// latest change sequence number. Later reads populate Redis, and then its in-memory cache.
+// warm fills the caches by reading all data several times. The first pass only makes the gateway
+// fetch the sequence numbers that it needs to check freshness. Later passes populate Redis and then
+// the gateway's in-memory cache.
 func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	for range 4 {
 		if err := errors.Join(r.readAll(ctx, s), sleep(ctx, positionPollDelay)); err != nil {
@@ -189,7 +191,7 @@ func (r *cacheScenario) warm(ctx context.Context, s *harness.System) error {
 	return nil
 }
 
-// readAll reads each user's list and each note's count once.
+// readAll reads the likes of each user and the like count of each note once.
 func (r *cacheScenario) readAll(ctx context.Context, s *harness.System) error {
 	session, err := s.Session(ctx)
 	if err != nil {
@@ -281,7 +283,8 @@ func (n *noteReader) Run(ctx context.Context) (measure.Outcome, error) {
 	return measure.Outcome{Units: 1}, n.session.CountEdges(ctx, true, []uint64{n.note}, n.count[:])
 }
 
-// measureHotNote counts the Redis and storage reads that 64 readers of one note cause.
+// measureHotNote has 64 clients read the same note through a gateway, and counts the reads that
+// reach Redis and storage.
 func (r *cacheScenario) measureHotNote(ctx context.Context, gateway *harness.System) error {
 	const readers = 64
 	var workers []measure.Worker
@@ -381,7 +384,7 @@ func suspend(ctx context.Context, s *harness.System, duration time.Duration) err
 	return sleep(ctx, duration)
 }
 
-// measureFeed runs the feed mix through a gateway and counts the reads that reach storage.
+// measureFeed runs the "feed" workload through a gateway and counts the reads that reach storage.
 func (r *cacheScenario) measureFeed(ctx context.Context) error {
 	backends, err := r.startBackends(ctx)
 	if err != nil {

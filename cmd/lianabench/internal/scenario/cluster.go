@@ -103,8 +103,9 @@ func (r *clusterScenario) run(ctx context.Context) error {
 	return r.h.RunSteps(ctx, selected)
 }
 
-// measureWrites compares durable writes with one and three voters per shard. The three-node cluster
-// with one voter isolates the cost of replication from that of sharing the machine.
+// measureWrites compares durable writes with one and three voters per shard. It also measures three
+// nodes without replication, to separate the cost of replication from the cost of running three
+// nodes on one machine.
 func (r *clusterScenario) measureWrites(ctx context.Context) error {
 	mix, err := workload.NewMix("write", r.h.Config.Seed, 1_000_000, 1_000_000, r.ids)
 	if err != nil {
@@ -152,7 +153,8 @@ func (r *clusterScenario) measureFailover(ctx context.Context) error {
 }
 
 func (r *clusterScenario) timeFailover(ctx context.Context, c *target.Cluster, round uint64) (time.Duration, error) {
-	// Writes go through a surviving node. The writes before the crash establish its connections.
+	// Send the writes through a node that will not be killed. Write once before the crash, so that
+	// this node is already connected to the others.
 	victim, err := c.NodeWithMostLeaders(ctx)
 	if err != nil {
 		return 0, err
@@ -168,7 +170,8 @@ func (r *clusterScenario) timeFailover(ctx context.Context, c *target.Cluster, r
 	return elapsed, errors.Join(err, c.RestartNode(ctx, victim))
 }
 
-// writeToAllShards adds one like per writer and returns the time until the last one succeeded.
+// writeToAllShards concurrently adds likes from enough users to reach every shard, and returns the
+// time until all writes have finished.
 func (r *clusterScenario) writeToAllShards(
 	ctx context.Context, c *target.Cluster, gateway int, note uint64) (time.Duration, error,
 ) {
@@ -190,8 +193,8 @@ func (r *clusterScenario) writeToAllShards(
 	return time.Since(start), errors.Join(errs...)
 }
 
-// measureMoves compares read latency at a fixed rate in a stable four-node cluster with the latency
-// while one node is drained and reactivated.
+// measureMoves measures read latency at a fixed request rate in a four-node cluster. It compares
+// normal operation with a period in which one node is drained and reactivated.
 func (r *clusterScenario) measureMoves(ctx context.Context) error {
 	mix, err := workload.NewMix("has", r.h.Config.Seed, r.plan.graphUsers, 1_000_000, r.ids)
 	if err != nil {

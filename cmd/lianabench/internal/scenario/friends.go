@@ -22,7 +22,7 @@ type friendsConfig struct {
 	load                   measure.Load
 }
 
-// likingFriendInterval is the ratio of all followed users to those who like the popular note.
+// likingFriendInterval specifies that one in this many followed users likes the popular note.
 const likingFriendInterval = 5
 
 func newFriendsCommand() *cobra.Command {
@@ -58,7 +58,8 @@ of every result is verified.`,
 	return cmd
 }
 
-// friendsReader is a measure.Worker that repeats one intersection and checks its size.
+// friendsReader is a measure.Worker that repeatedly counts a user's friends who like a note, and
+// verifies the count.
 type friendsReader struct {
 	target.FriendsQuerier
 	user, note uint64
@@ -88,7 +89,8 @@ func runFriends(ctx context.Context, h *harness.Harness, c *friendsConfig, ids w
 	if err := growList(ctx, h, s, note, c.edges, time.Now().Add(30*time.Minute)); err != nil {
 		return err
 	}
-	// The user follows a sample of the note's likers, spread over the whole list, and some users with no likes.
+	// Choose the users to follow. Some are picked at even intervals from the note's list of likers,
+	// and the others have no likes.
 	followed := make([]uint64, c.follows)
 	for i := range followed {
 		at := firstExtraEdge + i

@@ -36,19 +36,21 @@ type prober struct {
 
 const (
 	pageSize = 20
-	// probeBlocks is the number of times that each operation alternates between the lists.
+	// probeBlocks is how many times the measurement of an operation alternates between the large list
+	// and the small list.
 	probeBlocks = 10
 	// blockTime limits each series of consecutive calls on one list, so slow operations get fewer samples.
 	blockTime = 200 * time.Millisecond
-	// firstExtraEdge is the index of the first temporary edge. No list grows this long.
+	// firstExtraEdge is the index at which the numbering of temporary edges starts. It exceeds the
+	// length of every list, so temporary edges never collide with preloaded ones.
 	firstExtraEdge = 1 << 27
 )
 
 // probeFunc makes one call and returns an error if the result is incorrect.
 type probeFunc func(list *probedList, rng *rand.Rand) error
 
-// probeOp is an operation to time. The optional before and after functions are not timed. They keep
-// the length of the list constant across writes.
+// probeOp is an operation to time. Its optional before and after hooks are not timed. Write
+// operations use the hooks to keep the length of the list constant.
 type probeOp struct {
 	name    string
 	before  probeFunc
@@ -68,7 +70,8 @@ func (p *prober) operations() []probeOp {
 		{name: "delete", before: p.add, call: p.del, isWrite: true},
 	}
 	if p.large.star.In {
-		// Skip "has edge". It reads a user's likes, so it would not exercise the large list of a note's likers.
+		// Skip the "has edge" operation. It reads the list of notes that a user likes, but the list
+		// being measured holds the users who like a note.
 		return all[1:]
 	}
 	return all
@@ -155,7 +158,7 @@ func (op *probeOp) runOnce(list *probedList, rng *rand.Rand) (time.Duration, err
 	return elapsed, err
 }
 
-// has looks up an edge that exists with probability 0.5.
+// has looks up a random edge. Half of the lookups are for edges that do not exist.
 func (p *prober) has(list *probedList, rng *rand.Rand) error {
 	found := rng.IntN(2) == 0
 	e := list.star.Edge(rng.IntN(list.edges))
@@ -216,7 +219,8 @@ func (p *prober) window(list *probedList, _ *rand.Rand) error {
 	return checkCount(n, to-from)
 }
 
-// add inserts a temporary edge, which del removes. Each such edge has a different peer ID.
+// add inserts a temporary edge, which the del method removes later. Each temporary edge connects to
+// a different vertex.
 func (p *prober) add(list *probedList, _ *rand.Rand) error {
 	changed, err := p.session.AddEdge(p.ctx, list.extraEdge(list.added))
 	if err == nil && !changed {
@@ -234,7 +238,7 @@ func (p *prober) del(list *probedList, _ *rand.Rand) error {
 	return err
 }
 
-// extraEdge returns the ith temporary edge. Its zero time stands for the current time.
+// extraEdge returns temporary edge number i. Its Time is 0, so it gets the current time when it is written.
 func (p *probedList) extraEdge(i int) workload.Edge {
 	e := p.star.Edge(firstExtraEdge + i)
 	e.Time = 0

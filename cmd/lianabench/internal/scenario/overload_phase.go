@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// overloadVertices is the number of users, and of notes, from which writers draw uniformly.
+	// overloadVertices is both the number of users and the number of notes. Writers pick a user and a
+	// note uniformly at random.
 	overloadVertices = 1_000_000
 	// seedUsers is the number of users loaded before a phase. User i likes note i, and point reads
 	// look up those likes. In a traversal phase, each user has traversalDegree likes.
@@ -123,8 +124,8 @@ func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, e
 	return result, err
 }
 
-// write sends batches until ctx ends. Only a rejected batch is sent again: one that timed out may
-// have been applied, and repeating it would count cheap duplicates as goodput.
+// write sends batches until ctx ends. It retries rejected batches, but not batches that timed out. Those
+// may already have been applied, and retrying them would inflate goodput with cheap no-op writes.
 func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callRecorder) error {
 	session, err := p.cluster.Session(ctx)
 	if err != nil {
@@ -209,7 +210,8 @@ func newCallRecorder(start, end time.Time) *callRecorder {
 	return &callRecorder{start: start, end: end, latency: measure.NewHistogram()}
 }
 
-// do makes a call and records its result. The timeout and latency are measured from the scheduled time, due.
+// do makes a call and records its result. The timeout and latency are measured from the call's
+// scheduled start (due) instead of its actual start.
 func (r *callRecorder) do(
 	ctx context.Context, due time.Time, timeout time.Duration, call func(context.Context) error,
 ) (retryDelay time.Duration, rejected bool) {

@@ -116,7 +116,8 @@ func (w *rawWriter) Run(context.Context) (measure.Outcome, error) {
 	return measure.Outcome{Units: rawBatch}, errors.Join(err, b.Close())
 }
 
-// set writes a key of direction (1 byte), vertex (8) and peer (8), with the time (8) as its value.
+// set adds one edge to b. The key is direction (1 byte), vertex (8 bytes) and peer (8 bytes). The
+// value is the edge's time (8 bytes).
 func (w *rawWriter) set(b kv.Batch, direction byte, vertex, peer uint64) error {
 	w.key = append(w.key[:0], direction)
 	w.key = binary.BigEndian.AppendUint64(w.key, vertex)

@@ -106,7 +106,7 @@ func (c *runConfig) check() error {
 	return nil
 }
 
-// setDefaultSizes applies the mix's defaults for --users and --notes.
+// setDefaultSizes applies the selected workload's defaults for --users and --notes.
 func (c *runConfig) setDefaultSizes() {
 	if c.users == 0 {
 		c.users = map[string]int{"has": 8000, "count": 8000, "feed": 100_000, "linkbench": 100_000}[c.mix]
@@ -137,7 +137,7 @@ func (c *runConfig) run(cmd *cobra.Command) error {
 	})
 }
 
-// compareMix starts and preloads the systems, and compares them on the mix.
+// compareMix starts and preloads the systems, and compares them under the given workload.
 func compareMix(ctx context.Context, h *harness.Harness, mix *workload.Mix, c *runConfig) error {
 	comparison := &harness.Comparison{
 		Name: mix.Name, Description: c.description(), Unit: unitOf(mix.Name), Rounds: c.rounds,
@@ -162,7 +162,7 @@ func compareMix(ctx context.Context, h *harness.Harness, mix *workload.Mix, c *r
 	return h.Compare(ctx, comparison)
 }
 
-// unitOf returns the unit of throughput for a mix.
+// unitOf returns the unit in which the throughput of the named workload is reported.
 func unitOf(mix string) string {
 	switch mix {
 	case "write", "hot":

@@ -197,7 +197,7 @@ func (s *suite) membership(ctx context.Context) error {
 		&harness.Entry{Label: "redis SISMEMBER", System: all[1], Mix: mix, Callers: callers}))
 }
 
-// startPreloaded starts the systems and loads the initial graph of the mix into each.
+// startPreloaded starts the systems and loads the workload's initial graph into each.
 func (s *suite) startPreloaded(ctx context.Context, mix *workload.Mix, names ...string) ([]*harness.System, error) {
 	all, err := s.startAll(ctx, mix.Lists, names...)
 	if err != nil {
@@ -211,7 +211,8 @@ func (s *suite) startPreloaded(ctx context.Context, mix *workload.Mix, names ...
 	return all, nil
 }
 
-// compareMix compares the durable systems on a mix of reads and writes.
+// compareMix runs the named read/write workload on the systems that persist their writes, and
+// compares the results.
 func (s *suite) compareMix(ctx context.Context, name string) error {
 	const callers = 32
 	mix, err := s.newMix(name, s.plan.graphUsers)
@@ -273,8 +274,8 @@ func (s *suite) noteList(ctx context.Context) error {
 	return measureList(ctx, s.h, system, s.listConfig([]int{s.plan.celebrity}), s.ids, true)
 }
 
-// sizeAndRestart measures disk usage and restart time. It measures Liana once per ID distribution,
-// and the other systems with a smaller data set.
+// sizeAndRestart measures disk usage and restart time. Liana is measured once for each distribution
+// of vertex IDs. The other systems are measured with a smaller data set.
 func (s *suite) sizeAndRestart(ctx context.Context) error {
 	c := sizeConfig{Config: *s.h.Config, likes: s.plan.likes, shape: 0.9, budget: s.plan.budget}
 	var errs []error

@@ -38,7 +38,7 @@ type LianaOptions struct {
 	UUIDs bool
 	// RequestIDs sends a request ID with each write, as applications do by default.
 	RequestIDs bool
-	// DisableRetries returns every rejected call to the scenario.
+	// DisableRetries turns off client retries, so that the benchmark sees every rejection by the server.
 	DisableRetries bool
 	// Args holds extra arguments for "lianad start".
 	Args []string
@@ -207,7 +207,8 @@ func (s *lianaServer) Session(context.Context) (Session, error) {
 	return newLianaSession(lianav1.NewGraphClient(conn), s.opts), nil
 }
 
-// lineMatcher is an io.Writer that sends the submatches of the first matching line to found.
+// lineMatcher is an io.Writer that looks for the first line that matches pattern, and sends its
+// submatches on the found channel.
 type lineMatcher struct {
 	pattern *regexp.Regexp
 	found   chan []string

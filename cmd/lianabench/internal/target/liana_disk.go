@@ -12,7 +12,8 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
-// Key prefixes that divide disk usage into parts. They must match graph/internal/codec.
+// These key prefixes are used to break down disk usage by kind of data. They must match
+// graph/internal/codec.
 const (
 	localRows = 0xFFF0 // start of the shard-local keys; user data sorts before it
 	changeLog = 'c'
@@ -50,7 +51,7 @@ func (s *lianaServer) measureDisk() (parts []DiskPart, err error) {
 	return append(parts, DiskPart{Name: "Raft log", Bytes: log, Excluded: true}), nil
 }
 
-// stateParts compacts a state store and returns the size of each part.
+// stateParts compacts the Pebble store at path and returns its disk usage by kind of data.
 func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	store, err := pebblekv.Open(path, pebblekv.Options{Merger: graph.Merger()})
 	if err != nil {

@@ -7,11 +7,11 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// FriendsQuerier is implemented by servers that can intersect follows with likes.
+// FriendsQuerier is implemented by servers that can count how many of a user's friends like a note.
 type FriendsQuerier interface {
 	// Follow adds follow edges from user to at most 10,000 others.
 	Follow(ctx context.Context, user uint64, others []uint64) error
-	// CountFriendsWhoLiked returns how many of the users that user follows like the note.
+	// CountFriendsWhoLiked counts the users who are followed by the given user and like the note.
 	CountFriendsWhoLiked(ctx context.Context, user, note uint64) (int, error)
 }
 

@@ -26,7 +26,8 @@ edges:
 // keeps them as integers.
 type idFormat struct{ uuids bool }
 
-// format returns the API's ID. A UUID consists of a hash of id followed by id itself.
+// format converts id to the string that the API expects. In UUID mode, the string consists of a
+// hash of id followed by id itself.
 func (f idFormat) format(id uint64) string {
 	if !f.uuids {
 		return lianav1.FormatID(id)
@@ -51,7 +52,8 @@ func (f idFormat) parse(id string) (uint64, error) {
 	return strconv.ParseUint(id[19:23]+id[24:], 16, 64)
 }
 
-// batch returns ids for either the string field or the packed field of a request.
+// batch converts ids for a request. It returns them as strings in UUID mode, and as integers
+// otherwise. The other result is nil.
 func (f idFormat) batch(ids []uint64) (texts []string, packed []uint64) {
 	if !f.uuids {
 		return nil, ids

@@ -21,8 +21,8 @@ func RetryDelay(err error) (time.Duration, bool) {
 	return 0, false
 }
 
-// Traverse walks four hops from a user through any node, alternating between liked notes and
-// their likers, with the largest result that the API allows.
+// Traverse runs a four-hop traversal from a user, alternating between liked notes and their likers.
+// It requests the largest result that the API allows, and picks the cluster node round-robin.
 func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
 	node := c.nodes[c.roundRobin.Add(1)%uint64(len(c.nodes))]
 	conn := node.conns[node.roundRobin.Add(1)%uint64(len(node.conns))]
@@ -39,8 +39,8 @@ func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
 	return err
 }
 
-// Terms returns the sum of the Raft terms of all data shards. Every leader change raises it, even
-// one that is reverted between two calls.
+// Terms returns the sum of the Raft terms of all data shards. Every leader change raises the sum,
+// so comparing two results detects a change even if the original leader has since been reelected.
 func (c *Cluster) Terms(ctx context.Context) (int, error) {
 	terms := map[int]int{}
 	for _, n := range c.nodes {

@@ -129,8 +129,8 @@ func (s *lianaSession) sendBatch(ctx context.Context, batch []*lianav1.Mutation)
 	return countChanged(r.GetOutcomes(), r.GetErrors(), len(batch))
 }
 
-// countChanged returns the number of new edges in a batch. It fails if any mutation did not reach
-// the requested durability.
+// countChanged returns the number of new edges in a batch. It returns an error if any mutation has
+// an outcome other than CHANGED or UNCHANGED.
 func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, want int) (int, error) {
 	if len(outcomes) != want {
 		return 0, fmt.Errorf("liana: the server returned %d outcomes for %d mutations", len(outcomes), want)
@@ -194,7 +194,8 @@ func (s *lianaSession) vertexOf(l List) *lianav1.Vertex {
 	return s.ids.user(l.Vertex)
 }
 
-// peerType restricts the likes of a user to notes, which is all that the other targets store.
+// peerType returns the vertex type by which to filter a list. A user's likes are restricted to
+// notes, because the other benchmarked systems store only likes of notes.
 func peerType(in bool) string {
 	if in {
 		return ""

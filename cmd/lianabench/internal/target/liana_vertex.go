@@ -9,7 +9,7 @@ import (
 
 // VertexDeleter is implemented by servers that can delete a vertex with all its edges.
 type VertexDeleter interface {
-	// DeleteNote deletes a note and waits for the vertex job to finish.
+	// DeleteNote deletes a note and waits for the background job that removes its edges.
 	DeleteNote(ctx context.Context, note uint64) error
 }
 

@@ -15,14 +15,15 @@ import (
 
 // LikeWatcher is implemented by servers that can stream changes.
 type LikeWatcher interface {
-	// WatchLikes streams likes on a dedicated connection until ctx or the stream ends. It calls
-	// onLikes with the edge times in each message. The first message is empty.
+	// WatchLikes streams likes on a dedicated connection until ctx or the stream ends. For each message, it
+	// calls onLikes with the timestamps of the likes in that message. The first message is empty.
 	WatchLikes(ctx context.Context, onLikes func(times []int64)) error
 }
 
 // WatchLikes implements LikeWatcher.
 func (s *lianaServer) WatchLikes(ctx context.Context, onLikes func(times []int64)) error {
-	// The scenario measures when the server drops a watcher, so the stream must not resume.
+	// Disable automatic reconnection, because the benchmark must notice when the server disconnects a
+	// watcher.
 	conn, err := client.Dial(client.Config{Addrs: []string{s.addr}, DisableRetries: true})
 	if err != nil {
 		return fmt.Errorf("connect to %s: %w", s.addr, err)
@@ -64,7 +65,8 @@ func (timesCodec) Unmarshal(b []byte, v any) error {
 	})
 }
 
-// eachField passes the callback the bytes or varint value of each protobuf field with the given number.
+// eachField calls the callback for each occurrence of the given protobuf field in b, passing the
+// field's bytes or varint value.
 func eachField(b []byte, want protowire.Number, do func([]byte, uint64) error) error {
 	for len(b) > 0 {
 		num, kind, n := protowire.ConsumeTag(b)
@@ -96,8 +98,8 @@ func eachField(b []byte, want protowire.Number, do func([]byte, uint64) error) e
 	return nil
 }
 
-// IsSlowWatcherError reports whether the server disconnected a watcher for not reading, and
-// supplied a resume token.
+// IsSlowWatcherError reports whether err is a SLOW_WATCHER error with a resume token. The server
+// returns that error when a watcher stops reading.
 func IsSlowWatcherError(err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	return ok && e.Reason == "SLOW_WATCHER" && e.Metadata["resume_token"] != ""

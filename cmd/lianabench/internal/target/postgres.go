@@ -29,21 +29,22 @@ type postgresServer struct {
 	proc    *process
 }
 
-// postgresSettings allows enough connections for all callers and keeps the working set in memory.
-// Every commit is synced.
+// postgresSettings returns server settings that allow a connection for every benchmark client, keep
+// the working set in memory and sync every commit.
 func postgresSettings() []string {
 	return []string{"fsync=on", "synchronous_commit=on", "shared_buffers=512MB", "max_connections=300",
 		"max_wal_size=4GB", "listen_addresses=127.0.0.1", "unix_socket_directories="}
 }
 
-// postgresTables defines the likes and their counts. Each write updates both in one statement. The
-// low fill factor leaves room for in-page updates of hot counts.
+// postgresTables defines the tables of likes and like counts. Each write updates both in one
+// statement. The low fill factor leaves free space so that PostgreSQL can update a count without
+// moving its row to another page.
 const postgresTables = `
 CREATE TABLE likes (user_id bigint NOT NULL, note_id bigint NOT NULL, created_at timestamptz NOT NULL,
 	PRIMARY KEY (user_id, note_id));
 CREATE TABLE note_counts (note_id bigint PRIMARY KEY, n bigint NOT NULL) WITH (fillfactor = 50);`
 
-// postgresLists defines one index per direction for time-ordered pages.
+// postgresLists defines the indexes for listing a user's likes and a note's likers in time order.
 const postgresLists = `
 CREATE INDEX likes_by_user ON likes (user_id, created_at DESC, note_id);
 CREATE INDEX likes_by_note ON likes (note_id, created_at DESC, user_id);`
@@ -96,7 +97,7 @@ func postgresBin() (string, error) {
 
 func (p *postgresServer) dataDir() string { return filepath.Join(p.dir, "data") }
 
-// initDataDir runs initdb under the server's account.
+// initDataDir runs initdb as the OS user that runs the PostgreSQL server.
 func (p *postgresServer) initDataDir(ctx context.Context) error {
 	if err := os.Mkdir(p.dataDir(), 0o700); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// postgresStatements returns the statements that each connection prepares, by name. Batches lock
-// rows in key order to avoid deadlocks.
+// postgresStatements returns the SQL statements that each connection prepares, keyed by name.
+// Statements that write several rows lock them in key order to avoid deadlocks.
 func postgresStatements() map[string]string {
 	return map[string]string{
 		"add": `WITH new AS (INSERT INTO likes VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING note_id)
@@ -87,7 +87,8 @@ func (s *postgresSession) AddEdges(ctx context.Context, edges []workload.Edge) (
 	return changed, err
 }
 
-// indexBatch rebuilds s.index for ids and returns them as a query argument.
+// indexBatch rebuilds s.index, which maps each ID to its positions in ids. It returns the IDs
+// converted to int64 for use as a query argument.
 func (s *postgresSession) indexBatch(ids []uint64) []int64 {
 	clear(s.index)
 	args := make([]int64, len(ids))

@@ -23,8 +23,8 @@ type process struct {
 	out    *tailBuffer
 }
 
-// startProcess starts a command and keeps the tail of its output. If stdout is non-nil, it also
-// receives the standard output.
+// startProcess starts a command and keeps the end of its output for error messages. If stdout is
+// non-nil, the command's standard output is also copied there.
 func startProcess(path string, args []string, account *syscall.Credential, stdout io.Writer) (*process, error) {
 	p := &process{cmd: exec.Command(path, args...), exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}

@@ -145,7 +145,7 @@ func (r *redisServer) Session(ctx context.Context) (Session, error) {
 	return &redisSession{conn: c, mode: r.mode, script: r.script}, nil
 }
 
-// DiskUsage rewrites the append-only file and returns its size, which is 0 without persistence.
+// DiskUsage rewrites the append-only file and returns its size, or 0 if persistence is disabled.
 func (r *redisServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {

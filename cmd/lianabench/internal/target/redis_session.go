@@ -36,7 +36,7 @@ redis.call('SADD',KEYS[1],ARGV[2]) redis.call('INCR',KEYS[2]) `
 	return add + `return 1`, del + `return 1`, update + `return 1`
 }
 
-// Errors for operations that a data layout does not support.
+// These errors are returned for queries that the selected Redis data structures cannot serve.
 var (
 	errNoLists = errors.New("this system was started without time-ordered lists")
 	errNoOut   = errors.New("the bitmap layout does not support queries by user")
@@ -200,7 +200,7 @@ func (s *redisSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	return nil
 }
 
-// startListCommand buffers a command name and the key of the list's sorted set.
+// startListCommand begins a command by buffering its name and the key of the sorted set that stores l.
 func (s *redisSession) startListCommand(args int, command string, l List) error {
 	if !s.mode.lists {
 		return errNoLists

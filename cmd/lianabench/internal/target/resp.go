@@ -10,8 +10,9 @@ import (
 	"strconv"
 )
 
-// respConn is a minimal Redis client that rarely allocates. Client and server share the CPU, so a
-// heavier client would understate the throughput of Redis. It is not safe for concurrent use.
+// respConn is a minimal Redis client that rarely allocates. The benchmark runs client and server on
+// the same cores, so a less efficient client would lower the measured throughput of Redis. A
+// respConn is not safe for concurrent use.
 type respConn struct {
 	conn net.Conn
 	in   *bufio.Reader
@@ -162,8 +163,8 @@ func (c *respConn) call(ctx context.Context, args ...string) (string, error) {
 	return c.readString()
 }
 
-// parseInt parses a decimal integer without allocating. It also handles sorted set scores, because
-// edge times are below 2^53 and Redis formats them as integers.
+// parseInt parses a decimal integer without allocating. It also works for sorted set scores: the
+// scores here are timestamps below 2^53, which Redis formats as integers.
 func parseInt(b []byte) (int64, error) {
 	neg := len(b) > 0 && b[0] == '-'
 	if neg {

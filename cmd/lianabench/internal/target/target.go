@@ -1,10 +1,10 @@
 // Package target starts Liana, Redis and PostgreSQL and gives them a common client interface. Each
-// server listens on 127.0.0.1 and has its own data directory. An external Liana server can be used
-// instead, and is never started or stopped.
+// server listens on 127.0.0.1 and has its own data directory. The package can also use a Liana
+// server that is already running, which it never starts or stops.
 //
-// Liana always stores both directions of a like, time order, counts and a change log. Redis and
-// PostgreSQL store only membership and a count unless [Options.Lists] is set, so that they do not
-// pay for indexes that the workload never reads.
+// Liana always indexes likes by user, by note and by time, and maintains counts and a change log.
+// Unless [Options.Lists] is set, Redis and PostgreSQL store only which likes exist and the like
+// counts, so that they do not pay for indexes that the workload never reads.
 package target
 
 import (
@@ -25,7 +25,8 @@ type Server interface {
 	Settings() []string
 	// Session opens an independent client session.
 	Session(ctx context.Context) (Session, error)
-	// PIDs returns the server's top-level processes, or nil for an external server.
+	// PIDs returns the IDs of the server's top-level processes, or nil if the benchmark did not start
+	// the server.
 	PIDs() []int
 	// Crash kills the server with SIGKILL. Existing sessions become unusable.
 	Crash() error
@@ -42,8 +43,8 @@ type Server interface {
 type DiskPart struct {
 	Name  string `json:"name"`
 	Bytes uint64 `json:"bytes"`
-	// Excluded parts do not count toward the size per like, because configuration limits their
-	// size.
+	// Excluded is true if this component is left out of the reported bytes per like, because its size
+	// is capped by configuration.
 	Excluded bool `json:"excluded,omitempty"`
 }
 
@@ -51,16 +52,17 @@ type DiskPart struct {
 type Session interface {
 	// AddEdge stores a like and reports whether it is new.
 	AddEdge(ctx context.Context, e workload.Edge) (bool, error)
-	// AddEdges stores likes with the system's batch mechanism and returns how many are new. They
-	// are as durable as single writes.
+	// AddEdges stores likes in a batch and returns how many are new. It has the same durability
+	// guarantee as AddEdge.
 	AddEdges(ctx context.Context, edges []workload.Edge) (int, error)
-	// DeleteEdge removes a like, and UpdateEdge sets its time. Both report whether it existed.
+	// DeleteEdge removes a like, and UpdateEdge changes a like's timestamp. Both report whether the
+	// like existed.
 	DeleteEdge(ctx context.Context, e workload.Edge) (bool, error)
 	UpdateEdge(ctx context.Context, e workload.Edge) (bool, error)
 	// HasEdges sets exists[i] to whether src likes dsts[i].
 	HasEdges(ctx context.Context, src uint64, dsts []uint64, exists []bool) error
-	// CountEdges sets counts[i] to the like count of ids[i], which is a note if in is true and a
-	// user otherwise.
+	// CountEdges sets counts[i] to the number of likes that note ids[i] has received. If the argument
+	// in is false, it counts the likes that user ids[i] has given instead.
 	CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error
 	// ListNewest appends up to limit edges to page, newest first, starting at offset skip.
 	ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error)

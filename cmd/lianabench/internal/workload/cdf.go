@@ -13,7 +13,7 @@ type Point struct {
 }
 
 // CDF samples integers from a cumulative distribution. Its points must be increasing and end with P
-// = 1. No sample is smaller than the first point.
+// = 1. No sample is smaller than the first point's Value.
 type CDF struct {
 	points    []Point
 	geometric bool
@@ -26,7 +26,8 @@ func LinearCDF(points []Point) *CDF { return &CDF{points: points} }
 // percentiles. All values must be positive.
 func GeometricCDF(points []Point) *CDF { return &CDF{points: points, geometric: true} }
 
-// Draw returns a sample. It rounds up, which preserves P(X <= Value) at each point.
+// Draw returns a random sample. It rounds up to an integer, so that the probability of a sample <=
+// Point.Value is still Point.P.
 func (c *CDF) Draw(rng *rand.Rand) int { return int(math.Ceil(c.Quantile(rng.Float64()) - 1e-9)) }
 
 // Quantile returns the value x with P(X <= x) = p, for p in [0, 1].

@@ -2,16 +2,18 @@ package workload
 
 import "math/rand/v2"
 
-// Graph is the initial data of a mix: the note ranks that each user likes. It stays in memory, at 4
-// bytes per edge, so that streams can choose existing edges.
+// Graph is the initial data of a workload. It lists the notes that each user likes, identified by
+// popularity rank. It stays in memory, at 4 bytes per edge, so that generated operations can target
+// existing edges.
 type Graph struct {
 	notes   int
 	offsets []uint32
 	likes   []uint32
 }
 
-// NewLinkBenchGraph draws each user's out-degree from the LinkBench distribution. Unlike LinkBench,
-// it skews destinations (Zipf 0.9), because likes concentrate on popular notes.
+// NewLinkBenchGraph returns a graph in which the number of likes per user follows the LinkBench
+// distribution. Unlike LinkBench, it picks the liked notes from a Zipf distribution (exponent 0.9),
+// because likes concentrate on popular notes.
 func NewLinkBenchGraph(seed uint64, users, notes int) *Graph {
 	degree := LinearCDF(linkBenchOutDegree())
 	return newGraph(seed, users, notes, func(rng *rand.Rand) int { return degree.Draw(rng) })
@@ -28,8 +30,8 @@ func newGraph(seed uint64, users, notes int, degree func(*rand.Rand) int) *Graph
 	g := &Graph{notes: notes, offsets: make([]uint32, 1, users+1)}
 	seen := map[uint32]bool{}
 	for range users {
-		// Cap the degree at a quarter of all notes, so that drawing distinct notes stays fast in
-		// small graphs.
+		// Limit a user's likes to a quarter of all notes. Otherwise, in a small graph, picking distinct
+		// notes at random would take many retries.
 		want := min(degree(rng), max(notes/4, 1))
 		clear(seen)
 		for len(seen) < want {
@@ -50,7 +52,8 @@ func (g *Graph) Users() int { return len(g.offsets) - 1 }
 // Edges returns the number of likes.
 func (g *Graph) Edges() int { return len(g.likes) }
 
-// Likes returns the ranks of the notes that a user likes, oldest like first.
+// Likes returns the notes that a user likes, oldest like first. Each note is identified by its
+// popularity rank.
 func (g *Graph) Likes(user int) []uint32 {
 	return g.likes[g.offsets[user]:g.offsets[user+1]]
 }

@@ -20,7 +20,7 @@ func ParseIDs(s string) (IDs, error) {
 	return IDs{}, fmt.Errorf("unknown vertex ID distribution %q (allowed: dense, scattered)", s)
 }
 
-// Scattered reports whether IDs span 62 bits.
+// Scattered reports whether IDs are spread over a 62-bit range instead of being consecutive.
 func (d IDs) Scattered() bool { return d.scattered }
 
 func (d IDs) String() string {
@@ -30,18 +30,19 @@ func (d IDs) String() string {
 	return "dense"
 }
 
-// Space returns the mapping for n vertices of one type.
+// Space returns a Space that assigns IDs to n vertices of one type.
 func (d IDs) Space(n int) Space {
 	return Space{scattered: d.scattered, n: uint64(n), stride: stride(n)}
 }
 
-// Space maps the ranks of one vertex type to IDs.
+// Space maps the zero-based index (rank) of each vertex of one type to a vertex ID.
 type Space struct {
 	scattered bool
 	n, stride uint64
 }
 
-// ID returns the ID of a rank. With dense IDs, ranks of n and above map to rank+1.
+// ID returns the ID of the vertex with the given zero-based index. If IDs are not scattered and
+// rank is at least the size of the Space, the ID is rank+1.
 func (s Space) ID(rank int) uint64 {
 	r := uint64(rank)
 	switch {
@@ -70,8 +71,8 @@ func gcd(a, b uint64) uint64 {
 	return a
 }
 
-// scatter62 is a bijection on 62-bit integers that maps 0 to 0. Both multiplication by an odd
-// number and xorshift are invertible.
+// scatter62 scrambles a 62-bit integer and maps 0 to 0. Distinct inputs give distinct outputs,
+// because each step (multiplication by an odd number, or xorshift) is invertible.
 func scatter62(x uint64) uint64 {
 	const mask = 1<<62 - 1
 	x &= mask

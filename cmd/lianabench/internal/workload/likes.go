@@ -3,8 +3,8 @@ package workload
 import "math/rand/v2"
 
 // Likes is an endless, time-ordered stream of likes with few duplicates. It has the proportions of
-// the MovieTweetings data set: 6 likes per user and 10 per note. Users are uniform, and notes
-// follow a Zipf distribution.
+// the MovieTweetings data set: 6 likes per user and 10 per note. Users are chosen uniformly at
+// random, and note popularity follows a Zipf distribution.
 type Likes struct {
 	rng          *rand.Rand
 	users, notes Space
@@ -12,7 +12,8 @@ type Likes struct {
 	clock        *Clock
 }
 
-// NewLikes returns a stream sized for about n likes. shape is the Zipf exponent of notes.
+// NewLikes returns a stream with enough users and notes for about n likes. shape is the exponent of
+// the Zipf distribution of note popularity.
 func NewLikes(seed uint64, n int, shape float64, ids IDs) *Likes {
 	users, notes := max(n/6, 1), max(n/10, 2)
 	return &Likes{
@@ -45,10 +46,11 @@ type Star struct {
 // months.
 const starStep = 1_000_000
 
-// NewStar returns a generator for the edges of the vertex whose rank is center. Generators with
-// different centers share no neighbors in their first 2^28 edges.
+// NewStar returns a generator for the edges of one vertex. center is that vertex's zero-based
+// index. Generators for different vertices share no neighbors in their first 2^28 edges.
 func NewStar(in bool, center int, ids IDs) Star {
-	// The neighbors' ranks exceed the size of the Space, so their dense IDs are sequential instead of permuted.
+	// Space.ID does not shuffle indexes beyond the size of the Space. A Space of size 1 therefore
+	// gives the neighbors sequential IDs, unless IDs are scattered.
 	return Star{In: in, Center: ids.Space(1).ID(center + 1), peers: ids.Space(1), base: (center + 1) << 28}
 }
 

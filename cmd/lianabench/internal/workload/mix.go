@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 )
 
-// share is the percentage of a mix's operations that are of one kind.
+// share is the percentage of a workload's operations that are of one kind.
 type share struct {
 	kind    Kind
 	percent float64
@@ -21,7 +21,7 @@ type Mix struct {
 	Seed  uint64
 	// Graph, if non-nil, must be loaded before the workload starts.
 	Graph *Graph
-	// Lists is true if the mix reads time-ordered lists.
+	// Lists is true if the workload lists likes in time order.
 	Lists bool
 
 	userIDs Space
@@ -34,10 +34,11 @@ type Mix struct {
 	batch   *CDF
 }
 
-// Names returns the mix names that NewMix accepts.
+// Names returns the workload names that NewMix accepts.
 func Names() []string { return []string{"write", "hot", "has", "count", "feed", "linkbench"} }
 
-// Likes per user and notes per call in the "has" and "count" mixes.
+// In the "has" and "count" workloads, each user has hasDegree likes and each request looks up
+// hasBatch notes.
 const (
 	hasDegree = 128
 	hasBatch  = 100
@@ -90,7 +91,7 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	return m, nil
 }
 
-// Stream generates the operations of one caller. It is not safe for concurrent use.
+// Stream generates the operations of one benchmark client. It is not safe for concurrent use.
 type Stream struct {
 	mix     *Mix
 	rng     *rand.Rand
@@ -99,8 +100,9 @@ type Stream struct {
 	count   int
 }
 
-// Stream returns the deterministic stream for a caller in [0, callers). A different salt gives
-// different operations with the same distribution, for measuring one server twice.
+// Stream returns the deterministic operation stream of one benchmark client. caller is the client's
+// index in [0, callers). Changing salt gives different operations with the same distribution, so
+// that a second run against the same server does not repeat the first.
 func (m *Mix) Stream(caller, callers int, salt uint64) *Stream {
 	rng := rand.New(rand.NewPCG(m.Seed+salt*0x9e3779b9, uint64(caller)))
 	return &Stream{mix: m, rng: rng, caller: caller, callers: callers, count: int(salt) << 24}
@@ -119,8 +121,9 @@ func (s *Stream) nextWrite(op *Op) {
 	op.Edge = s.edge(s.rng.IntN(s.mix.Users), s.mix.popular.Draw(s.rng))
 }
 
-// nextHot uses sequential users, so that every add is new. It uses the note of rank 1 to avoid the
-// most popular note of the "write" mix.
+// nextHot generates a like of one fixed note. Each like comes from a different user, so none is a
+// duplicate. It uses the second most popular note, because the "write" workload already writes
+// heavily to the most popular one.
 func (s *Stream) nextHot(op *Op) {
 	op.Kind = Add
 	op.Edge = s.edge(s.count*s.callers+s.caller, 1)
@@ -154,7 +157,7 @@ func (s *Stream) nextFeed(op *Op) {
 	case Delete:
 		s.fillWrite(op, deleteExists)
 	default:
-		// Half of the pages list a note's likers, and half list a user's likes.
+		// Half of the list requests read a note's likers, and half read a user's likes.
 		op.Limit = 20
 		if op.In = s.rng.IntN(2) == 0; op.In {
 			op.Vertex = s.noteID(s.popularNote())
@@ -225,8 +228,9 @@ func (s *Stream) existingEdge(user, note int) (int, int) {
 	return user, note
 }
 
-// fillHas makes op a batch lookup of the given size. Each note is one that the user likes with
-// probability getExists. Otherwise, the function other chooses the note.
+// fillHas makes op a batch query that checks which notes the user likes. size is the number of
+// notes. With probability getExists, each note is picked from the user's existing likes. Otherwise,
+// it is picked by calling other.
 func (s *Stream) fillHas(op *Op, user, size int, other func() int) {
 	op.Kind, op.Vertex = Has, s.userID(user)
 	likes := s.mix.Graph.Likes(user)

@@ -10,7 +10,7 @@ type Edge struct {
 // Kind identifies the type of an operation.
 type Kind uint8
 
-// Operation kinds. The comments refer to the fields of Op.
+// These are the operation kinds. Each one's comment names the fields of Op that it uses.
 const (
 	Add        Kind = iota // operates on Op.Edge
 	Delete                 // operates on Op.Edge

@@ -28,23 +28,25 @@ func feedBatch() []Point {
 	return []Point{{1, 0}, {4, 0.5}, {49, 0.9}, {98, 0.95}, {241, 0.99}, {451, 0.999}, {500, 1}}
 }
 
-// linkBenchShares returns the percentages in LinkBench's config/FBWorkload.properties, without node
-// operations and normalized to 100.
+// linkBenchShares returns the percentage of each kind of operation, from LinkBench's
+// config/FBWorkload.properties. Operations on graph nodes are omitted, and the rest are scaled to
+// sum to 100.
 func linkBenchShares() []share {
 	return []share{
 		{Add, 11.809}, {Delete, 3.929}, {Update, 10.526}, {Count, 6.420}, {Has, 0.691}, {ListNewest, 66.624},
 	}
 }
 
-// feedShares returns a synthetic mix for a likes service. It is modeled on LinkBench, TAO (Bronson
-// et al., USENIX ATC 2013) and TAOBench, and does not come from a production trace.
+// feedShares returns the percentage of each kind of operation in a synthetic workload for a likes
+// service. It is modeled on LinkBench, TAO (Bronson et al., USENIX ATC 2013) and TAOBench, and does
+// not come from a production trace.
 func feedShares() []share {
 	return []share{
 		{Has, 45}, {Count, 35}, {ListNewest, 17}, {Add, 2.4}, {Delete, 0.4}, {ListOlder, 0.2},
 	}
 }
 
-// Other parameters of LinkBench and the feed mix.
+// These constants are parameters of the "linkbench" and "feed" workloads.
 const (
 	linkReadShape   = 0.8   // Zipf exponent of the vertices that are read
 	linkWriteShape  = 0.741 // Zipf exponent of the vertices that are written, regardless of degree

@@ -1,7 +1,7 @@
 // Package diskmon detects a slow or stalled disk by timing a node's store calls.
 //
-// Such a disk returns no errors, and heartbeats do not touch it, so a leader on it would keep its
-// group waiting indefinitely.
+// Raft does not detect such a disk, because the disk returns no errors and heartbeats need no disk access.
+// A leader with a stalled disk would therefore stay leader and block its group indefinitely.
 package diskmon
 
 import (
@@ -13,15 +13,17 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
-// These constants derive the thresholds from the store timeout.
+// These constants define the thresholds for a slow or stalled disk, relative to the timeout for
+// store calls.
 const (
-	// A write has stalled after timeout/stallDivisor. The node's other shards can then transfer
-	// leadership before the affected one fails.
+	// A write counts as stalled after timeout/stallDivisor. That leaves time for the node's other
+	// shards to transfer leadership before the write times out and fails its replica.
 	stallDivisor = 2
-	// An apply has stalled after applyFactor*timeout. Applying is mostly CPU work, so this limit
-	// only catches a read that hangs.
+	// Applying Raft entries counts as stalled after applyFactor*timeout. The limit is generous
+	// because applying is mostly CPU work; it is meant to catch only a disk read that hangs.
 	applyFactor = 3
-	// The disk is slow if syncs have taken at least timeout/slowDivisor for a whole timeout.
+	// The disk counts as slow if its syncs keep taking timeout/slowDivisor or longer, over a period
+	// as long as timeout.
 	slowDivisor = 10
 	// The disk no longer counts as slow after expiryFactor*timeout without a sync.
 	expiryFactor = 6
@@ -47,9 +49,9 @@ func New(timeout time.Duration) *Monitor { return &Monitor{timeout: timeout, sta
 // CheckInterval returns how often the caller must call Check.
 func (m *Monitor) CheckInterval() time.Duration { return m.timeout / 10 }
 
-// Now returns a positive time in nanoseconds that excludes process pauses, so that suspending the
-// host does not make store calls time out and stop their replicas. A long gap between calls counts
-// as a pause.
+// Now returns a positive clock reading in nanoseconds. The clock does not advance while the process
+// is paused, so suspending the host does not make store calls time out and stop their replicas. A
+// long gap between two calls to Now is treated as a pause.
 func (m *Monitor) Now() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -73,8 +75,8 @@ func (m *Monitor) recordSync(start int64) {
 	}
 }
 
-// Check describes the disk's problem, or returns "" if it is healthy. stalled distinguishes a call
-// that hangs from calls that are slow.
+// Check describes the disk's problem, or returns "" if the disk is healthy. stalled is true if a
+// store call is hanging, and false if calls are merely slow.
 func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
 	now, longest := m.Now(), time.Duration(0)
 	for _, r := range replicas {
@@ -132,7 +134,8 @@ func (t *Timer) Stop() { t.start.Store(0) }
 // Running reports whether a call is in progress.
 func (t *Timer) Running() bool { return t.start.Load() != 0 }
 
-// Do times call. If it exceeds the store timeout, onTimeout is called from another goroutine.
+// Do runs call and measures its duration. If call runs for longer than the store timeout, onTimeout
+// is called from another goroutine.
 func (t *Timer) Do(call func() error, onTimeout func(error)) error {
 	start := t.monitor.Now()
 	t.start.Store(start)

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// preVoteInterval is the delay between pre-vote rounds. Other voters may notice a failure or
-	// apply a split later than this one.
+	// preVoteInterval is the delay between pre-vote attempts. Retries are needed because the other
+	// voters may not have noticed the leader's failure yet, or may not have applied the shard split
+	// that created the group.
 	preVoteInterval = 20 * time.Millisecond
 	// Voters start their campaigns at intervals of Config.Timeout/staggerDivisor, to avoid split
 	// votes.
@@ -22,8 +23,8 @@ const (
 // Campaign starts an election as soon as a pre-vote shows that this replica can win. It returns
 // when the election starts, a leader is known, the term changes or ctx ends.
 //
-// Failover: hashicorp/raft campaigns only after one to three heartbeat timeouts, even if the
-// leader's process has exited or the group has never had a leader.
+// Failover: on its own, hashicorp/raft waits one to three heartbeat timeouts before an election,
+// even if the leader's process has exited or the group has never had a leader.
 func (r *Raft) Campaign(ctx context.Context) {
 	others, need := r.OtherVoters()
 	r.campaign(ctx, others, need, 0)
@@ -53,7 +54,8 @@ func (r *Raft) ForceElection() {
 	})
 }
 
-// preVote reports whether at least need of the other voters would vote for this replica in term.
+// preVote reports whether enough other voters would vote for this replica in term. need is the
+// number of votes required from them.
 func (t *raftTransport) preVote(term uint64, others []string, need int) bool {
 	req := &raft.RequestPreVoteRequest{RPCHeader: rpcHeader(t.cfg.Replica), Term: term}
 	req.LastLogIndex, req.LastLogTerm = t.lastEntry()
@@ -76,12 +78,14 @@ func (t *raftTransport) preVote(term uint64, others []string, need int) bool {
 	return need <= 0
 }
 
-// NodeDown campaigns in the background if the leader is on a node whose process has exited. A
-// false report is harmless, because voters that still know the leader reject the pre-vote.
+// NodeDown notifies r that a node's process has exited. If the leader was on that node, r tries to
+// start an election in the background. A mistaken call is harmless, because voters that still have
+// a leader reject the pre-vote.
 func (r *Raft) NodeDown(node string) { r.transport.spawn(func() { r.replaceLeaderOn(node, 0) }) }
 
-// NodeSilent is like NodeDown for a node that may be paused or partitioned. It first waits for
-// longer than the lease, after which a running leader steps down anyway.
+// NodeSilent is like NodeDown, but for an unresponsive node, which may be paused or partitioned.
+// Before it campaigns, it waits for the leader's lease to expire, at which point a partitioned
+// leader steps down anyway.
 func (r *Raft) NodeSilent(node string) {
 	r.transport.spawn(func() {
 		contact := r.LastContact()
@@ -96,8 +100,9 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	_, leader := r.LeaderWithID()
 	term := r.CurrentTerm()
 	if leader == "" || string(leader) == r.cfg.Replica || ids.Node(string(leader)) != node {
-		// The leader is not known to be on node. Campaign anyway if this replica is stuck as a
-		// candidate after a failed pre-vote, which Raft retries only after an election timeout.
+		// As far as this replica knows, the failed node was not the leader. Campaign only if this
+		// replica is still a candidate after a failed pre-vote, because Raft would wait a full election
+		// timeout before retrying.
 		if _, lastTerm := r.transport.lastEntry(); r.State() != raft.Candidate || lastTerm != term {
 			return
 		}
@@ -119,9 +124,10 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	}
 }
 
-// forgetLeader clears the known leader of term by fabricating a heartbeat that has no sender.
+// forgetLeader makes this replica forget the leader of term, by injecting a heartbeat with an empty sender.
 //
-// Failover: a follower that knows a leader rejects all pre-votes until its own timer fires.
+// Failover: as long as a hashicorp/raft follower knows of a leader, it rejects all pre-votes. That
+// would delay an election until the follower's own heartbeat timeout expires.
 func (t *raftTransport) forgetLeader(term uint64) {
 	t.inject(t.deliver, &raft.AppendEntriesRequest{RPCHeader: rpcHeader(""), Term: term})
 }

@@ -35,11 +35,11 @@ type guard struct {
 // call. As they exit, their deferred cleanup completes the pending Raft futures.
 func (r *Raft) ReleaseFailedCalls() { r.guard.release() }
 
-// Retire prevents this instance from changing the log again. The caller must close the instance and
-// start a new one. The restart is needed after a snapshot has replaced a conflicting log that
-// reached the snapshot's index.
+// Retire prevents this Raft instance from changing the log again. The caller must close the
+// instance and start a new one. Retire is needed after installing a snapshot has discarded a
+// conflicting log whose last index was at or beyond the snapshot's index.
 //
-// Liveness: hashicorp/raft caches the end of its log and does not reset it after a snapshot, so it
+// Liveness: hashicorp/raft caches its last log index and does not reset it after a snapshot, so it
 // would reject every further append.
 func (r *Raft) Retire() {
 	r.guard.retired.Store(true)
@@ -57,9 +57,10 @@ func (g *guard) isReleased() bool {
 	}
 }
 
-// filter returns err during startup. Afterward it returns only nil and not-found errors, the latter
-// unwrapped because Raft compares them directly. Any other error fails the replica. If the replica
-// has failed or is retired, filter blocks until release and then ends the goroutine.
+// filter decides which storage errors hashicorp/raft sees. During startup, it returns err
+// unchanged. Afterward it passes through only not-found errors, which it unwraps because Raft
+// compares them with ==. Any other error fails the replica. If the replica has failed or Retire was
+// called, filter never returns: it blocks until g.release is called and then exits the goroutine.
 func (g *guard) filter(err error) error {
 	if !g.started.Load() {
 		return err

@@ -14,10 +14,11 @@ func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.PrevLogTerm == 0 && req.LeaderCommitIndex == 0
 }
 
-// sendHeartbeat sends a heartbeat in the node's next coalesced message and rebuilds the response.
+// sendHeartbeat adds a heartbeat to the next batch of heartbeats for the target's node, and fills
+// in resp from the result.
 //
-// Idle cost: hashicorp/raft sends each follower of each group 5 to 10 messages per heartbeat
-// timeout.
+// Idle cost: without batching, hashicorp/raft sends 5 to 10 messages per heartbeat timeout to each
+// follower of each Raft group.
 func (t *raftTransport) sendHeartbeat(
 	target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -31,8 +32,8 @@ func (t *raftTransport) sendHeartbeat(
 			t.quiescer.peerTerm.Store(result.Term)
 			t.quiescer.wake()
 		}
-		// Force an append. It resends the commit index to a restarted follower and detects a broken
-		// pipeline.
+		// Force an AppendEntries request to this follower. The request gives a restarted follower the
+		// commit index and reveals a broken replication pipeline.
 		if result.Behind || result.Err != nil {
 			t.follower(target).needsAppend.Store(true)
 			t.quiescer.wake()
@@ -54,11 +55,13 @@ func (t *raftTransport) leaderProgress(term uint64) (p transport.LeaderProgress)
 // SetHeartbeatHandler implements raft.Transport.
 func (t *raftTransport) SetHeartbeatHandler(handler func(raft.RPC)) { t.heartbeatHandler = handler }
 
-// HandleHeartbeat implements transport.Replica. A heartbeat bypasses hashicorp/raft's main
-// goroutine only if it changes neither the term nor the role.
+// HandleHeartbeat implements transport.Replica. It handles a heartbeat directly only if the
+// heartbeat changes neither this replica's term nor its role. Other heartbeats go through
+// hashicorp/raft's main goroutine.
 //
-// Safety: hashicorp/raft handles every heartbeat concurrently with its main goroutine. A heartbeat
-// that waits for the disk can then overwrite a later term in which the replica has already voted.
+// Safety: by default, hashicorp/raft handles every heartbeat concurrently with its main goroutine.
+// A handler that is slow to persist the heartbeat's term could then overwrite a later term in which
+// the replica has already voted.
 func (r *Raft) HandleHeartbeat(hb transport.Heartbeat, since time.Time, results chan<- transport.HeartbeatResult) {
 	if hb.Term <= r.CurrentTerm() && r.State() == raft.Follower {
 		results <- r.injectHeartbeat(r.transport.heartbeatHandler, hb, since)

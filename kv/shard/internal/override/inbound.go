@@ -43,12 +43,12 @@ func capCommitIndex(req *raft.AppendEntriesRequest) {
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
 }
 
-// skipCompacted drops the entries that precede the local log, and disables the check of the
-// previous entry if that precedes the log too. All such entries were applied here, so they are
-// committed and match the leader's.
+// skipCompacted removes from req the entries that this replica has already compacted out of its
+// log. If req.PrevLogEntry was compacted too, it disables the log matching check. This is safe
+// because compacted entries are committed and therefore match the leader's.
 //
-// Liveness: hashicorp/raft looks for the previous entry only in the log. If the first append after
-// a snapshot is resent, the follower rejects it and the leader falls back to another snapshot.
+// Liveness: hashicorp/raft looks for PrevLogEntry only in the log. If the first append after a
+// snapshot were resent, the follower would reject it and the leader would send another snapshot.
 func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 	first, _ := t.cfg.Log.Bounds()
 	if first == 0 {
@@ -60,9 +60,9 @@ func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 	}
 }
 
-// admitCandidate decides whether a candidate that is not a voter in the local configuration may
-// request a vote anyway. If its log is newer than this replica's, admitCandidate returns the ID of
-// a known voter, which passes hashicorp/raft's membership check. In all other cases it returns nil.
+// admitCandidate handles a vote request from a candidate that this replica does not know as a voter. If the
+// candidate's log is newer than this replica's, it returns the ID of a known voter, which the caller can
+// use to pass hashicorp/raft's membership check. In all other cases admitCandidate returns nil.
 //
 // Liveness: the candidate may have been promoted by an entry that this replica missed.
 // hashicorp/raft denies the vote, which can leave a live majority without a leader. Section 4.1 of

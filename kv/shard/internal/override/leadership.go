@@ -10,12 +10,12 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// CheckLeadership returns nil if a majority of the voters, probed after the call started, has not
-// moved past term. No later leader can then have been elected before the call. This is the quorum
-// check of ReadIndex (Ongaro's dissertation, section 6.4). Any error matches kv.ErrNotLeader.
+// CheckLeadership probes the voters and returns nil if a majority of them has no term greater than
+// term. That proves that no newer leader was elected before the call. This is the quorum check of
+// ReadIndex (Ongaro's dissertation, section 6.4). Any error matches kv.ErrNotLeader.
 //
 // Safety: hashicorp/raft's VerifyLeader counts learners, and counts responses to heartbeats that
-// were sent before the call. Either lets a deposed leader serve a stale read.
+// were sent before the call. Either flaw lets a deposed leader serve a stale read.
 func (r *Raft) CheckLeadership(term uint64) error {
 	others, need := r.OtherVoters()
 	responses := r.Probe(others...)
@@ -39,23 +39,25 @@ func (r *Raft) CheckLeadership(term uint64) error {
 	return nil
 }
 
-// Promote makes a learner a voter and appends a barrier after the change.
+// Promote makes a learner a voter and then appends a barrier entry to the log.
 //
-// Liveness: hashicorp/raft replicates the change before it starts to count the new voter. An
-// acknowledgment that arrives in between is lost. If the quorum needs that acknowledgment, the
-// change commits only when another entry follows. The barrier is that entry.
+// Liveness: hashicorp/raft starts replicating the configuration change before it counts the new voter
+// toward the quorum, so an early acknowledgment from that voter is ignored. If the quorum needs that voter,
+// the change cannot commit until the voter acknowledges another entry. The barrier provides that entry.
 func (r *Raft) Promote(replica string, timeout time.Duration) raft.Future {
 	future := r.AddVoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, timeout)
 	r.Barrier(timeout)
 	return future
 }
 
-// transferDrainSends is the number of sends after which a replication goroutine has almost
-// certainly consumed the request left by a failed leadership transfer. One send is not enough,
-// because the goroutine's select statement picks a ready channel at random.
+// transferDrainSends is how many messages must be sent to a follower before a failed leadership
+// transfer to it may be retried. The failed transfer can leave a request queued for the follower's
+// replication goroutine. That goroutine selects among ready channels at random, so it takes several
+// sends to be almost certain that the request was consumed.
 const transferDrainSends = 16
 
-// CanTransferTo returns false after a failed TransferTo until replication to the replica has resumed.
+// CanTransferTo reports whether leadership may be transferred to replica. After a failed
+// TransferTo, it returns false until replication to that replica has resumed.
 //
 // Liveness: a failed transfer can leave a request queued for the replication goroutine. While that
 // goroutine is stuck, the next transfer blocks behind the request without a timeout, and
@@ -64,8 +66,8 @@ func (r *Raft) CanTransferTo(replica string) bool {
 	return r.transport.follower(raft.ServerAddress(replica)).canTransfer()
 }
 
-// TransferTo starts a leadership transfer. If the future reports an error, CanTransferTo returns
-// false for the next transferDrainSends sends to the replica.
+// TransferTo starts a leadership transfer to replica. If the future reports an error, CanTransferTo
+// returns false until another transferDrainSends messages have been sent to that replica.
 func (r *Raft) TransferTo(replica string) raft.Future {
 	target := raft.ServerAddress(replica)
 	return transferFuture{r.LeadershipTransferToServer(raft.ServerID(replica), target), r.transport.follower(target)}
@@ -84,8 +86,9 @@ func (f transferFuture) Error() error {
 	return err
 }
 
-// TransferBeforeClose transfers leadership and reports whether this replica stepped down. It polls,
-// because the future never completes if hashicorp/raft is stuck in a store call and then shut down.
+// TransferBeforeClose transfers leadership and reports whether this replica stepped down. It polls
+// the Raft state instead of waiting on the transfer's future. That future never completes if
+// hashicorp/raft is shut down while stuck in a store call.
 func (r *Raft) TransferBeforeClose(replica string) bool {
 	failures, deadline := r.transport.failedTimeoutNows.Load(), time.Now().Add(2*r.cfg.Timeout)
 	for r.TransferTo(replica); r.State() == raft.Leader; time.Sleep(time.Millisecond) {

@@ -24,14 +24,14 @@ type State interface {
 	AppliedIndex() uint64
 	// Written returns the position of the last log entry whose effects are written to the state store.
 	Written() snapshot.Position
-	// WasSplit reports whether the written state is the result of a split. MaySplit reports
-	// whether the rest of the log may contain one.
+	// WasSplit reports whether the state in the store is the result of a shard split. MaySplit
+	// reports whether the log entries after that state may contain a split command.
 	WasSplit() bool
 	MaySplit(*raftlog.Log) bool
 	OpenSnapshot() (*snapshot.Outgoing, error)
 	ReceiveSnapshot(conn net.Conn, term func() uint64) error
-	// ObserveLeader records that the leader's applied index covers all writes that were
-	// acknowledged before the given time.
+	// ObserveLeader records an applied index that the leader reported. Once this replica reaches that
+	// index, it has every write that was acknowledged before the given time.
 	ObserveLeader(applied uint64, before time.Time)
 	// Fail stops the replica with an error. Fault returns the first such error, or nil.
 	Fail(error)
@@ -54,16 +54,18 @@ type Config struct {
 
 	// Notify receives leadership changes.
 	Notify chan<- bool
-	// OpenTerm returns the term in which this replica leads and has applied an entry, or 0.
+	// OpenTerm returns the current term if this replica is the leader and has applied an entry in
+	// that term. Otherwise it returns 0.
 	OpenTerm func() uint64
 	// OnStored is called after each append with the number of command entries in it.
 	OnStored func(commands int)
-	// OnBootstrap, if non-nil, requests a new group with this replica as its only voter. It is
-	// called once the configuration is stored, before Raft starts.
+	// If OnBootstrap is non-nil, Start creates a new Raft group with this replica as its only voter.
+	// OnBootstrap is called after the group's configuration is stored and before Raft starts.
 	OnBootstrap func() error
 }
 
-// Raft is a raft.Raft with all overrides installed. It implements transport.Replica.
+// Raft wraps a raft.Raft with this package's workarounds for hashicorp/raft. It implements
+// transport.Replica.
 type Raft struct {
 	*raft.Raft
 	cfg       *Config
@@ -77,7 +79,8 @@ func libraryConfig(replica string, timeout time.Duration) *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(replica)
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = timeout, timeout, timeout
-	// Followers of an idle leader learn the commit index after one to two of these intervals.
+	// If there are no new entries, followers learn the leader's commit index after one to two times
+	// CommitTimeout.
 	conf.CommitTimeout = min(25*time.Millisecond, timeout/2)
 	conf.ShutdownOnRemove = false
 	// Disable automatic snapshots and log truncation. The state store is the snapshot; Shard truncates the log.
@@ -140,8 +143,8 @@ func (r *Raft) Close() {
 	})
 }
 
-// Disconnect permanently stops all communication. The heartbeats of a failed leader would
-// otherwise prevent an election.
+// Disconnect permanently stops all communication with other replicas. Without it, a leader whose
+// replica has failed would keep sending heartbeats and prevent an election.
 func (r *Raft) Disconnect() { _ = r.transport.conns.Close() }
 
 // CloseUnusedConns closes the connections to former members, which hashicorp/raft would pool

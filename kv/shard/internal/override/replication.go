@@ -15,13 +15,14 @@ const (
 	maxAppendBytes = 4 << 20
 	minRetryDelay  = 10 * time.Millisecond
 	maxRetryDelay  = 200 * time.Millisecond
-	// maxQuiesce limits how long the replication goroutine of an idle group sleeps. While it
-	// sleeps, it cannot see a request from hashicorp/raft to stop.
+	// maxQuiesce limits how long the replication goroutine of an idle group sleeps, because a
+	// sleeping goroutine cannot notice that hashicorp/raft wants it to stop.
 	maxQuiesce = 2 * time.Second
-	// pipelineTimeout closes a pipeline on which a send blocks for longer than any response takes.
+	// pipelineTimeout is how long a send may block before its pipeline is closed. It exceeds the
+	// request timeout, so a slow response alone does not trigger it.
 	//
-	// Liveness: hashicorp/raft stops reading responses after a rejection but may keep sending. It then
-	// blocks forever behind the unread responses.
+	// Liveness: after a follower rejects an append, hashicorp/raft stops reading responses but may
+	// keep sending. The unread responses fill the pipeline, and the next send would block forever.
 	pipelineTimeout = transport.Timeout + time.Second
 )
 
@@ -75,11 +76,11 @@ func (t *raftTransport) replicatesTo(id raft.ServerID, term uint64) bool {
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && isMember(r, id)
 }
 
-// limitAppendSize shortens a request to maxAppendBytes, but keeps at least one entry.
-// hashicorp/raft reads the request afterward to see what was sent.
+// limitAppendSize shortens a request in place to maxAppendBytes, but keeps at least one entry. This
+// is safe because hashicorp/raft rereads the request to see which entries were sent.
 //
 // Liveness: hashicorp/raft sends up to 64 entries of any size under a fixed timeout. On a slow
-// link, the same oversized request would time out forever.
+// link, the same oversized request would time out on every retry.
 func limitAppendSize(req *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range req.Entries {
@@ -99,9 +100,9 @@ func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 	return &pipeline{AppendPipeline: inner, follower: t.follower(target), quiescer: &t.quiescer}, nil
 }
 
-// pipeline quiesces an idle group. It drops appends that have no entries and no new commit index,
-// and blocks the sending goroutine. This is safe because a pipeline closes on its first failure, so
-// the follower of an open one receives everything sent on it.
+// pipeline suppresses the replication traffic of an idle group. It drops appends that have no
+// entries and no new commit index, and blocks the sending goroutine. Resending is unnecessary,
+// because a pipeline closes as soon as any append fails.
 //
 // Idle cost: hashicorp/raft resends the commit index to each follower 20 to 40 times per second.
 type pipeline struct {
@@ -111,7 +112,8 @@ type pipeline struct {
 	sentCommit uint64 // commit index that the follower has been sent
 }
 
-// AppendEntries returns a nil future for a dropped request. hashicorp/raft ignores the future.
+// AppendEntries sends req unless it is redundant. In that case it returns a nil future, which
+// hashicorp/raft never uses.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	limitAppendSize(req)
 	p.follower.sends.Add(1)
@@ -130,8 +132,8 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
-// mustSend reports whether even a redundant append is needed. hashicorp/raft ignores the term in a
-// heartbeat response, so a deposed leader steps down only after an append.
+// mustSend reports whether to send an append even if it carries nothing new. For example, a deposed leader
+// must send one to learn of the newer term, because hashicorp/raft ignores the term in heartbeat responses.
 func (p *pipeline) mustSend(term uint64) bool {
 	return p.quiescer.peerTerm.Load() > term || p.follower.needsAppend.Load() || !p.follower.canTransfer()
 }

@@ -22,16 +22,18 @@ const (
 	// These are the snapshot IDs of the local state store and of the most recently received snapshot.
 	stateSnapshotID    = "state"
 	receivedSnapshotID = "received"
-	// Raft allows InstallSnapshot one network timeout per snapshotTimeoutScale bytes of data. This
-	// value gives even a small snapshot.Handle over a minute, in case the receiver's disk is slow.
+	// hashicorp/raft computes the InstallSnapshot timeout as one network timeout per
+	// snapshotTimeoutScale bytes. The request holds only a small snapshot.Handle, so the scale must
+	// be tiny to give a slow receiver over a minute.
 	snapshotTimeoutScale = 4
 )
 
-// InstallSnapshot implements raft.Transport. It streams the rows on a separate connection and then
-// sends hashicorp/raft's request with a handle in place of the data.
+// InstallSnapshot implements raft.Transport. It streams the snapshot's rows on a separate connection. It
+// then sends the Raft request with only a snapshot.Handle that identifies those rows.
 //
-// Liveness: hashicorp/raft receives the data on its main goroutine, so the replica could not vote
-// for the whole transfer. It also needs the size in advance, which would require a temporary copy.
+// Liveness: hashicorp/raft receives snapshot data on its main goroutine, so the replica would be
+// unable to vote during the transfer. The library also needs the size in advance, which would
+// require a temporary copy.
 func (t *raftTransport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
@@ -76,7 +78,8 @@ func (r *Raft) ReceiveSnapshot(conn net.Conn) {
 
 var errNotReadable = errors.New("the Raft library must pass the snapshot to the transport unchanged")
 
-// outgoingReader carries a snapshot through hashicorp/raft from Open to InstallSnapshot.
+// outgoingReader wraps a snapshot as the reader that hashicorp/raft passes from snapshotStore.Open
+// to InstallSnapshot.
 type outgoingReader struct{ *snapshot.Outgoing }
 
 func (outgoingReader) Read([]byte) (int, error) { return 0, errNotReadable }
@@ -88,8 +91,8 @@ type snapshotStore struct {
 	received atomic.Pointer[handleSink] // The library installs one snapshot at a time.
 }
 
-// List describes the stored state as a single snapshot. It returns nothing before the first entry,
-// because Raft does not bootstrap a group that has a snapshot.
+// List describes the stored state as a single snapshot. It returns an empty list if no entry has
+// been applied, because hashicorp/raft refuses to bootstrap a group that has a snapshot.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	written := s.state.Written()
 	if written.Index == 0 {
@@ -118,7 +121,8 @@ func (s *snapshotStore) Create(
 	return sink, nil
 }
 
-// Open opens the snapshot received from the leader, or the local state, which may be newer than List reported.
+// Open opens either the snapshot received from the leader or the local state, depending on id. The
+// local state may have advanced since List was called.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == receivedSnapshotID {
 		if sink := s.received.Swap(nil); sink != nil {

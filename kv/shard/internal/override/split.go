@@ -24,18 +24,20 @@ type splitFence struct {
 	openTerm func() uint64
 }
 
-// hides reports whether an entry must appear truncated, which makes hashicorp/raft send a snapshot.
+// hides reports whether to pretend that the log entry at index was truncated, so that
+// hashicorp/raft sends a snapshot instead.
 func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.WasSplit() }
 
-// allowsReplay reports whether the leader of term may send the log from entry 1. Until a leader has
-// applied an entry of its own term, its log may hold an unapplied split. The leader scans its log
-// for a split instead of waiting for that entry, because the entry may need this follower's
-// acknowledgment to commit.
+// allowsReplay reports whether the leader may send a follower the log from entry 1, which is safe
+// only if the shard has never split. A leader that has not yet applied an entry of its own term
+// must also scan its log for an unapplied split. It cannot wait for that entry, which may need this
+// follower's acknowledgment to commit.
 func (f splitFence) allowsReplay(term uint64) bool {
 	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.WasSplit()
 }
 
-// allowsSnapshot returns false while r is a new leader whose state may predate a split in its log.
+// allowsSnapshot reports whether r may send a snapshot. A new leader must not while its log may
+// hold an unapplied shard split.
 func (f splitFence) allowsSnapshot(r *raft.Raft) bool {
 	return r == nil || r.State() != raft.Leader || f.openTerm() != 0 || !f.state.MaySplit(f.log)
 }

@@ -66,7 +66,8 @@ func newTransport(cfg *Config, logger hclog.Logger) *raftTransport {
 	return t
 }
 
-// spawn runs task in a goroutine that Close waits for. If the transport is closed, it only returns false.
+// spawn runs task in a goroutine that Close waits for. If the transport is closed, it returns false
+// without running task.
 func (t *raftTransport) spawn(task func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -91,7 +92,7 @@ func (t *raftTransport) Close() error {
 	return err
 }
 
-// inject passes a fabricated request to handler and waits for the response.
+// inject passes a locally built request to handler as if it came from a peer, and waits for the response.
 func (t *raftTransport) inject(handler func(raft.RPC), req any) raft.RPCResponse {
 	responses := make(chan raft.RPCResponse, 1)
 	handler(raft.RPC{Command: req, RespChan: responses})

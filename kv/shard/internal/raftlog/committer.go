@@ -15,7 +15,8 @@ const (
 	// or after maxGatherTime in total.
 	maxYields     = 6
 	maxGatherTime = 100 * time.Microsecond
-	// maxSyncWait is how long a sync may block other writers before they proceed concurrently.
+	// maxSyncWait is how long the next batch waits for the current disk sync. After that, the batch
+	// starts without waiting further.
 	maxSyncWait = time.Second
 )
 
@@ -39,8 +40,8 @@ func NewCommitter(store kv.Store) *Committer { return &Committer{store: store} }
 type pendingWrite struct {
 	keys, values [][]byte
 	size         int
-	// turn receives true if this writer must commit the next batch, and false when its write is
-	// done.
+	// turn wakes the waiting writer. True means that the writer must commit the next batch, and false
+	// that its write is done.
 	turn chan bool
 	err  error
 }
@@ -112,7 +113,7 @@ func (c *Committer) gather() {
 	}
 }
 
-// take dequeues and numbers the next batch, which has at least one write.
+// take dequeues the next batch, which has at least one write, and assigns it a sequence number.
 func (c *Committer) take() (batch []*pendingWrite, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,10 +144,10 @@ func (c *Committer) commit(batch []*pendingWrite) error {
 	return b.Commit(kv.Sync)
 }
 
-// ShouldWait reports whether a proposer should delay its next entry until the current sync ends,
-// which lets the entry collect more commands at no cost. If so, wake is called when the sync ends.
-// The caller keeps *awaited, initially 0, between calls, so that it never waits for two syncs in a
-// row.
+// ShouldWait reports whether a proposer should delay its next entry until the current disk sync
+// ends. The entry could not be written sooner anyway, and can collect more commands meanwhile. If
+// so, wake is called when the sync ends. *awaited prevents waiting for two syncs in a row; the
+// caller must start it at 0 and preserve it between calls.
 func (c *Committer) ShouldWait(wake func(), awaited *uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

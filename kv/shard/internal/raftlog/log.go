@@ -39,8 +39,8 @@ type Log struct {
 
 var _ raft.LogStore = (*Log)(nil)
 
-// Open opens the log of a replica. If total is non-nil, the log adds its size to it and calls
-// onAppend after each append.
+// Open opens the log of a replica. If total is non-nil, the log's size in bytes is counted in
+// *total, and onAppend is called after each append.
 func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onAppend func()) (*Log, error) {
 	if total == nil {
 		total, onAppend = new(atomic.Int64), func() {}
@@ -194,8 +194,8 @@ func (l *Log) shrinkBounds(min, max uint64) {
 	}
 }
 
-// Truncate deletes the entries up to and including durable, and returns their number. It keeps the
-// last keepEntries entries as far as they fit in keepBytes, and always keeps the last entry.
+// Truncate deletes entries with index <= durable and returns how many it deleted. It retains a tail
+// of the log, limited by both keepEntries and keepBytes, and never deletes the last entry.
 func (l *Log) Truncate(durable, keepEntries uint64, keepBytes int64) (uint64, error) {
 	l.mu.Lock()
 	first, last := l.first, l.last
@@ -228,8 +228,9 @@ func Clear(store kv.Store, shard uint32) error {
 	return nil
 }
 
-// DiscardStale deletes the log unless it contains or directly follows the last entry of an
-// installed snapshot. It also returns the last index before the deletion.
+// DiscardStale deletes the log if it does not match an installed snapshot that ends at (index,
+// term). The log matches if it contains that entry or starts right after it. last is the log's last
+// index before any deletion.
 func (l *Log) DiscardStale(index, term uint64) (discarded bool, last uint64, err error) {
 	first, last := l.Bounds()
 	if index == 0 || last == 0 || first == index+1 {

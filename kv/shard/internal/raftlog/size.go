@@ -43,9 +43,8 @@ func (s *sizeEstimate) dropTo(index uint64) int64 {
 	return before - s.start
 }
 
-// dropMarks forgets the byte offsets recorded for the entries after index. The bytes of those
-// entries stay counted until the next truncation, which is acceptable because a replaced suffix is
-// small.
+// dropMarks forgets the byte offsets of the entries after index, which Raft is replacing. The size
+// estimate still includes those entries until the next truncation, but the error is small.
 func (s *sizeEstimate) dropMarks(index uint64) {
 	for n := len(s.marks); n > 0 && s.marks[n-1].index > index; n-- {
 		s.marks = s.marks[:n-1]
@@ -58,8 +57,8 @@ func (s *sizeEstimate) dropAll() int64 {
 	return change
 }
 
-// boundary returns an index after which the entries occupy about keep bytes. It returns 0 if the
-// whole log fits.
+// boundary returns the index through which to truncate the log so that about the given number of
+// bytes remain. It returns 0 if the log is already small enough.
 func (s *sizeEstimate) boundary(keep int64) uint64 {
 	for _, m := range s.marks {
 		if s.end-m.end <= keep {

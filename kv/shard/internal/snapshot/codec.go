@@ -19,7 +19,8 @@ const (
 	headerVersion = 2
 	blockBytes    = 256 << 10
 	maxBlockBytes = 64 << 20 // A single large row can exceed blockBytes.
-	// MaxHandleBytes limits an encoded handle or header. Both contain a Raft configuration.
+	// MaxHandleBytes limits the encoded size of a Handle or a transfer header. It leaves room for the
+	// Raft configuration in each.
 	MaxHandleBytes = 64 << 10
 	growBytes      = 1 << 20 // Read buffers grow in steps, because the length is untrusted.
 	// StallTimeout is how long a transfer may make no progress.
@@ -37,7 +38,8 @@ const (
 )
 
 var (
-	// ErrReplaced means that the sender installed a snapshot itself during the transfer.
+	// ErrReplaced means that the sending replica's own state was replaced by another snapshot during
+	// the transfer.
 	ErrReplaced = errors.New("the sending replica installed another snapshot during the transfer, which invalidated this one")
 	// ErrNotReceived means that no received snapshot matches a handle.
 	ErrNotReceived = errors.New("the snapshot to install does not match any snapshot that this replica has received")
@@ -51,7 +53,7 @@ var (
 type header struct {
 	Handle
 	term uint64 // the sender's term
-	// data is the span of the machine's data, which changes when the shard splits.
+	// data is the key range of the state machine's data. The range changes when the shard splits.
 	data kv.Span
 }
 

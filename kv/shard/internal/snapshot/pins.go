@@ -81,8 +81,8 @@ func (p *Pins) Recipients() []string {
 	return out
 }
 
-// Advance moves the pin of replica to last, the replica's last index. It removes the pin once the
-// replica is within kept entries of end, the leader's last index.
+// Advance records that the replica's log now reaches index last, and moves its pin there. end is the
+// leader's last index. The pin is removed once the replica has caught up, that is, once end-last <= kept.
 func (p *Pins) Advance(replica string, last, end, kept uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,7 +97,8 @@ func (p *Pins) Advance(replica string, last, end, kept uint64) {
 	}
 }
 
-// Limit returns the highest index, at most durable, up to which the log may be truncated.
+// Limit returns the highest index through which the log may be truncated without deleting a pinned
+// entry. The result never exceeds the durable index.
 func (p *Pins) Limit(durable uint64, now time.Time) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// readAheadBlocks is the number of blocks buffered between the network and the table writer.
+// readAheadBlocks is the number of received blocks that may wait to be written to SSTables.
 const readAheadBlocks = 4
 
 const responseTimeout = 5 * time.Second
@@ -89,8 +89,8 @@ func (r *Receiver) discard(in *Incoming) error {
 // Target is the replica that receives a snapshot.
 type Target interface {
 	AppliedIndex() uint64
-	// StartReplacement prepares to replace the state with one that has the given data span. It
-	// also returns the spans that will be replaced.
+	// StartReplacement prepares to replace the replica's state with a snapshot whose data covers the
+	// given key range. It also returns all key ranges that will be replaced.
 	StartReplacement(data kv.Span) (kv.Replacement, kv.SpanSet, error)
 	// ValidateKey returns an error for a row that the replica cannot read.
 	ValidateKey(key []byte) error
@@ -166,7 +166,8 @@ func respond(conn net.Conn, c responseCode, reason string) error {
 	return err
 }
 
-// receiveRows writes the rows to tables while another goroutine reads ahead.
+// receiveRows writes the snapshot's rows to SSTables while another goroutine reads ahead from the
+// connection.
 func (in *Incoming) receiveRows() error {
 	if err := respond(in.conn, codeSendRows, ""); err != nil {
 		return err
@@ -226,10 +227,10 @@ func (in *Incoming) addBlock(block []byte) error {
 	return nil
 }
 
-// DataSpan returns the span of the machine's data in the snapshot.
+// DataSpan returns the key range of the state machine's data in the snapshot.
 func (in *Incoming) DataSpan() kv.Span { return in.data }
 
-// Matches reports whether the snapshot has the given handle and was built to replace parts.
+// Matches reports whether the snapshot has handle h and replaces exactly the given key ranges.
 func (in *Incoming) Matches(h Handle, parts kv.SpanSet) bool {
 	return bytes.Equal(in.Encode(), h.Encode()) && slices.EqualFunc(in.parts.Spans(), parts.Spans(), func(x, y kv.Span) bool {
 		return bytes.Equal(x.Lower, y.Lower) && bytes.Equal(x.Upper, y.Upper) && (x.Upper == nil) == (y.Upper == nil)

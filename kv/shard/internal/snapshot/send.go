@@ -15,8 +15,9 @@ type Outgoing struct {
 	Parts    kv.SpanSet
 	Position Position
 	Pin      *Pin
-	// Replaced reports whether the sender has started to install a snapshot since View was opened.
-	// An installation removes rows from View, so the rows that were sent may be incomplete.
+	// Replaced reports whether the sending replica has started to install another snapshot since View
+	// was opened. Installing one removes rows even from an open View, so the rows that were sent may
+	// be incomplete.
 	Replaced func() bool
 }
 
@@ -34,8 +35,8 @@ func (o *Outgoing) closeView() error {
 	return v.Close()
 }
 
-// Send transfers the snapshot on behalf of the leader of term. The returned handle is valid until
-// conn is closed.
+// Send transfers the snapshot over conn. term is the sending leader's Raft term. The returned
+// handle is valid until conn is closed.
 func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, error) {
 	h := header{Handle{rand.Uint64(), o.Position}, term, o.Parts.Data}
 	w := newBlockWriter(conn, throttle.wait)

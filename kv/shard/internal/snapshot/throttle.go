@@ -6,8 +6,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// maxDelay limits the wait for one block, so that a transfer stops promptly with its shard and
-// the receiver does not time out. A very large block therefore exceeds the rate.
+// maxDelay caps the throttling delay for one block, so that the receiver does not time out and the shard
+// can shut down promptly. A very large block may therefore be sent faster than the rate limit.
 const maxDelay = 2 * time.Second
 
 // Throttle limits the combined rate of the transfers that share it. The zero value is unlimited.

@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// recordKey is the key of the record in the bolt file.
+// recordKey is the bbolt key of the single record that holds all of the store's values.
 const recordKey = "record"
 
 // createBolt atomically replaces the file at path with a bolt file that holds record.
@@ -35,8 +35,8 @@ func createBolt(path string, record []byte) (*raftboltdb.BoltStore, error) {
 	if err != nil {
 		return nil, err
 	}
-	// bbolt copies a bucket of less than a quarter page to the heap, where a corrupt length would
-	// make it read other objects. The padding keeps the bucket in the memory map.
+	// Pad the bucket so that bbolt reads it from the memory map. bbolt copies a bucket smaller than a
+	// quarter page to the heap, where a corrupt length would make it read unrelated Go objects.
 	padding := make([]byte, os.Getpagesize()/4)
 	if err = errors.Join(bolt.Set([]byte("padding"), padding), bolt.Set([]byte(recordKey), record)); err == nil {
 		err = errors.Join(os.Rename(temp, path), dir.Sync())
@@ -52,7 +52,7 @@ func readBolt(path string) (record []byte, err error) {
 	if err := verifyBoltMeta(path); err != nil {
 		return nil, err
 	}
-	// bbolt panics on a corrupt page, or reads outside its memory map.
+	// A corrupt page can make bbolt panic or read outside its memory map. Turn both into errors.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if recover() != nil {
@@ -74,8 +74,8 @@ func readBolt(path string) (record []byte, err error) {
 }
 
 // verifyBoltMeta checks both meta pages of a bolt file (format version 2). If the newer one is
-// corrupt, bbolt silently uses the older one, and the node would forget a vote. A crash cannot tear
-// the checked bytes, because they are within one disk sector.
+// corrupt, bbolt silently uses the older one, and the node would forget a vote. A torn write cannot
+// cause a false alarm, because the checked bytes of each page fit in one disk sector.
 func verifyBoltMeta(path string) error {
 	const metaOffset, pageSizeOffset, checksumOffset = 16, 24, 72
 	b, err := os.ReadFile(path)

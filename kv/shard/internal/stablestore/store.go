@@ -41,8 +41,8 @@ type Store struct {
 	version uint64
 }
 
-// Open opens the store at path. A missing file is an empty store. Open copies the verified record
-// to a new file, so that corruption elsewhere in the old one cannot break a later write.
+// Open opens the store at path. A missing file is an empty store. Open verifies the stored values and
+// rewrites them to a new file, so that undetected corruption in the old file cannot break a later write.
 func Open(path string) (*Store, error) {
 	values := map[string]string{}
 	if err := readRecord(path, values); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -146,7 +146,8 @@ func (s *Store) SetUint64(key []byte, value uint64) error {
 	return s.Set(key, binary.BigEndian.AppendUint64(nil, value))
 }
 
-// DropReplica deletes the keys of a destroyed replica. The next write saves the deletion.
+// DropReplica deletes the keys of a destroyed replica from memory. The deletion becomes durable
+// with the next write.
 func (s *Store) DropReplica(replica string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -156,13 +157,13 @@ func (s *Store) DropReplica(replica string) {
 // Close releases the store.
 func (s *Store) Close() error { return s.bolt.Close() }
 
-// ReplicaKey returns the key under which one of Raft's keys is stored for a replica.
+// ReplicaKey prefixes a hashicorp/raft key with a replica ID, so that all replicas can share one store.
 func ReplicaKey(replica string, key []byte) []byte { return append([]byte(replica+"/"), key...) }
 
 // Verify checks the file at path without changing it.
 func Verify(path string) error { return readRecord(path, map[string]string{}) }
 
-// Reset atomically replaces the file at path with one that holds only values.
+// Reset atomically replaces the file at path with one that holds only the given values.
 func Reset(path string, values map[string]string) error {
 	bolt, err := createBolt(path, encodeRecord(values))
 	if err != nil {

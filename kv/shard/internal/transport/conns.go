@@ -42,7 +42,7 @@ type trackedConn struct {
 
 func (c *trackedConn) Close() error { return c.close() }
 
-// track registers conn, or closes it and returns an error.
+// track adds conn to the set. If it cannot, it closes conn and returns an error.
 func (c *Conns) track(conn net.Conn, target string) (net.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

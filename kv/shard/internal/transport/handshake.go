@@ -89,7 +89,7 @@ func acceptHandshake(conn net.Conn) error {
 	return conn.SetDeadline(time.Time{})
 }
 
-// rejectHandshake sends reason to the client and returns it.
+// rejectHandshake sends the reason for the rejection to the client, and returns that reason as an error.
 func rejectHandshake(conn net.Conn, reason error) error {
 	_, err := conn.Write(wire.AppendShortString(nil, reason.Error()))
 	return errors.Join(reason, err)

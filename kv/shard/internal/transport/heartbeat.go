@@ -42,13 +42,13 @@ type pendingHeartbeat struct {
 	result    chan HeartbeatResult
 }
 
-// coalesceDelay is how long a heartbeat waits to be batched with others, and how long a batched
-// response waits for a busy replica. The two waits add up to half of the heartbeat timeout. A
-// longer delay would save idle CPU, but would cause elections on an overloaded machine.
+// coalesceDelay is how long a sender waits to batch heartbeats, and also how long a receiver waits for a
+// busy replica before responding to the batch. Together the waits take half of the heartbeat timeout. A
+// longer delay would use less CPU when idle, but would cause elections on an overloaded machine.
 func (c *Config) coalesceDelay() time.Duration { return c.HeartbeatTimeout / 4 }
 
-// SendHeartbeat queues hb for the next message to its node and returns a channel that always
-// receives a result. progress supplies hb.Progress just before the message is sent.
+// SendHeartbeat queues hb for the next batch to the follower's node. The returned channel always
+// receives a result. The progress callback fills in hb.Progress just before the batch is sent.
 func (h *Host) SendHeartbeat(hb Heartbeat, progress func(term uint64) LeaderProgress) <-chan HeartbeatResult {
 	result := make(chan HeartbeatResult, 1)
 	h.mu.Lock()
@@ -148,7 +148,8 @@ func (s *heartbeatSender) closeConn() {
 	}
 }
 
-// serveHeartbeats starts a goroutine that serves conn and then checks whether its node is down.
+// serveHeartbeats serves conn in a new goroutine. When the connection ends, the goroutine checks
+// whether the remote node is down.
 func (h *Host) serveHeartbeats(conn net.Conn) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -195,8 +196,8 @@ func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 	}
 }
 
-// dispatchHeartbeats passes heartbeats to their replicas. It waits only briefly, because a replica
-// that is saving a term to a stalled disk must not delay the heartbeats of all other groups.
+// dispatchHeartbeats passes heartbeats to their replicas and collects the responses. It waits only briefly,
+// so that one replica that is blocked on a stalled disk does not delay the responses of all other groups.
 func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []HeartbeatResult {
 	var since time.Time
 	if timestamp > 0 && timestamp <= uint64(time.Since(h.start)) {
@@ -226,8 +227,9 @@ func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []He
 	return results
 }
 
-// refusesConnections reports whether no process listens on a node's port. It tries several times,
-// because an exiting process may close its connections before its listener.
+// refusesConnections reports whether a node's port refuses connections, which means that its
+// process is gone. It tries several times, because an exiting process may keep listening briefly
+// after it closes its connections.
 func (h *Host) refusesConnections(node string) bool {
 	for _, delay := range []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond} {
 		select {

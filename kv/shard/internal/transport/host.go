@@ -37,8 +37,8 @@ type Replica interface {
 	Status() Status
 	// ReceiveSnapshot serves a snapshot connection until the transfer ends.
 	ReceiveSnapshot(net.Conn)
-	// HandleHeartbeat eventually sends one value to result, and must not block. The since argument
-	// is a local time before the leader read hb.Progress, or zero if no such time is known.
+	// HandleHeartbeat must not block, and must eventually send one value to result. The since argument is a
+	// time on the local clock such that hb.Progress is at least that recent, or zero if unknown.
 	HandleHeartbeat(hb Heartbeat, since time.Time, result chan<- HeartbeatResult)
 }
 

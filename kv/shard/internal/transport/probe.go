@@ -17,7 +17,8 @@ import (
 const (
 	probeBytes  = 8
 	statusBytes = 48
-	// redialDelay is how long probes to a replica fail immediately after a failure.
+	// redialDelay is the minimum time between a failed probe and the next attempt to connect. Probes
+	// fail immediately in between.
 	redialDelay = 50 * time.Millisecond
 	// MaxMicroseconds caps wall times at about the year 11,000, so that their sums cannot overflow.
 	MaxMicroseconds = 1 << 58
@@ -84,8 +85,8 @@ func NewProber(c *Conns) *Prober {
 	return &Prober{cfg: probeConfig{c.Dial, c.cfg.Clock, 2 * c.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{}}
 }
 
-// Probe returns a channel that yields one status or error per replica. It never blocks. Each
-// status is read on its replica after Probe was called, which linearizable reads depend on.
+// Probe returns a channel that yields one status or error per replica. It never blocks. No status
+// predates the call; linearizable reads depend on this guarantee.
 func (p *Prober) Probe(replicas []string) <-chan Status {
 	results := make(chan Status, len(replicas))
 	p.mu.Lock()

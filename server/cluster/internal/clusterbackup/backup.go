@@ -53,11 +53,12 @@ const (
 	maxSnapshotAttempts = 20 // Attempts fail during elections and splits.
 	snapshotRetryDelay  = 100 * time.Millisecond
 	retainTimeout       = time.Second
-	// maxWritePause is how long a node pauses writes for a snapshot if no request resumes them.
+	// maxWritePause limits how long a node pauses writes for a snapshot. After this time, the node
+	// resumes writes on its own.
 	maxWritePause = time.Second
-	// A snapshot attempt that paused writes for a long time counts as slowAttemptWeight attempts.
-	// The delay before a retry is retryDelayFactor times the duration of the failed attempt, so
-	// that one slow shard cannot keep the whole cluster paused.
+	// These constants keep one slow shard from pausing the whole cluster repeatedly. A snapshot
+	// attempt that paused writes for a long time counts slowAttemptWeight times toward the retry
+	// limit. The delay before a retry is retryDelayFactor times the duration of the failed attempt.
 	slowAttemptWeight = 5
 	retryDelayFactor  = 10
 )
@@ -74,8 +75,9 @@ func (c *Coordinator) BeginBackup(ctx context.Context) (*pb.BeginBackupResponse,
 	})
 }
 
-// snapshot takes a snapshot of every shard while all leaders pause writes and cross-shard updates, so the
-// snapshots are consistent with each other. It retries transient failures. validate can reject a shard.
+// snapshot takes a snapshot of every shard while all leaders pause writes and cross-shard updates,
+// so the snapshots are consistent with each other. It retries transient failures. The validate
+// callback can reject a shard's snapshot by returning an error.
 func (c *Coordinator) snapshot(ctx context.Context, validate func(id uint32, f snapshot.Info) error) (*pb.BeginBackupResponse, error) {
 	start := time.Now()
 	for attempt := 1; ; attempt++ {

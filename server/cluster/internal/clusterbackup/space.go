@@ -13,24 +13,27 @@ import (
 )
 
 const (
-	// A restore writes each row to the Raft log, to the staging area and to its final key. Only
-	// the last copy is written after the commit.
+	// These are the numbers of copies of each row that remain to be written when a restore begins and
+	// when it commits. A row is written to the Raft log and the staging area before the commit, and
+	// to its final key afterward.
 	copiesAtBegin  = 3
 	copiesAtCommit = 1
-	// copyOverhead is the most extra space budgeted per copy for write-ahead logs and compactions.
+	// copyOverhead caps the extra disk space that is budgeted for write-ahead logs and compactions,
+	// per copy of the restored data.
 	copyOverhead = 192 << 20
 	// minRestoreReserve is the disk space that a restore leaves free even if disk.reserve_bytes is
 	// lower.
 	minRestoreReserve = 16 << 20
-	// maxSlotBytes is the largest accepted size of one slot. It keeps the total size from
-	// overflowing.
+	// maxSlotBytes is the largest data size that a restore request may declare for one hash slot. It
+	// keeps the sum over all slots from overflowing.
 	maxSlotBytes = 1 << 48
 	// spaceAttempts is how many times a node is polled before it counts as unreachable.
 	spaceAttempts = 3
 )
 
-// checkRestoreSpace returns graph.ErrRestore unless every node is known to have space for the given
-// number of copies of its rows. It checks nothing if slotBytes is empty.
+// checkRestoreSpace checks that each node has disk space for its share of the restored data,
+// multiplied by copies. It returns graph.ErrRestore if a node's free space is too small or unknown.
+// It checks nothing if slotBytes is empty.
 func (c *Coordinator) checkRestoreSpace(ctx context.Context, slotBytes []uint64, copies uint64) error {
 	if len(slotBytes) == 0 {
 		return nil
@@ -53,7 +56,8 @@ func (c *Coordinator) checkRestoreSpace(ctx context.Context, slotBytes []uint64,
 	return fmt.Errorf("%w: %s", graph.ErrRestore, strings.Join(problems, "; "))
 }
 
-// restoreSpaceProblems describes each node that is not known to have enough space.
+// restoreSpaceProblems returns a message for each node whose free disk space is unknown or too
+// small for the restore.
 func restoreSpaceProblems(mp *catalog.Map, reports map[string]*peerv1.GetReplicasResponse, slotBytes []uint64, copies uint64) (problems []string) {
 	for i := range mp.Nodes {
 		node := &mp.Nodes[i]
@@ -75,12 +79,12 @@ func restoreSpaceProblems(mp *catalog.Map, reports map[string]*peerv1.GetReplica
 	return problems
 }
 
-// restoredBytes returns the size of the rows that a node will store, and whether it has or is about
-// to get any replica.
+// restoredBytes returns the size of the restored data that a node will store. affected is true if
+// the node has a replica or may soon get one.
 func restoredBytes(mp *catalog.Map, node *catalog.Node, slotBytes []uint64) (bytes uint64, affected bool) {
 	for i := range mp.Shards {
 		s := &mp.Shards[i]
-		// A shard that lacks replicas may get one on any storage node.
+		// An under-replicated shard may get a new replica on any active storage node.
 		candidate := len(s.Replicas) < int(mp.Replication) && node.Storage && node.State == catalog.Active
 		if candidate || s.ReplicaIndex(node.ID) >= 0 || s.Moving.Adds(node.ID) {
 			affected = true

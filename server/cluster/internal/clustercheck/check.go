@@ -1,12 +1,12 @@
 // Package clustercheck verifies and repairs the data of a running cluster.
 //
-// Each node first checks its own replicas. The replicas of each shard are then compared by a checksum
-// taken at the same log index. Finally, edges and derived counters that span nodes are hashed into
-// buckets, whose totals over all shards are zero if the data is consistent. Only nonzero buckets are
-// examined in detail.
+// Each node first checks its own replicas. The replicas of each shard are then compared by a
+// checksum taken at the same log index. Finally, edges and derived counters that span nodes are
+// hashed into buckets in such a way that matching data cancels out when a bucket is summed over all
+// shards. Only buckets with a nonzero sum are examined in detail.
 //
-// A repair alternates checks with fixes, in this order: corrupt replicas, unreadable lists, edges,
-// counters.
+// A repair alternates between checking and fixing. It fixes corrupt replicas first, then unreadable
+// lists, then edges and then counters.
 package clustercheck
 
 import (
@@ -30,9 +30,9 @@ import (
 
 const (
 	repairDeliveryTimeout = 30 * time.Second
-	// maxPasses limits the check-and-repair passes that do not reduce the number of faults.
-	// Normally one pass repairs edges, one repairs counters and one verifies the result. Concurrent
-	// writes can make an additional pass necessary.
+	// maxPasses limits how many check-and-repair passes may run without reducing the number of
+	// faults. Normally one pass repairs edges, one repairs counters and one verifies the result.
+	// Concurrent writes can make an additional pass necessary.
 	maxPasses = 5
 )
 
@@ -71,7 +71,8 @@ type Checker struct {
 func New(cluster Cluster, shards Shards) *Checker { return &Checker{cluster: cluster, shards: shards} }
 
 // Check verifies the whole cluster. All nodes must be reachable. If repair is true, it repairs the
-// faults that it finds and checks again. progress, if non-nil, reports on the local node.
+// faults that it finds and checks again. The progress callback, if non-nil, receives the progress
+// of the local node only.
 func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	if repair {
 		if !k.repairing.TryLock() {

@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-// checkAcrossNodes verifies the edges and derived counters that no single node could verify.
+// checkAcrossNodes verifies the edges and derived counters whose data is spread over several nodes.
 func (c *pass) checkAcrossNodes(ctx context.Context) error {
 	if c.crossNodeEdges == 0 {
 		return nil

@@ -50,8 +50,8 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	return true, check.WaitForDeliveries(ctx, c.source(), c.shardIDs())
 }
 
-// replicasToRebuild returns the corrupt replicas to rebuild in this pass, all on the same node. It
-// skips shards that lack a healthy majority.
+// replicasToRebuild returns the corrupt replicas to rebuild in this pass. It selects replicas from
+// only one node, and skips shards that lack a healthy majority.
 func (c *pass) replicasToRebuild() (out []replicaLocation) {
 	corrupt := map[replicaLocation]bool{}
 	for _, p := range c.corrupt {

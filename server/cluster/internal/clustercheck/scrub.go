@@ -77,14 +77,15 @@ func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 	return s.interval
 }
 
-// ScrubStats returns the stats of the scrubs that this node has run.
+// ScrubStats returns statistics about the background consistency checks that this node has run.
 func (s *Scrubber) ScrubStats() backend.ScrubStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.last
 }
 
-// Warning describes the unrepaired faults of the last scrub. It is empty if there were none.
+// Warning describes the problems that the last background check found but did not repair. It
+// returns "" if there were none.
 func (s *Scrubber) Warning() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

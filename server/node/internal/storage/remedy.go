@@ -19,8 +19,8 @@ import (
 // RestoreRemedy is the advice for data that cannot be recovered.
 const RestoreRemedy = "start a new cluster with empty data directories and run `liana restore` with the latest backup"
 
-// WithRemedy adds the recovery steps to an error that reports a corrupt store. Corruption within
-// a single shard is handled elsewhere. last is the last known cluster map.
+// WithRemedy adds recovery instructions for the operator to an error that reports a corrupt store. The
+// instructions depend on the last known cluster map. Corruption within a single shard is handled elsewhere.
 func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err

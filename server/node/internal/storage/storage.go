@@ -20,7 +20,8 @@ type Options struct {
 	MemtableBytes   uint64
 	FS              pebblekv.FS
 	Logger          *slog.Logger
-	// OnFatal, if non-nil, is called with the engine's locks held when it cannot continue.
+	// OnFatal, if non-nil, is called when a storage engine cannot continue. The engine's locks are
+	// held during the call.
 	OnFatal func(error)
 }
 
@@ -73,7 +74,8 @@ func (s *Stores) faultHandler(name string, opts Options) func(error) {
 	}
 }
 
-// OpenShards sets s.Shards. It fills in the stores and the identity in cfg.
+// OpenShards opens the shard.Node and stores it in s.Shards. It supplies cfg's stores, node ID and
+// cluster ID itself.
 func (s *Stores) OpenShards(cfg shard.NodeConfig) (err error) {
 	cfg.State, cfg.Log, cfg.StablePath = s.State, s.Log, s.dir.StablePath()
 	cfg.NodeID, cfg.ClusterID = s.dir.Identity().NodeID, s.dir.Identity().ClusterID
