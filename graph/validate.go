@@ -187,9 +187,13 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 	return nil
 }
 
-// ValidateExpiry checks the expiry time of a counter that is being set.
-func (md *Metadata) ValidateExpiry(expireAt int64) error {
-	if expireAt < 0 || expireAt > 0 && expireAt <= md.NowMicros() {
+// ValidateOverwrite checks the arguments for setting or deleting a counter. A past expiry time is
+// allowed with a request ID, because a retry must get the original result.
+func (md *Metadata) ValidateOverwrite(expireAt int64, requestID string) error {
+	if err := validateRequestID(requestID); err != nil {
+		return err
+	}
+	if expireAt < 0 || expireAt > 0 && expireAt <= md.NowMicros() && requestID == "" {
 		return Invalidf("expire_at", "0 (never) or a future time in microseconds", "%d is in the past", expireAt)
 	}
 	return nil

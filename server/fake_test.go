@@ -249,7 +249,7 @@ func (f *fakeBackend) GetCounters(ctx context.Context, opts graph.ReadOptions, r
 	return out, f.token(), nil
 }
 
-func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value, expireAt int64) (string, error) {
+func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value, expireAt int64, _ string) (string, error) {
 	if len(ref.Key) > graph.MaxCounterKey {
 		return "", &graph.InvalidError{Field: "counter.key", Limit: "1 to 512 bytes", Msg: "too long"}
 	}
@@ -259,7 +259,7 @@ func (f *fakeBackend) SetCounter(_ context.Context, ref graph.CounterRef, value,
 	return f.token(), nil
 }
 
-func (f *fakeBackend) DeleteCounter(_ context.Context, ref graph.CounterRef) (bool, string, error) {
+func (f *fakeBackend) DeleteCounter(_ context.Context, ref graph.CounterRef, _ string) (bool, string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, exists := f.counters[ref]

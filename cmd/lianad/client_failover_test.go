@@ -35,7 +35,7 @@ func wantResult[T comparable](what string, got, want T, err error) error {
 }
 
 // failoverCalls is the number of different calls that a failoverUser makes.
-const failoverCalls = 8
+const failoverCalls = 9
 
 func (u *failoverUser) call(ctx context.Context, kind int) error {
 	edge, views := liana.E(u.user, "like", u.note), u.note.Metric("views")
@@ -71,6 +71,13 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 	case 6:
 		n, err := u.client.Linearizable().Count(ctx, u.user.Out("follow"))
 		return wantResult("linearizable read", n, u.follows, err)
+	case 7:
+		scratch := liana.Counter{Key: "scratch" + u.user.ID}
+		if err := u.session.SetCounter(ctx, scratch, 1, time.Time{}); err != nil {
+			return fmt.Errorf("set counter: %w", err)
+		}
+		existed, err := u.session.DeleteCounter(ctx, scratch)
+		return wantResult("delete counter", existed, true, err)
 	default:
 		u.views, u.batches = u.views+1, u.batches+1
 		r, err := u.session.IncrBatch(ctx, []liana.Increment{{Counter: views, Delta: 1}, {Counter: liana.Counter{Key: "k" + u.user.ID}, Delta: 1}})

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -54,7 +55,7 @@ func collect[T any](seq iter.Seq2[T, error]) (all []T) {
 func TestAPI(t *testing.T) {
 	t.Parallel()
 	srv := lianatest.Start(t, lianatest.WithSchema(`
-vertices: [{name: user, ids: string}, {name: note, metrics: [{name: views}]}, {name: comment}]
+vertices: [{name: user, ids: string, metrics: [{name: visits}]}, {name: note, metrics: [{name: views}]}, {name: comment}]
 edges:
   - {name: like, from: user, to: [note, comment], inverse: liked_by}
   - {name: follow, from: user, to: user, inverse: followed_by, max_out_degree: 1}`))
@@ -62,6 +63,8 @@ edges:
 	t.Run("edges", func(t *testing.T) { testEdges(t, c.Session("")) })
 	t.Run("lists", func(t *testing.T) { testLists(t, c.Session("")) })
 	t.Run("counters", func(t *testing.T) { testCounters(t, c.Session("")) })
+	t.Run("counter retries", func(t *testing.T) { testCounterRetries(t, c.Session("")) })
+	t.Run("source type", func(t *testing.T) { testMutateChecksSourceType(t, c.Session("")) })
 	t.Run("cookie", func(t *testing.T) { testCookie(t, c) })
 }
 
@@ -158,4 +161,30 @@ func testCookie(t *testing.T, c *client.Client) {
 	next := c.HTTPSession(w, r)
 	want(t, s.Token(), next.Token())
 	want(t, "40 map[]", must(next.Count(t.Context(), note.In("like"))), w.Header())
+}
+
+// Repeating SetCounter or DeleteCounter must not erase the increments since the first attempt.
+func testCounterRetries(t *testing.T, s *client.Session) {
+	ctx, never := t.Context(), time.Time{}
+	for _, c := range []client.Counter{{Key: "retried"}, client.V("user", "unknown").Metric("visits")} {
+		id := func(name string) client.WriteOption { return client.WithRequestID(c.Key + name) }
+		for _, value := range []string{"1", "2"} {
+			want(t, "false <nil> true "+value, must(s.DeleteCounter(ctx, c, id("absent"))), s.SetCounter(ctx, c, 7, never, id("set")),
+				must(s.DeleteCounter(ctx, c, id("present"))), must(s.Incr(ctx, c, 1)).Value)
+		}
+		want(t, "REQUEST_ID_REUSED", reasonOf(s.SetCounter(ctx, c, 8, never, id("set"))))
+		want(t, "REQUEST_ID_REUSED", reasonOf(errorOf(s.DeleteCounter(ctx, c, id("set")))))
+		tooLong := id(strings.Repeat("x", 65))
+		wantError(t, s.SetCounter(ctx, c, 8, never, tooLong), client.ErrInvalid)
+		wantError(t, errorOf(s.DeleteCounter(ctx, c, tooLong)), client.ErrInvalid)
+		wantError(t, s.SetCounter(ctx, c, 8, time.Unix(1, 0)), client.ErrInvalid)
+		want(t, "2", must(s.GetCounter(ctx, c)))
+	}
+}
+
+func testMutateChecksSourceType(t *testing.T, s *client.Session) {
+	e := client.E(client.V("note", "77"), "like", client.V("note", "78"))
+	wantError(t, errorOf(s.Mutate(t.Context(), []client.Mutation{{Op: client.Add, Edge: e}})), client.ErrInvalid)
+	e.Src.Type = "user"
+	want(t, "false", must(s.HasEdge(t.Context(), e)))
 }

@@ -124,18 +124,24 @@ func (c *Client) Metrics(ctx context.Context, v Vertex) (map[string]int64, error
 }
 
 // SetCounter sets the value and expiration time of a counter. A zero expireAt means that it never
-// expires. The call is not retried if it may have been applied, because a second attempt could
-// erase concurrent increments.
-func (c *Client) SetCounter(ctx context.Context, counter Counter, value int64, expireAt time.Time) error {
-	req := &pb.SetCounterRequest{Counter: counter.proto(), Value: value, ExpireAt: toMicros(expireAt)}
-	_, err := write(ctx, c, c.counters.Set, req, &req.Token)
+// expires.
+func (c *Client) SetCounter(ctx context.Context, counter Counter, value int64, expireAt time.Time, opts ...WriteOption) error {
+	o, err := applyOptions(opts, optionQuota, optionCount, optionForward)
+	if err != nil {
+		return err
+	}
+	req := &pb.SetCounterRequest{Counter: counter.proto(), Value: value, ExpireAt: toMicros(expireAt), RequestId: o.requestID}
+	_, err = write(ctx, c, c.counters.Set, req, &req.Token)
 	return err
 }
 
-// DeleteCounter deletes a counter and reports whether it existed. Like SetCounter, it is not
-// retried after an unknown outcome.
-func (c *Client) DeleteCounter(ctx context.Context, counter Counter) (bool, error) {
-	req := &pb.DeleteCounterRequest{Counter: counter.proto()}
+// DeleteCounter deletes a counter and reports whether it existed.
+func (c *Client) DeleteCounter(ctx context.Context, counter Counter, opts ...WriteOption) (bool, error) {
+	o, err := applyOptions(opts, optionQuota, optionCount, optionForward)
+	if err != nil {
+		return false, err
+	}
+	req := &pb.DeleteCounterRequest{Counter: counter.proto(), RequestId: o.requestID}
 	resp, err := write(ctx, c, c.counters.Delete, req, &req.Token)
 	return resp.GetChanged(), err
 }

@@ -12,12 +12,12 @@
 // # Retries
 //
 // Temporary failures are retried with exponential backoff and jitter until the context's deadline,
-// for at most 5 minutes. Edge writes and increments get a request ID, so they are applied once and
+// for at most 5 minutes. Edge and counter writes get a request ID, so they are applied once and
 // a retry returns the original result. The ID contains the time, so the client's clock must be
 // within a few minutes of the servers' clocks.
 //
-// A write that is not safe to repeat, such as [Client.SetCounter], is retried only if it certainly
-// had no effect. If a write fails and any attempt may have been applied, the error matches
+// A write that is not safe to repeat, such as a toggle without an ID, is retried only if it
+// certainly had no effect. If a write fails and any attempt may have been applied, the error matches
 // [ErrOutcomeUnknown].
 //
 // Failed items of a batch are retried too, unless that would reorder the writes of one source vertex

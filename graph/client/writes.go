@@ -167,15 +167,16 @@ const (
 
 // Mutation is one write in a batch.
 type Mutation struct {
-	Op Op
-	// Edge is the edge to write. Edge.Src.Type is not sent, because the edge type implies it.
+	Op    Op
 	Edge  Edge
 	Quota Quota
 }
 
 func (m Mutation) proto() *pb.Mutation {
 	e := m.Edge
-	out := &pb.Mutation{Op: pb.MutationOp(m.Op), Type: e.Type, SrcId: e.Src.ID, DstType: e.Dst.Type, DstId: e.Dst.ID, Quota: m.Quota.proto()}
+	out := &pb.Mutation{
+		Op: pb.MutationOp(m.Op), Type: e.Type, SrcType: e.Src.Type, SrcId: e.Src.ID, DstType: e.Dst.Type, DstId: e.Dst.ID, Quota: m.Quota.proto(),
+	}
 	if m.Op != Delete {
 		out.Time, out.Properties = toMicros(e.Time), e.Properties
 	}

@@ -49,8 +49,8 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 		saturateLimiter(t, r.SmallLimiter())
 		_, _, errs["Mutate"] = r.Mutate(ctx, edgesFromOneSource(like.ID, 2), graph.WaitBoth)
 		_, _, errs["IncrBy"] = r.IncrBy(ctx, []graph.Increment{{Counter: key, Delta: 1}}, "")
-		_, errs["SetCounter"] = r.SetCounter(ctx, key, 1, 0)
-		_, _, errs["DeleteCounter"] = r.DeleteCounter(ctx, key)
+		_, errs["SetCounter"] = r.SetCounter(ctx, key, 1, 0, "")
+		_, _, errs["DeleteCounter"] = r.DeleteCounter(ctx, key, "")
 		_, errs["EditCounters"] = r.EditCounters(ctx, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 1}})
 		_, errs["VertexJob"] = r.VertexJob(ctx, graph.VertexDelete, graph.Vertex{Type: like.From, ID: 1})
 		for name, err := range errs {

@@ -23,8 +23,8 @@ type Service interface {
 	// ins[i] in the original request, and is used to detect retried increments.
 	IncrPart(ctx context.Context, ins []graph.Increment, ordinals []uint32, requestID string) ([]graph.IncrResult, string, error)
 	GetCounters(ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
-	SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (string, error)
-	DeleteCounter(ctx context.Context, c graph.CounterRef) (bool, string, error)
+	SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (string, error)
+	DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (bool, string, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
 	VertexJob(ctx context.Context, op graph.VertexOp, v graph.Vertex) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)

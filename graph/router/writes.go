@@ -141,18 +141,18 @@ func (r *Router) IncrBy(ctx context.Context, ins []graph.Increment, requestID st
 }
 
 // SetCounter sets a counter and its expiry time, which is in Unix microseconds or 0 for never.
-func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (token string, err error) {
+func (r *Router) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (token string, err error) {
 	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
-		token, err = s.SetCounter(ctx, c, value, expireAt)
+		token, err = s.SetCounter(ctx, c, value, expireAt, requestID)
 		return err
 	})
 	return token, err
 }
 
 // DeleteCounter deletes a counter and reports whether it existed.
-func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef) (existed bool, token string, err error) {
+func (r *Router) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (existed bool, token string, err error) {
 	err = r.routeOne(ctx, c.Slot(), kindWrite, func(ctx context.Context, s Service) error {
-		existed, token, err = s.DeleteCounter(ctx, c)
+		existed, token, err = s.DeleteCounter(ctx, c, requestID)
 		return err
 	})
 	return existed, token, err

@@ -165,7 +165,7 @@ func TestCounterValueEqualToEngineMarker(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	magic := []byte("\xfdliana.unfolded\x01")
 	for i := range 2 {
-		_, err := node.Store.SetCounter(t.Context(), graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: graph.Metric(i + 1)}, int64(binary.BigEndian.Uint64(magic[8*i:])), 0)
+		_, err := node.Store.SetCounter(t.Context(), graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: graph.Metric(i + 1)}, int64(binary.BigEndian.Uint64(magic[8*i:])), 0, "")
 		graphtest.Must(t, err)
 	}
 	node.Add(node.EdgeType("like"), 1, 7, 1) // An edge write flushes the counters.
@@ -200,7 +200,7 @@ func TestCounterOverflow(t *testing.T) {
 		if v := node.Counter(c); v != 9_223_372_036_854_775_800 {
 			t.Errorf("a rejected increment changed the value to %d", v)
 		}
-		_, err := node.Store.SetCounter(ctx, c, math.MinInt64, 0)
+		_, err := node.Store.SetCounter(ctx, c, math.MinInt64, 0, "")
 		graphtest.Must(t, err)
 		if r := incr(-1); !errors.Is(r.Err, graph.ErrOverflow) {
 			t.Errorf("below the minimum: got %+v, want ErrOverflow", r)
@@ -280,7 +280,7 @@ func TestRetryAfterRequestedExpiry(t *testing.T) {
 	var ahead atomic.Int64
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	ctx, c, soon := context.Background(), graph.CounterRef{Key: "k"}, time.Now().Add(time.Hour).UnixMicro()
-	_, err := node.Store.SetCounter(ctx, c, 10, 2*soon)
+	_, err := node.Store.SetCounter(ctx, c, 10, 2*soon, "")
 	graphtest.Must(t, err)
 	ins := []graph.Increment{{Counter: c, Delta: 1, ExpireAt: soon}}
 	for range 2 {
@@ -304,10 +304,38 @@ func TestDerivedMetricsCannotBeWritten(t *testing.T) {
 	if !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("incr: %v", err)
 	}
-	if _, err := node.Store.SetCounter(ctx, c, 1, 0); !errors.Is(err, graph.ErrDerived) {
+	if _, err := node.Store.SetCounter(ctx, c, 1, 0, ""); !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("set: %v", err)
 	}
-	if _, _, err := node.Store.DeleteCounter(ctx, c); !errors.Is(err, graph.ErrDerived) {
+	if _, _, err := node.Store.DeleteCounter(ctx, c, ""); !errors.Is(err, graph.ErrDerived) {
 		t.Errorf("delete: %v", err)
 	}
+}
+
+// With one expire command per second, this backlog would last two minutes.
+func TestSweepRemovesRequestIDBacklog(t *testing.T) {
+	t.Parallel()
+	var ahead atomic.Int64
+	node, start := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 }), time.Now()
+	node.Clock = func() (time.Time, time.Duration) {
+		elapsed := time.Since(start) + time.Duration(ahead.Load())
+		return start.Add(elapsed), elapsed
+	}
+	node.Reopen()
+	ins := make([]graph.Increment, 1000)
+	for i := range ins {
+		ins[i] = graph.Increment{Counter: graph.CounterRef{Key: fmt.Sprint(i % 10)}, Delta: 1}
+	}
+	for i := range 30 {
+		_, _, err := incrBy(t.Context(), node, ins, fmt.Sprint("r", i))
+		graphtest.Must(t, err)
+	}
+	empty := func() bool { return node.Store.Replicas.Get(0).Views.Peek().NextRequestIDExpiry == math.MaxInt64 }
+	if empty() {
+		t.Fatal("no request IDs were stored")
+	}
+	ahead.Store(int64(time.Hour))
+	_, _, err := incrBy(t.Context(), node, ins[:1], "") // Only a log entry advances the shard's clock.
+	graphtest.Must(t, err)
+	storetest.Eventually(t, "the request IDs are removed", empty)
 }

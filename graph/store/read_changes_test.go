@@ -131,10 +131,10 @@ func TestChangeLogReproducesState(t *testing.T) {
 					_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: key, Delta: 3}, {Counter: key, Delta: -1}}, "")
 					graphtest.Must(t, err)
 				case 1:
-					_, err := node.Store.SetCounter(ctx, key, int64(step), 0)
+					_, err := node.Store.SetCounter(ctx, key, int64(step), 0, "")
 					graphtest.Must(t, err)
 				default:
-					_, _, err := node.Store.DeleteCounter(ctx, key)
+					_, _, err := node.Store.DeleteCounter(ctx, key, "")
 					graphtest.Must(t, err)
 				}
 				if step%20 == 19 {
@@ -185,9 +185,9 @@ func TestChangeLogFlagsExpiringCounters(t *testing.T) {
 	graphtest.Must(t, err)
 	_, _, err = incrBy(ctx, node, []graph.Increment{{Counter: a, Delta: 1}}, "") // This keeps the expiry.
 	graphtest.Must(t, err)
-	_, err = node.Store.SetCounter(ctx, a, 9, 0) // This clears the expiry.
+	_, err = node.Store.SetCounter(ctx, a, 9, 0, "") // This clears the expiry.
 	graphtest.Must(t, err)
-	_, _, err = node.Store.DeleteCounter(ctx, b)
+	_, _, err = node.Store.DeleteCounter(ctx, b, "")
 	graphtest.Must(t, err)
 	var got []string
 	_, err = node.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -104,8 +105,10 @@ func (c *reconciler) syncRetention(r *replica.Replica) {
 // runExpiry proposes a command when counters, request IDs or change log rows are due to expire. An
 // idle shard would otherwise keep them, because its state changes only with log entries.
 func (c *reconciler) runExpiry(ctx context.Context) {
-	for wait.Sleep(ctx, expiryInterval) == nil {
+	for next := time.Now().Add(expiryInterval); wait.Sleep(ctx, time.Until(next)) == nil; {
+		next = time.Now().Add(expiryInterval)
 		now := c.meta.NowMicros()
+		var sweeps sync.WaitGroup
 		for _, r := range c.replicas.All() {
 			v, err := r.Views.Acquire()
 			if err != nil {
@@ -114,8 +117,30 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 			due := v.NextExpiry <= now || v.NextRequestIDExpiry <= v.Elapsed || v.Retention.NextTrimTime(v.Position) <= now
 			v.Release()
 			if due {
-				_, _ = r.Propose([]byte{codec.CmdExpire})
+				sweeps.Go(func() { sweepExpired(ctx, r, next) })
 			}
+		}
+		sweeps.Wait()
+	}
+}
+
+// sweepExpired removes expired rows until none remain or the deadline passes. It proposes one small
+// command at a time, so that client writes are not delayed.
+func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	for ctx.Err() == nil {
+		proposal, err := r.Propose([]byte{codec.CmdExpire})
+		if err != nil {
+			return
+		}
+		select { // Proposal.Wait could withdraw the command, and a slow shard would then never expire rows.
+		case <-proposal.Done():
+		case <-ctx.Done():
+			return
+		}
+		if res, err := proposal.Result(); err != nil || res != (codec.ExpireResult{More: true}) {
+			return
 		}
 	}
 }

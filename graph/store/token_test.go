@@ -408,7 +408,7 @@ func TestFloorAcrossSplit(t *testing.T) {
 	refs[0] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: 1}
 	refs[1] = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)}, Metric: 1}
 	for i := range int64(10) {
-		_, err := node.Store.SetCounter(t.Context(), refs[0], i, 0)
+		_, err := node.Store.SetCounter(t.Context(), refs[0], i, 0, "")
 		graphtest.Must(t, err)
 	}
 	token := graph.Token{Timeline: node.Store.Meta().Timeline()}

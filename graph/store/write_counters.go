@@ -101,18 +101,18 @@ func outcomeError(o counter.Outcome) error {
 
 // SetCounter sets a counter and returns a consistency token. expireAt is a Unix time in microseconds,
 // or 0 if the counter never expires.
-func (w *Writer) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64) (string, error) {
+func (w *Writer) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (string, error) {
 	if err := graph.ValidateCounter(w.meta.Schema(), "counter", &ref, true); err != nil {
 		return "", err
 	}
-	if err := w.meta.ValidateExpiry(expireAt); err != nil {
+	if err := w.meta.ValidateOverwrite(expireAt, requestID); err != nil {
 		return "", err
 	}
-	id, res, err := w.execute(ctx, ref.Slot(), false, codec.EncodeSetCounter(&ref, value, expireAt))
+	id, res, err := w.execute(ctx, ref.Slot(), false, codec.EncodeSetCounter(&ref, value, expireAt, requestID))
 	if err != nil {
 		return "", err
 	}
-	switch outcome := res.(codec.SetResult).Outcome; outcome {
+	switch outcome := res.(counter.Result).Outcome; outcome {
 	case counter.Capped:
 		return "", graph.Invalidf("value", "a value between the metric's min and max", "%d is out of range", value)
 	case outcomeNotOwned:
@@ -123,19 +123,22 @@ func (w *Writer) SetCounter(ctx context.Context, ref graph.CounterRef, value, ex
 }
 
 // DeleteCounter deletes a counter.
-func (w *Writer) DeleteCounter(ctx context.Context, ref graph.CounterRef) (existed bool, token string, err error) {
+func (w *Writer) DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (existed bool, token string, err error) {
 	if err := graph.ValidateCounter(w.meta.Schema(), "counter", &ref, true); err != nil {
 		return false, "", err
 	}
-	id, res, err := w.execute(ctx, ref.Slot(), true, codec.EncodeRemoveCounter(&ref))
+	if err := w.meta.ValidateOverwrite(0, requestID); err != nil {
+		return false, "", err
+	}
+	id, res, err := w.execute(ctx, ref.Slot(), true, codec.EncodeRemoveCounter(&ref, requestID))
 	if err != nil {
 		return false, "", err
 	}
-	result := res.(codec.RemoveResult)
-	if result.Rejected {
+	result := res.(counter.Result)
+	if result.Outcome == outcomeNotOwned {
 		return false, "", w.errNotOwned(id, ref.Slot())
 	}
-	return result.Existed, w.slotToken(id, ref.Slot()), nil
+	return result.Value == 1, w.slotToken(id, ref.Slot()), outcomeError(result.Outcome)
 }
 
 func (w *Writer) slotToken(id uint32, slot graph.Slot) string {

@@ -55,7 +55,7 @@ func TestBatchedCallsRunConcurrently(t *testing.T) {
 	var wg sync.WaitGroup
 	for range calls {
 		wg.Go(func() {
-			if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); err != nil {
+			if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); err != nil {
 				t.Error(err)
 			}
 		})
@@ -77,7 +77,7 @@ type blockingWrites struct {
 	arrived, open chan struct{}
 }
 
-func (g *blockingWrites) SetCounter(context.Context, graph.CounterRef, int64, int64) (string, error) {
+func (g *blockingWrites) SetCounter(context.Context, graph.CounterRef, int64, int64, string) (string, error) {
 	g.arrived <- struct{}{}
 	<-g.open
 	return "", nil
@@ -197,7 +197,7 @@ func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
 	p.stopTimeout = time.Minute
 	ctx := testCtx(t)
 	set := func() error {
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
+		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
 		return err
 	}
 	inFlight := make(chan error, 1)
@@ -228,7 +228,7 @@ func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
 // invalidToken returns a token that is not valid UTF-8.
 type invalidToken struct{ fakeNode }
 
-func (*invalidToken) SetCounter(context.Context, graph.CounterRef, int64, int64) (string, error) {
+func (*invalidToken) SetCounter(context.Context, graph.CounterRef, int64, int64, string) (string, error) {
 	return "\xff", nil
 }
 
@@ -242,7 +242,7 @@ func TestClientSurvivesBadMessages(t *testing.T) {
 	if _, _, err := c.IncrPart(ctx, nil, nil, "\xff"); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("request that cannot be encoded: got %v, want an error for an unsent request", err)
 	}
-	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); !errors.Is(err, kv.ErrOutcomeUnknown) {
+	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("response that cannot be encoded: got %v, want ErrOutcomeUnknown", err)
 	}
 	if _, err := c.Deliver(ctx, 1, []byte("d")); err != nil || c.batch.stream != stream {

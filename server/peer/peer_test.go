@@ -104,8 +104,8 @@ func (e *fakeNode) GetCounters(ctx context.Context, ro graph.ReadOptions, refs [
 	return []graph.CounterValue{{Counter: refs[0], Value: 3, Exists: true, ExpireAt: 8}}, "token", e.record(ctx, []any{ro, refs})
 }
 
-func (e *fakeNode) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64) (string, error) {
-	return "token", e.record(ctx, []any{c, value, expireAt})
+func (e *fakeNode) SetCounter(ctx context.Context, c graph.CounterRef, value, expireAt int64, requestID string) (string, error) {
+	return "token", e.record(ctx, []any{c, value, expireAt, requestID})
 }
 
 func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
@@ -120,8 +120,8 @@ func (e *fakeNode) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]
 	return res, e.record(ctx, []any{es})
 }
 
-func (e *fakeNode) DeleteCounter(ctx context.Context, c graph.CounterRef) (bool, string, error) {
-	return true, "token", e.record(ctx, []any{c})
+func (e *fakeNode) DeleteCounter(ctx context.Context, c graph.CounterRef, requestID string) (bool, string, error) {
+	return true, "token", e.record(ctx, []any{c, requestID})
 }
 
 func (e *fakeNode) LastChanges(ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []uint64) (graph.ShardHead, error) {
@@ -208,7 +208,7 @@ func TestCallsForAnotherNodeAreRejected(t *testing.T) {
 	p, _ := serve(t, e, nil)
 	wrongTarget := clientOf(t, p, "a")
 	ctx := testCtx(t)
-	_, err := wrongTarget.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
+	_, err := wrongTarget.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
 	if !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) || e.got != nil {
 		t.Errorf("write: got error %v and server arguments %v, want ErrUnreachable and none", err, e.got)
 	}
@@ -222,7 +222,7 @@ func TestCallsForAnotherNodeAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer untargeted.Close()
-	if _, err := untargeted.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); err != nil {
+	if _, err := untargeted.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); err != nil {
 		t.Errorf("call without a node ID failed: %v", err)
 	}
 }
@@ -357,13 +357,13 @@ func TestCallsRoundTrip(t *testing.T) {
 			return []any{v, token}, err
 		}, []any{ro, []graph.CounterRef{metric}}, []any{[]graph.CounterValue{{Counter: metric, Value: 3, Exists: true, ExpireAt: 8}}, "token"}},
 		{"SetCounter", func() ([]any, error) {
-			token, err := c.SetCounter(ctx, key, -5, 6)
+			token, err := c.SetCounter(ctx, key, -5, 6, "r")
 			return []any{token}, err
-		}, []any{key, int64(-5), int64(6)}, []any{"token"}},
+		}, []any{key, int64(-5), int64(6), "r"}, []any{"token"}},
 		{"DeleteCounter", func() ([]any, error) {
-			ok, token, err := c.DeleteCounter(ctx, key)
+			ok, token, err := c.DeleteCounter(ctx, key, "r")
 			return []any{ok, token}, err
-		}, []any{key}, []any{true, "token"}},
+		}, []any{key, "r"}, []any{true, "token"}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
 			timeline, err := c.LookupIDs(ctx, graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
@@ -436,25 +436,25 @@ func TestErrorsRoundTrip(t *testing.T) {
 	ctx := testCtx(t)
 	for _, k := range errorKinds() {
 		e.err = fmt.Errorf("shard 7: %w", k.err)
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
+		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
 		if !errors.Is(err, k.err) {
 			t.Errorf("server returned %v, but client got %v", e.err, err)
 		}
 	}
 	e.err = &graph.InvalidError{Field: "f", Limit: "l", Msg: "m"}
-	_, _, got := c.DeleteCounter(ctx, graph.CounterRef{Key: "k"})
+	_, _, got := c.DeleteCounter(ctx, graph.CounterRef{Key: "k"}, "")
 	var bad *graph.InvalidError
 	if !errors.As(got, &bad) || *bad != *e.err.(*graph.InvalidError) {
 		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 	e.err = fmt.Errorf("%w: %w", &graph.MovedError{Shard: 9, Leader: "c"}, kv.ErrNotLeader)
-	_, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
+	_, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
 	var moved *graph.MovedError
 	if !errors.As(got, &moved) || moved.Shard != 9 || moved.Leader != "c" {
 		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 	e.err = errors.New("something else")
-	if _, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); got == nil || errors.Is(got, graph.ErrConnectionLost) {
+	if _, got = c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); got == nil || errors.Is(got, graph.ErrConnectionLost) {
 		t.Errorf("server returned %v, but client got %v", e.err, got)
 	}
 }
@@ -475,7 +475,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		_, err := c.HasEdges(ctx, graph.ReadOptions{}, 1, many, many, make([]bool, len(many)))
 		return err
 	}
-	write := func() error { _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); return err }
+	write := func() error { _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); return err }
 	done := make(chan error, 3)
 	for _, call := range []func() error{small, large, write} {
 		go func() { done <- call() }()
@@ -505,7 +505,7 @@ func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
 
 	done := make(chan error, 1)
 	go func() {
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
+		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
 		done <- err
 	}()
 	<-e.arrived
@@ -514,7 +514,7 @@ func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
 		t.Errorf("interrupted write: got %v, want only ErrOutcomeUnknown", err)
 	}
 	p.Stop()
-	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
+	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); !errors.Is(err, graph.ErrUnreachable) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("unsent write: got %v, want only ErrUnreachable", err)
 	}
 	if _, err := lookupOne(ctx, c); !errors.Is(err, graph.ErrUnreachable) {
@@ -527,7 +527,7 @@ func TestADeadlineLeavesAWriteUnknown(t *testing.T) {
 	_, c := serve(t, e, nil)
 	for timeout := 50 * time.Millisecond; ; timeout *= 2 {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
-		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0)
+		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
 		cancel()
 		if errors.Is(err, graph.ErrUnreachable) && timeout < time.Minute {
 			continue // The deadline expired before the request was sent.
@@ -556,7 +556,7 @@ func TestStreamsAndCallsShareThePort(t *testing.T) {
 	if _, err := io.ReadFull(got, b); err != nil || string(b) != shard.HandshakeMagic+"rest" {
 		t.Errorf("the stream begins with %q, %v", b, err)
 	}
-	if _, _, err := c.DeleteCounter(testCtx(t), graph.CounterRef{Key: "k"}); err != nil {
+	if _, _, err := c.DeleteCounter(testCtx(t), graph.CounterRef{Key: "k"}, ""); err != nil {
 		t.Errorf("call with an open Raft stream: %v", err)
 	}
 }

@@ -29,10 +29,11 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		return &peerv1.Response{Edits: mapSlice(results, editResultToProto)}, err
 	case *peerv1.Request_SetCounter:
 		r := body.SetCounter
-		token, err := local.SetCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetValue(), r.GetExpireAt())
+		token, err := local.SetCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetValue(), r.GetExpireAt(), r.GetRequestId())
 		return &peerv1.Response{Token: token}, err
 	case *peerv1.Request_DeleteCounter:
-		existed, token, err := local.DeleteCounter(ctx, counterRefFromProto(body.DeleteCounter.GetCounter()))
+		r := body.DeleteCounter
+		existed, token, err := local.DeleteCounter(ctx, counterRefFromProto(r.GetCounter()), r.GetRequestId())
 		return &peerv1.Response{Token: token, Existed: existed}, err
 	case *peerv1.Request_InternIds:
 		return serveInternIDs(ctx, local, body.InternIds)
@@ -113,17 +114,17 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 }
 
 // SetCounter implements router.Service.
-func (c *Client) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64) (string, error) {
+func (c *Client) SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (string, error) {
 	req := &peerv1.SetCounterRequest{
-		Counter: counterRefToProto(ref), Value: value, ExpireAt: expireAt,
+		Counter: counterRefToProto(ref), Value: value, ExpireAt: expireAt, RequestId: requestID,
 	}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_SetCounter{SetCounter: req}})
 	return res.GetToken(), err
 }
 
 // DeleteCounter implements router.Service.
-func (c *Client) DeleteCounter(ctx context.Context, ref graph.CounterRef) (bool, string, error) {
-	req := &peerv1.DeleteCounterRequest{Counter: counterRefToProto(ref)}
+func (c *Client) DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (bool, string, error) {
+	req := &peerv1.DeleteCounterRequest{Counter: counterRefToProto(ref), RequestId: requestID}
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_DeleteCounter{DeleteCounter: req}})
 	return res.GetExisted(), res.GetToken(), err
 }

@@ -21,8 +21,8 @@ const (
 	CmdDeliver       byte = 0x03 // schema version | from | epoch | after | up to | predecessor | base | n | n × "row"
 	CmdTrim          byte = 0x04 // to | epoch | position
 	CmdIncrement     byte = 0x05 // "request ID" | n | n × item (see Increments)
-	CmdSetCounter    byte = 0x06 // counter | ±value | ±expiry
-	CmdRemoveCounter byte = 0x07 // counter
+	CmdSetCounter    byte = 0x06 // "request ID" | counter | ±value | ±expiry
+	CmdRemoveCounter byte = 0x07 // "request ID" | counter
 	CmdExpire        byte = 0x08 // empty
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // child | first slot of the child

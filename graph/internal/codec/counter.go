@@ -147,15 +147,16 @@ func DecodeIncrements(b []byte) (*Increments, error) {
 	return v, d.Finish()
 }
 
-// EncodeSetCounter returns a CmdSetCounter.
-func EncodeSetCounter(c *graph.CounterRef, value, expireAt int64) []byte {
-	b := appendCounter([]byte{CmdSetCounter}, c)
+// EncodeSetCounter returns a CmdSetCounter. Its result is a counter.Result.
+func EncodeSetCounter(c *graph.CounterRef, value, expireAt int64, requestID string) []byte {
+	b := appendCounter(wire.AppendBytes([]byte{CmdSetCounter}, requestID), c)
 	return binary.AppendVarint(binary.AppendVarint(b, value), expireAt)
 }
 
-// EncodeRemoveCounter returns a CmdRemoveCounter.
-func EncodeRemoveCounter(c *graph.CounterRef) []byte {
-	return appendCounter([]byte{CmdRemoveCounter}, c)
+// EncodeRemoveCounter returns a CmdRemoveCounter. Its result is a counter.Result whose Value is 1 if
+// the counter existed.
+func EncodeRemoveCounter(c *graph.CounterRef, requestID string) []byte {
+	return appendCounter(wire.AppendBytes([]byte{CmdRemoveCounter}, requestID), c)
 }
 
 const editKeepExpiry = 1

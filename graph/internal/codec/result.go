@@ -14,12 +14,8 @@ type IncrementResult struct {
 	Items []counter.Result
 }
 
-// SetResult is the result of CmdSetCounter. Outcome is 0 if the shard does not own the slot or its
-// schema rejects the counter.
-type SetResult struct{ Outcome counter.Outcome }
-
-// RemoveResult is the result of CmdRemoveCounter.
-type RemoveResult struct{ Existed, Rejected bool }
+// ExpireResult is the result of CmdExpire. More is set if the command reached its work limit.
+type ExpireResult struct{ More bool }
 
 // MutateResult is the result of CmdMutate. For each other shard in InverseShards, Waits holds the
 // sequence number of the last record queued for that shard. In WaitBoth mode, even a no-op write

@@ -148,7 +148,7 @@ func TestBackfillSkipsNonVertexKeys(t *testing.T) {
 	for note := uint64(1); note <= 6; note++ {
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1, Dst: note, Time: 1}, false)
 		s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 9, Dst: note, Time: 1}, true)
-		s.apply(m, true, codec.EncodeSetCounter(&graph.CounterRef{Key: string(rune('a' + note))}, 1, 0))
+		s.apply(m, true, codec.EncodeSetCounter(&graph.CounterRef{Key: string(rune('a' + note))}, 1, 0, ""))
 	}
 	s.apply(m, true, codec.EncodeInit(77, graphtest.WithFavorites(t), 1))
 	for s.stepBackfill(m, true, 2, 100) {

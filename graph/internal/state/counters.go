@@ -104,34 +104,51 @@ func (cs *counterSet) applyIncrement(body []byte) (*codec.IncrementResult, error
 	return res, nil
 }
 
-func (cs *counterSet) applySet(body []byte) (res codec.SetResult, err error) {
+func (cs *counterSet) applySet(body []byte) (counter.Result, error) {
 	d := wire.Decoder{Rest: body}
-	c, value, expireAt := codec.DecodeCounterRef(&d), d.Varint(), d.Varint()
+	requestID, c, value, expireAt := string(d.Bytes()), codec.DecodeCounterRef(&d), d.Varint(), d.Varint()
 	if err := d.Finish(); err != nil {
+		return counter.Result{}, err
+	}
+	return cs.writeOnce(&c, requestID, body, func(bounds counter.Bounds) (res counter.Result, err error) {
+		assignment := counter.Assignment{Ref: codec.CounterRowRef(&c), Value: value, Schema: bounds, ExpireAt: expireAt}
+		if res.Outcome, err = cs.state.Set(assignment, cs.meta.clock); res.Outcome == counter.Applied {
+			cs.markChanged(c)
+		}
 		return res, err
-	}
-	bounds, writable := cs.bounds(&c)
-	if !writable || !cs.meta.serves(c.Slot()) {
-		return res, nil
-	}
-	assignment := counter.Assignment{Ref: codec.CounterRowRef(&c), Value: value, Schema: bounds, ExpireAt: expireAt}
-	if res.Outcome, err = cs.state.Set(assignment, cs.meta.clock); res.Outcome == counter.Applied {
-		cs.markChanged(c)
-	}
-	return res, err
+	})
 }
 
-func (cs *counterSet) applyRemove(body []byte) (res codec.RemoveResult, err error) {
+func (cs *counterSet) applyRemove(body []byte) (counter.Result, error) {
 	d := wire.Decoder{Rest: body}
-	c := codec.DecodeCounterRef(&d)
+	requestID, c := string(d.Bytes()), codec.DecodeCounterRef(&d)
 	if err := d.Finish(); err != nil {
+		return counter.Result{}, err
+	}
+	return cs.writeOnce(&c, requestID, body, func(counter.Bounds) (counter.Result, error) {
+		res := counter.Result{Outcome: counter.Applied}
+		existed, err := cs.remove(c)
+		if existed {
+			res.Value = 1
+		}
 		return res, err
+	})
+}
+
+// writeOnce calls apply if c is writable on this shard. For a retry, which must have the same
+// requestID and args, it returns the original result instead.
+func (cs *counterSet) writeOnce(
+	c *graph.CounterRef, requestID string, args []byte, apply func(counter.Bounds) (counter.Result, error),
+) (counter.Result, error) {
+	bounds, writable := cs.bounds(c)
+	if !writable || !cs.meta.serves(c.Slot()) {
+		return counter.Result{}, nil
 	}
-	if _, writable := cs.bounds(&c); !writable || !cs.meta.serves(c.Slot()) {
-		return codec.RemoveResult{Rejected: true}, nil
+	if requestID == "" {
+		return apply(bounds)
 	}
-	res.Existed, err = cs.remove(c)
-	return res, err
+	req := counter.Request{Slot: uint16(c.Slot()), ID: requestID, Args: args}
+	return cs.state.Deduplicate(req, cs.meta.clock, func() (counter.Result, error) { return apply(bounds) })
 }
 
 func (cs *counterSet) remove(c graph.CounterRef) (existed bool, err error) {
@@ -191,9 +208,9 @@ func (cs *counterSet) edit(e *graph.CounterEdit) (counter.EditResult, error) {
 	return res, err
 }
 
-func (cs *counterSet) applyExpire() error {
-	_, err := cs.state.Sweep(cs.meta.clock, maxExpiredRows)
-	return err
+func (cs *counterSet) applyExpire() (codec.ExpireResult, error) {
+	removed, err := cs.state.Sweep(cs.meta.clock, maxExpiredRows)
+	return codec.ExpireResult{More: removed >= maxExpiredRows}, err
 }
 
 // addDerived adds to a derived counter of this shard.

@@ -6,6 +6,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // setUpAuthorAndNote returns a two-shard cluster, an author in shard 0, a note in shard 1 and the
@@ -62,8 +63,8 @@ func TestDerivedCounterRejectsClientWrites(t *testing.T) {
 	s.mutate(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: author, Dst: note, Time: 1}, true)
 	s.drain()
 	incr := codec.Increments{Items: []graph.Increment{{Counter: ref, Delta: 5, HasMax: true, Max: 100, ExpireAt: 1 << 60}}, Ordinals: []uint32{0}}
-	res := s.apply(s.machines[0], true, incr.Encode(), codec.EncodeSetCounter(&ref, 77, 0), codec.EncodeRemoveCounter(&ref))
-	if res[0].(*codec.IncrementResult).Items[0].Outcome != 0 || res[1].(codec.SetResult).Outcome != 0 || !res[2].(codec.RemoveResult).Rejected {
+	res := s.apply(s.machines[0], true, incr.Encode(), codec.EncodeSetCounter(&ref, 77, 0, ""), codec.EncodeRemoveCounter(&ref, ""))
+	if res[0].(*codec.IncrementResult).Items[0].Outcome != 0 || res[1].(counter.Result).Outcome != 0 || res[2].(counter.Result).Outcome != 0 {
 		t.Errorf("results = %+v, want all three writes rejected", res)
 	}
 	if got := s.counterValue(ref); got != 1 {

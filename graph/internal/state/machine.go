@@ -229,7 +229,7 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 	case codec.CmdEdit:
 		return m.counters.applyEdits(body)
 	case codec.CmdExpire:
-		return nil, m.counters.applyExpire()
+		return m.counters.applyExpire()
 	case codec.CmdBackfill:
 		return nil, m.derived.applyBackfill(body)
 	case codec.CmdPurge:

@@ -175,9 +175,9 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 		inc := codec.Increments{RequestID: fmt.Sprint(rng.Intn(5)), Ordinals: []uint32{0}, Items: []graph.Increment{{Counter: ref, Delta: 1, ExpireAt: expiry}}}
 		return inc.Encode()
 	case 1:
-		return codec.EncodeSetCounter(&ref, rng.Int63n(9), expiry)
+		return codec.EncodeSetCounter(&ref, rng.Int63n(9), expiry, "")
 	case 2:
-		return codec.EncodeRemoveCounter(&ref)
+		return codec.EncodeRemoveCounter(&ref, "")
 	case 3:
 		return codec.EncodeEdits([]graph.CounterEdit{{Counter: ref, Kind: counter.Add, Value: -2}}, []int{0})
 	case 4:

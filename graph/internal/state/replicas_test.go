@@ -187,9 +187,9 @@ func randomCounterCommand(rng *rand.Rand, now int64) []byte {
 	c, value := randomRef(), int64(rng.Intn(9)-3)
 	switch rng.Intn(8) {
 	case 0:
-		return codec.EncodeSetCounter(&c, value, expiry)
+		return codec.EncodeSetCounter(&c, value, expiry, "")
 	case 1:
-		return codec.EncodeRemoveCounter(&c)
+		return codec.EncodeRemoveCounter(&c, "")
 	case 2:
 		return []byte{codec.CmdExpire}
 	case 3, 4:

@@ -812,7 +812,9 @@ type SetCounterRequest struct {
 	// The expiration time in microseconds since the Unix epoch, or 0 for none.
 	ExpireAt int64 `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
-	Token         string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	// See IncrByRequest.request_id. Without an ID, a retry can erase later increments.
+	RequestId     string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -875,6 +877,13 @@ func (x *SetCounterRequest) GetToken() string {
 	return ""
 }
 
+func (x *SetCounterRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type SetCounterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token for the next call. It covers the request's token and any writes.
@@ -924,7 +933,9 @@ type DeleteCounterRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Counter *CounterRef            `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// See IncrByRequest.request_id. Without an ID, a retry can erase later increments.
+	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -969,6 +980,13 @@ func (x *DeleteCounterRequest) GetCounter() *CounterRef {
 func (x *DeleteCounterRequest) GetToken() string {
 	if x != nil {
 		return x.Token
+	}
+	return ""
+}
+
+func (x *DeleteCounterRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
 	}
 	return ""
 }
@@ -1090,17 +1108,21 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"_\n" +
 	"\x18BatchGetCountersResponse\x12-\n" +
 	"\bcounters\x18\x01 \x03(\v2\x11.liana.v1.CounterR\bcounters\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x8c\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xab\x01\n" +
 	"\x11SetCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x1b\n" +
 	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\"*\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x05 \x01(\tR\trequestId\"*\n" +
 	"\x12SetCounterResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"\\\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"{\n" +
 	"\x14DeleteCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"G\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\"G\n" +
 	"\x15DeleteCounterResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token2\xb3\a\n" +

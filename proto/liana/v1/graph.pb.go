@@ -843,7 +843,9 @@ type Mutation struct {
 	// type.
 	DstType string `protobuf:"bytes,7,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
 	// An optional quota of the source vertex. It is consumed only if the edge is new.
-	Quota         *Quota `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota *Quota `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
+	// If set, the vertex type of the source must have this name. The edge type already implies it.
+	SrcType       string `protobuf:"bytes,9,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -932,6 +934,13 @@ func (x *Mutation) GetQuota() *Quota {
 		return x.Quota
 	}
 	return nil
+}
+
+func (x *Mutation) GetSrcType() string {
+	if x != nil {
+		return x.SrcType
+	}
+	return ""
 }
 
 type MutationError struct {
@@ -2584,7 +2593,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
-	"\x06_count\"\xcb\x02\n" +
+	"\x06_count\"\xe6\x02\n" +
 	"\bMutation\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.liana.v1.MutationOpR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x15\n" +
@@ -2595,7 +2604,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"properties\x18\x06 \x03(\v2\".liana.v1.Mutation.PropertiesEntryR\n" +
 	"properties\x12\x19\n" +
 	"\bdst_type\x18\a \x01(\tR\adstType\x12%\n" +
-	"\x05quota\x18\b \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x1a=\n" +
+	"\x05quota\x18\b \x01(\v2\x0f.liana.v1.QuotaR\x05quota\x12\x19\n" +
+	"\bsrc_type\x18\t \x01(\tR\asrcType\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x01\n" +

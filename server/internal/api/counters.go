@@ -15,8 +15,8 @@ type counterStore interface {
 	IncrBy(ctx context.Context, incs []graph.Increment, requestID string) ([]graph.IncrResult, string, error)
 	// GetCounters returns one value per element of refs.
 	GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error)
-	SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64) (string, error)
-	DeleteCounter(ctx context.Context, ref graph.CounterRef) (changed bool, token string, err error)
+	SetCounter(ctx context.Context, ref graph.CounterRef, value, expireAt int64, requestID string) (string, error)
+	DeleteCounter(ctx context.Context, ref graph.CounterRef, requestID string) (changed bool, token string, err error)
 }
 
 // counterService implements liana.v1.Counters.
@@ -238,12 +238,12 @@ func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*p
 		ref, err = sc.creating(true).decodeWritableCounter("counter", req.GetCounter())
 		return err
 	}, func(md *graph.Metadata) error {
-		return md.ValidateExpiry(req.GetExpireAt())
+		return md.ValidateOverwrite(req.GetExpireAt(), req.GetRequestId())
 	})
 	if err != nil {
 		return nil, err
 	}
-	token, err := s.backend.SetCounter(ctx, ref, req.GetValue(), req.GetExpireAt())
+	token, err := s.backend.SetCounter(ctx, ref, req.GetValue(), req.GetExpireAt(), req.GetRequestId())
 	if err != nil {
 		return nil, counterFields.rename(err)
 	}
@@ -253,13 +253,16 @@ func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*p
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
 	var ref graph.CounterRef
 	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ref, err = sc.decodeWritableCounter("counter", req.GetCounter())
+		// A retry must resolve a string ID to the same vertex, even if the ID is unknown at first.
+		ref, err = sc.creating(req.GetRequestId() != "").decodeWritableCounter("counter", req.GetCounter())
 		return err
-	}, nil)
+	}, func(md *graph.Metadata) error {
+		return md.ValidateOverwrite(0, req.GetRequestId())
+	})
 	if err != nil {
 		return nil, err
 	}
-	changed, token, err := s.backend.DeleteCounter(ctx, ref)
+	changed, token, err := s.backend.DeleteCounter(ctx, ref, req.GetRequestId())
 	if err != nil {
 		return nil, counterFields.rename(err)
 	}

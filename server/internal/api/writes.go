@@ -242,6 +242,9 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation, requestID string) ([]
 			return nil, prefixField(elementPath("mutations", i), err)
 		}
 		def, err := sc.decodeEdgeType("type", m.GetType())
+		if t := m.GetSrcType(); err == nil && t != "" && t != sc.VertexTypeName(def.From) {
+			err = endpointTypeError("src_type", "source", def, t, sc.VertexTypeName(def.From))
+		}
 		if err == nil {
 			def, err = sc.decodeVariant("dst_type", def, m.GetDstType())
 		}

@@ -45,19 +45,20 @@ func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRe
 // counterWriteFlags are the flags of every command that changes a counter.
 type counterWriteFlags struct {
 	keyFlag
-	token string
+	token, requestID string
 }
 
 func (f *counterWriteFlags) register(cmd *cobra.Command) {
 	f.keyFlag.register(cmd)
 	cmd.Flags().StringVar(&f.token, "token", "", "previous consistency token; the returned token covers it and this write")
+	addRequestIDFlag(cmd, &f.requestID)
 }
 
 type incrFlags struct {
 	counterWriteFlags
-	quota               cli.QuotaFlag
-	min, max            int64
-	expireAt, requestID string
+	quota    cli.QuotaFlag
+	min, max int64
+	expireAt string
 }
 
 func (f *incrFlags) register(cmd *cobra.Command) {
@@ -66,7 +67,6 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
 	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; ignored if the counter already has an expiration time")
 	cmd.Flags().Var(&f.quota, "quota", "limit the sum of the increments with this quota name, such as user:42=5/1d; "+cli.QuotaZoneHelp)
-	addRequestIDFlag(cmd, &f.requestID)
 }
 
 func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByRequest, error) {
@@ -217,7 +217,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 			if len(rest) != 1 {
 				return cli.Usagef("VALUE: want one number, got %q", rest)
 			}
-			request := &lianav1.SetCounterRequest{Counter: counter, Token: flags.token}
+			request := &lianav1.SetCounterRequest{Counter: counter, Token: flags.token, RequestId: flags.requestID}
 			if request.Value, err = cli.ParseInt("VALUE", rest[0]); err != nil {
 				return err
 			}
@@ -252,7 +252,7 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 			if len(rest) > 0 {
 				return cli.Usagef("unexpected arguments %q; want either VERTEX METRIC or --key KEY", rest)
 			}
-			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter, Token: flags.token})
+			resp, err := env.Counters().Delete(cmd.Context(), &lianav1.DeleteCounterRequest{Counter: counter, Token: flags.token, RequestId: flags.requestID})
 			return printWrite(env, resp, err)
 		},
 	}
