@@ -27,6 +27,8 @@ import (
 
 // fakeBackend is a minimal in-memory Backend for testing how requests are decoded.
 type fakeBackend struct {
+	Backend // nil; lets the tests compile when the interface gains a method
+
 	schema *graph.Schema
 
 	mu       sync.Mutex

@@ -26,7 +26,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeNode is a Local that records its arguments in got and returns fixed results and err.
 type fakeNode struct {
-	BackupSource
+	Local // nil; lets the tests compile when the interface gains a method
+
 	err   error
 	block chan struct{} // if non-nil, calls block until it is closed
 	got   any
