@@ -108,7 +108,7 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	if *b > trigger || *b == Never {
 		return nil, nil
 	}
-	keys, err := q.scan(slot, limit+1)
+	keys, err := q.scan(slot, limit+1, until)
 	if err != nil {
 		return nil, err
 	}
@@ -127,23 +127,6 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	return popped, nil
 }
 
-// oldest returns the slot with the oldest entry, if that entry has time <= until. All replicas must
-// choose the same slot, so it reads the actual entries instead of relying on q.bounds, whose
-// estimates can differ between replicas.
-func (q *queue) oldest(until int64) (slot uint16, ok bool, err error) {
-	for {
-		i, low := q.minBound()
-		if low > until || low == Never {
-			return 0, false, nil
-		}
-		slot = q.keys.first + uint16(i)
-		head, err := q.refreshBound(slot)
-		if err != nil || head == low {
-			return slot, err == nil, err
-		}
-	}
-}
-
 func (q *queue) minBound() (i int, bound int64) {
 	bound = Never
 	for j, b := range q.bounds {
@@ -154,21 +137,9 @@ func (q *queue) minBound() (i int, bound int64) {
 	return i, bound
 }
 
-// refreshBound reads the time of the oldest entry of slot, stores it in q.bounds and returns it.
-func (q *queue) refreshBound(slot uint16) (int64, error) {
-	keys, err := q.scan(slot, 1)
-	if err != nil {
-		return 0, err
-	}
-	b := q.bound(slot)
-	if *b = Never; len(keys) > 0 {
-		*b = q.entry(slot, keys[0]).time
-	}
-	return *b, nil
-}
-
 // scan returns the keys of the n oldest entries of slot, in order, including pending writes.
-func (q *queue) scan(slot uint16, n int) ([][]byte, error) {
+// The result is complete only up to the first entry that is later than until.
+func (q *queue) scan(slot uint16, n int, until int64) ([][]byte, error) {
 	q.lower = q.keys.appendPrefix(q.lower[:0], slot, q.kind)
 	q.lower = binary.BigEndian.AppendUint64(q.lower, uint64(*q.bound(slot)))
 	q.upper = q.keys.appendPrefix(q.upper[:0], slot, q.kind+1)
@@ -177,9 +148,9 @@ func (q *queue) scan(slot uint16, n int) ([][]byte, error) {
 		if !w.deleted {
 			found = append(found, w.key)
 		}
-		return len(found) < n
+		return w.deleted || len(found) < n && q.scannedTime(w.key) <= until
 	})
-	stored, err := q.scanView(n)
+	stored, err := q.scanView(n, until)
 	if err != nil {
 		return nil, fmt.Errorf("scan counter expiry queue (row kind %d) of slot %d: %w", q.kind, slot, err)
 	}
@@ -188,8 +159,9 @@ func (q *queue) scan(slot uint16, n int) ([][]byte, error) {
 	return found[:min(n, len(found))], nil
 }
 
-// scanView returns the first n stored keys in [q.lower, q.upper) that have no pending write.
-func (q *queue) scanView(n int) (found [][]byte, err error) {
+// scanView returns the first n stored keys in [q.lower, q.upper) that have no pending write. It
+// stops after the first one that is later than until.
+func (q *queue) scanView(n int, until int64) (found [][]byte, err error) {
 	it, err := q.view.NewIter(kv.Span{Lower: q.lower, Upper: q.upper})
 	if err != nil {
 		return nil, err
@@ -206,11 +178,16 @@ func (q *queue) scanView(n int) (found [][]byte, err error) {
 		if len(it.Key()) < len(q.lower) {
 			return nil, kv.Corruptionf("key %x is too short", it.Key())
 		}
-		if found = append(found, bytes.Clone(it.Key())); len(found) == n {
+		if found = append(found, bytes.Clone(it.Key())); len(found) == n || q.scannedTime(it.Key()) > until {
 			break
 		}
 	}
 	return found, it.Error()
+}
+
+// scannedTime returns the time of a key in [q.lower, q.upper).
+func (q *queue) scannedTime(key []byte) int64 {
+	return int64(binary.BigEndian.Uint64(key[len(q.lower)-8:]))
 }
 
 // entry decodes a key whose length has already been validated.

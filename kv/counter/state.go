@@ -224,26 +224,28 @@ func (s *State) Once(slot uint16, name string, clk Clock) (bool, error) {
 // number removed. limit applies to each kind separately. Sweep only frees space, because reads already
 // ignore expired entries. The leader proposes a sweep when NextExpiry or NextDedupeExpiry is reached.
 func (s *State) Sweep(clk Clock, limit int) (removed int, err error) {
-	expired, err := s.sweep(s.expiry, clk.Now, limit, func(slot uint16, left int) (int, error) {
-		return s.expire(slot, clk.Now, 0, left)
+	expired, err := s.sweep(s.expiry, clk.Now, limit, func(slot uint16, grace int64, left int) (int, error) {
+		return s.expire(slot, clk.Now, grace, left)
 	})
 	if err != nil {
 		return 0, err
 	}
-	records, err := s.sweep(s.dedupe.expiry, clk.Elapsed-s.window, limit, func(slot uint16, left int) (int, error) {
-		return s.dedupe.expire(slot, clk.Elapsed, 0, left)
+	records, err := s.sweep(s.dedupe.expiry, clk.Elapsed-s.window, limit, func(slot uint16, grace int64, left int) (int, error) {
+		return s.dedupe.expire(slot, clk.Elapsed, grace, left)
 	})
 	return expired + records, err
 }
 
-func (s *State) sweep(q *queue, until int64, limit int, drain func(slot uint16, left int) (int, error)) (int, error) {
+func (s *State) sweep(q *queue, until int64, limit int, drain func(slot uint16, grace int64, left int) (int, error)) (int, error) {
 	removed := 0
 	for removed < limit {
-		slot, ok, err := q.oldest(until)
-		if err != nil || !ok {
-			return removed, err
+		i, bound := q.minBound()
+		if bound > until || bound == Never {
+			break
 		}
-		n, err := drain(slot, limit-removed)
+		// All replicas must choose the same slot, but their cached bounds differ. With this grace
+		// period, drain only corrects a bound that is too low and removes nothing.
+		n, err := drain(s.keys.first+uint16(i), until-bound, limit-removed)
 		if err != nil {
 			return removed, err
 		}

@@ -3209,6 +3209,7 @@ type SetCounterRequest struct {
 	Counter       *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
 	Value         int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
 	ExpireAt      int64                  `protobuf:"varint,3,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3264,9 +3265,17 @@ func (x *SetCounterRequest) GetExpireAt() int64 {
 	return 0
 }
 
+func (x *SetCounterRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type DeleteCounterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Counter       *Counter               `protobuf:"bytes,1,opt,name=counter,proto3" json:"counter,omitempty"`
+	RequestId     string                 `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3306,6 +3315,13 @@ func (x *DeleteCounterRequest) GetCounter() *Counter {
 		return x.Counter
 	}
 	return nil
+}
+
+func (x *DeleteCounterRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
 }
 
 type EditCountersRequest struct {
@@ -4851,13 +4867,17 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\fCounterValue\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x16\n" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
-	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"r\n" +
+	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"\x91\x01\n" +
 	"\x11SetCounterRequest\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x1b\n" +
-	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"B\n" +
+	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"a\n" +
 	"\x14DeleteCounterRequest\x12*\n" +
-	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\"A\n" +
+	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
 	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xb4\x01\n" +
 	"\vCounterEdit\x12*\n" +
