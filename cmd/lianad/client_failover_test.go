@@ -13,6 +13,8 @@ import (
 	"time"
 
 	liana "github.com/lianadb/liana/graph/client"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // failoverUser is the only writer of its edges and counters, so it can predict every result.
@@ -195,4 +197,22 @@ func TestClientSurvivesNodeFailure(t *testing.T) {
 		waitFor(t, "one change per toggle", func() bool { return t.Failed() || n.Load() == toggles })
 	}
 	t.Logf("%d toggles; the slowest call took %v", toggles, slowest)
+}
+
+// The client's automatic request IDs must be accepted even if the clocks differ by more than the
+// time for which the server remembers an ID.
+func TestClientWritesDespiteClockSkew(t *testing.T) {
+	testenv.Integration(t)
+	tc := startClusterWithReplication(t, 1, 1)
+	tc.skew(0, time.Hour)
+	tc.nodes[0].stop()
+	tc.restart(0) // A new term adopts the clock at once.
+	c, err := liana.New(liana.Config{Addrs: []string{tc.nodes[0].daemon().info["grpc"]}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := pb.NewGraphClient(c.Conn()).AddEdge(t.Context(), &pb.AddEdgeRequest{Edge: like(1, 1)}); err != nil {
+		t.Fatal(err)
+	}
 }

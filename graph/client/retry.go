@@ -158,13 +158,14 @@ func (s *writeState) result() *Error {
 	return s.last
 }
 
-// newRequestID returns a UUIDv7 (RFC 9562). Its timestamp lets the server reject an attempt that
-// was delayed for so long that the server has forgotten the ID.
+// newRequestID returns a UUIDv8 (RFC 9562) that starts with the time, which keeps the server's rows
+// in order. It is not a UUIDv7, because the server compares those with its own clock and would
+// reject every write if that clock were 10 minutes ahead. maxRetryTime limits the age of an ID.
 func newRequestID() string {
 	var b [16]byte
 	binary.BigEndian.PutUint64(b[:], uint64(time.Now().UnixMilli())<<16)
 	_, _ = cryptorand.Read(b[6:]) // It never fails.
-	b[6], b[8] = b[6]&0x0f|0x70, b[8]&0x3f|0x80
+	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
