@@ -97,7 +97,7 @@ func (s modelSchema) edgeTypes() []modelEdgeType {
 		{name: "follow", from: "user", to: "user", maxOutDegree: 6}, {name: "follow", from: "user", to: "post", maxOutDegree: 6},
 	}
 	if !s.permanentOnly {
-		types = append(types, modelEdgeType{name: s.renamed(), from: "post", to: "note"}, modelEdgeType{name: s.dropped(), from: "post", to: "post"})
+		types = append(types, modelEdgeType{name: s.renamed(), from: "post", to: "user"}, modelEdgeType{name: s.dropped(), from: "post", to: "post"})
 	}
 	if s.extensions > 0 {
 		types = append(types, modelEdgeType{name: "like", from: "user", to: "user"}, modelEdgeType{name: "published", from: "user", to: "post"})

@@ -28,12 +28,14 @@ func TestWholeSystem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var passed []map[string]int // the cases that each successful seed reached
 	runSeed := func(seed int64) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			s := startSystem(t, cli, seed)
 			if err := s.run(); err != nil {
 				t.Fatal(s.abortOn(err))
 			}
+			passed = append(passed, s.counts)
 		})
 	}
 	switch soak := soakDuration(t); {
@@ -47,6 +49,21 @@ func TestWholeSystem(t *testing.T) {
 	default:
 		for seed := range systemConfigs() {
 			runSeed(int64(seed))
+		}
+		if len(passed) == len(systemConfigs()) {
+			checkCasesReached(t, passed)
+		}
+	}
+}
+
+// checkCasesReached fails if the default seeds no longer reach a case that depends on chance.
+func checkCasesReached(t *testing.T, seeds []map[string]int) {
+	for _, name := range []string{
+		"edge QUOTA_EXCEEDED", "edge DEGREE_LIMIT_EXCEEDED", "counter QUOTA_EXCEEDED", "replay", "return_count",
+		"restore of an older schema", "tool on user:like:post",
+	} {
+		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
+			t.Errorf("no default seed reached the case %q", name)
 		}
 	}
 }
