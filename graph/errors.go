@@ -18,7 +18,7 @@ var (
 	// shard.
 	ErrBacklogged = errors.New("the destination shard is falling behind; nothing was changed")
 	// ErrOldTimeline means that a token was issued before a restore or by another cluster.
-	ErrOldTimeline = errors.New("token is from before a restore")
+	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
 	// ErrNotFresh means that a replica or node did not catch up in time. The request can be
 	// retried.
 	ErrNotFresh = errors.New("the replica has not yet applied the changes that the request depends on")

@@ -55,7 +55,8 @@ func (s *Schema) RenamesOrDrops(old *Schema) bool { return len(s.retired) > len(
 func (s *Schema) ChangesDefaultDestination(old *Schema) bool {
 	return slices.ContainsFunc(s.edges, func(e *EdgeTypeDef) bool {
 		o := old.edgeByID[e.ID]
-		return o != nil && o.variants[0].ID != e.variants[0].ID
+		return o != nil && o.variants[0].ID != e.variants[0].ID &&
+			old.VertexTypeName(o.variants[0].To) != s.VertexTypeName(e.variants[0].To)
 	})
 }
 
@@ -73,6 +74,12 @@ func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 			}
 		}
 		return s.Successor(file)
+	}
+	for _, v := range file.vertices {
+		if old := s.vertexByName[v.Name]; err == nil && old != nil && old.StringIDs != v.StringIDs {
+			err = schemaErrorf("vertices[%s].ids: switching between integer and string IDs drops the type's data; "+
+				"start without the file and apply it with `liana schema put`, or use a new data directory", v.Name)
+		}
 	}
 	wasRetired := map[[2]string]bool{} // has an entry for each known kind and name
 	for _, d := range s.declarations() {

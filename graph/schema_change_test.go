@@ -77,14 +77,13 @@ func TestSchemaErrorsNameTheProblem(t *testing.T) {
 		"must be a mapping (allowed keys: sum, over)": {"{sum: like, over: wrote}", "true"},
 		"max_out_degree: must be a positive":          {"follow", "follow, max_out_degree: 1.5"},
 		"symmetric edge type cannot have a limit":     {"follow", "pal, symmetric: true, max_out_degree: 5"},
-		"between integer and string":                  {"name: clip", "name: clip, ids: string"},
 		"note must stay first":                        {"[note, clip]", "[clip, note]"},
 		"listed twice":                                {"[note, clip]", "[note, note]"},
 		`has no "folow"`:                              {"follow", "fan, renamed_from: folow"},
 		`the name "wrote" is in use`:                  {followLine, "", "name: wrote", "name: wrote, renamed_from: follow"},
 		"two declarations":                            {"{name: views}", "{name: views}, {name: seen, renamed_from: views}"},
 		"cannot change from 3 to 9":                   {"follow", "follow, id: 9"},
-		"already in use":                              {"liked_by", "follow"},
+		"edges[like].inverse":                         {"liked_by", "follow"},
 		`must keep its "sum" and "over"`:              {"sum: like, over: wrote", "sum: wrote, over: like"},
 		"based on version 7":                          {followLine, "version: 7"},
 		"exactly one YAML document":                   {followLine, "---\n" + followLine},
@@ -120,6 +119,7 @@ func TestStartupFileNeverUndoesChanges(t *testing.T) {
 		"dropped destination": applyFile(t, base, "[note, clip]", "note"),
 		"addition":            applyFile(t, base, "to: user", "to: [user, note]"),
 		"rename":              applyFile(t, base, "name: user", "name: member, renamed_from: user", "user", "member"),
+		"switch of IDs":       applyFile(t, base, "name: note", "name: note, ids: string"),
 		"restore":             restored,
 	} {
 		shown, err := graph.ParseSchema([]byte(base.YAML()))
@@ -138,5 +138,28 @@ func TestStartupFileNeverUndoesChanges(t *testing.T) {
 	}
 	if s, err := base.SuccessorAtStartup(schemaFile(t, "follow", "fan, renamed_from: follow")); err != nil || s.Version != 2 {
 		t.Errorf("a rename was not applied: %v", err)
+	}
+}
+
+func TestSwitchOfIDsRecreatesTypes(t *testing.T) {
+	base := schemaFile(t)
+	for _, name := range []string{"user", "note", "clip"} {
+		edit := []string{"name: " + name, "name: " + name + ", ids: string"}
+		next := applyFile(t, base, edit...)
+		old, _ := base.VertexType(name)
+		if now, _ := next.VertexType(name); !next.VertexTypeDropped(old) || !next.StringIDs(now) || next.ChangesDefaultDestination(base) {
+			t.Errorf("%s was not recreated in place: %s", name, next.Encode())
+		}
+		for _, e := range base.EdgeTypes() {
+			if want := e.From == old || e.To == old; next.EdgeTypeDropped(e.ID) != want {
+				t.Errorf("%s: variant %d of %s: want dropped = %v", name, e.ID, e.Name, want)
+			}
+		}
+		if again, err := next.SuccessorAtStartup(schemaFile(t, edit...)); again != next {
+			t.Errorf("%s: applying the schema again changed it (error %v)", name, err)
+		}
+		if _, err := base.SuccessorAtStartup(schemaFile(t, edit...)); err == nil || !strings.Contains(err.Error(), "schema put") {
+			t.Errorf("%s: got %v at startup, want an error with the remedy", name, err)
+		}
 	}
 }

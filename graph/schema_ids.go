@@ -114,11 +114,11 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		return nil, err
 	}
 	doc := schemaDoc{Version: source.Version, Retired: s.retired, Vertices: slices.Clone(source.Vertices), Edges: slices.Clone(source.Edges)}
-	vertexIDs, err := s.assignVertexIDs(doc.Vertices)
+	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)
 	if err != nil {
 		return nil, err
 	}
-	edges, err := s.assignEdgeIDs(doc.Edges, vertexIDs)
+	edges, err := s.assignEdgeIDs(doc.Edges, vertexIDs, recreated)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,9 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	return next, nil
 }
 
-func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, err error) {
+// assignVertexIDs returns the ID that each name matches. A type that switches between integer and
+// string IDs cannot keep its data. Its document gets a new ID, and recreated holds the matched one.
+func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, recreated map[VertexType]bool, err error) {
 	sp := s.newIDSpace(namespace{Kind: kindVertex}, MaxTypeID)
 	for _, v := range s.vertices {
 		sp.addCurrent(v.Name, uint32(v.ID))
@@ -143,23 +145,28 @@ func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, e
 	for _, v := range docs {
 		sp.taken[v.ID] = true
 	}
-	ids = map[string]VertexType{}
+	ids, recreated = map[string]VertexType{}, map[VertexType]bool{}
 	for i, v := range docs {
 		path := fmt.Sprintf("vertices[%s]", v.Name)
 		if docs[i].ID, err = sp.assign(path, v.Name, v.RenamedFrom, v.ID); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		ids[v.Name] = VertexType(docs[i].ID)
 		if old := s.vertexByID[ids[v.Name]]; old != nil && old.StringIDs != (v.IDs == "string") {
-			return nil, schemaErrorf("%s.ids: cannot switch between integer and string IDs; add a new vertex type instead", path)
+			if docs[i].ID, err = sp.allocate(path, 0); err != nil {
+				return nil, nil, err
+			}
+			recreated[old.ID] = true
 		}
 	}
-	return ids, nil
+	return ids, recreated, nil
 }
 
 // assignEdgeIDs fills in the edge type IDs in docs. The result maps each ID of s that remains in
 // use to its name in docs.
-func (s *Schema) assignEdgeIDs(docs []edgeDoc, vertexIDs map[string]VertexType) (kept map[EdgeType]string, err error) {
+func (s *Schema) assignEdgeIDs(
+	docs []edgeDoc, vertexIDs map[string]VertexType, recreated map[VertexType]bool,
+) (kept map[EdgeType]string, err error) {
 	sp := s.newIDSpace(namespace{Kind: kindEdge}, MaxTypeID)
 	for _, e := range slices.Backward(s.edges) {
 		sp.addCurrent(e.Name, uint32(e.ID))
@@ -191,7 +198,7 @@ func (s *Schema) assignEdgeIDs(docs []edgeDoc, vertexIDs map[string]VertexType) 
 			if n >= len(e.To) {
 				continue
 			}
-			if old, ok := continued[i].Variant(vertexIDs[e.To[n]]); ok {
+			if old, ok := continued[i].Variant(vertexIDs[e.To[n]]); ok && !recreated[old.From] && !recreated[old.To] {
 				e.ID[n], kept[old.ID] = uint32(old.ID), e.Name
 			} else if e.ID[n], err = sp.allocate("edges["+e.Name+"]", e.ID[n]); err != nil {
 				return nil, err

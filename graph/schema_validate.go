@@ -158,7 +158,9 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 			return schemaErrorf("%s.to: unknown vertex type %q; declare it under vertices", path, name)
 		case slices.Contains(e.To[:i], name):
 			return schemaErrorf("%s.to: vertex type %q is listed twice", path, name)
-		case s.edgeByName[e.Name] != nil || s.edgeByInverse[e.Name] != nil || s.edgeByID[id] != nil:
+		case s.edgeByInverse[e.Name] != nil:
+			return schemaErrorf("edges[%s].inverse: %q is already the name of an edge type", s.edgeByInverse[e.Name].Name, e.Name)
+		case s.edgeByName[e.Name] != nil || s.edgeByID[id] != nil:
 			return schemaErrorf("%s: the name or id %d is already in use; both must be unique", path, id)
 		}
 		variants[i] = &EdgeTypeDef{

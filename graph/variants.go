@@ -82,7 +82,8 @@ func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Directio
 	}
 	hint := ""
 	if len(def.Select(owner, opposite, 0)) > 0 {
-		hint = "; use direction " + strings.ToUpper(opposite.String())
+		// The request may have used the inverse name, for which IN and OUT are swapped.
+		hint = "; use the opposite direction"
 	}
 	return nil, Invalidf("vertex.type", s.VertexTypeNames(slices.Compact(PeerTypes(def.Variants(), opposite))),
 		"vertex type %q has no %s %q edges%s", s.VertexTypeName(owner), adjective, def.Name, hint)

@@ -134,7 +134,7 @@ func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure 
 		return err == nil || p.Addr != nil
 	})
 	if err != nil {
-		return sent, fromStatus(err)
+		return sent, requestError(req, err)
 	}
 	return true, nil
 }

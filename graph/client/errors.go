@@ -34,9 +34,8 @@ var (
 	ErrUnauthorized = errors.New("unauthorized")
 	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended.
 	ErrUnavailable = errors.New("the cluster is unavailable")
-	// ErrOldTimeline means that a page or resume token was issued before the cluster was restored
-	// from a backup.
-	ErrOldTimeline = errors.New("the token predates a restore")
+	// ErrOldTimeline means that a page or resume token is from before a restore or from another cluster.
+	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
 	// ErrChangesTrimmed means that a watch cannot resume, because its changes are no longer retained.
 	ErrChangesTrimmed = errors.New("the changes are no longer retained")
 	// ErrInsecureAPIKey means that the configuration would expose the API key to the network.

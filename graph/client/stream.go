@@ -72,7 +72,11 @@ func (s *stream) SendMsg(m any) error {
 	if req, ok := m.(proto.Message); ok && s.call.readOnly && !s.desc.ClientStreams {
 		s.request = proto.Clone(req)
 	}
-	return s.ClientStream.SendMsg(m)
+	err := s.ClientStream.SendMsg(m)
+	if err == nil || errors.Is(err, io.EOF) {
+		return err
+	}
+	return requestError(m, err)
 }
 
 func (s *stream) RecvMsg(m any) error {
@@ -85,7 +89,12 @@ func (s *stream) RecvMsg(m any) error {
 		if errors.Is(err, io.EOF) {
 			return err
 		}
-		if e := fromStatus(err); s.request == nil || !s.shouldRetry(e) {
+		e := requestError(s.request, err)
+		// The responses of a client stream are small, so the oversized message was one of its requests.
+		if size, limit := e.exceededSize(); size > 0 && s.desc.ClientStreams {
+			return oversizedError("", size, limit)
+		}
+		if s.request == nil || !s.shouldRetry(e) {
 			return e
 		}
 		if err := s.open(); err != nil {

@@ -60,7 +60,7 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 		return nil, err
 	}
 	if binary.BigEndian.Uint64(body[1:]) != q.fingerprint() {
-		return nil, graph.InvalidPageToken("issued for a different operation, list or window")
+		return nil, graph.InvalidPageToken("the page token was issued for a different operation, list or window")
 	}
 	return &setCursor{
 		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),

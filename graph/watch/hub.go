@@ -153,6 +153,7 @@ func (h *Hub) logPositions(ctx context.Context, start Start) ([]rangePosition, e
 		if err != nil {
 			return nil, err
 		}
+		h.meta.ObserveTimeline(rows.Timeline)
 		h.meta.ObserveOwners(rows.Owners)
 		if own := graph.Owners(rows.Owners).OfShard(c.Shard); own == nil || own.First != c.First || own.Last != c.Last {
 			return nil, errOwnersMoved

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"fmt"
 	"sort"
 
 	"github.com/lianadb/liana/graph"
@@ -9,9 +10,10 @@ import (
 
 // rangeReader reads the changes of one slot range.
 type rangeReader struct {
-	hub     *Hub
-	query   *Query
-	updates chan<- rangeUpdate
+	hub      *Hub
+	query    *Query
+	timeline uint64
+	updates  chan<- rangeUpdate
 
 	target      *rangePosition // identifies the range in updates; the reader never dereferences it
 	at          rangePosition
@@ -35,8 +37,8 @@ func (s *rangeReader) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if b.timeline != s.hub.meta.Timeline() {
-			return graph.ErrOldTimeline
+		if b.timeline != s.timeline || b.timeline != s.hub.meta.Timeline() {
+			return fmt.Errorf("the watch ended because a backup was restored: %w", graph.ErrOldTimeline)
 		}
 		if b.floor > s.at.Pos {
 			return &graph.TrimmedError{Shard: id, Requested: s.at.Pos, Oldest: b.floor}

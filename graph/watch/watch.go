@@ -68,8 +68,12 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 	if err != nil {
 		return err
 	}
+	timeline, ok := q.Timeline()
+	if !ok {
+		timeline = h.meta.Timeline()
+	}
 	ctx, cancel := context.WithCancel(ctx)
-	w := &watch{hub: h, query: &q, emit: emit, updates: make(chan rangeUpdate), failed: make(chan error, 1)}
+	w := &watch{hub: h, query: &q, emit: emit, timeline: timeline, updates: make(chan rangeUpdate), failed: make(chan error, 1)}
 	defer w.readers.Wait()
 	defer cancel()
 	for _, p := range ranges {
@@ -83,6 +87,8 @@ type watch struct {
 	hub   *Hub
 	query *Query
 	emit  func(Batch) error
+	// timeline is the timeline in which the watch started. Its positions are valid in no other.
+	timeline uint64
 
 	ranges  []*rangePosition // sorted by slot; only run's goroutine uses them
 	updates chan rangeUpdate
@@ -102,7 +108,7 @@ func (w *watch) startReader(ctx context.Context, at rangePosition) {
 	p := &at
 	w.ranges = append(w.ranges, p)
 	slices.SortFunc(w.ranges, func(a, b *rangePosition) int { return int(a.First) - int(b.First) })
-	s := rangeReader{hub: w.hub, query: w.query, updates: w.updates, target: p, at: at}
+	s := rangeReader{hub: w.hub, query: w.query, timeline: w.timeline, updates: w.updates, target: p, at: at}
 	w.readers.Go(func() {
 		if err := s.run(ctx); err != nil && ctx.Err() == nil {
 			select {
@@ -181,7 +187,7 @@ func (w *watch) advance(ctx context.Context, p rangeUpdate) {
 }
 
 func (w *watch) token() string {
-	t := resumeToken{Timeline: w.hub.meta.Timeline()}
+	t := resumeToken{Timeline: w.timeline}
 	for _, p := range w.ranges {
 		t.Ranges = append(t.Ranges, *p)
 	}

@@ -132,7 +132,7 @@ func redactJSONError(err error) error {
 	case unknownFieldPattern.MatchString(err.Error()):
 		return err
 	}
-	return errors.New("a field has an invalid value")
+	return errors.New("the file contains a field with an invalid name or value")
 }
 
 var unknownFieldPattern = regexp.MustCompile(`unknown field "[a-z_]{1,40}"$`)

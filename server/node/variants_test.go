@@ -403,7 +403,7 @@ func TestDestinationTypeAddedWhilePagingAndWatching(t *testing.T) {
 		"page_token":            errorOf(m.ListEdges(ctx, req)),
 		"peer_type":             errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "save", PeerType: "album"})),
 		"like, save, pin)":      errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: req.Vertex, Type: "unknown"})),
-		"use direction IN":      errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: variantVertex("album", 1), Type: "like"})),
+		"opposite direction":    errorOf(m.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: variantVertex("album", 1), Type: "like"})),
 		"note, album, comment":  errorOf(m.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: req.Vertex, Type: "like", Dst: req.Vertex}})),
 		"mutations[0].dst_type": errorOf(m.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "save", SrcId: "1", DstType: "album", DstId: "1"}}})),
 	} {

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -47,6 +48,9 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	ctx := stream.Context()
 	token := q.Token
 	err = s.backend.Watch(ctx, q, func(w watch.Batch) error {
+		if err := sc.checkFilterNames(req, s.schema.codec()); err != nil {
+			return err
+		}
 		if err := sendChanges(stream, w); err != nil {
 			return err
 		}
@@ -61,6 +65,36 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 		err = rpcerr.ErrSlowWatcher
 	}
 	return rpcerr.WithMetadata(err, watchErrorMetadata(err, token)...)
+}
+
+// checkFilterNames returns an error if a name in req, which sc has decoded, does not refer to the same
+// type in the current schema. Such a watch would stay silent, or change its meaning when it reconnects.
+func (sc schemaCodec) checkFilterNames(req *pb.WatchRequest, current schemaCodec) error {
+	if current.Version == sc.Version {
+		return nil
+	}
+	changed := func(field, name string) error {
+		return graph.Invalidf(field, "a type in the current schema",
+			"type %q was renamed or dropped during the watch; update the filter and continue from the resume token", name)
+	}
+	for i, name := range req.GetEdgeTypes() {
+		before, _, _ := sc.decodeDirectedType("", name, graph.Out)
+		if now, _, err := current.decodeDirectedType("", name, graph.Out); err != nil || !now.HasVariant(before.ID) {
+			return changed(elementPath("edge_types", i), name)
+		}
+	}
+	vertexTypeChanged := func(name string) bool {
+		before, _ := sc.VertexType(name)
+		now, _ := current.VertexType(name)
+		return now != before
+	}
+	if i := slices.IndexFunc(req.GetVertexTypes(), vertexTypeChanged); i >= 0 {
+		return changed(elementPath("vertex_types", i), req.GetVertexTypes()[i])
+	}
+	if v := req.GetVertex(); v != nil && vertexTypeChanged(v.GetType()) {
+		return changed("vertex.type", v.GetType())
+	}
+	return nil
 }
 
 // watchErrorMetadata returns the key-value pairs that a client needs to resume a failed watch.

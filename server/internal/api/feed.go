@@ -205,12 +205,12 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 			p.add(row, column, graph.Lookup{Kind: graph.LookupCount, List: list})
 		}
 	}
-	// If the request omits the direction and the vertices can have only incoming edges of this type,
-	// the caller probably meant IN. Return an error instead of counts that are all zero.
+	// If the vertices can have only incoming edges of this type, an omitted direction or an inverse
+	// name with IN is probably a mistake. Return an error instead of counts that are all zero.
 	isDestination := func(v graph.Vertex) bool { return len(k.def.Select(v.Type, graph.In, 0)) > 0 }
-	if len(p.lookups) == before && k.dir == graph.Out && req.GetDirection() == pb.Direction_DIRECTION_UNSPECIFIED &&
+	if len(p.lookups) == before && k.dir == graph.Out && req.GetDirection() != pb.Direction_OUT &&
 		slices.ContainsFunc(p.vertices, isDestination) {
-		return graph.Invalidf("direction", "IN or OUT", "none of the vertices has outgoing %q edges; use direction IN", k.def.Name)
+		return graph.Invalidf("direction", "IN or OUT", "none of the vertices has outgoing %q edges; use the opposite direction", k.def.Name)
 	}
 	return nil
 }

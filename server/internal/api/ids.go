@@ -125,7 +125,8 @@ func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (u
 	if text == "" {
 		return 0, graph.Invalidf(field, limit, "is missing")
 	}
-	return 0, graph.Invalidf(field, limit, "%q is not an unsigned 64-bit integer; for other IDs, declare vertex type %q with `ids: string`",
+	return 0, graph.Invalidf(field, limit, "%q is not an unsigned 64-bit integer; for other IDs, declare vertex type %q with `ids: string` "+
+		"and run `liana schema put`, which drops the type's existing data",
 		rpcerr.Truncate(text, 64), sc.VertexTypeName(t))
 }
 

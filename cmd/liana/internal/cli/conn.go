@@ -4,16 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lianadb/liana/graph/client"
 )
@@ -90,45 +87,12 @@ func (c *Conn) dial() (*client.Conn, error) {
 	return conn, nil
 }
 
-// CheckUTF8 returns a usage error if a field of req contains invalid UTF-8. The error names the
-// field, which gRPC's own error would not do.
+// CheckUTF8 returns a usage error that names a field of req with invalid UTF-8, if there is one.
 func CheckUTF8(req proto.Message) error {
-	if field := invalidUTF8Field(req.ProtoReflect()); field != "" {
+	if field := client.InvalidUTF8Field(req); field != "" {
 		return Usagef("%s: must be valid UTF-8", field)
 	}
 	return nil
-}
-
-// invalidUTF8Field returns the path of a field of m that contains invalid UTF-8, or "". It does not
-// descend into repeated messages.
-func invalidUTF8Field(m protoreflect.Message) (field string) {
-	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		name := string(f.Name())
-		switch {
-		case f.IsMap():
-			v.Map().Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
-				if !utf8.ValidString(k.String()) || !utf8.ValidString(v.String()) {
-					field = name
-				}
-				return field == ""
-			})
-		case f.IsList() && f.Kind() == protoreflect.StringKind:
-			for i := range v.List().Len() {
-				if !utf8.ValidString(v.List().Get(i).String()) {
-					field = fmt.Sprintf("%s[%d]", name, i)
-				}
-			}
-		case f.IsList():
-		case f.Kind() == protoreflect.MessageKind:
-			if nested := invalidUTF8Field(v.Message()); nested != "" {
-				field = name + "." + nested
-			}
-		case f.Kind() == protoreflect.StringKind && !utf8.ValidString(v.String()):
-			field = name
-		}
-		return field == ""
-	})
-	return field
 }
 
 // DefaultAddr is the gRPC address of a local server with the default configuration.

@@ -112,6 +112,10 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 	case info != nil && (info.Reason == "API_KEY_MISSING" || info.Reason == "API_KEY_INVALID"):
 		return "provide an API key with --key-file FILE, LIANA_KEY_FILE or LIANA_KEY; an admin can create one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
+	case info != nil && info.Reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
+		return "to continue the watch, use the same --resume-file, or --token " + info.Metadata["resume_token"]
+	case info != nil && info.Reason == "REQUEST_ID_REUSED":
+		return "use a new --request-id for each write; to retry one, use absolute times, because a time such as -1h changes with each run"
 	case info != nil && info.Reason == "DISK_FULL":
 		return "free up space on the server's data disk; it rejects writes when less than disk.reserve_bytes is free"
 	case info != nil && (info.Reason == "NO_LEADER" || info.Reason == "UNREACHABLE"):

@@ -164,7 +164,8 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 	for line, text := range map[string]string{
 		"edge add user:1 love note:1":                            "field: edge.type",
 		"edge add user:1 like user:1":                            "field: edge.dst.type",
-		"edge has note:1 like user:1 user:2":                     "field: src.type",
+		"edge has note:1 like user:1 user:2":                     "field: src_type",
+		"edge has note:1 like user:1":                            "field: src.type",
 		"edge add user:1 like note:1 --time 2100-01-01":          "field: edge.time",
 		"edge add user:1 like note:1 --time 9223372036854775807": "field: edge.time",
 		"edge list note:7 like --in --page-token x":              "field: page_token",

@@ -52,7 +52,8 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 		return err
 	}
 	w.edge = &lianav1.Edge{Src: src, Type: args[1], Dst: dst}
-	if w.time != "" {
+	// The server resolves "now", so that a retry with the same request ID has the same arguments.
+	if w.time != "" && w.time != "now" {
 		if w.edge.Time, err = cli.ParseEdgeTime("--time", w.time, time.Now()); err != nil {
 			return err
 		}

@@ -68,7 +68,10 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	}
 	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--snapshot", "--until-idle", "--vertex", "note:00", "--addr", addr)
 
-	importText(addr, "a,b\na,c\na,b\na,d\n", "--type follow --to user").expect(t, exitFailed, "bad row", "line 4:", "max_out_degree")
+	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--type follow --to user").expect(t, exitFailed, "bad row", "later rows", "line 4:", "max_out_degree")
+	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
+	importText(copied.addr, s.run("export edges"), flags+" --to video,comment,note").
+		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "export edges --type like")
 }
 
 func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {

@@ -39,7 +39,9 @@ not dst_type, the file is read as an export, in which src and dst have the form 
 
 The summary counts each row as created, existing or rejected. Rejected rows are reported with
 their line numbers. With --policy stop, the import exits with code 1 at the first bad row, after
-importing all earlier rows. With --policy skip, it continues and exits with code 3.
+importing all earlier rows. If the server rejects the row, for example because of max_out_degree,
+later rows that were already sent are imported too. With --policy skip, the import continues and
+exits with code 3.
 
 To resume an interrupted import, run the same command again. Rows that were written after the
 last checkpoint then count as existing. The progress file is deleted when the import completes.`,

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -186,6 +187,8 @@ func TestInverseNamesAndRenames(t *testing.T) {
 	n.addClipData()
 	n.want("edge count clip:5 liked_by", `^2\n`)
 	n.want("edge count user:2 liked_by --in", `^1\n`)
+	n.want("edge count note:1 liked_by --in", "error:.*opposite direction")
+	n.want("vertex get note:1 --count liked_by:in", "error:.*opposite direction")
 	n.want("edge list note:1 liked_by", `user:1 +like +note:1`)
 	n.want("edge get clip:5 liked_by user:2", `user:2 +like +clip:5`)
 	n.want("edge has clip:5 liked_by user:2", "yes")
@@ -251,4 +254,82 @@ func TestWritesDuringRestoreKeepTheirType(t *testing.T) {
 	writers.Wait()
 	gateway.await("edge add user:1 like note:1", "")
 	storage.want("export edges", `^src.*\nuser:1,like,note:1.*\n$`)
+}
+
+func TestSwitchDefaultSchemaToStringIDs(t *testing.T) {
+	t.Parallel()
+	n := startSchemaNode(t, func(*node.Config) {})
+	putStringIDs := func(name string) string {
+		declaration := regexp.MustCompile(`(?m)^( *)- name: ` + name + `\n`)
+		shown := regexp.MustCompile(` *ids: sparse\n`).ReplaceAllString(n.want("schema show", ""), "")
+		return "schema put " + writeTempFile(t, declaration.ReplaceAllString(shown, "${0}${1}  ids: string\n"))
+	}
+	n.want("edge add user:1 like comment:1", "yes")
+	n.want("edge add user:1 like note:abc", "error:.*ids: string.*schema put")
+	put := putStringIDs("note")
+	n.want(put, "(?s)add vertex type note: ids string.*drop vertex type note")
+	n.want(put, "unchanged")
+	n.await("edge add user:1 like note:abc", "yes")
+	n.want("edge add user:9 published note:abc", "yes")
+	n.await("edge count user:1 like", `^2\n`)
+	n.await("counter get user:9 likes_received", `\b1\b`)
+	n.want(putStringIDs("user"), "error:.*--yes")
+	n.want(putStringIDs("user")+" --yes", "version 3")
+	n.await("edge add user:ann like note:abc", "yes")
+	n.want("export edges", `^src.*\nuser:ann,like,note:abc.*\n$`)
+	n.want("check --cluster", "clean")
+}
+
+// startWatch returns a function that waits for the watch to fail.
+func (n *schemaNode) startWatch(req *lianav1.WatchRequest) func() *client.Error {
+	conn, err := client.Dial(client.Config{Addrs: []string{n.Info().GRPCAddr}})
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
+	n.t.Cleanup(func() { cancel(); _ = conn.Close() })
+	req.HeartbeatMs = 100
+	stream, err := lianav1.NewChangesClient(conn).Watch(ctx, req)
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return func() *client.Error {
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		failure, _ := errors.AsType[*client.Error](err)
+		return failure
+	}
+}
+
+func TestWatchEndsAfterRenameDropOrRestore(t *testing.T) {
+	t.Parallel()
+	n := startSchemaNode(t, func(c *node.Config) { c.Schema = clipSchemaFile(t) })
+	unaffected := n.startWatch(&lianav1.WatchRequest{EdgeTypes: []string{"liked_by"}, VertexTypes: []string{"user"}})
+	watches := map[string]func() *client.Error{
+		"edge_types[1]":   n.startWatch(&lianav1.WatchRequest{EdgeTypes: []string{"wrote", "like"}}),
+		"vertex_types[0]": n.startWatch(&lianav1.WatchRequest{VertexTypes: []string{"note"}}),
+		"vertex.type":     n.startWatch(&lianav1.WatchRequest{Vertex: &lianav1.Vertex{Type: "note", Id: "1"}}),
+	}
+	n.want("schema put "+clipSchemaFile(t, "name: like", "name: love, renamed_from: like", "sum: like", "sum: love",
+		"name: note", "name: note, ids: string"), "version 2")
+	n.await("edge add user:1 love note:a", "yes")
+	for field, wait := range watches {
+		err := wait()
+		if err.Metadata["field"] != field || !strings.Contains(err.Message, "renamed or dropped") {
+			t.Fatalf("got %v, want an error for %s", err, field)
+		}
+		if field == "edge_types[1]" {
+			n.await("watch --until-idle --edge-type love --token "+err.Metadata["resume_token"], "user:1 love note:a")
+		}
+	}
+	backup := t.TempDir()
+	n.want("backup create "+backup, "")
+	n.want("restore --yes "+backup, "")
+	if err := unaffected(); !errors.Is(err, client.ErrOldTimeline) || !strings.Contains(err.Message, "backup was restored") {
+		t.Errorf("got %v, want an error that mentions the restore", err)
+	}
 }

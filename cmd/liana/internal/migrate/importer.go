@@ -206,6 +206,10 @@ func (r *importer) save() error {
 // finish closes the import's files, prints warnings, and returns the error to show to the user.
 func (r *importer) finish(err error) error {
 	r.bar.Clear()
+	imported := "all earlier rows were imported"
+	if r.stopped { // The server rejected the row, but applied the other rows that it had received.
+		imported += ", and so were any valid later rows in the batches already sent"
+	}
 	var bad *badRowError
 	if errors.As(err, &bad) && !r.stopped {
 		// The invalid row was never added to a batch, so it must be counted here.
@@ -221,7 +225,7 @@ func (r *importer) finish(err error) error {
 	case !r.counts.Balanced():
 		return fmt.Errorf("internal error: the row counts do not add up (read must equal created + existing + rejected): %+v", r.counts)
 	case bad != nil:
-		return fmt.Errorf("stopped at a bad row (all earlier rows were imported): %s %w", r.source.rowNoun, err)
+		return fmt.Errorf("stopped at a bad row (%s): %s %w", imported, r.source.rowNoun, err)
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("interrupted after %s %d; run the same command again to resume", r.source.rowNoun, r.checkpoint.LastRow)
 	}

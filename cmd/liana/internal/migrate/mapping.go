@@ -37,6 +37,7 @@ type Mapping struct {
 	vertices  vertexColumns
 	symmetric bool // set by bindSchema
 	columns   []columnParser
+	typeIndex int   // index of the type column, or -1
 	maxTime   int64 // latest accepted time, in microseconds
 }
 
@@ -58,6 +59,7 @@ func (m *Mapping) compile(now time.Time) error {
 	}
 	m.maxTime = now.Add(maxFutureTime).UnixMicro()
 	names := strings.Split(m.Columns, ",")
+	m.typeIndex = slices.Index(names, "type")
 	var times int
 	for i, name := range names {
 		if strings.HasPrefix(name, "time") {
@@ -86,7 +88,7 @@ func (m *Mapping) compile(now time.Time) error {
 // parserFor returns the parser for a column role, or nil if the role is unknown.
 func (m *Mapping) parserFor(name string) columnParser {
 	switch name {
-	case "-", "src", "dst", "dst_type": // vertexColumns reads the vertices.
+	case "-", "src", "dst", "dst_type", "type": // The apply method reads the vertices and the type.
 		return func(*lianav1.Mutation, []byte) error { return nil }
 	case "time_s":
 		return m.timeColumn(name, 1_000_000)
@@ -96,8 +98,6 @@ func (m *Mapping) parserFor(name string) columnParser {
 		return m.timeColumn(name, 1)
 	case "time":
 		return m.anyTimeColumn()
-	case "type":
-		return m.typeColumn()
 	case "properties":
 		return propertiesColumn
 	}
@@ -161,15 +161,6 @@ func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64)
 	return nil
 }
 
-func (m *Mapping) typeColumn() columnParser {
-	return func(_ *lianav1.Mutation, field []byte) error {
-		if string(field) != m.Type {
-			return rejectf("type: want %s, got %q", m.Type, field)
-		}
-		return nil
-	}
-}
-
 // propertiesColumn parses a JSON object of strings. An empty field sets no properties.
 func propertiesColumn(m *lianav1.Mutation, field []byte) error {
 	if len(field) == 0 {
@@ -218,7 +209,13 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 		return rejectf("the row has %s, want %d", cli.Plural(len(fields), "field"), len(m.columns))
 	}
 	mutation.Op, mutation.Type = lianav1.MutationOp_ADD, m.Type
-	if err := m.vertices.apply(mutation, fields); err != nil {
+	err := m.vertices.apply(mutation, fields)
+	// Another edge type usually has other vertex types too, so its error takes precedence.
+	if m.typeIndex >= 0 && string(fields[m.typeIndex]) != m.Type {
+		return rejectf("type: want %[1]s, got %[2]q; an import reads one edge type, so create the file with `liana export edges --type %[1]s`",
+			m.Type, fields[m.typeIndex])
+	}
+	if err != nil {
 		return err
 	}
 	for i, column := range m.columns {
