@@ -48,7 +48,7 @@ func (e emitter) shard(st replica.Status) {
 	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Sequence number of the latest change to a list or counter.", float64(st.Position), "shard", id)
 	e.counter("liana_shard_inverse_mismatches_total",
-		"Inverse edges that disagreed with a delivered change and were corrected.", float64(st.InverseMismatches), "shard", id)
+		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.", float64(st.InverseMismatches), "shard", id)
 	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.",
 		st.Raft.Age.Seconds(), "shard", id)
 	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)

@@ -64,7 +64,7 @@ needs no report. It is safe to run the command again.`,
 func newRecoverListsCommand(host node.Host) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lists",
-		Short: "Rebuild corrupt edge lists from their inverse edges",
+		Short: "Rebuild corrupt edge lists from the second copy of each edge",
 		Long: `Find unreadable lists of outgoing edges and, with --yes, rebuild them from their inverse
 edges. The corrupt rows are saved to a file in the data directory.
 
@@ -73,7 +73,7 @@ rebuilds corrupt replicas automatically. If the command is interrupted, run it a
 		Example: "  lianad recover lists --data-dir /var/lib/liana\n  lianad recover lists --data-dir /var/lib/liana --yes",
 		Args:    noArguments,
 	}
-	yes := cmd.Flags().Bool("yes", false, "rebuild the lists; edges that cannot be read from a list of incoming edges are permanently lost")
+	yes := cmd.Flags().Bool("yes", false, "rebuild the lists; an edge is permanently lost if its copy at the destination vertex is also unreadable")
 	return withDataDir(host, cmd, func(dir *recovery.Dir) error { return dir.RecoverLists(cmd.Context(), *yes) })
 }
 
@@ -91,6 +91,6 @@ interrupted, run it again.`,
 		Example: "  lianad recover log --data-dir /var/lib/liana\n  lianad recover log --data-dir /var/lib/liana --yes",
 		Args:    noArguments,
 	}
-	yes := cmd.Flags().Bool("yes", false, "repair the node; writes after the corruption may be permanently lost")
+	yes := cmd.Flags().Bool("yes", false, "repair the node; writes stored after the first corrupt record in the log may be permanently lost")
 	return withDataDir(host, cmd, func(dir *recovery.Dir) error { return dir.RecoverLog(*yes) })
 }

@@ -132,13 +132,13 @@ func SecretFromHeader(header string) string {
 func (k *Key) validate() error {
 	switch {
 	case k.ID == "" || len(k.ID) > MaxNameLen:
-		return fmt.Errorf("ID has %d bytes (allowed: 1 to %d)", len(k.ID), MaxNameLen)
+		return fmt.Errorf("key ID has %d bytes (allowed: 1 to %d)", len(k.ID), MaxNameLen)
 	case k.Name == "" || len(k.Name) > MaxNameLen || !utf8.ValidString(k.Name) || strings.ContainsFunc(k.Name, func(r rune) bool { return r < ' ' }):
 		return fmt.Errorf("invalid name %.80q (allowed: 1 to %d bytes of text on one line)", k.Name, MaxNameLen)
 	case k.Role < Read || k.Role > Admin:
 		return fmt.Errorf("invalid role %v (allowed: read, write, admin)", k.Role)
 	case len(k.Types) > MaxTypes:
-		return fmt.Errorf("key has %d edge types (allowed: 0 to %d)", len(k.Types), MaxTypes)
+		return fmt.Errorf("the key is restricted to %d edge types (allowed: 0 to %d)", len(k.Types), MaxTypes)
 	case len(k.Types) > 0 && k.Role == Admin:
 		return errors.New("a key with the role admin cannot be limited to edge types")
 	case len(k.Hash) != sha256.Size:

@@ -50,7 +50,7 @@ func (c *catalogClient) follow(ctx context.Context) {
 		}
 		if node := c.candidateNode(attempt); node != "" {
 			if err := c.watch(ctx, node, timeout); err != nil && ctx.Err() == nil {
-				c.log.Debug("cluster map watch ended", "node", node, "error", err)
+				c.log.Debug("the stream of cluster map updates ended", "node", node, "error", err)
 			}
 		}
 		sleep(ctx, watchRetryDelay)

@@ -188,7 +188,7 @@ func (m *Member) Start(local Local) {
 
 func (m *Member) updateSlotOwners(mp *catalog.Map) {
 	if err := m.shards.ObserveDescriptors(ShardDescriptors(mp)); err != nil {
-		m.cfg.Log.Error("failed to update slot owners from the cluster map", "error", err)
+		m.cfg.Log.Error("failed to update the slot-to-shard routing table from the cluster map", "error", err)
 	}
 }
 

@@ -67,7 +67,7 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
 		replicas := survivingReplicas(s.ID, survivors)
 		if len(replicas) == 0 {
-			return nil, fmt.Errorf("%w: none has a replica of %s; include a node or data directory that has one",
+			return nil, fmt.Errorf("%w: among the surviving nodes, none has a replica of %s; include a node or data directory that has one",
 				ErrUnrecoverable, catalog.ShardName(s.ID))
 		}
 		r.addShard(replicas, surviving)
@@ -102,7 +102,7 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	for _, s := range survivors {
 		m, err := catalog.DecodeMap(s.Map)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%w: decode the map of node %s: %w", ErrUnrecoverable, s.Node, err)
+			return nil, nil, fmt.Errorf("%w: decode the cluster map saved on node %s: %w", ErrUnrecoverable, s.Node, err)
 		}
 		switch {
 		case s.ClusterID != survivors[0].ClusterID:

@@ -46,7 +46,7 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 		}
 		text := next.Encode()
 		if len(text) > catalog.MaxSchema {
-			return fmt.Errorf("%w: takes %d bytes, including the record of renames and drops (allowed: at most %d)",
+			return fmt.Errorf("%w: the schema takes %d bytes, including its history of renamed and dropped types (allowed: at most %d)",
 				graph.ErrSchema, len(text), catalog.MaxSchema)
 		}
 		if err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: text}); err != nil {
@@ -88,7 +88,7 @@ func (m *schemaManager) run(ctx context.Context) {
 		if local := m.shards.Schema(); inMap != nil && local.Version > inMap.Version {
 			err := m.catalog.edit(ctx, mp.Version, catalog.SetSchema{Text: local.Encode()})
 			if err != nil && !errors.Is(err, catalog.ErrStale) && ctx.Err() == nil {
-				m.log.Warn("failed to update the catalog with the shards' newer schema", "error", err)
+				m.log.Warn("the shards have a newer schema than the cluster map, and updating the map failed; will retry", "error", err)
 				delay = schemaRetryDelay
 			}
 		}

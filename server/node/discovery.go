@@ -151,7 +151,7 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 // fetchMap requests the cluster map from the seeds after the local copy was lost.
 func (d *discovery) fetchMap(ctx context.Context, clusterID string) error {
 	if len(d.seeds) == 0 {
-		return fmt.Errorf("this node has lost the map of cluster %s and has no catalog replica: "+
+		return fmt.Errorf("this node has lost the map of cluster %s (its membership data) and cannot rebuild it locally: "+
 			"start it with --join and the peer address of another node", clusterID)
 	}
 	m, err := d.register(ctx, d.self.ID)

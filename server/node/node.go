@@ -137,10 +137,10 @@ func (n *Node) monitor() {
 		case <-firstMap:
 			firstMap = nil
 			if n.discovery.maps.Map().Bootstrapping {
-				n.log.Info("not ready yet", "reason", n.member.Bootstrapped())
+				n.log.Info("node is not ready yet", "reason", n.member.Bootstrapped())
 			}
 		case <-ticker.C:
-			n.log.Warn("not ready yet", "reason", n.server.Readiness())
+			n.log.Warn("node is not ready yet", "reason", n.server.Readiness())
 		case <-ready:
 			ready = nil
 			ticker.Stop()

@@ -35,7 +35,7 @@ func (n *Node) openSink() error {
 	s.writer = sink.New(sink.Config{
 		Source: storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
 		Client: s.client, Stream: cfg.Stream, MaxLen: cfg.MaxLen,
-		OnError: warnFunc(n.log, "cannot write changes to Redis streams; will retry, but changes that are trimmed from the change log first will be missing from the streams"),
+		OnError: warnFunc(n.log, "cannot write changes to Redis streams; will retry, but the streams will miss any changes that expire from the change log in the meantime"),
 	})
 	s.worker.Go(func() { s.writer.Run(ctx) })
 	n.sink = s

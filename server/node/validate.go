@@ -132,7 +132,7 @@ func (c RedisConfig) validate(key string) error {
 	return errors.Join(append(errs,
 		errorIf(c.SentinelMaster != "" && c.Cluster, "%s.cluster: cannot be combined with sentinel_master", key),
 		errorIf(c.Database < 0 || isCluster && c.Database != 0,
-			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster; listing several addresses selects Redis Cluster)", key, c.Database),
+			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster, which is used if addrs has several entries)", key, c.Database),
 		errorIf((c.TLS.Cert == "") != (c.TLS.Key == ""), "%s.tls: cert and key must be set together", key),
 		errorIf(!c.TLS.Enabled && c.TLS != (RedisTLSConfig{}), "%s.tls.enabled: must be true when TLS files are set", key),
 	)...)

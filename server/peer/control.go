@@ -35,7 +35,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_GetVertexStates:
 		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
 		if len(types) != len(ids) {
-			return nil, fmt.Errorf("malformed request: %d vertex types for %d IDs", len(types), len(ids))
+			return nil, fmt.Errorf("malformed request: %d vertex types for %d IDs, want one type per ID", len(types), len(ids))
 		}
 		vs, states := make([]graph.Vertex, len(ids)), make([]graph.VertexState, len(ids))
 		for i := range vs {

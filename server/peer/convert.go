@@ -295,7 +295,7 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 		}),
 	}
 	if len(e.GetTimes()) != len(e.GetPeers()) || w.Kind == graph.FillPeers && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
-		return out, &remoteError{c.node, fmt.Sprintf("malformed cache fill response: unexpected lengths: %d vertex IDs, %d timestamps and %d bitmap bytes",
+		return out, &remoteError{c.node, fmt.Sprintf("malformed cache fill response from a peer: inconsistent field lengths: %d vertex IDs, %d timestamps and %d bitmap bytes",
 			len(e.GetPeers()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost}
 	}
 	prev := int64(0)

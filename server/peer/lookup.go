@@ -39,7 +39,7 @@ func (c *Client) Lookup(
 func serveLookup(ctx context.Context, local Local, ro graph.ReadOptions, req *peerv1.LookupRequest) (*peerv1.Response, error) {
 	n := len(req.GetSelectors())
 	if len(req.GetVertexIds()) != n || len(req.GetPeers()) != n {
-		return nil, graph.Invalidf("selectors", "as many as vertex_ids and peers", "has %d elements", n)
+		return nil, graph.Invalidf("selectors", "as many as vertex_ids and peers", "the list has %d elements", n)
 	}
 	qs, results := make([]graph.Lookup, n), make([]graph.LookupResult, n)
 	for i, s := range req.GetSelectors() {

@@ -140,7 +140,7 @@ func (w *worker) run(ctx context.Context) {
 
 // errTimelineMismatch means that the Redis stream was written before a restore or by another
 // cluster. Its last entry ID therefore does not show where to resume in this shard's change log.
-var errTimelineMismatch = errors.New("the stream was written before a restore or by another cluster; set sink.stream to a new name")
+var errTimelineMismatch = errors.New("the Redis stream was written before a restore or by another cluster; set sink.stream to a new name")
 
 // write publishes changes to the Redis stream, resuming after the stream's last entry, until an
 // error occurs.

@@ -55,7 +55,7 @@ func (l *Log) Bounds(shard uint32) (cache.Bounds, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if c, ok := l.descriptors[shard]; !ok || b.Descriptor == nil || *b.Descriptor != c {
-		return cache.Bounds{}, fmt.Errorf("slot range of shard %d has changed", shard)
+		return cache.Bounds{}, fmt.Errorf("the range of hash slots owned by shard %d has changed", shard)
 	}
 	return cache.Bounds{First: b.Floor + 1, Last: b.Last}, nil
 }

@@ -16,8 +16,8 @@ func (admin *Admin) LocalStats() []backend.CacheStat {
 		s := admin.Feeder.Stats()
 		f.counter("feeder", "changes_total", "Changes sent to Redis, including retries.", &s.Changes)
 		f.counter("feeder", "pushes_total", "Batches of changes successfully applied to Redis.", &s.Pushes)
-		f.counter("feeder", "slot_inits_total", "Slots initialized because Redis had no metadata for them.", &s.SlotInits)
-		f.counter("feeder", "slot_resets_total", "Times the feeder invalidated all cached entries of a slot.", &s.SlotResets)
+		f.counter("feeder", "slot_inits_total", "Hash slots initialized in the cache because Redis had no metadata for them.", &s.SlotInits)
+		f.counter("feeder", "slot_resets_total", "Times this node invalidated all Redis cache entries of a hash slot.", &s.SlotResets)
 		f.counter("feeder", "errors_total", "Redis calls that failed while pushing changes to the cache.", &s.Errors)
 		f.add("feeder", "breakers_open", breakersHelp, float64(admin.Feeder.OpenBreakers()))
 		f.add("feeder", "lag_seconds",
@@ -77,11 +77,11 @@ func (f *statList) addGatewayStats(admin *Admin) {
 		"Redis lookups and entry writes skipped because of rate or size limits, a concurrent load of the same entry, or a full Redis.", &t.Throttled)
 	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
 	a := admin.Auditor.Stats()
-	f.counter("audit", "audit_matches_total", "Sampled entries that matched storage.", &a.Matches)
-	f.counter("audit", "audit_mismatches_total", "Sampled entries that did not match storage.", &a.Mismatches)
+	f.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
+	f.counter("audit", "audit_mismatches_total", "Sampled cache entries that did not match storage.", &a.Mismatches)
 	f.counter("audit", "audits_skipped_total",
-		"Sampled entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
+		"Sampled cache entries not compared because their slot had changed or storage was unavailable.", &a.Skipped)
 	f.counter("audit", "audits_total", "Entries sampled for comparison with storage.", &a.Samples)
 	f.add("audit", "audit_staleness_seconds_total",
-		"Sum of the staleness upper bounds of all sampled entries.", float64(a.StalenessSum.Load())/1e9)
+		"Maximum possible staleness of each sampled cache entry, summed over all samples.", float64(a.StalenessSum.Load())/1e9)
 }

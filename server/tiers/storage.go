@@ -138,7 +138,7 @@ func (s *Storage) Read(ctx context.Context, opt cache.Options, qs []cache.Query,
 		}
 		seen, err := graph.ParseToken(token)
 		if err != nil {
-			return graph.Token{}, fmt.Errorf("parse token in storage response: %w", err)
+			return graph.Token{}, fmt.Errorf("parse the consistency token in the storage response: %w", err)
 		}
 		if seen != nil {
 			mergeResponseToken(&r.out, seen)

@@ -44,7 +44,7 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 			return nil, graph.Invalidf("id", "8 lowercase letters or digits", "%.64q is not a valid key ID", auth.Redact(key.ID))
 		}
 		if len(key.Hash) != sha256.Size {
-			return nil, graph.Invalidf("secret_sha256", "32 bytes", "has %d bytes", len(key.Hash))
+			return nil, graph.Invalidf("secret_sha256", "32 bytes", "the hash has %d bytes", len(key.Hash))
 		}
 	}
 	err = s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {

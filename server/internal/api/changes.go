@@ -113,7 +113,7 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
-		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for 5000", "%d is out of range", ms)
+		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for the default of 5000", "%d is out of range", ms)
 	}
 	switch req.GetStart() {
 	case pb.WatchStart_WATCH_START_UNSPECIFIED, pb.WatchStart_NOW:

@@ -145,7 +145,7 @@ func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []g
 	}
 	if ref.GetKey() != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
-			return nil, nil, graph.Invalidf("metrics", "only with counter.vertex", "cannot be used without a vertex")
+			return nil, nil, graph.Invalidf("metrics", "only with counter.vertex", "metric names cannot be used without a vertex")
 		}
 		r, err := sc.decodeCounter("counter", ref)
 		return []*pb.CounterRef{ref}, []graph.CounterRef{r}, err
@@ -188,7 +188,7 @@ func checkKeyBytes(field string, refs []*pb.CounterRef) error {
 		n += len(ref.GetKey()) + len(ref.GetVertex().GetType()) + len(ref.GetVertex().GetId()) + len(ref.GetMetric())
 	}
 	if n > maxKeyBytes {
-		return graph.Invalidf(field, fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "has %d bytes of keys, IDs and names", n)
+		return graph.Invalidf(field, fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "the request has %d bytes of keys, IDs and names", n)
 	}
 	return nil
 }

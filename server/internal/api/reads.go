@@ -82,7 +82,7 @@ func (sc schemaCodec) decodeHasEdges(req *pb.HasEdgesRequest) (def *graph.EdgeTy
 		return nil, nil, nil, batchSizeError("dst_ids", n)
 	}
 	if k := max(len(req.GetSrcIds()), len(req.GetPackedSrcIds())); k != 1 && k != n {
-		return nil, nil, nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "has %d IDs", k)
+		return nil, nil, nil, graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "the list has %d IDs", k)
 	}
 	if srcs, err = sc.decodeIDs("src_ids", srcType, req.GetSrcIds(), req.GetPackedSrcIds()); err != nil {
 		return nil, nil, nil, err

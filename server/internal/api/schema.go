@@ -74,7 +74,7 @@ func (s *adminService) confirmationReason(ctx context.Context, current, next *gr
 	reason := "it drops " + strings.Join(abbreviate(dropped, maxNames), ", ")
 	switch mayLose, err := s.drops.MayLoseData(ctx, next); {
 	case err != nil:
-		return reason + ", and not all shards could be searched for data"
+		return reason + ", and not all shards could be searched for data that would be lost"
 	case mayLose:
 		return reason + ", and data may be lost"
 	case next.ChangesDefaultDestination(current):

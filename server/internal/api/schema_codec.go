@@ -30,7 +30,7 @@ func (sc schemaCodec) decodeEdgeType(field, name string) (*graph.EdgeTypeDef, er
 		return def, nil
 	}
 	if def, ok := sc.EdgeTypeByInverse(name); ok {
-		return nil, graph.Invalidf(field, def.Name, "%q is an inverse name, which only reads accept; use %q, which has the opposite direction", name, def.Name)
+		return nil, graph.Invalidf(field, def.Name, "%q is an inverse name (a read-only, reversed view of an edge type); use %q, which has the opposite direction", name, def.Name)
 	}
 	var known []string
 	for _, d := range sc.EdgeTypes() {
@@ -91,7 +91,7 @@ func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Cou
 		return graph.CounterRef{Key: ref.GetKey()}, nil
 	}
 	if ref.GetVertex() == nil {
-		return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key", "needs a vertex or a key")
+		return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key", "a counter needs a vertex or a key")
 	}
 	v, err := sc.decodeVertex(field+".vertex", ref.GetVertex())
 	if err != nil {
@@ -177,7 +177,7 @@ func asInvalid(err error) (*graph.InvalidError, bool) {
 
 // batchSizeError reports an empty or oversized batch.
 func batchSizeError(field string, n int) error {
-	return graph.Invalidf(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "has %d elements", n)
+	return graph.Invalidf(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "the list has %d elements", n)
 }
 
 func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }

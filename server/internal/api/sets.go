@@ -167,7 +167,7 @@ func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query
 		return q, err
 	}
 	if k := len(req.GetVertices()); k == 0 || k > query.MaxManyLists {
-		return q, graph.Invalidf("vertices", "1 to 1000", "has %d vertices", k)
+		return q, graph.Invalidf("vertices", "1 to 1000", "the request has %d vertices", k)
 	}
 	lists, err := decodeLists(sc, req.GetVertices(), []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}})
 	for i := range lists {

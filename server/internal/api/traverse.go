@@ -68,7 +68,7 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 		return q, err
 	}
 	if k := len(req.GetSteps()); k > query.MaxDepth {
-		return q, graph.Invalidf("steps", "1 to 16", "has %d steps", k)
+		return q, graph.Invalidf("steps", "1 to 16", "the traversal has %d steps", k)
 	}
 	for i, st := range req.GetSteps() {
 		kind, err := sc.decodeListKind(st)

@@ -102,7 +102,7 @@ func (s *graphService) writeEdge(
 		return r, err
 	}
 	if opts.GetReturnCount() && wait == graph.WaitForward {
-		return r, graph.Invalidf("return_count", "only if wait is BOTH", "the count cannot include a write that does not wait for its inverse edge")
+		return r, graph.Invalidf("return_count", "only if wait is BOTH", "with wait FORWARD, the write returns before the destination's count is updated")
 	}
 	m := graph.Mutation{Op: op, Time: e.GetTime(), Quota: decodeQuota(quota), RequestID: opts.GetRequestId()}
 	if m.Props, err = graph.EncodeProps(e.GetProperties()); err != nil {

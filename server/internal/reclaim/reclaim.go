@@ -221,7 +221,7 @@ func (r *Reclaimer) trimChangeLogs(shortfall uint64) {
 	// Trim twice the shortfall to compensate, and at least half of the logs to avoid many attempts.
 	fraction := min(max(2*float64(shortfall)/float64(r.changeLog), 0.5), 1)
 	if shards := r.cfg.Replicas.TrimChangeLogs(fraction); shards > 0 {
-		r.cfg.Logger.Warn("disk: deletes did not free enough space, trimming the change logs; consumers that lag will see a gap",
+		r.cfg.Logger.Warn("disk: space is still low after deletes; trimming the change logs, so watchers that are behind will miss changes",
 			"shards", shards, "fraction", fraction, "missing_bytes", shortfall)
 	}
 }

@@ -102,7 +102,7 @@ func commandSpecs() []commandSpec {
 		{"discard", 1, "noscript loading stale fast", 0, 0, 0, planDiscard, "Discards a transaction"},
 		{"watch", -2, "noscript loading stale fast", 1, -1, 1, planWatch, "Not supported: there is no optimistic locking"},
 		{"unwatch", 1, "noscript loading stale fast", 0, 0, 0, planUnwatch, "Has no effect"},
-		{"liana.token", -1, "fast", 0, 0, 0, planToken, "Returns or merges a consistency token"},
+		{"liana.token", -1, "fast", 0, 0, 0, planToken, "Returns the connection's consistency token, or merges a token into it"},
 	}
 }
 

@@ -80,13 +80,13 @@ func (c *conn) serve() {
 }
 
 // errPanic closes the connection of a command that panicked. The process keeps running.
-var errPanic = errors.New("panic in a command")
+var errPanic = errors.New("panic in a command handler")
 
 func (c *conn) run() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			c.server.stats.panics.Add(1)
-			c.server.host.Log.Error("panic in a command", "panic", p, "stack", string(debug.Stack()), "peer", c.net.RemoteAddr())
+			c.server.host.Log.Error("panic in a command handler", "panic", p, "stack", string(debug.Stack()), "peer", c.net.RemoteAddr())
 			err = errPanic
 		}
 	}()

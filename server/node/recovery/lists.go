@@ -36,7 +36,7 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		fmt.Fprintf(d.out, "%s: unreadable; %d edges can be recovered from their inverse edges\n", l.Name, len(l.Edges))
 	}
 	if lostInverse > 0 {
-		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. Edges between two unreadable lists are lost.\n", lostInverse)
+		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. An edge is lost if both of its copies are unreadable.\n", lostInverse)
 	}
 	if !apply {
 		fmt.Fprintln(d.out, "Nothing was changed. Pass --yes to rebuild the lists from these edges; all other edges in those lists will be lost.")

@@ -22,8 +22,8 @@ func (d *Dir) RecoverLog(apply bool) error {
 		err    error
 		action string
 	}{
-		{pebblekv.Verify(d.dir.LogPath()), "truncate the write-ahead log; acknowledged writes after that offset may be lost"},
-		{pebblekv.Verify(d.dir.StatePath()), "truncate the write-ahead log; the writes after that offset are replayed from the Raft log"},
+		{pebblekv.Verify(d.dir.LogPath()), "truncate the write-ahead log at the corrupt record; acknowledged writes after that offset may be lost"},
+		{pebblekv.Verify(d.dir.StatePath()), "truncate the write-ahead log at the corrupt record; the writes after that offset are replayed from the Raft log"},
 		{shard.VerifyStable(d.dir.StablePath()), "rebuild raft.db from the Raft log; raft.db holds no user data"},
 		{storage.CheckRecoveryFinished(d.dir), "finish the interrupted recovery"},
 	} {
@@ -94,7 +94,7 @@ func (d *Dir) recoverReplicaLogs() error {
 	}
 	for _, sh := range append([]catalog.Shard{d.lastMap.Catalog}, d.lastMap.Shards...) {
 		if sh.ReplicaIndex(d.stores.Shards.ID()) >= 0 && !slices.Contains(stored, sh.ID) {
-			return fmt.Errorf("the record that created shard %d on this node was lost", sh.ID)
+			return fmt.Errorf("the cluster map lists a replica of shard %d on this node, but the record of its creation was lost", sh.ID)
 		}
 	}
 	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, catalog.FastForward{Map: d.lastMap})

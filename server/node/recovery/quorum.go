@@ -84,7 +84,7 @@ func (d *Dir) readReports(paths []string) ([]cluster.Survivor, error) {
 		}
 	}
 	if !slices.ContainsFunc(reports, func(r cluster.Survivor) bool { return r.Node == local.Node }) {
-		return nil, fmt.Errorf("the report of this node (%s) is missing from the arguments", local.Node)
+		return nil, fmt.Errorf("the report of this node (%s) is missing from the arguments; create it with `lianad recover report`", local.Node)
 	}
 	return reports, nil
 }

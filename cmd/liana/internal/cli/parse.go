@@ -66,7 +66,7 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 		return 0, Usagef("%s: want %s, got %q", name, timeFormats, text)
 	}
 	if unit == "" && n >= minAmbiguousTime && n < maxAmbiguousTime {
-		return 0, Usagef("%[1]s: %[2]d microseconds since 1970 is %[3]s; add the unit that you mean: %[2]ds, %[2]dms or %[2]dus", name, n, FormatTime(n))
+		return 0, Usagef("%[1]s: %[2]d microseconds since 1970 is %[3]s, which is probably a mistake; add the unit that you mean: %[2]ds, %[2]dms or %[2]dus", name, n, FormatTime(n))
 	}
 	micros := n * scale
 	if micros/scale != n {

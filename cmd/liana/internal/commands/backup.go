@@ -89,7 +89,7 @@ again. If the command is interrupted, no backup is recorded.`,
 		},
 	}
 	cmd.Flags().IntVar(&rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
-	cmd.Flags().BoolVar(&full, "full", false, "transfer all blocks again and replace corrupt ones")
+	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in the backup directory")
 	return cmd
 }
 
@@ -198,7 +198,7 @@ func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *liana
 				return nil, err
 			}
 		} else if !isKnown || string(resp.GetChecksum()) != string(known.Digest[:]) {
-			return nil, errors.New("the server omitted a block's content as already backed up, but the backup directory has no matching block")
+			return nil, errors.New("the server skipped a data block that should already be in the backup directory, but the directory has no matching block")
 		}
 		blocks, after = append(blocks, b), b.LastKey
 		s.updateProgress(sh, int(resp.GetBytes()), after)

@@ -126,7 +126,7 @@ func (r *blockReader) read(ctx context.Context, dir *backup.Dir, b *backup.Block
 		return add(key, value)
 	})
 	if err == nil && (rows != b.Rows || string(last) != string(b.LastKey)) {
-		err = kv.Corruptionf("the rows of block %s do not match the manifest", b.Digest)
+		err = kv.Corruptionf("the rows in backup block %s do not match the manifest", b.Digest)
 	}
 	r.done += uint64(len(content))
 	r.bar.Update(r.done>>20, cli.Fraction(r.done, r.size))

@@ -82,8 +82,8 @@ func newCacheWarmCommand(env *cli.Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
 		Use:     "warm",
-		Short:   "Load the most frequently read entries into Redis",
-		Long:    "Load the most frequently read entries into Redis, for example after Redis has restarted.",
+		Short:   "Load the most frequently read cache entries into Redis",
+		Long:    "Load the most frequently read cache entries into Redis, for example after Redis has restarted.",
 		Example: "  liana cache warm\n  liana cache warm --top 4000 --timeout 1m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -133,7 +133,7 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 			outcome += fmt.Sprintf(", %d repaired", n)
 		}
 		if n := last.GetSkipped(); n > 0 {
-			fmt.Fprintf(w, "%s not verified: still queued, changing, or stored in whole or in part on another node\n", cli.Plural(n, "item"))
+			fmt.Fprintf(w, "%s not verified: the data has queued updates, changed during the check, or is at least partly on another node\n", cli.Plural(n, "item"))
 		}
 		fmt.Fprintf(w, "%s, %s: %s\n", cli.Plural(last.GetLists(), "list"), cli.Plural(last.GetEdges(), "edge"), outcome)
 	})

@@ -20,7 +20,7 @@ func newCounterCommand(env *cli.Env) *cobra.Command {
 type keyFlag struct{ key string }
 
 func (f *keyFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.key, "key", "", "key of a counter that belongs to no vertex; replaces the VERTEX METRIC arguments")
+	cmd.Flags().StringVar(&f.key, "key", "", "name of a standalone counter, to use instead of the VERTEX and METRIC arguments")
 }
 
 // counter parses the counter from --key or the first two arguments, and returns the other
@@ -33,7 +33,7 @@ func (f *keyFlag) counter(cmd *cobra.Command, args []string) (*lianav1.CounterRe
 		return &lianav1.CounterRef{Key: f.key}, args, nil
 	}
 	if len(args) < 2 {
-		return nil, nil, cli.Usagef("want VERTEX METRIC, such as note:7 views, or --key KEY")
+		return nil, nil, cli.Usagef("no counter specified: want VERTEX METRIC, such as note:7 views, or --key KEY")
 	}
 	vertex, err := cli.ParseVertex("VERTEX", args[0])
 	if err != nil {
@@ -50,7 +50,7 @@ type counterWriteFlags struct {
 
 func (f *counterWriteFlags) register(cmd *cobra.Command) {
 	f.keyFlag.register(cmd)
-	cmd.Flags().StringVar(&f.token, "token", "", "previous consistency token; the returned token covers it and this write")
+	cmd.Flags().StringVar(&f.token, "token", "", "consistency token of an earlier write; reads that use the returned token see both writes")
 	addRequestIDFlag(cmd, &f.requestID)
 }
 
@@ -66,7 +66,7 @@ func (f *incrFlags) register(cmd *cobra.Command) {
 	cmd.Flags().Int64Var(&f.min, "min", 0, "skip the increment if the result would be below this value")
 	cmd.Flags().Int64Var(&f.max, "max", 0, "skip the increment if the result would be above this value")
 	cmd.Flags().StringVar(&f.expireAt, "expire-at", "", "expiration time, such as +1d; ignored if the counter already has an expiration time")
-	cmd.Flags().Var(&f.quota, "quota", "limit the sum of the increments with this quota name, such as user:42=5/1d; "+cli.QuotaZoneHelp)
+	cmd.Flags().Var(&f.quota, "quota", "quota as NAME=LIMIT/PERIOD: increments that pass user:42=5/1d can add at most 5 per day in total; "+cli.QuotaZoneHelp)
 }
 
 func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByRequest, error) {

@@ -32,17 +32,17 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Args, cmd.PreRunE = cobra.ExactArgs(3), w.parse
 	w.waitFlag.register(cmd)
 	addRequestIDFlag(cmd, &w.requestID)
-	cmd.Flags().StringVar(&w.token, "token", "", "previous consistency token; the returned token covers it and this write")
+	cmd.Flags().StringVar(&w.token, "token", "", "consistency token of an earlier write; reads that use the returned token see both writes")
 	cmd.Flags().BoolVar(&w.count, "count", false, "also print the number of edges of this type that point to DST")
 }
 
 func (w *edgeWrite) registerContent(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&w.time, "time", "", "time of the edge (default: the server's current time)")
+	cmd.Flags().StringVar(&w.time, "time", "", "timestamp to store with the edge (default: the server's current time)")
 	cmd.Flags().StringArrayVar(&w.properties, "prop", nil, "property as name=value; may be repeated")
 }
 
 func (w *edgeWrite) registerQuota(cmd *cobra.Command) {
-	cmd.Flags().Var(&w.quota, "quota", "limit the new edges of SRC, such as likes=100/1d; "+cli.QuotaZoneHelp)
+	cmd.Flags().Var(&w.quota, "quota", "quota as NAME=LIMIT/PERIOD: likes=100/1d lets SRC add 100 edges per day; "+cli.QuotaZoneHelp)
 }
 
 // parse builds the edge from the arguments SRC TYPE DST and the flags.

@@ -37,7 +37,7 @@ func (f *readFlags) consistency() (*lianav1.Consistency, error) {
 type waitFlag struct{ text string }
 
 func (f *waitFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.text, "wait", "both", "what must be durable before a write returns: both (the edge's copies at its source and destination) or forward (only the source's)")
+	cmd.Flags().StringVar(&f.text, "wait", "both", "which copies of the edge must be durable before a write returns: both (source and destination) or forward (source only)")
 }
 
 func (f *waitFlag) wait() (lianav1.Wait, error) {
@@ -60,12 +60,12 @@ func addDirectionFlag(cmd *cobra.Command, in *bool) {
 }
 
 func addPeerTypeFlag(cmd *cobra.Command, peerType *string) {
-	cmd.Flags().StringVar(peerType, "peer-type", "", "only edges whose other vertex has this type, such as comment (default: all types)")
+	cmd.Flags().StringVar(peerType, "peer-type", "", "include only edges that connect to a vertex of this type, such as comment (default: all types)")
 }
 
 func addWindowFlags(cmd *cobra.Command, since, until *string) {
-	cmd.Flags().StringVar(since, "since", "", "only edges at this time or later")
-	cmd.Flags().StringVar(until, "until", "", "only edges before this time")
+	cmd.Flags().StringVar(since, "since", "", "include only edges with this timestamp or a later one")
+	cmd.Flags().StringVar(until, "until", "", "include only edges with a timestamp before this time")
 }
 
 func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {

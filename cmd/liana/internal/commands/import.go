@@ -21,7 +21,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(
 	addBatchFlags(&f.BatchOptions, cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop", "what to do with an invalid row: stop (end the import) or skip (report the row and continue)")
-	flags.StringVar(&f.Duplicates, "duplicates", "first", "if an edge repeats or already exists: first (keep its time and properties) or last (overwrite them)")
+	flags.StringVar(&f.Duplicates, "duplicates", "first", "which version of a duplicate edge wins: first (keep the stored time and properties) or last (overwrite them)")
 	flags.StringVar(&f.RejectsFile, "rejects", "", "write rejected rows to this CSV file (default: standard error)")
 	flags.StringVar(&f.ProgressFile, "progress-file", "", "checkpoint file for resuming (default: "+source+".liana-progress)")
 	flags.IntVar(&f.Rate, "rate", 0, "maximum rows per second (default: unlimited)")

@@ -63,7 +63,7 @@ func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")
 	cmd.Flags().StringVar(&m.To, "to", "",
-		"destination vertex types of the rows, such as note or note,comment; note=1,comment=2 also maps the values of a dst_type column")
+		"destination vertex types, such as note,comment; if the dst_type column holds codes, map them as note=1,comment=2")
 	cmd.Flags().StringVar(&m.To, "dst-type", "", "same as --to")
 	cmd.MarkFlagsMutuallyExclusive("to", "dst-type")
 }
@@ -72,13 +72,13 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.Sets, "set", nil, "Redis sets to read as edges, given as PATTERN=FROM:TYPE:TO, such as 'likes:{user}=user:like:note'")
-	flags.StringArrayVar(&f.SortedSets, "zset", nil, "sorted sets that hold edges, in the format of --set; the score is the time")
-	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil, "bitmaps that hold edges, in the format of --set; the offset of each 1 bit is the ID of the edge's other vertex")
+	flags.StringArrayVar(&f.SortedSets, "zset", nil, "Redis sorted sets to read as edges (same syntax as --set); each score is the edge's timestamp")
+	flags.StringArrayVar(&f.Bitmaps, "bitmap", nil, "Redis bitmaps to read as edges (same syntax as --set); if bit N is set, vertex N is a member")
 	flags.StringArrayVar(&f.Hashes, "hash", nil,
-		"hashes that map vertex IDs to edge times (in the format of --set), or that hold counters, such as 'stats:{note}=note:views,shares'")
+		"Redis hashes to read as counters ('stats:{note}=note:views,shares') or as edges (same syntax as --set; field = ID, value = time)")
 	flags.StringArrayVar(&f.Counters, "counter", nil,
 		"Redis strings to read as counters of a vertex ('views:{note}=note:views') or as counters named by their key ('quota:*')")
-	flags.StringVar(&f.ScoreUnit, "score", "s", "time unit of scores and hash values: s, ms, us, or none if they are not times")
+	flags.StringVar(&f.ScoreUnit, "score", "s", "unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
 	flags.StringVar(&f.Expiring, "expiring", "keep",
 		"what to do with edges in keys that have a TTL: keep (the edges never expire) or skip; counters keep their TTL")

@@ -110,7 +110,7 @@ The check, verify and status commands list their own exit codes.`,
 		"gRPC addresses of one or more nodes, as host:port,host:port; overrides $LIANA_ADDR")
 	addTLSFlags(&env.Conn.TLS, flags)
 	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout,
-		"timeout for each request, including retries; import, verify, backup and restore wait 1m unless it is set")
+		"timeout for each request, including retries; for import, verify, backup and restore, the default is 1m")
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")

@@ -72,7 +72,7 @@ vertices for the second list, each of their lists is intersected with the first.
 			})
 		},
 	}
-	flags.register(cmd, "page size, up to 10000 (default 100); with more than two lists, results per intersection, up to 1000 (default 3)", true)
+	flags.register(cmd, "maximum results per page (default 100, max 10000), or per intersection if you give more than two lists (default 3, max 1000)", true)
 	return cmd
 }
 

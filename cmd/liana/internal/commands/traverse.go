@@ -49,7 +49,7 @@ If a step reaches several vertex types, the next step continues from those that 
 	flags.register(cmd)
 	addWindowFlags(cmd, &flags.since, &flags.until)
 	cmd.Flags().StringSliceVar(&flags.peerTypes, "peer-type", nil,
-		"the vertex type that each step leads to, separated by commas; an empty element allows all types")
+		"comma-separated vertex types to visit, one per step, such as user,comment; an empty entry allows any type")
 	cmd.Flags().BoolVar(&flags.oldest, "oldest", false, "follow each vertex's oldest edges first (default: newest first)")
 	cmd.Flags().Int32Var(&flags.depth, "depth", 0, "maximum depth, up to 16 (default: the number of steps)")
 	cmd.Flags().Int32Var(&flags.limit, "limit", 0, "maximum number of vertices, up to 100000 (default 10000)")

@@ -19,7 +19,7 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
-	flags.IntVar(&f.Samples, "samples", 1000, "number of edges to sample without --full")
+	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
 	flags.DurationVar(&f.Tolerance, "tolerance", time.Second, "maximum allowed difference between an edge's time in the source and in Liana")
 	flags.StringVar(&f.Duplicates, "duplicates", "first", "which row to compare if the source repeats an edge: first or last")
 	flags.IntVar(&f.MaxListed, "limit", 100, "maximum number of differences to list; the reported total includes unlisted ones")

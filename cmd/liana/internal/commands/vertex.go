@@ -37,7 +37,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		return cmd
 	}
 	show := &cobra.Command{
-		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of its job",
+		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of deleting, hiding or unhiding it",
 		Example: "  liana vertex show user:42", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runVertexCall(cmd.Context(), env, args[0], false, "active", getVertexJob)

@@ -24,7 +24,7 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 	f := new(vertexGetFlags)
 	cmd := &cobra.Command{
 		Use:   "get VERTEX [VERTEX...]",
-		Short: "Read a feed page: the counts and metrics of vertices, and a viewer's edges to them",
+		Short: "Read the edge counts and metrics of vertices, and check whether a user has edges to them",
 		Long: "Read the edge counts and metrics of up to 1,000 vertices, and a viewer's edges to them, in one call.\n" +
 			"A value that does not apply to the type of a vertex is zero. JSON output has one result per vertex,\n" +
 			"with the values in the order of the flags.",
@@ -48,11 +48,11 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 	f.register(cmd)
-	cmd.Flags().StringSliceVar(&f.counts, "count", nil, "count the edges of a `list`: TYPE[:in|out[:PEER_TYPE]] (repeatable)")
+	cmd.Flags().StringSliceVar(&f.counts, "count", nil, "edge `list` to count, such as like:in; the format is TYPE[:in|out[:PEER_TYPE]] (repeatable)")
 	cmd.Flags().StringSliceVar(&f.metrics, "metric", nil, "read the metric with this `name` (repeatable)")
-	cmd.Flags().StringVar(&f.viewer, "viewer", "", "the `vertex` whose edges --has checks, such as user:42")
-	cmd.Flags().StringSliceVar(&f.has, "has", nil, "check for an edge of this `type` from the viewer (repeatable)")
-	cmd.Flags().BoolVar(&f.details, "details", false, "also print the time and properties of the viewer's edges")
+	cmd.Flags().StringVar(&f.viewer, "viewer", "", "source `vertex` of the edges that --has looks for, such as user:42")
+	cmd.Flags().StringSliceVar(&f.has, "has", nil, "check for an edge of this `type` from --viewer to each VERTEX (repeatable)")
+	cmd.Flags().BoolVar(&f.details, "details", false, "also print the time and properties of the edges that --has finds")
 	return cmd
 }
 

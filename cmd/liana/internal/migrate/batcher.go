@@ -119,7 +119,7 @@ func (s *batcher) finish(b *load.Batch) (*load.Batch, error) {
 	b.Fraction = s.rows.fraction()
 	var err error
 	if b.Position, err = json.Marshal(s.pos); err != nil {
-		return nil, fmt.Errorf("encoding the source's resume position after a batch of %d rows: %w", b.Rows, err)
+		return nil, fmt.Errorf("encoding the import checkpoint after a batch of %d rows: %w", b.Rows, err)
 	}
 	return b, nil
 }

@@ -31,7 +31,7 @@ func (e endpoint) parseID(text string, prefixed bool) (string, error) {
 	case found && name == e.name && (prefixed || !e.stringIDs):
 		text = id
 	case prefixed && e.stringIDs:
-		return "", fmt.Errorf("want %s:ID, got %q (for plain IDs, replace type with - in --columns)", e.name, text)
+		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)", e.name, text)
 	}
 	return cli.CanonicalID(text, e.stringIDs)
 }
@@ -70,7 +70,7 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 		c.to = append(c.to, e)
 	}
 	if len(c.to) > 1 && c.dstType < 0 && !c.prefixed {
-		return c, cli.Usagef("--to: several destination types require a dst_type column in --columns, or the columns of an export")
+		return c, cli.Usagef("--to: several destination types require a dst_type column in --columns, unless the file comes from liana export")
 	}
 	return c, nil
 }
@@ -157,7 +157,7 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 	}
 	def, ok := schema.EdgeType(m.Type)
 	if !ok {
-		return fmt.Errorf("--type: %q is not the name of an edge type; an inverse name cannot be imported or verified", m.Type)
+		return fmt.Errorf("--type: %q is not the name of an edge type; an inverse name, such as liked_by for like, cannot be imported or verified", m.Type)
 	}
 	m.symmetric = def.Symmetric
 	return nil

@@ -204,7 +204,7 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 		out.warning = "the source has no timestamp; using " + cli.FormatTime(r.opts.defaultTime)
 	}
 	if item.ExpireAt != 0 {
-		out.warning = "the key has a TTL, but edges do not expire (use --expiring skip to omit them)"
+		out.warning = "the key has a TTL, but edges do not expire in Liana (use --expiring skip to omit such keys)"
 	}
 	out.mapping, out.fields = key.edges, [][]byte{src, dst, timestamp}
 }

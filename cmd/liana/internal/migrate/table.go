@@ -55,7 +55,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time"})
 	}
 	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
-		return cli.Usagef("--columns: valid roles are %s", TableColumnRoles)
+		return cli.Usagef("--columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
 	}
 	o.Mapping.Columns, o.Mapping.Delimiter = strings.Join(roles, ","), ","
 	if o.NoTime != "reject" {

@@ -55,7 +55,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 		m := v.types[typeIndex]
 		name, err := saveEdges(v.opts.SaveDir, m.name, edges)
 		if err != nil {
-			return fmt.Errorf("repair stopped because the edges to delete or overwrite cannot be saved (choose another --save-dir): %w", err)
+			return fmt.Errorf("repair stopped because a backup of the affected edges cannot be saved (choose another --save-dir): %w", err)
 		}
 		v.report.Saved = append(v.report.Saved, name)
 		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+

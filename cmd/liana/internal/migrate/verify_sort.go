@@ -156,7 +156,7 @@ func (r *sortedRun) read() error {
 	srcLen, dstLen := int(le.Uint16(buf[28:])), int(le.Uint16(buf[30:]))
 	ids := make([]byte, srcLen+dstLen)
 	if _, err := io.ReadFull(r.r, ids); err != nil {
-		return fmt.Errorf("sorting edges: incomplete record: %v", err) // A wrapped io.EOF would end the merge.
+		return fmt.Errorf("sorting edges: incomplete record in a temporary file: %v", err) // A wrapped io.EOF would end the merge.
 	}
 	r.next = edgeRecord{edgeID{int(le.Uint32(buf[24:])), string(ids[:srcLen]), string(ids[srcLen:])},
 		int64(le.Uint64(buf[0:])), le.Uint64(buf[8:]), le.Uint64(buf[16:])}

@@ -68,7 +68,7 @@ nextFilter:
 			name, sqlType := t.names[column], t.types[column]
 			arg, err := t.db.lookupArgument(sqlType, filter[column])
 			if errors.Is(err, errInexactType) {
-				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: its type %s does not compare exactly",
+				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: its type %s does not support exact equality comparisons",
 					t.name, name, sqlType)
 			}
 			if err != nil {

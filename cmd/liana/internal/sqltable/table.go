@@ -170,7 +170,7 @@ func (t *Table) read(ctx context.Context, tail string, args []any) ([]Row, error
 
 func (t *Table) arguments(key Key) ([]any, error) {
 	if len(key) != len(t.key) {
-		return nil, fmt.Errorf("table %s: the row key saved for resuming has %d values, but the table's unique key has %d columns", t.name, len(key), len(t.key))
+		return nil, fmt.Errorf("table %s: cannot resume: the row key in the checkpoint has %d values, but the table's unique key has %d columns", t.name, len(key), len(t.key))
 	}
 	out := make([]any, len(key))
 	for i, value := range key {

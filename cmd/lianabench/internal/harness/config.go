@@ -32,7 +32,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f := cmd.Flags()
 	if targets != nil {
 		f.StringSliceVar(&c.Targets, "targets", targets,
-			"systems to measure, with ratios relative to the first: "+strings.Join(target.Names(), ", "))
+			"systems to measure (the first is the baseline): "+strings.Join(target.Names(), ", "))
 	}
 	f.StringVar(&c.IDs, "ids", "scattered", "distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
 	f.Uint64Var(&c.Seed, "seed", 1, "random seed of the workload")
@@ -45,7 +45,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.IntVar(&c.Liana.Conns, "conns", 4, "number of gRPC connections to each Liana node, shared by all callers")
 	f.StringVar(&c.Liana.API, "api", target.APIMutate, "RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
 	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false,
-		"wait until each like is durable in the user's list, but not in the note's list of likers")
+		"acknowledge a like once the user's copy is durable, without waiting for the note's copy")
 	f.BoolVar(&c.Liana.RequestIDs, "request-ids", false, "send a request ID with each Liana write, as the Go client does by default")
 	f.BoolVar(&c.Liana.Linearizable, "linearizable", false, "use linearizable reads")
 }

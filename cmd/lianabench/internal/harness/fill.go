@@ -105,7 +105,7 @@ func (h *Harness) Preload(ctx context.Context, s *System, m *workload.Mix) error
 	if n != m.Graph.Edges() {
 		return fmt.Errorf("%s reported %d new edges while loading the initial graph, want %d", s.Name(), n, m.Graph.Edges())
 	}
-	h.Progress.Logf("filled %s with %s likes at %s/s", s.Name(), report.Number(float64(n)),
+	h.Progress.Logf("preloaded %s with %s likes at %s/s", s.Name(), report.Number(float64(n)),
 		report.Number(float64(n)/elapsed.Seconds()))
 	measure.WaitIdle(s.PIDs(), IdleTimeout)
 	return nil

@@ -68,10 +68,10 @@ cache saves in the feed mix. The run takes about three minutes.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&run.rounds, "rounds", 3, "number of rounds per system")
+	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
 	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
 	f.IntVar(&run.users, "users", 2000, "number of users to preload, with 128 likes each")
-	f.IntVar(&run.notes, "notes", 10_000, "number of notes")
+	f.IntVar(&run.notes, "notes", 10_000, "number of notes (the posts that users like)")
 	f.Float64Var(&run.rate, "rate", 500, "read calls per second during the simulated Redis outage")
 	return cmd
 }
@@ -423,7 +423,7 @@ func (r *cacheScenario) measureFeed(ctx context.Context) error {
 	loads := delta("redis fills_total") + delta("redis fills_rejected_total")
 	reads := delta("reader hits_total") + delta("reader storage_reads_total")
 	if reads == 0 {
-		return errors.New("cannot compute the storage reads saved: the gateway's cache statistics show no reads")
+		return errors.New("cannot compute how many storage reads the cache avoided: the gateway reported no reads")
 	}
 	r.h.Record("feed: storage reads saved", "%", 100*(1-(delta("reader storage_reads_total")+loads)/reads))
 	r.h.Progress.Logf("feed mix: %s client reads, %s storage reads, %s cache fills", report.Number(reads),

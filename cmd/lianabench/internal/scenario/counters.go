@@ -53,7 +53,7 @@ about 90 seconds.`,
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
-	f.IntVar(&run.rounds, "rounds", 3, "number of rounds per system")
+	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
 	f.DurationVar(&load.Duration, "seconds", 3*time.Second, "duration of each round")
 	f.IntVar(&run.clients, "clients", 50, "number of connections")
 	f.IntVar(&run.depth, "depth", 50, "commands per pipeline")

@@ -29,7 +29,7 @@ func newFriendsCommand() *cobra.Command {
 	c := friendsConfig{load: measure.Load{Warmup: 500 * time.Millisecond}}
 	cmd := &cobra.Command{
 		Use:   "friends",
-		Short: "Measure the intersection of a user's follows with the likers of a popular note",
+		Short: "Measure the query 'which of the users I follow liked this popular note?'",
 		Long: `Find the followed users who liked a popular note, using the Intersect RPC with 1
 and 16 concurrent callers. One in five followed users likes the note. The size
 of every result is verified.`,

@@ -67,7 +67,7 @@ func (c *listConfig) addListFlags(cmd *cobra.Command, edges []int, side string) 
 	f.IntVar(&c.small, "small", 100, "number of edges in the small list that serves as the latency baseline")
 	f.IntVar(&c.probes, "probes", 2000, "maximum number of times to run each operation on each list (stops after 2s)")
 	f.DurationVar(&c.budget, "budget", defaultListBudget,
-		"time limit for growing a list; the measurement uses the length reached by then")
+		"time limit for adding edges to a list; if it expires, the shorter list is measured")
 }
 
 func (c *listConfig) check() error {
@@ -178,7 +178,7 @@ func growList(ctx context.Context, h *harness.Harness, s *harness.System, p *pro
 		return nil
 	})
 	if err == nil && created != p.edges-before {
-		return fmt.Errorf("%s: added %d new edges, want %d", s.Name(), created, p.edges-before)
+		return fmt.Errorf("%s: growing the test list added %d new edges, want %d", s.Name(), created, p.edges-before)
 	}
 	return err
 }

@@ -67,10 +67,10 @@ with a deadline of one second. The default run takes about four minutes.`,
 	f.StringSliceVar(&plan.retries, "retry", []string{retryBackoff, retryImmediate},
 		"retry policies to test, comma-separated: backoff (wait as long as the server requests), immediate")
 	f.IntVar(&plan.batch, "batch", 500, "likes per call")
-	f.IntVar(&plan.traversers, "traversers", 192, "concurrent traversals in the last phase (0 skips it)")
-	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "deadline of a write")
-	f.DurationVar(&plan.warmup, "warmup", 6*time.Second, "unmeasured time at the start of each phase")
-	f.DurationVar(&plan.duration, "duration", 20*time.Second, "measured time of each phase")
+	f.IntVar(&plan.traversers, "traversers", 192, "number of concurrent graph traversals in the final benchmark phase (0 skips that phase)")
+	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "timeout for each write request")
+	f.DurationVar(&plan.warmup, "warmup", 6*time.Second, "warm-up time before each benchmark phase is measured")
+	f.DurationVar(&plan.duration, "duration", 20*time.Second, "how long to measure each benchmark phase")
 	return cmd
 }
 

@@ -192,7 +192,7 @@ func (p *overloadPhase) readPoint(ctx context.Context, i int) error {
 		return fmt.Errorf("point read: %w", err)
 	}
 	if !exists[0] {
-		return fmt.Errorf("point read: the like of user %d is missing", id)
+		return fmt.Errorf("point read: the preloaded like from user %d is missing", id)
 	}
 	return nil
 }

@@ -58,9 +58,9 @@ user and ten per note, with uniform users and Zipf-distributed notes. With
 	f := cmd.Flags()
 	f.IntVar(&c.likes, "likes", 5_000_000, "number of likes to load before measuring disk usage")
 	f.IntVar(&c.restart, "restart", 0, "total number of likes to load before timing a restart (0: skip the restart)")
-	f.Float64Var(&c.shape, "shape", 0.9, "Zipf exponent of note popularity")
+	f.Float64Var(&c.shape, "shape", 0.9, "Zipf exponent of note popularity; higher values concentrate likes on fewer notes")
 	f.BoolVar(&c.lists, "lists", false, "make Redis and PostgreSQL maintain time-ordered lists, as Liana always does")
-	f.DurationVar(&c.budget, "budget", 15*time.Minute, "time limit for loading; the measurement uses the likes loaded by then")
+	f.DurationVar(&c.budget, "budget", 15*time.Minute, "time limit for loading likes; if it expires, only the likes loaded so far are measured")
 	return cmd
 }
 

@@ -23,7 +23,7 @@ func (s *lianaServer) Follow(ctx context.Context, user uint64, others []uint64) 
 	}
 	resp, err := lianav1.NewGraphClient(s.conns[0]).MutateEdges(ctx, &lianav1.MutateEdgesRequest{Mutations: ms})
 	if err == nil && len(resp.GetErrors()) > 0 {
-		err = fmt.Errorf("%d of %d follows failed: %s", len(resp.GetErrors()), len(others), resp.GetErrors()[0].GetMessage())
+		err = fmt.Errorf("%d of %d writes of follow edges failed: %s", len(resp.GetErrors()), len(others), resp.GetErrors()[0].GetMessage())
 	}
 	return err
 }

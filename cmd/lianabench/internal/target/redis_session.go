@@ -38,9 +38,9 @@ redis.call('SADD',KEYS[1],ARGV[2]) redis.call('INCR',KEYS[2]) `
 
 // These errors are returned for queries that the selected Redis data structures cannot serve.
 var (
-	errNoLists = errors.New("this system was started without time-ordered lists")
-	errNoOut   = errors.New("the bitmap layout does not support queries by user")
-	errBigID   = errors.New("the bitmap layout requires IDs below 2^32; use --ids dense")
+	errNoLists = errors.New("cannot query likes by time: this benchmark target was started without time-ordered lists")
+	errNoOut   = errors.New("this Redis target stores one bitmap per note, so it does not support queries by user")
+	errBigID   = errors.New("storing likes in Redis bitmaps requires IDs below 2^32; use --ids dense")
 )
 
 type redisSession struct {

@@ -46,7 +46,7 @@ func (c *Coordinator) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequ
 	var withRows *graph.Schema
 	err = c.admin.EditSchema(ctx, func(current *graph.Schema) (before *graph.Schema, err error) {
 		if before, withRows = current.PlanRestore(backupSchema); len(withRows.Encode()) > catalog.MaxSchema {
-			err = fmt.Errorf("%w: the combined schemas exceed %d bytes; restore into a new cluster", graph.ErrRestore, catalog.MaxSchema)
+			err = fmt.Errorf("%w: the schemas of the backup and the cluster together exceed %d bytes; restore into a new cluster", graph.ErrRestore, catalog.MaxSchema)
 		}
 		return before, err
 	})

@@ -59,7 +59,7 @@ func (s *Scrubber) scrub(ctx context.Context) time.Duration {
 	r, err := s.checker.Check(background.Background(ctx), true, nil)
 	if err != nil {
 		if ctx.Err() == nil {
-			s.log.Warn("scrub failed; will retry", "error", err, "after", scrubRetryDelay)
+			s.log.Warn("scrub (periodic consistency check) failed; will retry", "error", err, "after", scrubRetryDelay)
 		}
 		return min(scrubRetryDelay, s.interval)
 	}
