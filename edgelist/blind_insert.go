@@ -22,7 +22,7 @@ func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
 	slices.SortFunc(sorted, func(a, b Edge) int { return cmp.Compare(a.Peer, b.Peer) })
 	for i := range sorted {
 		if i > 0 && sorted[i-1].Peer == sorted[i].Peer {
-			return nil, corruptf("the edge to peer %d is added twice in one insert", sorted[i].Peer)
+			return nil, corruptf("the edge to vertex %d appears twice in one batch of inserts", sorted[i].Peer)
 		}
 		puts.append(&row{id: sorted[i].Peer, time: sorted[i].Time, props: sorted[i].Props})
 	}

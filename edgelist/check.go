@@ -114,7 +114,7 @@ func (c *checker) checkTrees() error {
 		}
 	}
 	if c.stats.WithProps != t.withProps || c.propBytes != t.propBytes {
-		return corruptf("found %d edges with %d bytes of properties, but the head's totals are %d and %d",
+		return corruptf("found %d edges with %d bytes of properties, but the head's totals are %d edges and %d bytes",
 			c.stats.WithProps, c.propBytes, t.withProps, t.propBytes)
 	}
 	return c.checkTreesMatch()
@@ -147,7 +147,7 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	}
 	c.stats.Trees[o].Branches++
 	if rows.n == 0 || o.compare(rows.keyAt(o, 0), lower) != 0 {
-		return 0, corruptf("page %s: first separator does not match the parent's", id)
+		return 0, corruptf("page %s: first separator key does not match the parent's key for this page", id)
 	}
 	if rows.n == 1 {
 		return 0, corruptf("page %s: branch has only one child", id)

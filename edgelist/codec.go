@@ -265,7 +265,7 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 	b.buf = r.buf
 	if n == 0 {
 		if props {
-			return b, corruptf("empty block has properties")
+			return b, corruptf("block has no entries but is flagged as having edge properties")
 		}
 		return b, nil
 	}
@@ -297,7 +297,7 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 		keyWidth += int(b.cols[keys[i]].width)
 	}
 	if r.failed || b.n > 1 && keyWidth == 0 {
-		return b, corruptf("columns are too short for %d entries", n)
+		return b, corruptf("page's column data is too short for %d entries", n)
 	}
 	if props {
 		err = r.readProps(&b)

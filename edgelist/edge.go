@@ -17,7 +17,7 @@ var (
 	// ErrPropsTooLarge is returned if an edge's properties exceed MaxProps. The list is unchanged.
 	ErrPropsTooLarge = errors.New("edgelist: properties too large")
 	// ErrFull is returned when a list has used up its 2^32 page numbers.
-	ErrFull = errors.New("edgelist: out of page numbers")
+	ErrFull = errors.New("edgelist: the list has run out of page numbers")
 )
 
 func corruptf(format string, args ...any) error {

@@ -41,7 +41,7 @@ func (f *Finder) descend(peer uint64) error {
 		after := p.after(k)
 		c := after
 		if !c.prev(&r) {
-			return corruptf("%s branch at height %d has no child for id %d", ByID, level, peer)
+			return corruptf("%s tree: branch page at height %d has no child for id %d", ByID, level, peer)
 		}
 		child := r.child
 		f.lower = max(f.lower, r.id)

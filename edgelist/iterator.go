@@ -145,7 +145,7 @@ func (it *Iterator) seek(g gap) error {
 		var r row
 		c := p.after(g.key)
 		if !c.prev(&r) {
-			return corruptf("%s branch at height %d has no child for id %d, time %d", it.q.Order, level, g.key.ID, g.key.Time)
+			return corruptf("%s tree: branch page at height %d has no child for id %d, time %d", it.q.Order, level, g.key.ID, g.key.Time)
 		}
 		if !it.q.Descending {
 			c.next(&r)
@@ -168,7 +168,7 @@ func (it *Iterator) seekRank(rank uint64) error {
 		var c cursor
 		c, rank = p.childAtRank(rank)
 		if !c.next(&r) {
-			return corruptf("%s branch at height %d has no child for rank %d", it.q.Order, level, rank)
+			return corruptf("%s tree: branch page at height %d has no child for the edge at index %d", it.q.Order, level, rank)
 		}
 		if it.q.Descending {
 			c.prev(&r)
@@ -260,7 +260,7 @@ func (it *Iterator) nextRow(r *row) (bool, error) {
 				break
 			}
 			if !it.move(&c, r) {
-				return false, corruptf("%s branch has no children", it.q.Order)
+				return false, corruptf("%s tree: branch page has no children", it.q.Order)
 			}
 			it.path[level] = c
 		}

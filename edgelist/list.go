@@ -103,7 +103,7 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 		}
 	}
 	if upto < below {
-		return 0, corruptf("inconsistent counts: %d edges before time %d, but %d before time %d", upto, until, below, since)
+		return 0, corruptf("inconsistent counts: the list has only %d edges before time %d, but %d before the earlier time %d", upto, until, below, since)
 	}
 	return upto - below, nil
 }
@@ -122,7 +122,7 @@ func (l *List) CountPeers(first, last uint64) (uint64, error) {
 		return 0, err
 	}
 	if upto < below {
-		return 0, corruptf("inconsistent counts: %d edges up to peer %d, but %d before peer %d", upto, last, below, first)
+		return 0, corruptf("inconsistent counts: the list has only %d edges with peer ID <= %d, but %d with peer ID < %d", upto, last, below, first)
 	}
 	return upto - below, nil
 }
@@ -138,7 +138,7 @@ func (l *List) findLeaf(o Order, k Key) (*Page, error) {
 		var r row
 		c := p.after(k)
 		if !c.prev(&r) {
-			return nil, corruptf("%s branch at height %d has no child for id %d, time %d", o, level, k.ID, k.Time)
+			return nil, corruptf("%s tree: branch page at height %d has no child for id %d, time %d", o, level, k.ID, k.Time)
 		}
 		p, err = l.loadNode(o, r.child, level-1)
 	}

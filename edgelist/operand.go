@@ -156,7 +156,7 @@ func (e *edits) rowOf(c *edit) row { return e.ops[c.op].puts.rowAt(int(c.row)) }
 // plus its properties. Combine returns ErrCorrupt for a malformed operand.
 func Combine(operands [][]byte) ([]byte, error) {
 	if len(operands) == 0 {
-		return nil, corruptf("no operands to combine")
+		return nil, corruptf("no merge operands to combine")
 	}
 	all, err := decodeOperands(operands)
 	if err != nil {

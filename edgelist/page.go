@@ -87,7 +87,7 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	}
 	if p.kind == kindTree {
 		if first&flagWeight != 0 {
-			return corruptf("tree head has an unexpected weight field")
+			return corruptf("head page of a B+ tree list has the weight flag set, which is invalid for this page kind")
 		}
 		p.block.buf = r.buf
 		p.tree = new(treeHead)
@@ -121,7 +121,7 @@ func (t *treeHead) decode(r *reader) error {
 		t.roots[o] = root{num: uint32(num), height: uint8(height)}
 	}
 	if t.nextPage > 1<<32 || t.withProps > t.count {
-		return corruptf("invalid tree head: next page is %d, and %d of %d edges have properties", t.nextPage, t.withProps, t.count)
+		return corruptf("head page has an invalid next page number (%d) or edge count (%d with properties, %d in total)", t.nextPage, t.withProps, t.count)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func (w *Writer) descend(o Order, k Key) (location, error) {
 		c := p.after(k)
 		last := c.baseIdx == p.n && c.deltaIdx == len(p.deltas)
 		if !c.prev(&r) {
-			return location{}, corruptf("%s branch at height %d has no child for id %d, time %d", o, level, k.ID, k.Time)
+			return location{}, corruptf("%s tree: branch page at height %d has no child for id %d, time %d", o, level, k.ID, k.Time)
 		}
 		p, err = w.loadNode(o, r.child, level-1)
 		w.path = append(w.path, pathStep{
@@ -95,7 +95,7 @@ func (w *Writer) rebalance(o Order, depth, added int, bias splitBias, shrunk boo
 	at := parent.find(s.sep)
 	r, ok := parent.get(at)
 	if !ok {
-		return corruptf("%s branch %d has no entry for its child %d", o, w.path[depth-1].num, s.num)
+		return corruptf("%s tree: branch page %d has no entry for its child page %d", o, w.path[depth-1].num, s.num)
 	}
 	r.count += uint64(added)
 	parent.put(at, r)
@@ -144,13 +144,13 @@ func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 	var left, right row
 	c := parent.after(s.sep)
 	if !c.prev(&right) {
-		return corruptf("%s branch %d has no entry for its child %d", o, w.path[depth-1].num, s.num)
+		return corruptf("%s tree: branch page %d has no entry for its child page %d", o, w.path[depth-1].num, s.num)
 	}
 	if !c.prev(&left) {
 		left = right
 		c = parent.after(s.sep)
 		if !c.next(&right) {
-			return corruptf("%s branch %d has only one child", o, w.path[depth-1].num)
+			return corruptf("%s tree: branch page %d has only one child", o, w.path[depth-1].num)
 		}
 	}
 	lp, err := w.loadNode(o, left.child, level)

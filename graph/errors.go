@@ -27,7 +27,7 @@ var (
 	// ErrOverflow means that the result of an increment does not fit in an int64.
 	ErrOverflow = errors.New("counter would overflow; nothing was changed")
 	// ErrDerived means that a client tried to write a counter that the server computes from edges.
-	ErrDerived = errors.New("metric is derived and cannot be written")
+	ErrDerived = errors.New("metric is derived from edge counts and cannot be written")
 	// ErrRequestIDReused means that a request differs from an earlier one with the same ID.
 	ErrRequestIDReused = errors.New("request_id was already used with different arguments")
 	// ErrQuotaExceeded means that the quota of a write is used up. See LimitError.
@@ -113,7 +113,7 @@ type MovedError struct {
 
 func (e *MovedError) Error() string {
 	if len(e.Owners) > 0 {
-		return fmt.Sprintf("shard %d does not own the slot", e.Shard)
+		return fmt.Sprintf("shard %d does not own the slot of the requested key", e.Shard)
 	}
 	if e.Leader == "" {
 		return fmt.Sprintf("shard %d currently has no leader", e.Shard)

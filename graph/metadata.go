@@ -63,7 +63,7 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 	case t == current:
 		return nil
 	case consistency.TimelineAfter(t, current):
-		return fmt.Errorf("this node has not yet learned of the latest restore: %w", ErrNotFresh)
+		return fmt.Errorf("this node has not yet applied the latest restore from a backup: %w", ErrNotFresh)
 	}
 	return ErrOldTimeline
 }
@@ -72,7 +72,7 @@ func (md *Metadata) CheckTimeline(t uint64) error {
 // which changes when a backup is restored.
 func (md *Metadata) RequireTimeline(t uint64) error {
 	if t != md.Timeline() {
-		return fmt.Errorf("a restore took effect during the request: %w", ErrNotFresh)
+		return fmt.Errorf("the cluster was restored from a backup during the request: %w", ErrNotFresh)
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func validateEdgeQuota(field func(string) string, def *EdgeTypeDef, m *Mutation)
 	case m.Quota == nil:
 		return nil
 	case !m.Op.MayAdd():
-		return Invalidf(field("quota"), "only with ADD or UPSERT", "only new edges consume a quota; omit it")
+		return Invalidf(field("quota"), "only with ADD or UPSERT", "only operations that add edges can use a quota; omit the quota field")
 	case def.Symmetric:
 		return Invalidf(field("quota"), "only with a directed edge type",
 			"a quota belongs to the source vertex, but symmetric edge type %q has no source", def.Name)

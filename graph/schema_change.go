@@ -70,7 +70,8 @@ func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 		// belong to another cluster.
 		for _, r := range next.retired[len(s.retired):] {
 			if !file.source.hasRenamedFrom(r.Name) {
-				return nil, schemaErrorf("id %d belongs to %s; to rename it at startup, add renamed_from", r.ID, s.describe(r.declaration))
+				return nil, schemaErrorf("id %d belongs to %s, but the schema file gives it another name; "+
+					"to rename it at startup, add renamed_from with the old name to its declaration", r.ID, s.describe(r.declaration))
 			}
 		}
 		return s.Successor(file)
@@ -92,7 +93,7 @@ func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 	for _, d := range file.declarations() {
 		retired, known := wasRetired[[2]string{d.Kind, d.Name}]
 		if !known {
-			return nil, cmp.Or(err, schemaErrorf("the file adds %s, but would also drop a type or bring back an old name; "+
+			return nil, cmp.Or(err, schemaErrorf("the file adds %s, but would also drop a type or bring back an old name, which is not allowed at startup; "+
 				"start without the file and apply it with `liana schema put`", file.describe(d)))
 		}
 		outdated = outdated || retired

@@ -53,21 +53,21 @@ func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, err
 	switch {
 	case sp.byName[name] != 0:
 		if renamedFrom != name && sp.byName[renamedFrom] != 0 && !sp.wasNamed(name, renamedFrom) {
-			return "", schemaErrorf("%s.renamed_from: the name %q is in use; rename or drop its holder in a separate change first", path, name)
+			return "", schemaErrorf("%s.renamed_from: the name %q is in use by another type or metric; rename or drop that one in a separate change first", path, name)
 		}
 		current = name
 	case sp.byName[renamedFrom] != 0:
 		current = renamedFrom
 	case renamedFrom != "" && !sp.initial:
-		return "", schemaErrorf("%s.renamed_from: the current schema has no %q; correct the name or remove the key", path, renamedFrom)
+		return "", schemaErrorf("%s.renamed_from: the current schema has no %q; correct the name or remove renamed_from", path, renamedFrom)
 	case current == "":
 		return "", nil
 	}
 	if dropped := sp.byID[id] == "" && sp.former[id] != nil; id != 0 && !dropped && sp.byID[id] != current {
-		return "", schemaErrorf("%s.id: cannot change from %d to %d; remove the key to keep the current ID", path, sp.byName[current], id)
+		return "", schemaErrorf("%s.id: cannot change from %d to %d; omit id to keep the current ID", path, sp.byName[current], id)
 	}
 	if sp.matched[current] {
-		return "", schemaErrorf("%s: two declarations refer to the current %q; to reuse a name, rename it in a separate change first", path, current)
+		return "", schemaErrorf("%s: two declarations refer to the existing type or metric %q; to reuse its name, rename it in a separate change first", path, current)
 	}
 	sp.matched[current] = true
 	return current, nil
@@ -210,13 +210,14 @@ func (s *Schema) assignEdgeIDs(
 
 func (s *Schema) checkEdgeChange(old *EdgeTypeDef, e edgeDoc, vertexIDs map[string]VertexType) error {
 	if old.From != vertexIDs[e.From] || old.Symmetric != e.Symmetric {
-		return schemaErrorf(`edges[%s]: "from" and "symmetric" cannot change; add a new edge type, or set renamed_from if you renamed %s`,
+		return schemaErrorf(`edges[%s]: "from" and "symmetric" cannot change; add a new edge type, `+
+			"or, if you renamed vertex type %s, set renamed_from on its entry under vertices",
 			e.Name, s.VertexTypeName(old.From))
 	}
 	_, existed := old.Variant(vertexIDs[e.To[0]])
 	if !existed || slices.ContainsFunc(e.To[1:], func(to string) bool { return vertexIDs[to] == old.To }) {
 		return schemaErrorf("edges[%s].to: %s must stay first, because it is the default destination type; "+
-			"append other types after it, or set renamed_from if you renamed it", e.Name, s.VertexTypeName(old.To))
+			"list other types after it, or, if you renamed that vertex type, set renamed_from on its entry under vertices", e.Name, s.VertexTypeName(old.To))
 	}
 	return nil
 }

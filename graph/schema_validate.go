@@ -66,7 +66,8 @@ func (doc *schemaDoc) validateSize() error {
 		variants += len(e.To)
 	}
 	if len(doc.Vertices) > maxTypes || variants > maxTypes {
-		return schemaErrorf("too many types (allowed: at most %d each under vertices and edges; each destination type counts as an edge type)", maxTypes)
+		return schemaErrorf("too many types (allowed: at most %d vertex types and as many edge types; "+
+			"an edge type counts once for each of its destination types)", maxTypes)
 	}
 	for _, v := range doc.Vertices {
 		if len(v.Metrics) > maxMetrics {

@@ -38,7 +38,7 @@ func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	now := md.NowMicros()
 	for i := range ms {
 		if ms[i].RequestID != ms[0].RequestID {
-			return Invalidf("request_id", "one ID per batch", "mutation %d has a different ID", i)
+			return Invalidf("request_id", "the same request_id for all mutations in a batch", "mutation %d has a different request_id than the first mutation", i)
 		}
 		// Formatting a field path such as "mutations[3].time" costs far more than validation. Validate
 		// without paths first, and repeat with paths only on failure.
@@ -127,7 +127,7 @@ func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 // ValidateWindow checks that a window does not end before it starts.
 func ValidateWindow(w Window) error {
 	if w.Since > w.Until {
-		return Invalidf("window.until", "at least window.since", "%d is before %d", w.Until, w.Since)
+		return Invalidf("window.until", "a time at or after window.since", "%d is before %d", w.Until, w.Since)
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func ValidateWindow(w Window) error {
 func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	if c.Key != "" {
 		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
-			return Invalidf(field+".key", fmt.Sprintf("1 to %d bytes, not combined with a vertex or metric", MaxCounterKey),
+			return Invalidf(field+".key", fmt.Sprintf("a key of 1 to %d bytes, with the vertex and metric unset", MaxCounterKey),
 				"got %d bytes", len(c.Key))
 		}
 		return nil
@@ -172,7 +172,7 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 			return ValidateCounter(s, field("counter"), &in.Counter, true)
 		}
 		if in.HasMin && in.HasMax && in.Min > in.Max {
-			return Invalidf(field("max"), "at least min", "%d is less than %d", in.Max, in.Min)
+			return Invalidf(field("max"), "a value greater than or equal to min", "%d is less than %d", in.Max, in.Min)
 		}
 		if err := validateIncrementQuota(field, in); err != nil {
 			return err
@@ -273,7 +273,7 @@ func ValidatePairs(srcs, dsts []uint64) error {
 		return err
 	}
 	if len(srcs) != 1 && len(srcs) != len(dsts) {
-		return Invalidf("src_ids", "one id, or as many as dst_ids", "got %d ids for %d destinations", len(srcs), len(dsts))
+		return Invalidf("src_ids", "one source ID, or one for each entry in dst_ids", "got %d source IDs for %d destinations", len(srcs), len(dsts))
 	}
 	for i, id := range srcs {
 		if id > MaxID {
@@ -291,7 +291,7 @@ func ValidatePairs(srcs, dsts []uint64) error {
 // NormalizeListQuery validates the paging options of q and fills in the default page size.
 func NormalizeListQuery(q *ListQuery) error {
 	if q.PageSize < 0 || q.PageSize > MaxPageSize {
-		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for %d", MaxPageSize, DefaultPageSize), "got %d", q.PageSize)
+		return Invalidf("page_size", fmt.Sprintf("1 to %d, or 0 for the default of %d", MaxPageSize, DefaultPageSize), "got %d", q.PageSize)
 	}
 	if q.PageSize == 0 {
 		q.PageSize = DefaultPageSize

@@ -31,7 +31,7 @@ var (
 	ErrCorruption = wire.ErrCorruption
 	// ErrTooLarge is returned for a write that would exceed MaxKeySize or MaxBatchSize. The batch
 	// is unchanged.
-	ErrTooLarge = errors.New("kv: too large")
+	ErrTooLarge = errors.New("kv: key or batch too large")
 	// ErrEmptyKey is returned for a write with an empty key. Reading one returns ErrNotFound.
 	ErrEmptyKey = errors.New("kv: empty key")
 	// ErrCommitted is returned if a Batch is modified or committed after Commit.
@@ -185,7 +185,7 @@ type Replacement interface {
 
 // ErrReplacementKey is returned by Replacement.Set for a key that is out of order or outside the
 // spans, and by Replacement.Commit for a row that is duplicated or inside the spans.
-var ErrReplacementKey = errors.New("kv: replacement key is out of order or out of range")
+var ErrReplacementKey = errors.New("kv: key written to a range replacement is out of order or out of range")
 
 // Store is an open storage engine. It is safe for concurrent use.
 type Store interface {

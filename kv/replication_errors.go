@@ -12,7 +12,7 @@ var (
 	ErrStopped = errors.New("stopped")
 	// ErrReplicaFailed means that the local replica has failed. It is wrapped together with the
 	// cause. Nothing was proposed, so the caller can retry on another node.
-	ErrReplicaFailed = errors.New("failed on this node")
+	ErrReplicaFailed = errors.New("replica failed on this node")
 	// ErrOutcomeUnknown means that a command was proposed and may still take effect. Causes include
 	// lost leadership, a log failure, shutdown and context cancellation. Retry only commands that
 	// are idempotent or have a request ID.

@@ -144,7 +144,7 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		case err != nil:
 			return err
 		case marked && !stats.Tree:
-			s.report.Faultf("%s: the shard's metadata has the list marked as a tree, but it is stored in packed form", listName(v.Schema, l))
+			s.report.Faultf("%s: the shard's metadata has the list marked as a tree, but it is stored in a single page", listName(v.Schema, l))
 		case !marked && stats.Tree:
 			s.report.Faultf("%s: the list is stored as a tree, but not marked as one in the shard's metadata", listName(v.Schema, l))
 		}

@@ -18,7 +18,7 @@ var (
 	ErrOutcomeUnknown = errors.New("the write may or may not have been applied")
 	// ErrInversePending means that an edge write is durable, but the destination vertex's incoming
 	// edges and their count may not reflect it yet. The server completes the write in the background.
-	ErrInversePending = errors.New("the inverse edge is pending")
+	ErrInversePending = errors.New("the edge was written, but the inverse edge is pending")
 	// ErrInvalid means that an argument is invalid. Error.Metadata names the field and the limit.
 	ErrInvalid = errors.New("invalid argument")
 	// ErrNotFound means that an edge does not exist.
@@ -37,7 +37,7 @@ var (
 	// ErrOldTimeline means that a page or resume token is from before a restore or from another cluster.
 	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
 	// ErrChangesTrimmed means that a watch cannot resume, because its changes are no longer retained.
-	ErrChangesTrimmed = errors.New("the changes are no longer retained")
+	ErrChangesTrimmed = errors.New("the requested changes are no longer retained in the change log")
 	// ErrInsecureAPIKey means that the configuration would expose the API key to the network.
 	ErrInsecureAPIKey = errors.New("refusing to send the API key in clear text; set TLS or AllowInsecureAPIKey")
 )

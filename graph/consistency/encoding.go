@@ -113,7 +113,7 @@ func Parse(text string) (*Token, error) {
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		step := DecodeSlot(&d)
 		if first += step; first >= numSlots || step == 0 && len(t.Floors) > 0 {
-			d.Failf("floor at slot %d is out of order or out of range", first)
+			d.Failf("the token's slot range starting at slot %d is out of order or out of range", first)
 		}
 		t.Floors = append(t.Floors, Floor{first, d.Uvarint()})
 	}

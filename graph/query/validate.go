@@ -98,7 +98,7 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 		a.types, b.types = shared, shared
 	}
 	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
-		return a, b, graph.Invalidf("a.window", "no window on either list", "a union does not support time windows")
+		return a, b, graph.Invalidf("a.window", "no time window on either list", "a union does not support time windows")
 	}
 	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
 		return a, b, err
@@ -158,7 +158,7 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) (a operand, lists []opera
 // normalizeLimit validates *n and replaces 0 with the default.
 func normalizeLimit(field string, n *int, defaultValue, upperBound int) error {
 	if *n < 0 || *n > upperBound {
-		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for %d", upperBound, defaultValue), "got %d", *n)
+		return graph.Invalidf(field, fmt.Sprintf("1 to %d, or 0 for the default of %d", upperBound, defaultValue), "got %d", *n)
 	}
 	if *n == 0 {
 		*n = defaultValue

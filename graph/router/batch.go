@@ -81,7 +81,7 @@ func (r *Router) routeBatch(ctx context.Context, n int, kind requestKind, shardO
 		if kind == kindWrite {
 			mergeErr = kv.ErrOutcomeUnknown
 		}
-		return "", nil, fmt.Errorf("a restore took effect during the request: %w", mergeErr)
+		return "", nil, fmt.Errorf("the cluster was restored from a backup during the request: %w", mergeErr)
 	}
 	if mergeErr != nil {
 		return "", nil, mergeErr

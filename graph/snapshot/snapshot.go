@@ -284,7 +284,7 @@ func CheckCut(snapshots map[uint32]Info) error {
 			}
 			queued, trimmed, received := info.Queued[desc.Shard], info.Trimmed[desc.Shard], other.Received[id]
 			if desc.Shard != id && (received > queued || trimmed > received) {
-				return fmt.Errorf("stream from shard %d to shard %d: last received record %d is not between the sender's last trimmed (%d) and last queued (%d)",
+				return fmt.Errorf("stream from shard %d to shard %d is inconsistent: the receiver is at record %d, outside the sender's outbox range of %d to %d",
 					id, desc.Shard, received, trimmed, queued)
 			}
 		}

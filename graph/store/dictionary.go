@@ -29,7 +29,7 @@ func (r *Reader) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []gra
 func (r *Reader) LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string) (uint64, error) {
 	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {
-			return fmt.Errorf("the caller has not learned that a vertex type was dropped: %w", graph.ErrNotFresh)
+			return fmt.Errorf("the request uses an outdated schema and refers to a vertex type that has been dropped: %w", graph.ErrNotFresh)
 		}
 		texts[i], err = v.StringID(vertices[i])
 		return err

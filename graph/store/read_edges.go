@@ -16,7 +16,7 @@ const (
 func (r *Reader) edgeType(t graph.EdgeType) (*graph.EdgeTypeDef, error) {
 	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
-		return nil, graph.Invalidf("type", "an edge type of the schema", "unknown edge type %d", t)
+		return nil, graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type %d", t)
 	}
 	return def, nil
 }

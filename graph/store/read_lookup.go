@@ -94,5 +94,5 @@ func lookupInList(list *edgelist.List, q *graph.Lookup, window graph.Window) (gr
 		e, found, err := list.Get(q.Peer)
 		return graph.LookupResult{Found: found, Time: e.Time, Props: e.Props}, err
 	}
-	return graph.LookupResult{}, graph.Invalidf("kind", "a lookup kind", "unknown kind %d", q.Kind)
+	return graph.LookupResult{}, graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
 }

@@ -171,7 +171,7 @@ func (s *Store) start(cfg *Config) error {
 			continue
 		}
 		if v.Timeline != cfg.Timeline && !consistency.TimelineAfter(v.Timeline, cfg.Timeline) {
-			return fmt.Errorf("shard %d belongs to another timeline (data history): the data directory mixes files from different clusters", r.ID)
+			return fmt.Errorf("shard %d has a different timeline ID than this node: the data directory mixes files from different clusters", r.ID)
 		}
 		s.meta.ObserveSchema(v.Schema)
 	}

@@ -18,7 +18,7 @@ func (w *Writer) IncrPart(
 	ctx context.Context, increments []graph.Increment, ordinals []uint32, requestID string,
 ) ([]graph.IncrResult, string, error) {
 	if len(ordinals) != len(increments) {
-		return nil, "", graph.Invalidf("ordinals", "one for each increment", "%d ordinals for %d increments", len(ordinals), len(increments))
+		return nil, "", graph.Invalidf("ordinals", "one for each increment", "got %d ordinals (indexes in the original request) for %d increments", len(ordinals), len(increments))
 	}
 	if err := w.meta.ValidateIncrements(increments, requestID); err != nil {
 		return nil, "", err

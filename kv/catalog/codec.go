@@ -289,7 +289,7 @@ func (d *decoder) shard() Shard {
 		}
 		s.Moving = &v
 	} else {
-		d.require(flags&flagMoveNext == 0, "shard has a second move target (Move.Next) but no move in progress")
+		d.require(flags&flagMoveNext == 0, "shard has a second target node for a replica move, but no move is in progress")
 	}
 	if flags&flagSplit != 0 {
 		s.Splitting = &Split{At: uint16(d.uvarint(kv.NumSlots - 1)), New: uint32(d.uvarint(kv.NumSlots - 1))}

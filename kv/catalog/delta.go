@@ -12,10 +12,10 @@ import (
 var (
 	// ErrWrongCluster means that the delta has a different cluster ID or data history ID
 	// (Map.Timeline) than the map.
-	ErrWrongCluster = errors.New("the map belongs to another cluster")
+	ErrWrongCluster = errors.New("the cluster map belongs to another cluster")
 	// ErrGap means that the delta starts from a version that the map has not reached. The caller
 	// should request a delta that starts from the map's current version.
-	ErrGap = errors.New("the delta skips map versions")
+	ErrGap = errors.New("the cluster map update skips versions")
 )
 
 // formatVersion is the first byte of every row, command and delta.
@@ -139,7 +139,7 @@ func DecodeMap(b []byte) (*Map, error) {
 		return nil, err
 	}
 	if d.Base != 0 {
-		return nil, corruptf("expected a complete map, got a %d-byte delta since version %d", len(b), d.Base)
+		return nil, corruptf("expected a complete cluster map, got a %d-byte update with only the changes since version %d", len(b), d.Base)
 	}
 	if err := d.Part.Validate(); err != nil {
 		return nil, corrupt(err)
@@ -200,7 +200,7 @@ func (e *encoder) keys(m *Map) {
 
 func (d *decoder) keys(m *Map, base uint64) {
 	m.KeysVersion, m.Keys = d.uvarint(maxVersion), d.bytes(MaxKeys)
-	d.require(m.KeysVersion > base, "delta contains unchanged API keys")
+	d.require(m.KeysVersion > base, "cluster map update includes API keys that have not changed since its base version")
 }
 
 func (d *decoder) header() Map {
@@ -235,8 +235,8 @@ func (d *decoder) nodes(out *Delta) {
 	for n := d.uvarint(MaxNodes); n > 0 && d.in.Err == nil; n-- {
 		node := d.node()
 		k := len(out.Part.Nodes)
-		d.require(node.Changed > out.Base, "delta contains an unchanged node")
-		d.require(k == 0 || out.Part.Nodes[k-1].ID < node.ID, "nodes are out of order")
+		d.require(node.Changed > out.Base, "cluster map update includes a node that has not changed since its base version")
+		d.require(k == 0 || out.Part.Nodes[k-1].ID < node.ID, "nodes in the cluster map are out of order")
 		out.Part.Nodes = append(out.Part.Nodes, node)
 	}
 }
@@ -249,11 +249,11 @@ func (d *decoder) shards(out *Delta) {
 		k := len(out.Part.Shards)
 		switch {
 		case s.Changed <= out.Base:
-			d.in.Failf("delta contains an unchanged shard")
+			d.in.Failf("cluster map update includes a shard that has not changed since its base version")
 		case s.ID == CatalogShard && k == 0 && out.Part.Catalog.Changed == 0:
 			out.Part.Catalog = s
 		case s.ID == CatalogShard, k > 0 && out.Part.Shards[k-1].First >= s.First:
-			d.in.Failf("shards are out of order")
+			d.in.Failf("shards in the cluster map are out of order")
 		default:
 			out.Part.Shards = append(out.Part.Shards, s)
 		}

@@ -89,7 +89,7 @@ func (c RegisterNode) evaluate(w *state) (change, error) {
 func (c SetNodeState) evaluate(w *state) (change, error) {
 	old := w.m.Node(c.ID)
 	if old == nil {
-		return change{}, fmt.Errorf("%w: node %q", ErrNotFound, c.ID)
+		return change{}, fmt.Errorf("node %q is %w", c.ID, ErrNotFound)
 	}
 	n := *old
 	n.State = c.State
@@ -126,7 +126,7 @@ func shardChanged(w *state, id uint32) uint64 {
 func (w *state) cloneShard(id uint32) (Shard, error) {
 	s := w.shard(id)
 	if s == nil {
-		return Shard{}, fmt.Errorf("%w: shard %d", ErrNotFound, id)
+		return Shard{}, fmt.Errorf("shard %d is %w", id, ErrNotFound)
 	}
 	out := *s
 	out.Replicas = slices.Clone(s.Replicas)
@@ -179,7 +179,7 @@ func (c SetReplicaID) evaluate(w *state) (change, error) {
 		err = name(s.Moving.ID)
 		s.Moving = &Move{From: s.Moving.From, To: s.Moving.To, ID: c.ID, Next: s.Moving.Next}
 	default:
-		err = fmt.Errorf("%w: a replica of %s on node %q", ErrNotFound, ShardName(c.Shard), c.Node)
+		err = fmt.Errorf("the replica of %s on node %q is %w", ShardName(c.Shard), c.Node, ErrNotFound)
 	}
 	if err != nil {
 		return change{}, err

@@ -238,11 +238,11 @@ func (m *Map) loadRow(it kv.Iterator) error {
 	switch {
 	case strings.HasPrefix(key, rowNode):
 		n := d.node()
-		d.require(key == string(nodeKey(n.ID)), "node ID does not match the key")
+		d.require(key == string(nodeKey(n.ID)), "node ID in the stored row does not match the row's key")
 		m.Nodes = append(m.Nodes, n)
 	case strings.HasPrefix(key, rowShard):
 		s := d.shard()
-		d.require(key == string(shardKey(s.ID)), "shard ID does not match the key")
+		d.require(key == string(shardKey(s.ID)), "shard ID in the stored row does not match the row's key")
 		if s.ID == CatalogShard {
 			m.Catalog = s
 		} else {

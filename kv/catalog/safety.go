@@ -111,7 +111,7 @@ func CheckDrain(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
-		return fmt.Errorf("%w: node %q: `liana cluster status` lists the nodes", ErrNotFound, node)
+		return fmt.Errorf("node %q is %w; `liana cluster status` lists the nodes", node, ErrNotFound)
 	case n.State == Removed:
 		return fmt.Errorf("%w: %s: there is nothing to drain", ErrRemoved, node)
 	}
@@ -128,7 +128,7 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 	n := m.Node(node)
 	switch {
 	case n == nil:
-		return fmt.Errorf("%w: node %q: `liana cluster status` lists the nodes", ErrNotFound, node)
+		return fmt.Errorf("node %q is %w; `liana cluster status` lists the nodes", node, ErrNotFound)
 	case n.State == Removed:
 		return fmt.Errorf("%w: %s is no longer a member", ErrRemoved, node)
 	}

@@ -58,7 +58,7 @@ func (m *Map) validateHeader() error {
 	case len(m.Nodes) > MaxNodes:
 		return fmt.Errorf("cluster map has %d nodes, including removed ones; the limit is %d", len(m.Nodes), MaxNodes)
 	case m.Level == 0 || m.Level > m.LowestLevel():
-		return fmt.Errorf("feature level %d must be between 1 and the lowest node level, %d", m.Level, m.LowestLevel())
+		return fmt.Errorf("cluster feature level %d must be between 1 and %d, the highest level that all nodes support", m.Level, m.LowestLevel())
 	case m.SettingsVersion == 0 || m.SettingsVersion > m.Version:
 		return fmt.Errorf("invalid settings version %d in map version %d", m.SettingsVersion, m.Version)
 	}
@@ -181,7 +181,7 @@ func (m *Map) validateMove(s *Shard) error {
 	v := s.Moving
 	if v.Next != "" {
 		if len(s.Replicas) != 1 || v.From != "" || v.Next == v.To || s.ReplicaIndex(v.Next) >= 0 {
-			return fmt.Errorf("%s: a move to two nodes must grow the shard from one replica to three", ShardName(s.ID))
+			return fmt.Errorf("%s: a replica move may have two target nodes only if it grows the shard from one replica to three on distinct nodes", ShardName(s.ID))
 		}
 		if err := m.validateReplicaNode(s.ID, v.Next, ""); err != nil {
 			return err
@@ -189,7 +189,7 @@ func (m *Map) validateMove(s *Shard) error {
 	}
 	switch {
 	case v.From == "" && v.To == "":
-		return fmt.Errorf("%s has a move without a source or target", ShardName(s.ID))
+		return fmt.Errorf("%s has a replica move without a source or target node", ShardName(s.ID))
 	case v.From != "" && s.ReplicaIndex(v.From) < 0:
 		return fmt.Errorf("%s cannot move from node %q, because it has no replica there", ShardName(s.ID), v.From)
 	case v.From == "" && len(s.Replicas) == MaxReplication:
@@ -197,7 +197,7 @@ func (m *Map) validateMove(s *Shard) error {
 	case v.To == "" && len(s.Replicas) == 1:
 		return fmt.Errorf("%s: cannot remove its only replica", ShardName(s.ID))
 	case v.To == "" && v.ID != "":
-		return fmt.Errorf("%s has a move without a target but with replica ID %q", ShardName(s.ID), v.ID)
+		return fmt.Errorf("%s has a replica move that sets the new replica ID %q but no target node", ShardName(s.ID), v.ID)
 	case v.To == "":
 		return nil
 	case s.ReplicaIndex(v.To) >= 0:

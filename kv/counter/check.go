@@ -88,14 +88,15 @@ func (c *checker) get(kind byte, suffix []byte) ([]byte, error) {
 func (c *checker) requireRow(kind byte, suffix []byte, format string, args ...any) error {
 	value, err := c.get(kind, suffix)
 	if err == nil && value == nil {
-		c.report(fmt.Errorf("slot %d: %s, but has no matching expiry queue entry or dedupe record (row kind %d)", c.slot, fmt.Sprintf(format, args...), kind))
+		c.report(fmt.Errorf("slot %d: %s, but has no matching expiry queue entry or dedupe record (row kind %d); "+
+			"kinds are 1 = counter expiry, 2 = request ID expiry, 3 = dedupe record", c.slot, fmt.Sprintf(format, args...), kind))
 	}
 	return err
 }
 
 func (c *checker) checkExpiry(suffix, _ []byte) error {
 	if len(suffix) < 8 {
-		c.report(fmt.Errorf("slot %d: expiry row %x is too short", c.slot, suffix))
+		c.report(fmt.Errorf("slot %d: key %x in the counter expiry queue is too short", c.slot, suffix))
 		return nil
 	}
 	at := int64(binary.BigEndian.Uint64(suffix))
@@ -123,7 +124,7 @@ func (c *checker) checkExpiry(suffix, _ []byte) error {
 
 func (c *checker) checkDedupeExpiry(suffix, _ []byte) error {
 	if len(suffix) < 8 {
-		c.report(fmt.Errorf("slot %d: dedupe expiry row %x is too short", c.slot, suffix))
+		c.report(fmt.Errorf("slot %d: key %x in the request ID expiry queue is too short", c.slot, suffix))
 		return nil
 	}
 	return c.requireRow(kindDedupe, suffix[8:], "request %x is queued for expiry with time %x", suffix[8:], suffix[:8])

@@ -40,7 +40,7 @@ func (s *State) Deduplicate(req Request, clk Clock, apply func() (Result, error)
 
 func (s *State) deduplicate(req Request, clk Clock, apply func() (Result, error)) (Result, error) {
 	if len(req.ID) > MaxRequestID {
-		return Result{}, fmt.Errorf("slot %d: request ID is too long (%d bytes)", req.Slot, len(req.ID))
+		return Result{}, fmt.Errorf("slot %d: request ID is too long (%d bytes, limit is %d)", req.Slot, len(req.ID), MaxRequestID)
 	}
 	sum := sha256.Sum256(req.Args)
 	hash := binary.BigEndian.Uint64(sum[:])

@@ -47,7 +47,7 @@ func openQueue(keys keySpace, kind byte, view kv.Reader) (*queue, error) {
 		bounds:  slices.Repeat([]int64{Never}, keys.slots()),
 	}
 	if err := q.loadBounds(); err != nil {
-		return nil, fmt.Errorf("load counter expiry queue (row kind %d): %w", kind, err)
+		return nil, fmt.Errorf("load the expiry queue for counters or request IDs (queue %d): %w", kind, err)
 	}
 	return q, nil
 }
@@ -70,7 +70,7 @@ func (q *queue) loadBounds() (err error) {
 		switch key := it.Key(); {
 		case !bytes.HasPrefix(key, q.lower[:len(q.lower)-8]): // this slot's queue is empty
 		case len(key) < len(q.lower):
-			return kv.Corruptionf("key %x is too short", key)
+			return kv.Corruptionf("expiry queue key %x is too short", key)
 		default:
 			*q.bound(slot) = q.entry(slot, key).time
 		}
@@ -152,7 +152,7 @@ func (q *queue) scan(slot uint16, n int, until int64) ([][]byte, error) {
 	})
 	stored, err := q.scanView(n, until)
 	if err != nil {
-		return nil, fmt.Errorf("scan counter expiry queue (row kind %d) of slot %d: %w", q.kind, slot, err)
+		return nil, fmt.Errorf("scan the expiry queue for counters or request IDs (queue %d) of slot %d: %w", q.kind, slot, err)
 	}
 	found = append(found, stored...)
 	slices.SortFunc(found, bytes.Compare)
@@ -176,7 +176,7 @@ func (q *queue) scanView(n int, until int64) (found [][]byte, err error) {
 			continue
 		}
 		if len(it.Key()) < len(q.lower) {
-			return nil, kv.Corruptionf("key %x is too short", it.Key())
+			return nil, kv.Corruptionf("expiry queue key %x is too short", it.Key())
 		}
 		if found = append(found, bytes.Clone(it.Key())); len(found) == n || q.scannedTime(it.Key()) > until {
 			break

@@ -143,7 +143,7 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 func (f *mergeAdapter) foldOnto(key, base []byte, operands [][]byte) ([]byte, error) {
 	v, err := f.Fold(key, unescape(base), operands)
 	if err == nil && (f.IsOperand(v) || isChain(v)) {
-		err = kv.Corruptionf("merger %s: Fold applied %d merge operands, but its result is encoded as an operand or a list of unmerged entries instead of a final value", f.Name, len(operands))
+		err = kv.Corruptionf("merger %s: Fold applied %d merge operands, but did not return a fully merged value", f.Name, len(operands))
 	}
 	return v, err
 }

@@ -173,7 +173,7 @@ func (s *Store) checkExciseBounds(lower, upper []byte) error {
 	if err = markCorruption(err); !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
-	err = fmt.Errorf("%w: cannot replace keys %x to %x because a table is corrupt at the boundary: %w", ErrFatal, lower, upper, err)
+	err = fmt.Errorf("%w: cannot replace keys %x to %x because an SSTable at the boundary of that range is corrupt: %w", ErrFatal, lower, upper, err)
 	s.events.reportFatal(err)
 	return err
 }

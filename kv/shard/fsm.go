@@ -215,7 +215,7 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 			return applyResult{}, err
 		}
 		if len(results) != len(e.commands) {
-			return applyResult{}, fmt.Errorf("bug in the state machine: %d results for %d commands", len(results), len(e.commands))
+			return applyResult{}, fmt.Errorf("bug in the state machine: it returned %d results for %d commands", len(results), len(e.commands))
 		}
 	default:
 		return applyResult{}, kv.Corruptionf("unexpected entry type %v", log.Type)

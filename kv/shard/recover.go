@@ -214,7 +214,7 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 		return err
 	}
 	if !HasQuorum(r.Members, []string{n.ID()}) {
-		return fmt.Errorf("shard %v has other voters: this replica must be rebuilt from them", ids.Shard(id))
+		return fmt.Errorf("shard %v has other voters: rebuild this replica from them instead of recovering it locally", ids.Shard(id))
 	}
 	if err := override.RaiseTerm(n.stable, r.Replica, r.Term); err != nil {
 		return err

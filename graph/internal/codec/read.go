@@ -21,7 +21,7 @@ func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
 	case errors.Is(err, kv.ErrNotFound):
 		return nil, nil
 	case err == nil && len(row) == 0:
-		return nil, kv.Corruptionf("shard %d: metadata row with key family %d is empty", shard, family)
+		return nil, kv.Corruptionf("shard %d: metadata row of type %d has an empty value", shard, family)
 	}
 	return row, err
 }
@@ -103,5 +103,5 @@ func (h headOnlySource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	if id == (edgelist.PageID{}) {
 		return h.head, nil
 	}
-	return nil, fmt.Errorf("cannot read page %v: only the list head is available", id)
+	return nil, fmt.Errorf("cannot read page %v: only the head page of the edge list was loaded", id)
 }

@@ -77,7 +77,7 @@ func DecodeAdjustment(b []byte) (*Adjustment, error) {
 		a.TotalDeltas[i] = d.Varint()
 	}
 	if d.Err == nil && (a.Counter.Key != "" || len(a.ID) > counter.MaxRequestID) {
-		d.Failf("adjustment targets a free-form counter or its ID is too long (%d bytes)", len(a.ID))
+		d.Failf("invalid counter repair command: it must name a vertex counter and have an ID of at most %d bytes (ID has %d)", counter.MaxRequestID, len(a.ID))
 	}
 	return a, d.Finish()
 }

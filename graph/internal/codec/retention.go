@@ -131,7 +131,7 @@ func DecodeLogRetention(row []byte) (r LogRetention, err error) {
 		r.Marks = append(r.Marks, last)
 	}
 	if len(r.Marks) == 0 {
-		d.Failf("change log retention row has no trim points")
+		d.Failf("stored change log retention state has no positions at which to trim the log")
 	}
 	return r, d.Err
 }

@@ -25,14 +25,14 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	for len(d.Rest) > 0 {
 		c := graph.ShardDescriptor{First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Gen: d.Uint32()}
 		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= graph.MaxShards {
-			d.Failf("owners row: descriptor of shard %d is out of order or out of range", c.Shard)
+			d.Failf("slot ownership table: descriptor of shard %d is out of order or out of range", c.Shard)
 		} else if n > 0 {
 			o[n-1].Last = c.First - 1
 		}
 		o = append(o, c)
 	}
 	if d.Err == nil && (len(o) == 0 || o[0].First != 0) {
-		d.Failf("owners row does not cover all slots")
+		d.Failf("slot ownership table does not cover all slots")
 	}
 	if d.Err != nil {
 		return nil, d.Err

@@ -42,5 +42,5 @@ func (s *Sender) handleLostRecords(ctx context.Context, cursor uint64) error {
 	if _, err := p.Result(); err != nil {
 		return err
 	}
-	return fmt.Errorf("shard %d lost records %d to %d, which are already trimmed and cannot be resent", s.to, cursor+1, s.trimmed)
+	return fmt.Errorf("shard %d lost records %d to %d, which are already trimmed from the sender's outbox and cannot be resent", s.to, cursor+1, s.trimmed)
 }

@@ -67,7 +67,7 @@ func (bw *blindWrites) forEachStoredTree(fn func(graph.ListKey)) error {
 	return bw.rows.scan(kv.PrefixSpan(prefix), func(it kv.Iterator) error {
 		l, _, ok := codec.ParseListKey(it.Key()[len(prefix):])
 		if !ok {
-			return kv.Corruptionf("invalid key %x in the index of tree lists", it.Key())
+			return kv.Corruptionf("invalid key %x in the index of edge lists that are stored as B+ trees", it.Key())
 		}
 		fn(l)
 		return nil

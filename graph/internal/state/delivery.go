@@ -42,7 +42,7 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 	case d.Epoch != m.restore.epoch:
 		res.Rejected = "only one of the two shards has applied the latest backup restore"
 	case !s.HasCursor && m.streams.get(d.Predecessor.Shard).Cursor < d.Predecessor.Base:
-		res.Rejected = "records from the sender's parent shard have not arrived yet"
+		res.Rejected = "earlier records from the shard that the sender was split from have not arrived yet"
 	case d.After > s.Cursor:
 		res.Rejected = "earlier records have not arrived yet"
 	case d.SchemaVersion > m.meta.schema.Version:
@@ -52,7 +52,7 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 		r := codec.ReadRow(d.Rows[i])
 		for r.Next() {
 			if r.Rec.Pos > s.Cursor && !m.meta.serves(graph.SlotOf(r.Rec.List.Vertex)) {
-				res.Rejected, res.Owners = "the receiver does not serve the slot of a record", m.meta.owners
+				res.Rejected, res.Owners = "a delivered record belongs to a slot that the receiving shard does not serve", m.meta.owners
 			}
 		}
 		if err := r.Err(); err != nil {

@@ -104,7 +104,7 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
 		return err
 	}
 	if len(e.Props) == 0 {
-		return hidden.wrap(kv.Corruptionf("the hidden edge to %d lacks the flags that record which endpoint hides it", f.dst))
+		return hidden.wrap(kv.Corruptionf("the hidden edge to vertex %d lacks the flags that record whether its source or destination vertex is hidden", f.dst))
 	}
 	bits := (e.Props[0] | set) &^ unset
 	if bits == e.Props[0] {

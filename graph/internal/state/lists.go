@@ -182,7 +182,7 @@ func (ls *listSet) addBlind(rec *codec.Record, pos uint64) {
 func (ls *listSet) reportMismatch(rec *codec.Record) {
 	ls.views.Mismatches.Add(1)
 	if ls.cfg.OnMismatch != nil {
-		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v, peer %d: record %d of kind %d did not match the inverse list",
+		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v, peer %d: delivered edge change %d (kind %d) did not match the inverse list's contents",
 			ls.rows.shard, rec.List, rec.Peer, rec.Pos, rec.Kind))
 	}
 }

@@ -201,7 +201,7 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	case kind == codec.CmdSetOwners:
 		return nil, nil // Recovery also sends this to shards that were never initialized.
 	}
-	return nil, kv.Corruptionf("command kind %d precedes the init command", kind)
+	return nil, kv.Corruptionf("received a command of kind %d before the shard was initialized", kind)
 }
 
 func (m *Machine) dispatch(kind byte, body []byte) (any, error) {

@@ -40,7 +40,7 @@ func (md *metadata) load() error {
 		loadRow(md.rows, codec.LocalRecoveries, &md.recoveries, decodeRecoveries),
 	)
 	if err == nil && md.schema != nil && md.owners == nil {
-		return kv.Corruptionf("the row of slot owners is missing")
+		return kv.Corruptionf("the stored slot ownership table is missing")
 	}
 	md.own = md.owners.OfShard(md.rows.shard)
 	return err
@@ -132,7 +132,7 @@ func encodeRecoveries(n uint64) []byte {
 
 func decodeRecoveries(row []byte) (uint64, error) {
 	if len(row) != 9 || row[0] != recoveriesVersion {
-		return 0, kv.Corruptionf("invalid recovery count row of %d bytes", len(row))
+		return 0, kv.Corruptionf("the shard's stored recovery count has an invalid length of %d bytes", len(row))
 	}
 	return binary.BigEndian.Uint64(row[1:]), nil
 }

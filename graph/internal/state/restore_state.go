@@ -196,7 +196,7 @@ func (r *restoreState) encode() []byte {
 
 func (r *restoreState) decode(b []byte) error {
 	if len(b) < 18 || b[0] != restoreRowVersion || graph.RestorePhase(b[1]) > graph.RestoreSwitched {
-		return kv.Corruptionf("invalid restore row of %d bytes", len(b))
+		return kv.Corruptionf("the stored restore progress record (%d bytes) is invalid", len(b))
 	}
 	r.phase, r.id, r.lastDone = graph.RestorePhase(b[1]), binary.BigEndian.Uint64(b[2:]), binary.BigEndian.Uint64(b[10:])
 	d := wire.Decoder{Rest: b[18:]}

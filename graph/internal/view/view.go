@@ -88,7 +88,7 @@ func (v *View) Validate() error {
 // List opens an edge list. It is valid until the view is released.
 func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	if v.Schema.EdgeTypeDropped(l.Type) {
-		return nil, graph.Invalidf("type", "an edge type of the schema", "the edge type has been dropped")
+		return nil, graph.Invalidf("type", "an edge type declared in the schema", "the edge type has been dropped")
 	}
 	p := v.publisher
 	list, err := edgelist.Open(&pageSource{key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})

@@ -76,7 +76,7 @@ func (r *Raft) ReceiveSnapshot(conn net.Conn) {
 	}
 }
 
-var errNotReadable = errors.New("the Raft library must pass the snapshot to the transport unchanged")
+var errNotReadable = errors.New("bug: the Raft library read or wrapped the snapshot instead of passing it to the transport unchanged")
 
 // outgoingReader wraps a snapshot as the reader that hashicorp/raft passes from snapshotStore.Open
 // to InstallSnapshot.

@@ -40,7 +40,7 @@ const (
 var (
 	// ErrReplaced means that the sending replica's own state was replaced by another snapshot during
 	// the transfer.
-	ErrReplaced = errors.New("the sending replica installed another snapshot during the transfer, which invalidated this one")
+	ErrReplaced = errors.New("the snapshot being sent is no longer valid, because the sending replica installed another snapshot during the transfer")
 	// ErrNotReceived means that no received snapshot matches a handle.
 	ErrNotReceived = errors.New("the snapshot to install does not match any snapshot that this replica has received")
 	// ErrUnknownRow means that Target.ValidateKey rejected a row.

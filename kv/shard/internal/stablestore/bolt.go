@@ -70,7 +70,7 @@ func readBolt(path string) (record []byte, err error) {
 	if record, err = bolt.Get([]byte(recordKey)); !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return record, err
 	}
-	return nil, kv.Corruptionf("%w: the record is missing", ErrCorrupt)
+	return nil, kv.Corruptionf("%w: the record that holds the terms and votes is missing", ErrCorrupt)
 }
 
 // verifyBoltMeta checks both meta pages of a bolt file (format version 2). If the newer one is
