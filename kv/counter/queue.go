@@ -63,8 +63,9 @@ func (q *queue) loadBounds() (err error) {
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
 	for slot := q.keys.first; slot < q.keys.end; slot++ {
-		q.lower = q.key(slot, 0)
-		if !it.SeekGE(q.lower) {
+		q.lower = binary.BigEndian.AppendUint64(q.keys.appendPrefix(q.lower[:0], slot, q.kind), 0)
+		// One seek passes any number of empty slots.
+		if behind := slot == q.keys.first || bytes.Compare(it.Key(), q.lower) < 0; behind && !it.SeekGE(q.lower) {
 			break
 		}
 		switch key := it.Key(); {

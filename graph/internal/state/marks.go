@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
@@ -76,9 +77,13 @@ func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
 		return err
 	}
 	defer it.Close()
-	for slot := own.First; slot <= own.Last; slot++ {
-		prefix := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, uint16(slot)), codec.TypeMark)
-		for ok := it.SeekGE(prefix); ok; ok = it.Next() {
+	var prefix []byte
+	for slot, ok := own.First, it.First(); ok && slot <= own.Last; slot++ {
+		prefix = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(prefix[:0], uint16(slot)), codec.TypeMark)
+		if bytes.Compare(it.Key(), prefix) < 0 { // Empty slots need no seek.
+			ok = it.SeekGE(prefix)
+		}
+		for ; ok; ok = it.Next() {
 			v, isMark := codec.ParseMarkKey(it.Key())
 			if !isMark || graph.SlotOf(v) != slot {
 				break
