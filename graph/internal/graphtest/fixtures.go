@@ -65,6 +65,15 @@ func WithFriends() *graph.Schema {
 	return s
 }
 
+// modelSchema is parsed once, because the models look up a type for every edge that they visit.
+var modelSchema = WithFriends()
+
+// EdgeDef returns the definition of an edge type in WithFriends. The caller must not modify it.
+func EdgeDef(t graph.EdgeType) *graph.EdgeTypeDef {
+	def, _ := modelSchema.EdgeTypeByID(t)
+	return def
+}
+
 // FriendType is the ID of the edge type that WithFriends adds.
 const FriendType graph.EdgeType = 6
 

@@ -23,7 +23,7 @@ func (m Model) Received(user uint64, sum graph.EdgeType) (n int64) {
 
 // Ends returns the source and destination vertices of the edge.
 func (k EdgeKey) Ends() (src, dst graph.Vertex) {
-	def, _ := WithFriends().EdgeTypeByID(k.Type)
+	def := EdgeDef(k.Type)
 	return graph.Vertex{Type: def.From, ID: k.Src}, graph.Vertex{Type: def.To, ID: k.Dst}
 }
 

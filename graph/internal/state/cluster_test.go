@@ -102,7 +102,7 @@ func (s *testCluster) restart(id uint32) {
 // outcome as the model, and all other shards must reject it.
 func (s *testCluster) mutate(mu graph.Mutation, commit bool) {
 	s.t.Helper()
-	def, _ := graph.DefaultSchema().EdgeTypeByID(mu.Type)
+	def := graphtest.EdgeDef(mu.Type)
 	if def.Symmetric && mu.Src > mu.Dst {
 		mu.Src, mu.Dst = mu.Dst, mu.Src
 	}
@@ -243,7 +243,7 @@ func (s *testCluster) verify() {
 		s.t.Fatalf("offline check = %+v, want no faults and nothing skipped", r)
 	}
 	for k, e := range s.model {
-		def, _ := graph.DefaultSchema().EdgeTypeByID(k.Type)
+		def := graphtest.EdgeDef(k.Type)
 		for _, end := range []struct {
 			l    graph.ListKey
 			peer uint64

@@ -81,7 +81,7 @@ func (s *jobCluster) markVertex(op graph.VertexOp, v graph.Vertex, commit bool) 
 // mutateEdge applies a mutation, checks its outcome and updates the model.
 func (s *jobCluster) mutateEdge(mu graph.Mutation, commit bool) graph.Outcome {
 	s.t.Helper()
-	def, _ := graphtest.WithFriends().EdgeTypeByID(mu.Type)
+	def := graphtest.EdgeDef(mu.Type)
 	k := graphtest.EdgeKey{Type: mu.Type, Src: mu.Src, Dst: mu.Dst}
 	src, dst := k.Ends()
 	m := s.owner(def.ForwardList(mu.Src).Vertex)
@@ -199,7 +199,7 @@ func (s *jobCluster) finishAndVerify() {
 	s.t.Helper()
 	s.finishJobs()
 	for k := range s.uncertain { // Copy the actual state of these edges into the model.
-		def, _ := graphtest.WithFriends().EdgeTypeByID(k.Type)
+		def := graphtest.EdgeDef(k.Type)
 		l := def.ForwardList(k.Src)
 		delete(s.model, k)
 		for _, l := range []graph.ListKey{l, l.WithDir(graph.HiddenOut)} {
@@ -224,7 +224,7 @@ func (s *jobCluster) finishAndVerify() {
 	}
 	visible := s.visibleEdges()
 	for _, et := range []graph.EdgeType{1, 2, 3, 4, graphtest.FriendType} {
-		def, _ := graphtest.WithFriends().EdgeTypeByID(et)
+		def := graphtest.EdgeDef(et)
 		for id := range uint64(31) {
 			for _, l := range []graph.ListKey{def.ForwardList(id), def.InverseList(id)} {
 				list, err := s.view(l).List(l)

@@ -60,7 +60,7 @@ func (s *testCluster) drainStream(from, to uint32) {
 // hasInverse reports whether the inverse of m's edge exists.
 func (s *testCluster) hasInverse(m graph.Mutation) bool {
 	s.t.Helper()
-	def, _ := graph.DefaultSchema().EdgeTypeByID(m.Type)
+	def := graphtest.EdgeDef(m.Type)
 	l := def.InverseList(m.Dst)
 	list, err := s.view(l).List(l)
 	graphtest.Must(s.t, err)
