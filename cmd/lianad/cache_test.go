@@ -34,10 +34,9 @@ const (
 // clientSession merges the consistency tokens that a client has received. The vertex IDs that the
 // client uses start at base+1.
 type clientSession struct {
-	t          *testing.T
-	base       uint64
-	merged     graph.Token
-	unresolved int // consecutive reads that returned a pending entry
+	t      *testing.T
+	base   uint64
+	merged graph.Token
 }
 
 func (s *clientSession) randomUser(r *rand.Rand) uint64 {
@@ -62,10 +61,7 @@ func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		// The server resolves pending entries with a short timeout, which a busy machine can miss.
-		if t, _ := graph.ParseToken(resp.GetToken()); len(t.Pending) == 0 {
-			s.unresolved = 0
-		} else if s.unresolved++; s.unresolved == 10 {
+		if t, _ := graph.ParseToken(resp.GetToken()); len(t.Pending) > 0 {
 			s.t.Fatalf("a read with token %+v returned %+v, want no pending deliveries", tok, t)
 		}
 		s.observe(d, resp.GetToken(), dst)

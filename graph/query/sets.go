@@ -82,11 +82,11 @@ func Combine(ctx context.Context, meta *graph.Metadata, lister Lister, ro graph.
 	if from != nil {
 		c.firstToken, c.page.ByB = from.Token, from.ByB
 		c.from = &position{peer: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
-		c.addToken(from.Token)
 		// Later pages must be at least as fresh as the first.
 		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), []string{ro.Token, from.Token}); err != nil {
 			return SetPage{}, err
 		}
+		c.addToken(c.ro.Token)
 	} else if q.Op == Intersect {
 		if c.page.ByB, err = c.isBShorter(ctx); err != nil {
 			return SetPage{}, err

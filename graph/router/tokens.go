@@ -52,6 +52,8 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 		rest := *result
 		rest.Seen = nil
 		session.Merge(&rest)
+	} else if !result.Overflow {
+		resolveFromRead(session, result)
 	}
 	newer := slices.DeleteFunc(slices.Clone(result.Seen), func(s graph.SlotPosition) bool {
 		return s.Pos <= max(session.Position(s.Slot), session.Floor(s.Slot))
@@ -68,6 +70,21 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 		r.raiseFloors(session, session.Seen[:old])
 		session.Seen = session.Seen[old:]
 	}
+}
+
+// resolveFromRead replaces the pending inverse edges that a read has waited for with the positions
+// that the read saw. A read's token can also repeat a position from the request without having read
+// that slot. In that case, it must repeat the slot's pending entries too.
+func resolveFromRead(session, result *graph.Token) {
+	session.Pending = slices.DeleteFunc(session.Pending, func(p graph.PendingInverse) bool {
+		pos := result.Position(p.Dst)
+		if pos == 0 || slices.ContainsFunc(result.Pending, func(q graph.PendingInverse) bool { return q.Dst == p.Dst }) {
+			return false
+		}
+		observeRecent(session, graph.SlotPosition{Slot: p.Dst, Pos: pos})
+		return true
+	})
+	session.Undelivered = session.Undelivered && (session.Overflow || len(session.Pending) > 0)
 }
 
 // observeRecent is like Token.Observe, but moves the slot to the end of t.Seen to mark it as most

@@ -180,3 +180,27 @@ func TestLongSessionReturnsToCache(t *testing.T) {
 		})
 	}
 }
+
+func TestReadResolvesPendingInverseWithoutAnotherRequest(t *testing.T) {
+	pair := storetest.NewPair(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // Any further request fails.
+	pending := []graph.PendingInverse{{Src: 1, Pos: 5, Dst: 7}}
+	seen := []graph.SlotPosition{{Slot: 7, Pos: 9}}
+	for _, test := range []struct {
+		name     string
+		result   graph.Token
+		resolved bool
+	}{
+		{"read the slot", graph.Token{Seen: seen}, true},
+		{"read another slot", graph.Token{Seen: []graph.SlotPosition{{Slot: 8, Pos: 9}}}, false},
+		{"repeated the request's token", graph.Token{Seen: seen, Pending: pending}, false},
+		{"overflowed", graph.Token{Seen: seen, Overflow: true}, false},
+	} {
+		session := graph.Token{Undelivered: true, Pending: []graph.PendingInverse{pending[0]}}
+		pair.Routers[0].ExtendToken(ctx, &session, &test.result, false)
+		if resolved := len(session.Pending) == 0; resolved != test.resolved || resolved && session.Position(7) != 9 {
+			t.Errorf("%s: got %+v, want resolved=%t", test.name, session, test.resolved)
+		}
+	}
+}
