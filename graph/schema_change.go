@@ -93,13 +93,13 @@ func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 	for _, d := range file.declarations() {
 		retired, known := wasRetired[[2]string{d.Kind, d.Name}]
 		if !known {
-			return nil, cmp.Or(err, schemaErrorf("the file adds %s, but would also drop a type or bring back an old name, which is not allowed at startup; "+
+			return nil, cmp.Or(err, schemaErrorf("the file adds %s, but would also drop a type or reuse the name of a renamed or dropped type, which is not allowed at startup; "+
 				"start without the file and apply it with `liana schema put`", file.describe(d)))
 		}
 		outdated = outdated || retired
 	}
 	if outdated {
-		return nil, fmt.Errorf("%w: the cluster has version %d", ErrSchemaOutdated, s.Version)
+		return nil, fmt.Errorf("%w: the cluster has version %d of the schema", ErrSchemaOutdated, s.Version)
 	}
 	return nil, err
 }
@@ -128,16 +128,16 @@ func (s *Schema) Extends(old *Schema) error {
 	names := s.names()
 	for _, d := range old.declarations() {
 		if names[d.typeKey] != d.Name || !s.sameMeaning(old, d) {
-			return schemaErrorf("%s with id %d is missing or has another definition", old.describe(d), d.ID)
+			return schemaErrorf("%s with id %d from the required schema is missing or defined differently in the current schema", old.describe(d), d.ID)
 		}
 	}
 	for _, r := range old.retired {
 		if r.Dropped && !s.dropped[r.typeKey] {
-			return schemaErrorf("%s with id %d has not been dropped", old.describe(r.declaration), r.ID)
+			return schemaErrorf("%s with id %d is marked as dropped in the required schema but not in the current schema", old.describe(r.declaration), r.ID)
 		}
 	}
 	if len(old.DerivedAddedSince(s)) > 0 {
-		return schemaErrorf(`a derived metric has another "sum" or "over"`)
+		return schemaErrorf(`a derived metric has different "sum" or "over" edge types in the required and current schemas`)
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, err
 	case sp.byName[renamedFrom] != 0:
 		current = renamedFrom
 	case renamedFrom != "" && !sp.initial:
-		return "", schemaErrorf("%s.renamed_from: the current schema has no %q; correct the name or remove renamed_from", path, renamedFrom)
+		return "", schemaErrorf("%s.renamed_from: the current schema has no type or metric named %q; correct the name or remove renamed_from", path, renamedFrom)
 	case current == "":
 		return "", nil
 	}
@@ -95,7 +95,7 @@ func (sp *idSpace) allocate(path string, requested uint32) (uint32, error) {
 			return id, nil
 		}
 	}
-	return 0, schemaErrorf("%s: all %d IDs have been used, and dropped IDs cannot be reused", path, sp.limit)
+	return 0, schemaErrorf("%s: cannot assign a numeric ID to this type or metric: all %d IDs have been used, and the IDs of dropped ones cannot be reused", path, sp.limit)
 }
 
 // assign returns the existing ID of a vertex type or metric, or allocates an ID if it is new.
@@ -243,7 +243,7 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 			continue
 		}
 		if old.Derived != (m.Derived != nil) {
-			return schemaErrorf("%s: cannot switch between stored and derived; add a new metric instead", path)
+			return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead", path)
 		}
 		recompute := false
 		for _, d := range s.derived {
@@ -253,7 +253,7 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 			if sum, over := keptEdges[d.Sum], keptEdges[d.Over]; sum == "" || over == "" {
 				recompute = true
 			} else if *m.Derived != (derivedDoc{sum, over}) {
-				return schemaErrorf(`%s: a derived metric must keep its "sum" and "over"; add a new metric instead`, path)
+				return schemaErrorf(`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`, path)
 			}
 		}
 		// The metric's stored values count edges of a type that is being dropped. Giving the metric a

@@ -87,7 +87,7 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 		return err
 	}
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
-		return fmt.Errorf("%w: %s: the name or id %d is already in use; both must be unique", ErrSchema, path, v.ID)
+		return fmt.Errorf("%w: %s: the name or id %d is already in use by another vertex type; both must be unique", ErrSchema, path, v.ID)
 	}
 	if v.IDs != "" && v.IDs != "dense" && v.IDs != "sparse" && v.IDs != "string" {
 		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: dense, sparse, string)", ErrSchema, path, v.IDs)
@@ -116,7 +116,7 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 	}
 	for _, o := range d.Metrics {
 		if o.Name == m.Name || o.ID == Metric(m.ID) {
-			return nil, fmt.Errorf("%w: %s: the name or id %d is already in use; both must be unique", ErrSchema, path, m.ID)
+			return nil, fmt.Errorf("%w: %s: the name or id %d is already in use by another metric of this vertex type; both must be unique", ErrSchema, path, m.ID)
 		}
 	}
 	md := &MetricDef{ID: Metric(m.ID), Name: m.Name, Min: math.MinInt64, Max: math.MaxInt64, Derived: m.Derived != nil}
@@ -142,7 +142,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 	case !ok:
 		return schemaErrorf("%s.from: unknown vertex type %q; declare it under vertices", path, e.From)
 	case len(e.ID) != len(e.To):
-		return schemaErrorf("%s.id: needs one ID for each destination type", path)
+		return schemaErrorf("%s.id: got %d numeric edge type IDs, want %d (one for each destination type listed in \"to\")", path, len(e.ID), len(e.To))
 	case e.Symmetric && (len(e.To) > 1 || e.To[0] != e.From):
 		return schemaErrorf(`%s: a symmetric edge type needs the same vertex type in "from" and "to"`, path)
 	case e.Symmetric && e.MaxOutDegree != 0:
@@ -162,7 +162,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		case s.edgeByInverse[e.Name] != nil:
 			return schemaErrorf("edges[%s].inverse: %q is already the name of an edge type", s.edgeByInverse[e.Name].Name, e.Name)
 		case s.edgeByName[e.Name] != nil || s.edgeByID[id] != nil:
-			return schemaErrorf("%s: the name or id %d is already in use; both must be unique", path, id)
+			return schemaErrorf("%s: the name or id %d is already in use by another edge type; both must be unique", path, id)
 		}
 		variants[i] = &EdgeTypeDef{
 			ID: id, Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric,
@@ -206,7 +206,7 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 		}
 	}
 	if over.From != VertexType(v.ID) || len(s.derived) == before {
-		return schemaErrorf(`%s: the "over" edge type must start at %s and share a destination type with "sum"`, path, v.Name)
+		return schemaErrorf(`%s: the "over" edge type must have "from: %s" and share a destination type with the "sum" edge type`, path, v.Name)
 	}
 	return nil
 }

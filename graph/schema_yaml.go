@@ -106,7 +106,7 @@ func (c shapeChecker) check(n *yaml.Node, t reflect.Type, path string) error {
 	case t.Kind() == reflect.Bool:
 		return shapeError(n, path, "must be true or false")
 	}
-	return shapeError(n, path, "must be a single name")
+	return shapeError(n, path, "must be a single name, not a list or mapping")
 }
 
 func (c shapeChecker) checkList(n *yaml.Node, element reflect.Type, path string) error {

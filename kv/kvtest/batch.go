@@ -40,7 +40,7 @@ func testBatch(t *testing.T, open New) {
 			must(t, b.Set(a, make([]byte, 1000)))
 			must(t, b.Delete(a))
 			if b.Count() != 2 || b.Len() < before+1000 {
-				t.Errorf("after Set and Delete: Count = %d, Len = %d; want 2 and at least 1000", b.Count(), b.Len())
+				t.Errorf("batch after Set and Delete: got Count = %d and Len = %d, want Count = 2 and Len >= %d", b.Count(), b.Len(), before+1000)
 			}
 			must(t, b.Close())
 		},
@@ -100,7 +100,7 @@ func batchMisuse(t *testing.T, s kv.Store) {
 	wantErr(t, "merge of a value", b.Merge(a, []byte("value")), kv.ErrNotOperand)
 	wantErr(t, "merge of an empty operand", b.Merge(a, nil), kv.ErrNotOperand)
 	if b.Count() != 1 {
-		t.Errorf("Count after rejected writes = %d, want 1", b.Count())
+		t.Errorf("Batch.Count() = %d, want 1 (rejected writes must not be counted)", b.Count())
 	}
 	must(t, b.Commit(kv.NoSync))
 	wantErr(t, "second commit", b.Commit(kv.NoSync), kv.ErrCommitted)
@@ -114,6 +114,6 @@ func batchMisuse(t *testing.T, s kv.Store) {
 		wantErr(t, what+" after close", err, kv.ErrClosed)
 	}
 	if v, err := s.Get(nil, a); err != nil || !bytes.Equal(v, a) {
-		t.Errorf("Get(a) after misusing the committed batch = %q, %v; want a, nil", v, err)
+		t.Errorf("Get(a) after rejected writes to an already committed batch: got (%q, %v), want (%q, nil)", v, err, a)
 	}
 }

@@ -41,7 +41,7 @@ func testIsolation(t *testing.T, open New) {
 			it, err := s.NewIter(kv.Span{})
 			must(t, err)
 			if !it.First() {
-				t.Fatal("First = false, want true")
+				t.Fatal("First() on a non-empty store = false, want true")
 			}
 			write(t, s, func(b kv.Batch) {
 				must(t, b.DeleteRange(kv.Span{}))
@@ -54,7 +54,7 @@ func testIsolation(t *testing.T, open New) {
 				got += string(it.Key())
 			}
 			if got != "abc" {
-				t.Errorf("iterator opened before the writes returned keys %q, want abc", got)
+				t.Errorf("iterator opened before the writes returned keys %q, want %q", got, "abc")
 			}
 			must(t, it.Close())
 			wantPairs(t, s, kv.Span{}, "bb=2")

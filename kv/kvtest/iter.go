@@ -49,7 +49,7 @@ func iterScript(t *testing.T, s kv.Store) {
 			got = append(got, iterStep(t, it, step))
 		}
 		if g := strings.Join(got, " "); g != script.want {
-			t.Errorf("iterator steps %s returned %s, want %s", script.steps, g, script.want)
+			t.Errorf("results of the iterator calls %q: got %q, want %q", script.steps, g, script.want)
 		}
 		must(t, it.Error())
 		must(t, it.Close())
@@ -76,10 +76,10 @@ func iterStep(t *testing.T, it kv.Iterator, step string) string {
 	case "seeklt":
 		ok = it.SeekLT([]byte(arg))
 	default:
-		t.Fatalf("unknown step %q", step)
+		t.Fatalf("unknown iterator call %q in the test script", step)
 	}
 	if ok != (it.Key() != nil) {
-		t.Errorf("%s returned %v with Key = %q, want true exactly when Key is non-nil", step, ok, it.Key())
+		t.Errorf("iterator call %q: got %v with key %q, want true with a non-nil key or false with a nil key", step, ok, it.Key())
 	}
 	if !ok {
 		return "."
@@ -126,13 +126,13 @@ func iterUnpositioned(t *testing.T, s kv.Store) {
 	it, err := s.NewIter(kv.Span{})
 	must(t, err)
 	if it.Next() || it.Prev() || it.Key() != nil {
-		t.Error("a new iterator is already positioned")
+		t.Error("Next, Prev or Key on a new iterator: got a key, want none before the first seek")
 	}
 	if v, err := it.Value(); v != nil || err != nil {
 		t.Errorf("Value of an unpositioned iterator = %q, %v; want nil, nil", v, err)
 	}
 	if !it.First() {
-		t.Error("First = false, want true")
+		t.Error("First() on a non-empty store = false, want true")
 	}
 	must(t, it.Close())
 }
@@ -144,14 +144,17 @@ func iterOwnsBounds(t *testing.T, s kv.Store) {
 	must(t, err)
 	lower[0], upper[0] = 'z', 'z'
 	if !it.SeekGE(seek) {
-		t.Fatal("SeekGE(b) after overwriting the caller's bounds = false, want true")
+		t.Fatal("SeekGE(b) after the caller modified the slices passed to NewIter: got false, want true (NewIter must copy its bounds)")
 	}
 	seek[0] = 'z'
-	if string(it.Key()) != "b" || it.Next() {
-		t.Errorf("Key after overwriting the seek key = %q, want b and then the end of the span", it.Key())
+	if string(it.Key()) != "b" {
+		t.Errorf("Key() after the caller modified the slice passed to SeekGE: got %q, want %q", it.Key(), "b")
+	}
+	if it.Next() {
+		t.Errorf("Next() at the last key within the iterator's bounds: got true (key %q), want false", it.Key())
 	}
 	if !it.First() || string(it.Key()) != "a" {
-		t.Errorf("Key after First = %q, want a", it.Key())
+		t.Errorf("Key after First: got %q, want %q", it.Key(), "a")
 	}
 	must(t, it.Close())
 }
@@ -171,14 +174,14 @@ func iterManyKeys(t *testing.T, s kv.Store) {
 	i := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if string(it.Key()) != key(i) {
-			t.Fatalf("forward scan: key at index %d = %q, want k followed by that index", i, it.Key())
+			t.Fatalf("forward scan: key at index %d = %q, want %q", i, it.Key(), key(i))
 		}
 		i++
 	}
 	for ok := it.Last(); ok; ok = it.Prev() {
 		i--
 		if string(it.Key()) != key(i) {
-			t.Fatalf("reverse scan: key at index %d = %q, want k followed by that index", i, it.Key())
+			t.Fatalf("reverse scan: key at index %d = %q, want %q", i, it.Key(), key(i))
 		}
 	}
 	if i != 0 {

@@ -112,7 +112,7 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 		snaps, want = append(snaps, snap), append(want, get(t, snap, "a"))
 	}
 	if got := strings.Join(want, " "); got != "v0 v01 v012 <absent> v4 v45" {
-		t.Fatalf("snapshot values before Flush = %s, want v0 v01 v012 <absent> v4 v45", got)
+		t.Fatalf("values read from successive snapshots before Flush: got %q, want %q", got, "v0 v01 v012 <absent> v4 v45")
 	}
 	for range 2 {
 		must(t, s.Flush())
@@ -149,7 +149,7 @@ func mergeCorruptOperand(t *testing.T, s kv.Store) {
 		dst, err := s.Get([]byte("dst"), []byte(key))
 		wantErr(t, "get "+key, err, kv.ErrCorruption)
 		if string(dst) != "dst" {
-			t.Errorf("Get of a corrupt value returned %q, want dst unchanged", dst)
+			t.Errorf("Get of a corrupt value returned buffer %q, want %q (the caller's buffer, unchanged)", dst, "dst")
 		}
 	}
 	wantCorrupt("based")

@@ -40,7 +40,7 @@ func RandomOps(t *testing.T, open New, seed uint64, steps int) {
 	for range steps {
 		r.step()
 		if t.Failed() {
-			t.Fatalf("random operations diverged from the model with seed %d", seed)
+			t.Fatalf("the store differs from the reference model after random operations (seed %d)", seed)
 		}
 	}
 	r.compare(r.s, r.model)
@@ -173,7 +173,7 @@ func (r *randomRun) wantValue(what, key, got string, model map[string]string) {
 		want = absent
 	}
 	if got != want {
-		r.Errorf("%s %q = %q, want %q", what, key, got, want)
+		r.Errorf("%s of key %q: got %q, want %q", what, key, got, want)
 	}
 }
 

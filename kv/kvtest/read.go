@@ -16,7 +16,7 @@ func testRead(t *testing.T, open New) {
 			dst, err := s.Get([]byte("dst"), []byte("a"))
 			wantErr(t, "get", err, kv.ErrNotFound)
 			if string(dst) != "dst" {
-				t.Errorf("Get of an absent key returned %q, want dst unchanged", dst)
+				t.Errorf("Get of an absent key returned buffer %q, want %q (the caller's buffer, unchanged)", dst, "dst")
 			}
 		},
 		"GetAppendsToDst": func(t *testing.T, s kv.Store) {
@@ -24,7 +24,7 @@ func testRead(t *testing.T, open New) {
 			dst, err := s.Get([]byte("dst"), []byte("a"))
 			must(t, err)
 			if string(dst) != "dst1" {
-				t.Errorf("Get(dst, a) = %q, want dst1 (the value appended to dst)", dst)
+				t.Errorf("Get(dst, a) = %q, want %q (the value appended to the caller's buffer)", dst, "dst1")
 			}
 		},
 		"EmptyValue": func(t *testing.T, s kv.Store) {
@@ -50,7 +50,7 @@ func testRead(t *testing.T, open New) {
 			key := strings.Repeat("\xff", kv.MaxKeySize)
 			set(t, s, key, strings.Repeat("x", 1<<20))
 			if got := get(t, s, key); len(got) != 1<<20 {
-				t.Errorf("Get of the longest key returned %d bytes, want 1 MiB", len(got))
+				t.Errorf("Get of a maximum-length key returned a value of %d bytes, want 1 MiB", len(got))
 			}
 			write(t, s, func(b kv.Batch) { must(t, b.DeleteRange(kv.Span{})) })
 			wantGet(t, s, key, absent)
@@ -76,7 +76,7 @@ func testBinaryKeys(t *testing.T, s kv.Store) {
 	n := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if n >= len(keys) || string(it.Key()) != keys[n] {
-			t.Fatalf("scan: key at index %d = %q, want the written keys in byte order", n, it.Key())
+			t.Fatalf("scan: got key %q at index %d, want the key sequence %q", it.Key(), n, keys)
 		}
 		n++
 	}
@@ -144,7 +144,7 @@ func testDurable(t *testing.T, open New) {
 			dst, err := s.GetDurable([]byte("dst"), []byte("a"))
 			must(t, err)
 			if !bytes.Equal(dst, []byte("dst2")) {
-				t.Errorf("GetDurable(dst, a) = %q, want dst2 (the value appended to dst)", dst)
+				t.Errorf("GetDurable(dst, a) = %q, want %q (the value appended to the caller's buffer)", dst, "dst2")
 			}
 			if got := durable(t, s, "aa"); got != absent {
 				t.Errorf("GetDurable(aa) = %q, want the key to be absent", got)
@@ -159,7 +159,7 @@ func testDurable(t *testing.T, open New) {
 			})
 			must(t, s.Flush())
 			if a, b := durable(t, s, "a"), durable(t, s, "b"); a != "v12" || b != absent {
-				t.Errorf("GetDurable after flush: a = %q, b = %q; want v12 and absent", a, b)
+				t.Errorf("GetDurable after flush: got a = %q and b = %q, want a = %q and b = %q", a, b, "v12", absent)
 			}
 		},
 		"EmptyFlush": func(t *testing.T, s kv.Store) {

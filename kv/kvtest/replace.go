@@ -154,7 +154,7 @@ func replaceMerges(t *testing.T, s kv.Store) {
 	v, err := s.GetDurable(nil, []byte("m"))
 	must(t, err)
 	if string(v) != "v8" {
-		t.Errorf("GetDurable(m) after Replace = %q, want v8", v)
+		t.Errorf("GetDurable(m) after Replace = %q, want %q", v, "v8")
 	}
 }
 
@@ -193,7 +193,7 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 		}
 		must(t, it.Error())
 		if got != "acdlmz" {
-			t.Errorf("%s opened before Replace returned keys %q, want acdlmz", what, got)
+			t.Errorf("%s opened before Replace returned keys %q, want %q (the keys from before Replace)", what, got, "acdlmz")
 		}
 		must(t, it.Close())
 	}
@@ -262,7 +262,7 @@ func replaceRandom(t *testing.T, open New, seed uint64) {
 		}
 		r.compare(r.s, r.model)
 		if t.Failed() {
-			t.Fatalf("random replacements diverged from the model with seed %d", seed)
+			t.Fatalf("the store differs from the reference model after random Replace calls (seed %d)", seed)
 		}
 	}
 }
