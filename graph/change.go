@@ -20,8 +20,8 @@ const (
 	// SlotsMoved records that a shard split moved hash slots to a new shard. Later changes to those
 	// slots are in the new shard's change log.
 	SlotsMoved
-	// ListRepaired records that the inverse copy of an edge was corrected to match the forward copy.
-	// Earlier reads of the affected hash slot may have returned wrong data.
+	// ListRepaired records that the destination vertex's copy of an edge was corrected to match the
+	// source vertex's copy. Earlier reads of the affected hash slot may have returned wrong data.
 	ListRepaired
 )
 
@@ -69,8 +69,9 @@ type ChangeBounds struct {
 	Floor, Last uint64
 }
 
-// Covers returns ErrNotFresh if c refers to an edge type or metric that s does not declare. That can happen
-// briefly after a schema change, if the shard that logged c received the new schema before this node.
+// Covers checks that s declares the edge type or metric that c refers to, and returns ErrNotFresh
+// if not. The check can fail briefly after a schema change, because the shard that logged c may
+// receive the new schema before this node does.
 func (s *Schema) Covers(c *Change) error {
 	known := true
 	switch c.Kind {
@@ -110,8 +111,8 @@ type ChangesRequest struct {
 	Wait  time.Duration // how long to wait if there is no change yet
 }
 
-// ChangesNow is a special value of ChangesRequest.After. It requests a linearizable read of the
-// range of sequence numbers in the change log, and returns no rows.
+// ChangesNow is a special value of ChangesRequest.After that requests no rows. The response only
+// reports which sequence numbers the change log currently holds, based on a linearizable read.
 const ChangesNow = math.MaxUint64
 
 // MaxChangeBytes limits the size of ChangeRows. The last row may exceed the limit.
@@ -139,5 +140,5 @@ func (r *ChangeRows) Size() (n int) {
 	return n
 }
 
-// More reports whether the response reached its size limit, so that more rows may be available.
+// More reports whether the response reached its size limit, in which case more rows may be available.
 func (r *ChangeRows) More() bool { return r.Size() >= MaxChangeBytes }

@@ -36,8 +36,8 @@ type Increment struct {
 	Quota          *Quota // if non-nil, charged Delta when the increment is applied
 }
 
-// IncrResult is the result of one increment. If a bound prevented it, Changed is false and Value is
-// the current value.
+// IncrResult is the result of one increment. If the increment would have crossed the counter's
+// minimum or maximum, Changed is false and Value is the current value.
 type IncrResult struct {
 	Value   int64
 	Changed bool
@@ -59,10 +59,11 @@ type CounterEdit struct {
 // edit took effect.
 type EditResult struct {
 	counter.EditResult
-	// Pos is a sequence number in the shard's change log at which the edit is visible, or 0 if it is
-	// unknown.
+	// Pos is a sequence number in the shard's change log, or 0 if unknown. A replica that has reached
+	// Pos has applied the edit.
 	Pos uint64
-	// Timeline identifies the cluster history that Pos belongs to, or is 0 if unknown. A restore changes it.
+	// Timeline is the ID of the cluster history that Pos belongs to, or 0 if unknown. Restoring a
+	// backup starts a new history.
 	Timeline uint64
 	Err      error
 }

@@ -14,10 +14,11 @@ var (
 	// stopped waiting for the destination's shard to store the inverse edge. Delivery continues in the
 	// background, so the write does not need to be retried.
 	ErrInversePending = errors.New("the edge is durable, but its inverse is still pending")
-	// ErrBacklogged means that too many inverse edges are waiting for delivery to the destination
-	// shard.
+	// ErrBacklogged means that too many edge writes are waiting for delivery to the destination
+	// vertex's shard.
 	ErrBacklogged = errors.New("the destination shard is falling behind; nothing was changed")
-	// ErrOldTimeline means that a token was issued before a restore or by another cluster.
+	// ErrOldTimeline means that a token was issued by another cluster, or before this cluster was
+	// restored from a backup.
 	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
 	// ErrNotFresh means that a replica or node did not catch up in time. The request can be
 	// retried.
@@ -30,7 +31,7 @@ var (
 	ErrDerived = errors.New("metric is derived from edge counts and cannot be written")
 	// ErrRequestIDReused means that a request differs from an earlier one with the same ID.
 	ErrRequestIDReused = errors.New("request_id was already used with different arguments")
-	// ErrQuotaExceeded means that the quota of a write is used up. See LimitError.
+	// ErrQuotaExceeded means that a write would exceed the quota that it is charged to. See LimitError.
 	ErrQuotaExceeded = errors.New("the quota is used up; nothing was changed")
 	// ErrDegreeLimit means that the source of a new edge has reached max_out_degree. See LimitError.
 	ErrDegreeLimit = errors.New("the source vertex has too many edges; nothing was changed")
@@ -43,7 +44,8 @@ var (
 	ErrDeleting = errors.New("the vertex is being deleted; nothing was changed")
 	// ErrHidden means that the source or destination vertex of a new edge is hidden.
 	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
-	// ErrTooManyJobs means that a shard already runs the maximum number of vertex jobs.
+	// ErrTooManyJobs means that a shard is already deleting, hiding or unhiding the maximum number of
+	// vertices.
 	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden or unhidden")
 	// ErrTooManyReads means that a node has reached its limit of reads forwarded by other nodes.
 	ErrTooManyReads = errors.New("too many concurrent reads on the node that stores the data")
@@ -51,7 +53,8 @@ var (
 	ErrReplicaBehind = errors.New("the replica is catching up; try again")
 	// ErrSplitRejected means that a shard cannot be split as requested.
 	ErrSplitRejected = errors.New("the split was rejected; nothing was changed")
-	// ErrIDTooOld means that the timestamp inside a request ID precedes the deduplication window.
+	// ErrIDTooOld means that the timestamp inside a request ID is so old that the server can no
+	// longer detect whether the request is a duplicate.
 	ErrIDTooOld = errors.New("request_id is older than the 10-minute deduplication window; nothing was changed")
 	// ErrSnapshotExpired means that a backup snapshot was released after a timeout or a restart.
 	ErrSnapshotExpired = errors.New("the snapshot for this backup or export has expired; start again")
@@ -61,7 +64,7 @@ var (
 	ErrRestore = errors.New("the restore was rejected; nothing was changed")
 )
 
-// Errors of connections between nodes.
+// These errors report connection failures between nodes.
 var (
 	// ErrUnreachable means that a request was never sent.
 	ErrUnreachable = errors.New("node is unreachable; nothing was changed")

@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 )
 
-// FillKind selects the data to read for a fill, which is a read that populates one cache entry.
+// FillKind selects which data to read from a shard to populate a cache entry.
 type FillKind uint8
 
 // These are the kinds of data that can be read to populate a cache entry.
@@ -16,7 +16,7 @@ const (
 	FillPeers                      // a membership bitmap for a range of peer IDs
 )
 
-// Limits on cache fills.
+// These limits apply to fills, which are reads that populate cache entries.
 const (
 	MaxFills     = 1000    // fills per request
 	maxFillEdges = 1000    // edges per FillNewest
@@ -28,7 +28,7 @@ type FillRequest struct {
 	Kind        FillKind
 	List        ListKey // FillCounts uses only the vertex
 	MinPosition uint64  // the shard must have reached this position
-	// First and Span apply to FillPeers, and select the neighbor IDs in [First, First+Span). Span is a
+	// First and Span select the neighbor IDs in [First, First+Span) when Kind is FillPeers. Span is a
 	// multiple of 8. No data is returned if the list has fewer than MinPeers neighbors in that range.
 	First          uint64
 	Span, MinPeers uint64

@@ -15,7 +15,7 @@ type ReplicaHealth struct {
 	NotServing error
 	// Failed is true if the error in NotServing will not resolve by itself.
 	Failed bool
-	// SlowDisk describes a slow or stalled disk. It is empty otherwise.
+	// SlowDisk describes the problem if the disk is slow or stalled, and is empty otherwise.
 	SlowDisk string
 	// Stuck describes a queue of updates that this replica is failing to deliver to another shard, or
 	// is nil if there is none.
@@ -31,7 +31,7 @@ type StuckOutbox struct {
 	Err      error         // last delivery error; nil if no delivery has returned
 }
 
-// String describes the stream for operators.
+// String describes the stuck outbox for operators.
 func (s *StuckOutbox) String() string {
 	return fmt.Sprintf("the outbox to shard %d has been stuck for %v: %v", s.To, s.For.Round(time.Second),
 		cmp.Or(s.Err, errors.New("no response")))

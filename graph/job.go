@@ -38,8 +38,8 @@ type VertexJob struct {
 	Vertex    Vertex
 	State     VertexState
 	StartTime int64 // Unix microseconds
-	// Total is the number of edges when the job started, and Done is the number processed. Done can
-	// exceed Total, because edges can arrive while the job runs.
+	// Total is the number of edges that the vertex had when the job started, and Done is the number
+	// processed so far. Done can exceed Total, because edges can arrive while the job runs.
 	Total, Done uint64
 }
 
@@ -51,7 +51,7 @@ type Backfill struct {
 	Done   float64 // fraction of the shard's slots already backfilled, in [0, 1)
 }
 
-// PurgeProgress is a shard's progress in deleting the rows of dropped types.
+// PurgeProgress is a shard's progress in deleting the data of types that were dropped from the schema.
 type PurgeProgress struct {
 	Version uint64  // the shard has no rows of the types that were dropped up to this schema version
 	Done    float64 // fraction of the shard's slots from which later drops have been deleted

@@ -34,7 +34,8 @@ type ListKey struct {
 	Dir    Direction
 }
 
-// IsInverse reports whether l is a list of incoming edges, visible or hidden.
+// IsInverse reports whether l is a list of incoming edges, that is, whether its direction is In or
+// HiddenIn.
 func (l *ListKey) IsInverse() bool { return l.Dir == In || l.Dir == HiddenIn }
 
 // WithDir returns l with its direction set to d.
@@ -73,8 +74,8 @@ type ListQuery struct {
 	PageToken string
 	Skip      uint64
 	Window    Window
-	// PeerTypes, if not empty, selects the neighbor vertex types to return. Each type is stored in a
-	// separate list, and the query merges those lists, breaking ties by vertex type. PeerTypes may
+	// PeerTypes, if not empty, restricts the result to neighbors of these vertex types. The query
+	// merges one stored list per type, and orders otherwise equal edges by vertex type. PeerTypes may
 	// change between pages.
 	PeerTypes []VertexType
 }
@@ -117,8 +118,8 @@ type ListRun struct {
 	PeerTypes []VertexType
 	// More is true if a limit ended the read before the end of the list.
 	More bool
-	// Done reports whether this read was executed. A read is skipped once earlier reads in the same
-	// request have returned MaxRunEdges edges.
+	// Done is false if this read was skipped because earlier reads in the same request had already
+	// returned MaxRunEdges edges.
 	Done bool
 }
 

@@ -20,7 +20,7 @@ type Metadata struct {
 	clock    func() time.Time
 }
 
-// NewMetadata returns metadata without a schema. The clock is used to validate client timestamps.
+// NewMetadata returns a Metadata that has no schema yet. The clock is used to validate client timestamps.
 func NewMetadata(timeline uint64, o Owners, pageKey []byte, clock func() time.Time) *Metadata {
 	md := &Metadata{pageKey: pageKey, clock: clock}
 	md.timeline.Store(timeline)
@@ -45,8 +45,8 @@ func (md *Metadata) ObserveSchema(s *Schema) {
 // Every consistency token carries it, so that tokens from before the restore can be rejected.
 func (md *Metadata) Timeline() uint64 { return md.timeline.Load() }
 
-// ObserveTimeline updates the node's cluster history ID (see Timeline) if the given ID results from
-// a later backup restore.
+// ObserveTimeline sets the node's cluster history ID to timeline if that ID is newer. Each restore
+// from a backup creates a new ID.
 func (md *Metadata) ObserveTimeline(timeline uint64) {
 	for current := md.timeline.Load(); timeline != current && consistency.TimelineAfter(timeline, current); current = md.timeline.Load() {
 		if md.timeline.CompareAndSwap(current, timeline) {
@@ -94,20 +94,21 @@ func TimelineFrom(ctx context.Context) uint64 {
 type schemaVersionKey struct{}
 
 // WithSchemaVersion returns a context for writes whose type IDs come from the given schema version.
-// After a restore has replaced that schema, shard leaders reject them with ErrNotFresh. WithTimeline
-// is not enough, because a node can learn of the new timeline before it receives the new schema.
+// If a backup restore has replaced that schema, shard leaders reject the writes with ErrNotFresh.
+// WithTimeline alone does not catch all such writes, because a node can learn of a restore before
+// it receives the restored schema.
 func WithSchemaVersion(ctx context.Context, version uint64) context.Context {
 	return context.WithValue(ctx, schemaVersionKey{}, version)
 }
 
-// SchemaVersionFrom returns the version that WithSchemaVersion has set, or 0.
+// SchemaVersionFrom returns the schema version that WithSchemaVersion stored in ctx, or 0 if there is none.
 func SchemaVersionFrom(ctx context.Context) uint64 {
 	version, _ := ctx.Value(schemaVersionKey{}).(uint64)
 	return version
 }
 
-// RequireCurrentIDs returns the retryable ErrNotFresh if a restore has invalidated the timeline or
-// the schema version that ctx is bound to.
+// RequireCurrentIDs checks the values that WithTimeline and WithSchemaVersion stored in ctx. It
+// returns the retryable ErrNotFresh if a backup restore has made either one obsolete.
 func (md *Metadata) RequireCurrentIDs(ctx context.Context) error {
 	if s := md.Schema(); s != nil && s.ReplacedAt != 0 {
 		if version := SchemaVersionFrom(ctx); version != 0 && version < s.ReplacedAt {
@@ -120,7 +121,7 @@ func (md *Metadata) RequireCurrentIDs(ctx context.Context) error {
 	return nil
 }
 
-// Owners returns the latest known owners of all slots. The caller must not modify them.
+// Owners returns the latest slot-to-shard table that this node knows. The caller must not modify it.
 func (md *Metadata) Owners() Owners { return *md.owners.Load() }
 
 // ShardOf returns the shard that owns a slot, as far as this node knows.

@@ -26,7 +26,7 @@ func (d *ShardDescriptor) Fraction() float64 { return float64(int(d.Last)-int(d.
 // once shared.
 type Owners []ShardDescriptor
 
-// slotRange returns the slots of shard id in a new cluster with n shards.
+// slotRange returns the inclusive range of slots that the given shard owns in a new cluster with n shards.
 func slotRange(id, n uint32) (first, last Slot) {
 	return Slot((id*NumSlots + n - 1) / n), Slot(((id+1)*NumSlots+n-1)/n - 1)
 }
@@ -59,7 +59,8 @@ func (o Owners) OfShard(shard uint32) *ShardDescriptor {
 	return &o[i]
 }
 
-// Merge returns a copy of o updated with the newer descriptors, or o itself if none is newer.
+// Merge returns a copy of o updated with those descriptors that are newer than its own entries. If
+// none is newer, it returns o itself.
 func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 	if !o.OlderThan(descriptors) {
 		return o

@@ -120,8 +120,9 @@ func (md *Metadata) PageStart(q *ListQuery) (*PageCursor, error) {
 // PageToken returns the token for the page of q that starts after c.
 func (md *Metadata) PageToken(q *ListQuery, c PageCursor) string { return c.Encode(md.PageKey(), q) }
 
-// NextPageToken returns the page token that continues q after page, which must not be empty. first is the
-// consistency token that the query's first page returned, or "" if page is itself the first page.
+// NextPageToken returns the page token for the results of q that follow the given nonempty page.
+// The argument first is the consistency token returned with the query's initial page, or "" if this
+// is the initial page.
 func (md *Metadata) NextPageToken(q *ListQuery, page *ListPage, first string) string {
 	last := len(page.Edges) - 1
 	c := PageCursor{Time: page.Edges[last].Time, ID: page.Edges[last].Peer, Token: cmp.Or(first, page.Token)}

@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Quota sets a limit, per time period, on the edges added from one source vertex or on the
-// increments of one counter.
+// Quota limits how many edges one source vertex may add, or how much one counter may be
+// incremented, per time period.
 type Quota = counter.Quota
 
 // LimitError reports that a quota or the max_out_degree of an edge type rejected a write.
@@ -37,7 +37,8 @@ func (e *LimitError) Unwrap() error {
 	return ErrQuotaExceeded
 }
 
-// validateQuota checks the fields of q. field maps a field name to its path in the request.
+// validateQuota checks the fields of q. The field function returns a field's full path in the
+// request, for error messages.
 func validateQuota(field func(string) string, q *Quota) error {
 	switch {
 	case q.Name == "" || len(q.Name) > counter.MaxQuotaName:

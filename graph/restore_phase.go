@@ -8,9 +8,9 @@ package graph
 // switched, so clients never see a mix of old and new data. The shards' phases are enough to decide
 // whether an interrupted restore commits or aborts.
 //
-// A restore increments the epoch of the streams between shards, so that records sent before the
-// restore are rejected. It also changes the cluster history ID (timeline), which invalidates old
-// consistency tokens and cache entries.
+// A restore increments the epoch number on the updates that shards send to each other, so that
+// updates sent before the restore are rejected. It also changes the cluster history ID (timeline),
+// which invalidates old consistency tokens and cache entries.
 type RestorePhase byte
 
 // Restore phases, in order.

@@ -12,8 +12,8 @@ type Schema struct {
 	// Replaces is set if this schema comes from a backup and will replace the cluster's schema when
 	// the restore takes effect.
 	Replaces bool
-	// ReplacedAt is the version of the latest schema with Replaces set, or 0. The type IDs of earlier
-	// versions may have had another meaning.
+	// ReplacedAt is the schema version at which a backup restore last replaced the cluster's schema,
+	// or 0 if none has. In earlier versions, the same type IDs may refer to different types.
 	ReplacedAt uint64
 
 	vertices []*VertexTypeDef
@@ -41,8 +41,8 @@ type VertexTypeDef struct {
 	Metrics   []*MetricDef
 }
 
-// MetricDef defines a counter that every vertex of a type has. Its ID selects a field of the
-// vertex's counter row.
+// MetricDef defines a counter that every vertex of a type has. A vertex's counters are stored as
+// fields of one row, and ID identifies this counter's field.
 type MetricDef struct {
 	ID       Metric
 	Name     string
@@ -87,7 +87,7 @@ func (d *EdgeTypeDef) Variant(to VertexType) (*EdgeTypeDef, bool) {
 	return nil, false
 }
 
-// ForwardList returns the list that holds the forward edges of src.
+// ForwardList returns the key of the list that holds the outgoing edges of src.
 func (d *EdgeTypeDef) ForwardList(src uint64) ListKey {
 	return ListKey{Vertex: Vertex{d.From, src}, Type: d.ID, Dir: Out}
 }
@@ -102,8 +102,8 @@ func (d *EdgeTypeDef) InverseList(dst uint64) ListKey {
 	return l
 }
 
-// OppositeList takes the edge to peer in list l, and returns the list in which peer stores its own
-// copy of that edge.
+// OppositeList returns the key of the list that stores the other copy of an edge. Both endpoints
+// store the edge: l's vertex in l, and peer in the returned list.
 func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	switch l.Dir {
 	case In:
@@ -116,8 +116,8 @@ func (d *EdgeTypeDef) OppositeList(l ListKey, peer uint64) ListKey {
 	return d.InverseList(peer)
 }
 
-// Locate returns the list that stores the forward copy of the edge from src to dst, and the
-// neighbor ID under which it is stored. A symmetric edge belongs to the vertex with the lower ID.
+// Locate returns the source vertex's edge list and the neighbor ID to look up in that list to find the edge
+// from src to dst. For a symmetric edge, the vertex with the lower ID counts as the source.
 func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 	if d.Symmetric && src > dst {
 		src, dst = dst, src
@@ -125,10 +125,10 @@ func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 	return d.ForwardList(src), dst
 }
 
-// Derived defines a counter that is computed from edges. To compute it for a vertex, follow the vertex's edges of
-// type Over, and count the edges of type Sum that point to each destination. For example, likes_received counts
-// the "like" edges of the notes that a user "published". A note with several publishers counts fully for each.
-// A metric has one Derived for each destination type that the two edge types share.
+// Derived defines a counter that is computed from edges. For example, a user's likes_received
+// counts the "like" edges (Sum) that point to the notes that the user has "published" (Over). If a
+// note has several publishers, each gets all of its likes. A metric has one Derived for each vertex
+// type that both edge types can point to.
 type Derived struct {
 	Vertex VertexType
 	Metric Metric
@@ -159,7 +159,7 @@ func (s *Schema) VertexTypes() []*VertexTypeDef { return s.vertices }
 // HasVertexType reports whether the schema declares the vertex type.
 func (s *Schema) HasVertexType(t VertexType) bool { return s.vertexByID[t] != nil }
 
-// Dense reports whether the vertex type is declared to have dense IDs.
+// Dense reports whether the vertex type is declared to have dense IDs, meaning nearly consecutive integers.
 func (s *Schema) Dense(t VertexType) bool {
 	d, ok := s.vertexByID[t]
 	return ok && d.Dense
@@ -171,7 +171,7 @@ func (s *Schema) StringIDs(t VertexType) bool {
 	return ok && d.StringIDs
 }
 
-// EdgeTypeByInverse is like EdgeType, but looks up the name of the edge type's reverse direction.
+// EdgeTypeByInverse is like EdgeType, but finds the edge type by the name of its reverse direction.
 func (s *Schema) EdgeTypeByInverse(name string) (*EdgeTypeDef, bool) {
 	d, ok := s.edgeByInverse[name]
 	return d, ok

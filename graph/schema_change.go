@@ -46,8 +46,7 @@ func (s *Schema) successor(file *Schema) (*Schema, error) {
 	return next, nil
 }
 
-// RenamesOrDrops reports whether the change from old to its next version s renames or drops a type
-// or metric.
+// RenamesOrDrops reports whether s renames or drops a type or metric of old, the previous schema version.
 func (s *Schema) RenamesOrDrops(old *Schema) bool { return len(s.retired) > len(old.retired) }
 
 // ChangesDefaultDestination reports whether any edge type's default (first) destination type
@@ -61,8 +60,8 @@ func (s *Schema) ChangesDefaultDestination(old *Schema) bool {
 }
 
 // SuccessorAtStartup is like Successor, but for the schema file that a node applies at every start.
-// That file may be stale, so it is rejected if it would drop anything or undo a rename or drop. The
-// error wraps ErrSchemaOutdated if every name in the file is a current or former name in s.
+// That file may be stale, so it is rejected if it would drop anything or undo a rename or drop. If
+// the rejected file uses only names that s has or once had, the error wraps ErrSchemaOutdated.
 func (s *Schema) SuccessorAtStartup(file *Schema) (*Schema, error) {
 	next, err := s.successor(file)
 	if err == nil && len(next.dropped) == len(s.dropped) && !s.revivedBy(next) {
@@ -113,7 +112,7 @@ func (doc *schemaDoc) hasRenamedFrom(name string) bool {
 	return slices.ContainsFunc(doc.Edges, func(e edgeDoc) bool { return e.RenamedFrom == name })
 }
 
-// revivedBy reports whether the next schema reuses a name that was renamed or dropped in s or earlier.
+// revivedBy reports whether next brings back a name that an earlier rename or drop removed from the schema.
 func (s *Schema) revivedBy(next *Schema) bool {
 	names := s.names()
 	return slices.ContainsFunc(next.declarations(), func(d declaration) bool {
@@ -142,8 +141,8 @@ func (s *Schema) Extends(old *Schema) error {
 	return nil
 }
 
-// sameMeaning reports whether the immutable settings of d are equal in s and old. Both schemas must
-// declare d.
+// sameMeaning reports whether the type or metric d has the same immutable settings in s and old.
+// Both schemas must declare d.
 func (s *Schema) sameMeaning(old *Schema, d declaration) bool {
 	switch d.Kind {
 	case kindEdge:
@@ -157,14 +156,14 @@ func (s *Schema) sameMeaning(old *Schema, d declaration) bool {
 	return s.StringIDs(VertexType(d.ID)) == old.StringIDs(VertexType(d.ID))
 }
 
-// replacementVersionGap is added to the version of a backup's schema when it replaces the cluster's schema.
-// The gap keeps that version higher than any that a schema change creates during the restore.
+// replacementVersionGap is how far the schema version jumps when a backup's schema replaces the cluster's.
+// The jump keeps the restored schema newer than any schema change made during the restore.
 const replacementVersionGap = 1000
 
-// PlanRestore returns two schemas for restoring a backup into a cluster with schema s: one to
-// install first, and one to send with the backup's rows. If neither s nor backup extends the other,
-// the second has Replaces set. Converting the rows to the type IDs of s is not an option, because a
-// row's slot depends on its type ID.
+// PlanRestore returns two schemas for restoring a backup into a cluster whose schema is s: before must be
+// installed first, and withRows is sent with the backup's rows. If neither s nor backup is a superset of
+// the other, withRows.Replaces is set, and the restore replaces the cluster's schema. The rows cannot be
+// converted to the type IDs of s instead, because changing a row's type ID would change its hash slot.
 func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 	restored := *backup
 	restored.Replaces, restored.ReplacedAt = false, s.ReplacedAt
@@ -177,8 +176,9 @@ func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 	}
 	restored.Version, restored.Replaces = max(s.Version, backup.Version)+replacementVersionGap, true
 	restored.ReplacedAt = restored.Version
-	// Record the names in s as former names, without IDs, so that SuccessorAtStartup recognizes a
-	// schema file from before the restore as outdated.
+	// Add the type and metric names of the replaced schema s, without their IDs, to the restored
+	// schema's list of former names. SuccessorAtStartup can then recognize a schema file from before
+	// the restore as outdated.
 	replaced := s.declarations()
 	for _, r := range s.retired {
 		replaced = append(replaced, r.declaration)
@@ -193,8 +193,8 @@ func (s *Schema) PlanRestore(backup *Schema) (before, withRows *Schema) {
 	return s, &restored
 }
 
-// Diff describes the changes from old to its next version s. Each line starts with "+" for an
-// addition, "~" for a modification or "-" for a drop.
+// Diff describes how s differs from old, the previous schema version. Each line starts with "+" for
+// an addition, "~" for a modification or "-" for a drop.
 func (s *Schema) Diff(old *Schema) (lines []string) {
 	oldNames := old.names()
 	recomputed := map[typeKey]bool{}
@@ -238,8 +238,9 @@ func settingIf(set bool, key string, value any) setting {
 	return setting{key, fmt.Sprint(value)}
 }
 
-// settings returns the options of d in s, for Diff. It refers to other types by their names in the
-// latest schema, so that renaming a type does not make every reference to it appear changed.
+// settings returns the options that the type or metric d has in s. An option that refers to another
+// type uses that type's name in latest, so that Diff does not report the option as changed when the
+// type was only renamed.
 func (s *Schema) settings(d declaration, latest *Schema) []setting {
 	switch d.Kind {
 	case kindEdge:

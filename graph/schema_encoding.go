@@ -151,7 +151,7 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 	return md
 }
 
-// idKind returns the value of the "ids" key, or "" for the default.
+// idKind returns the vertex type's "ids" setting as written in a schema file, or "" for the default.
 func (d *VertexTypeDef) idKind() string {
 	switch {
 	case d.Dense:

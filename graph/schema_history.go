@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// typeKey identifies a vertex type, a metric, or an edge type with one of its destination types.
+// typeKey identifies a vertex type, a metric, or an (edge type, destination type) pair.
 type typeKey struct {
 	namespace
 	ID uint32 `json:"id"`
@@ -15,8 +15,7 @@ func vertexKey(t VertexType) typeKey           { return typeKey{namespace{Kind: 
 func edgeKey(t EdgeType) typeKey               { return typeKey{namespace{Kind: kindEdge}, uint32(t)} }
 func metricKey(t VertexType, m Metric) typeKey { return typeKey{namespace{kindMetric, t}, uint32(m)} }
 
-// declaration is the ID and name of a vertex type, a metric, or an edge type with one of its
-// destination types.
+// declaration is the ID and name of a vertex type, a metric, or an (edge type, destination type) pair.
 type declaration struct {
 	typeKey
 	Name string     `json:"name"`
@@ -29,8 +28,9 @@ type retiredName struct {
 	declaration
 	Version uint64 `json:"version"` // the first schema version without the declaration
 	Dropped bool   `json:"dropped,omitempty"`
-	// Became is the new name as of Version, or "" after a drop. If an edge type lost only one of its
-	// destination types, Became is the name of the remaining edge type.
+	// Became is the name that the type or metric was renamed to, or "" if it was dropped. If only one
+	// destination type of an edge type was dropped, the edge type still exists, and Became is its
+	// name as of Version.
 	Became string `json:"became,omitempty"`
 }
 
@@ -104,12 +104,13 @@ func (s *Schema) VertexTypeDropped(t VertexType) bool { return s.hasDrops() && s
 // EdgeTypeDropped is like VertexTypeDropped, but for an edge type ID.
 func (s *Schema) EdgeTypeDropped(t EdgeType) bool { return s.hasDrops() && s.dropped[edgeKey(t)] }
 
-// MetricDropped is like VertexTypeDropped for a metric.
+// MetricDropped reports whether metric m of vertex type t was dropped from the schema. See
+// VertexTypeDropped.
 func (s *Schema) MetricDropped(t VertexType, m Metric) bool {
 	return s.hasDrops() && s.dropped[metricKey(t, m)]
 }
 
-// ChangeDropped reports whether c belongs to a dropped edge type or metric.
+// ChangeDropped reports whether c refers to an edge type or metric that was dropped from the schema.
 func (s *Schema) ChangeDropped(c *Change) bool {
 	if c.Kind == CounterChanged {
 		return s.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
@@ -127,8 +128,8 @@ func (s *Schema) DroppedSince(version uint64) (descriptions []string) {
 	return descriptions
 }
 
-// DroppedOnlyEdgesSince reports whether all drops after the given schema version, if any, were of
-// edge types.
+// DroppedOnlyEdgesSince reports whether nothing other than edge types was dropped after the given
+// schema version.
 func (s *Schema) DroppedOnlyEdgesSince(version uint64) bool {
 	return !slices.ContainsFunc(s.retired, func(r retiredName) bool { return r.Dropped && r.Version > version && r.Kind != kindEdge })
 }

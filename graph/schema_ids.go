@@ -18,8 +18,8 @@ const (
 	kindMetric = "metric"
 )
 
-// idSpace assigns IDs within one namespace of a schema file. Declarations that exist in the current
-// schema keep their IDs, and new ones get unused IDs.
+// idSpace assigns IDs to a schema file's vertex types, to its edge types, or to the metrics of one
+// vertex type. Those that exist in the current schema keep their IDs, and new ones get unused IDs.
 type idSpace struct {
 	limit   uint32
 	initial bool // there is no current schema
@@ -45,9 +45,9 @@ func (s *Schema) newIDSpace(ns namespace, limit uint32) *idSpace {
 
 func (sp *idSpace) addCurrent(name string, id uint32) { sp.byName[name], sp.byID[id] = id, name }
 
-// match finds the existing declaration that corresponds to one in a schema file, and returns its
-// current name, or "" if there is none. It tries name, then renamedFrom, then id. The ID of a
-// dropped declaration never matches.
+// match looks up a schema file's type or metric in the current schema: first by name, then by
+// renamedFrom, then by id. It returns the current name, or "" if nothing matches. The ID of a
+// dropped type or metric never matches.
 func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, error) {
 	current := sp.byID[id]
 	switch {
@@ -135,8 +135,9 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	return next, nil
 }
 
-// assignVertexIDs returns the ID that each name matches. A type that switches between integer and
-// string IDs cannot keep its data. Its document gets a new ID, and recreated holds the matched one.
+// assignVertexIDs fills in the vertex type IDs in docs and returns them by name. A type that
+// switches between integer and string vertex IDs cannot keep its data, so it gets a new type ID in
+// docs. For such a type, both ids and recreated hold the old type ID.
 func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, recreated map[VertexType]bool, err error) {
 	sp := s.newIDSpace(namespace{Kind: kindVertex}, MaxTypeID)
 	for _, v := range s.vertices {
@@ -162,8 +163,8 @@ func (s *Schema) assignVertexIDs(docs []vertexDoc) (ids map[string]VertexType, r
 	return ids, recreated, nil
 }
 
-// assignEdgeIDs fills in the edge type IDs in docs. The result maps each ID of s that remains in
-// use to its name in docs.
+// assignEdgeIDs fills in the edge type IDs in docs. For each edge type of s that docs keeps, the
+// result maps the type's ID to its name in docs.
 func (s *Schema) assignEdgeIDs(
 	docs []edgeDoc, vertexIDs map[string]VertexType, recreated map[VertexType]bool,
 ) (kept map[EdgeType]string, err error) {
@@ -191,8 +192,8 @@ func (s *Schema) assignEdgeIDs(
 			return nil, err
 		}
 	}
-	// Assign IDs to the first destination type of every edge type, then to the second, and so on.
-	// Appending a destination type then does not renumber other edge types.
+	// An edge type has one ID per destination type. Assign every edge type its first ID, then its
+	// second, and so on, so that appending a destination type does not renumber other edge types.
 	for n := range maxDestinations {
 		for i, e := range docs {
 			if n >= len(e.To) {
@@ -256,8 +257,8 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 				return schemaErrorf(`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`, path)
 			}
 		}
-		// The metric's stored values count edges of a type that is being dropped. Giving the metric a
-		// new ID discards those values and recomputes them.
+		// The metric is derived from an edge type that is being dropped, so its stored values are
+		// obsolete. Giving the metric a new ID causes them to be discarded and recomputed.
 		if recompute {
 			if m.ID, err = sp.allocate(path, 0); err != nil {
 				return err

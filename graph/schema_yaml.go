@@ -14,7 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// oneOrMore is a list that is written as a plain value if it has one element.
+// oneOrMore is a list that is serialized as a scalar if it has exactly one element.
 type oneOrMore[T any] []T
 
 func (l oneOrMore[T]) plain() any {

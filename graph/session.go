@@ -2,15 +2,15 @@ package graph
 
 import "github.com/lianadb/liana/graph/consistency"
 
-// Session provides read-your-writes consistency for protocols whose clients do not pass consistency
-// tokens. It remembers the latest change sequence number (position) that a connection has seen for
-// each slot. Unlike a Token, it has room for every slot. It is not safe for concurrent use.
+// Session provides read-your-writes consistency for protocols whose clients do not pass consistency tokens.
+// For each hash slot, it remembers the latest change sequence number that a connection has seen. Unlike a
+// Token, a Session has no limit on the number of slots that it tracks. It is not safe for concurrent use.
 type Session struct {
 	timeline uint64
 	sparse   map[Slot]uint64
 	dense    *[NumSlots]uint64 // replaces the sparse map once that holds denseThreshold slots
-	// rest holds the parts of merged tokens other than per-slot sequence numbers. Its Timeline and
-	// Seen are unused.
+	// rest accumulates the tokens passed to Join, except for their Timeline and Seen fields, which
+	// the session stores separately.
 	rest Token
 }
 
@@ -19,15 +19,15 @@ func NewSession(timeline uint64) *Session {
 	return &Session{timeline: timeline, sparse: map[Slot]uint64{}}
 }
 
-// ValidFor reports whether the session's cluster history ID equals timeline or results from a later
-// backup restore.
+// ValidFor reports whether the session's cluster history ID is at least as new as timeline. Each
+// restore from a backup creates a new ID.
 func (s *Session) ValidFor(timeline uint64) bool {
 	return s.timeline == timeline || consistency.TimelineAfter(s.timeline, timeline)
 }
 
-// advance resets the session if timeline, a cluster history ID, is from a later backup restore than
-// s.timeline. It reports whether the two are equal afterward. s.timeline can be the later one,
-// because a session can learn of a restore before its gateway does.
+// advance resets the session if the given cluster history ID is newer than the session's, which
+// means that a backup was restored. It reports whether the session now has that ID. The given ID
+// can also be older, because a session can learn of a restore before the node that serves it does.
 func (s *Session) advance(timeline uint64) bool {
 	if timeline != 0 && timeline != s.timeline && consistency.TimelineAfter(timeline, s.timeline) {
 		*s = *NewSession(timeline)
@@ -75,8 +75,9 @@ func (s *Session) position(slot Slot) uint64 {
 	return s.sparse[slot]
 }
 
-// ObserveRead records the sequence numbers in the token that a read returned. It ignores Token.Overflow:
-// losing entries from a read is harmless, because a session guarantees only read-your-writes.
+// ObserveRead records the sequence numbers in the token that a read returned. If some did not fit
+// in the token (Token.Overflow), they are ignored. That is safe because a session guarantees only
+// read-your-writes, not monotonic reads.
 func (s *Session) ObserveRead(text string) {
 	t, err := ParseToken(text)
 	if err != nil || t == nil || !s.advance(t.Timeline) {
@@ -115,7 +116,8 @@ func (s *Session) Token() string {
 	return t.Encode()
 }
 
-// TokenFor returns the token needed to read the given counters, or "" if none is needed.
+// TokenFor returns the consistency token that makes a read of the given counters see the session's
+// writes, or "" if no token is needed.
 func (s *Session) TokenFor(refs []CounterRef) string {
 	if s.dense == nil && len(s.sparse) == 0 && s.rest.IsEmpty() {
 		return ""

@@ -14,8 +14,8 @@ const MaxShards = NumSlots
 // Slot is a hash slot: 0 to NumSlots-1.
 type Slot = consistency.Slot
 
-// SlotOf returns the slot of a vertex: the top 12 bits of a hash of its type and ID. Stored keys
-// depend on it.
+// SlotOf returns the slot of a vertex: the top 12 bits of a hash of its type and ID. The hash must
+// not change, because stored keys contain the slot.
 func SlotOf(v Vertex) Slot { return Slot(v.hash() >> 52) }
 
 // typeStride is mixed into the vertex hash, so that vertices with the same ID but different types

@@ -35,17 +35,17 @@ func ValidateStringID(field, text string) error {
 // collisions between string IDs.
 const MaxProbes = 32
 
-// probeMask selects the hash bits that differ between the candidate internal IDs of a string ID.
-// The value with all of these bits set is reserved for StringID.Placeholder.
+// probeMask selects the hash bits that StringID.Probe varies to resolve collisions between string
+// IDs. The value with all of these bits set is reserved for StringID.Placeholder.
 const probeMask = 0xFFFF
 
 // Slot returns the hash slot of the vertex. The slot is the same whichever internal ID is assigned to s.
 func (s StringID) Slot() Slot { return Slot(s.Hash >> 52) }
 
-// Probe searches the candidate internal IDs of s by linear probing. It returns the vertex that is
-// assigned to s, or else the first free candidate, or s.Placeholder() if all are taken. The
-// assigned callback returns a vertex's string ID, or "" if it has none. The order of candidates is
-// part of the storage format.
+// Probe finds the vertex, and thus the internal integer ID, that is assigned to s. It resolves hash
+// collisions by linear probing. If s has no vertex, Probe returns the first free candidate, or
+// s.Placeholder() if all are taken. The assigned callback returns a vertex's string ID, or "" if
+// the vertex is free. The order of candidates is part of the storage format.
 func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found bool, err error) {
 	for i := range uint64(MaxProbes) {
 		v = vertexWithHash(s.Type, s.Hash&^probeMask|(s.Hash&probeMask+i)%probeMask)

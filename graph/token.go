@@ -13,7 +13,7 @@ type (
 	// SlotPosition pairs a slot with a sequence number in its shard's change log.
 	SlotPosition = consistency.SlotPosition
 	// PendingInverse identifies an edge write that may not have reached the destination vertex's
-	// shard yet. A read with the token must wait for it.
+	// shard yet. A read whose consistency token lists the write must wait for it to arrive.
 	PendingInverse = consistency.PendingInverse
 )
 
@@ -26,9 +26,9 @@ func ParseToken(text string) (*Token, error) {
 	return t, nil
 }
 
-// MergeTokens returns a consistency token that combines the requirements of all the given tokens.
-// It returns ErrOldTimeline if they come from different timelines, such as before and after a
-// restore. The timeline argument is used only if all tokens are empty.
+// MergeTokens returns a consistency token that combines the requirements of all the given tokens. It
+// returns ErrOldTimeline if they have different cluster history IDs, for example because a backup was
+// restored between them. The timeline argument supplies that ID only if all tokens are empty.
 func MergeTokens(timeline uint64, texts []string) (string, error) {
 	if len(texts) == 1 {
 		return texts[0], nil

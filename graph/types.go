@@ -62,7 +62,7 @@ type Mutation struct {
 	RequestID string
 	Ordinal   uint32
 
-	// The server sets the remaining fields. They may differ between the attempts of a request.
+	// The server sets the remaining fields. Their values may change when a request is retried.
 	TimeAssigned bool        // Time comes from the leader's clock
 	DstState     VertexState // state of the destination according to the router
 }
@@ -89,7 +89,8 @@ const (
 	Failed                 // rejected without effect
 	Unknown                // the mutation may or may not have taken effect
 
-	// Only the state machine returns these. Clients see Failed with the corresponding error.
+	// The remaining outcomes are internal to the state machine. Clients see Failed with the
+	// corresponding error.
 	RejectedDeleting // reported to clients as ErrDeleting
 	RejectedHidden   // reported to clients as ErrHidden
 	RejectedQuota    // reported to clients as a LimitError
@@ -99,7 +100,8 @@ const (
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or
-// Unknown. Changed reports whether the forward edge changed, even if Outcome is InversePending.
+// Unknown. Changed reports whether the edge changed on the source vertex's shard, even if the
+// destination's shard has not stored the change yet (InversePending).
 type MutationResult struct {
 	Outcome Outcome
 	Changed bool

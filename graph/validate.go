@@ -18,7 +18,8 @@ func ValidateID(field string, id uint64) error {
 	return nil
 }
 
-// validateTime rejects implausible edge times. Both times are in Unix microseconds.
+// validateTime rejects an edge time t that is negative or too far in the future. Both t and now are
+// in Unix microseconds.
 func validateTime(field string, t, now int64) error {
 	if t < 0 || t > now+maxClockAhead {
 		return Invalidf(field, "microseconds since 1970, at most 5 minutes in the future, or 0 for now", "time %d is out of range", t)
@@ -49,7 +50,8 @@ func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	return nil
 }
 
-// normalizeMutation normalizes one mutation. field maps a field name to its path in the request.
+// normalizeMutation validates and normalizes one mutation. The field function returns a field's
+// full path in the request, for error messages.
 func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now int64) error {
 	def, ok := s.EdgeTypeByID(m.Type)
 	if !ok {
@@ -187,8 +189,8 @@ func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error 
 	return nil
 }
 
-// ValidateOverwrite checks the arguments for setting or deleting a counter. A past expiry time is
-// allowed with a request ID, because a retry must get the original result.
+// ValidateOverwrite checks the arguments for setting or deleting a counter. If requestID is set, expireAt
+// may be in the past, because the request may be a retry of one that succeeded before that time.
 func (md *Metadata) ValidateOverwrite(expireAt int64, requestID string) error {
 	if err := validateRequestID(requestID); err != nil {
 		return err
@@ -199,8 +201,8 @@ func (md *Metadata) ValidateOverwrite(expireAt int64, requestID string) error {
 	return nil
 }
 
-// ValidateEdits validates a batch of edits and reports whether it consists only of reads and
-// removals.
+// ValidateEdits validates a batch of counter edits. needsNoSpace is true if the batch consists only
+// of reads and removals, which need no free disk space.
 func (md *Metadata) ValidateEdits(es []CounterEdit) (needsNoSpace bool, err error) {
 	if err := ValidateBatchSize("edits", len(es)); err != nil {
 		return false, err

@@ -14,9 +14,9 @@ func (d *EdgeTypeDef) PeerType(dir Direction) VertexType {
 	return d.To
 }
 
-// Select returns the variants of d that a vertex of type owner can have in direction dir. An edge
-// type has one variant per destination type. If peer is not 0, the vertex at the other end must
-// have that type. The caller must not modify the result.
+// Select returns the definitions of this edge type, one per destination type, that apply to a
+// vertex of type owner in direction dir. If peer is not 0, it returns only those whose other
+// endpoint has vertex type peer. The caller must not modify the result.
 func (d *EdgeTypeDef) Select(owner VertexType, dir Direction, peer VertexType) []*EdgeTypeDef {
 	from, to := owner, peer
 	if dir == In {
@@ -82,7 +82,8 @@ func (s *Schema) SelectVariants(def *EdgeTypeDef, owner VertexType, dir Directio
 	}
 	hint := ""
 	if len(def.Select(owner, opposite, 0)) > 0 {
-		// The request may have used the inverse name, for which IN and OUT are swapped.
+		// The hint names neither IN nor OUT, because their meanings are swapped if the request used the
+		// edge type's inverse name.
 		hint = "; use the opposite direction"
 	}
 	return nil, Invalidf("vertex.type", s.VertexTypeNames(slices.Compact(PeerTypes(def.Variants(), opposite))),
@@ -98,8 +99,9 @@ func (s *Schema) VertexTypeNames(types []VertexType) string {
 	return strings.Join(names, ", ")
 }
 
-// VariantLabel returns the name of l's destination vertex type if l is an outgoing list and its
-// edge type allows several destination types. Otherwise l needs no label, and the result is "".
+// VariantLabel returns the name of l's destination vertex type, to distinguish l from the vertex's
+// other outgoing lists of the same edge type. It returns "" if l is an incoming list or the edge
+// type has only one destination type.
 func (s *Schema) VariantLabel(l ListKey) string {
 	if def, ok := s.EdgeTypeByID(l.Type); ok && !l.IsInverse() && len(def.Variants()) > 1 {
 		return s.VertexTypeName(def.To)

@@ -5,11 +5,13 @@ import (
 	"slices"
 )
 
-// balance brings each node's replica count into its target range [lo, hi]. It first moves replicas
-// off the nodes above the range, and then onto the nodes below it. No move takes a node out of its
-// range, so the plan needs only max(total excess, total deficit) moves. It needs more if the limit
-// on a shard's replicas per zone forces moves through a third node. That never happens within a
-// zone, because the fuller node always has a shard that the emptier node lacks.
+// balance brings each node's replica count into its target range [lo, hi]. It first moves replicas off the
+// nodes above the range, and then onto the nodes below it, without pushing any other node out of range.
+//
+// If all moves are direct, their number is max(total excess, total deficit). Balancing two nodes in
+// different zones takes an extra move through a third node if a direct move would put too many
+// replicas of a shard in one zone. Within a zone, a direct move is always possible, because the
+// fuller node has a shard that the emptier node lacks.
 func (l *layout) balance() {
 	l.setBands()
 	for l.unload() || l.fill() {
@@ -57,7 +59,8 @@ func (l *layout) unloadIndirectly(from int) bool {
 	return false
 }
 
-// fillIndirectly is the counterpart of unloadIndirectly for a node that needs replicas.
+// fillIndirectly increases a node's replica count with two moves through an intermediate node. See
+// unloadIndirectly.
 func (l *layout) fillIndirectly(to int) bool {
 	sources := l.bestPerZone(fullestFirst, hasSpare)
 	for via := range l.nodes {
@@ -73,8 +76,9 @@ func (l *layout) fillIndirectly(to int) bool {
 	return false
 }
 
-// bestPerZone returns up to two available nodes per zone: those with the lowest rank for which fits returns
-// true. The second node is a fallback in case the first already has a replica of the shard being moved.
+// bestPerZone returns up to two available nodes per zone that satisfy the fits predicate,
+// preferring a lower rank. The second node is a fallback in case the first already has a replica of
+// the shard being moved.
 func (l *layout) bestPerZone(rank func(*nodeLoad) int, fits func(*nodeLoad) bool) []int {
 	var all, best []int
 	for i := range l.nodes {
@@ -93,8 +97,9 @@ func (l *layout) bestPerZone(rank func(*nodeLoad) int, fits func(*nodeLoad) bool
 	return best
 }
 
-// fixWorstFirst repeatedly calls move for the available node for which the need function is
-// highest. It stops when every node either needs nothing or has had a move fail.
+// fixWorstFirst repeatedly calls move for the available node that is furthest from its target
+// replica count, as measured by the need function. It skips a node once move has failed for it, and
+// stops when no remaining node needs a move.
 func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) (moved bool) {
 	failed := make(map[int]bool)
 	for {
@@ -116,8 +121,9 @@ func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) 
 	}
 }
 
-// tryNodes calls try on each available node for which fits returns true, lowest rank first, until a call
-// succeeds. The first call almost always succeeds, so the other nodes are sorted only if it fails.
+// tryNodes calls the try function on each available node that satisfies the fits predicate, lowest
+// rank first, until a call succeeds. The first call almost always succeeds, so sorting the other
+// nodes is deferred until that call fails.
 func (l *layout) tryNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool, try func(i int) bool) bool {
 	first := -1
 	for i := range l.nodes {
@@ -149,8 +155,8 @@ func (l *layout) moveOne(from, to int) bool {
 	return true
 }
 
-// findMovable returns a shard that can move between two nodes, or -1. It prefers followers, because
-// moving a leader also requires a leadership transfer.
+// findMovable returns the index of a shard whose replica can move between the two nodes, or -1. It
+// prefers follower replicas, because moving a leader also requires a leadership transfer.
 func (l *layout) findMovable(from, to int) int {
 	shards := l.nodes[from].shards
 	if from == to || len(shards) == 0 || !l.nodes[from].available || !l.nodes[to].available {

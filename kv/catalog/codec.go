@@ -15,8 +15,8 @@ const maxVersion = 1<<62 - 1
 // the shard, so there cannot be more splits than slots.
 const maxGen = kv.NumSlots
 
-// encoder writes one message. A node ID is written in full once and by index afterward, because a
-// large map repeats each ID many times.
+// encoder writes one message. It writes each node ID in full the first time and as an index after
+// that, because a large cluster map repeats each ID many times.
 type encoder struct {
 	b       []byte
 	ids     map[string]uint64 // index of each node ID, starting at 1

@@ -10,15 +10,15 @@ import (
 
 // Errors returned by Map.Advance. Test for them with errors.Is.
 var (
-	// ErrWrongCluster means that the delta has a different cluster ID or data history ID
-	// (Map.Timeline) than the map.
+	// ErrWrongCluster means that a delta's ClusterID or Timeline differs from that of the map to
+	// which it is applied.
 	ErrWrongCluster = errors.New("the cluster map belongs to another cluster")
 	// ErrGap means that the delta starts from a version that the map has not reached. The caller
 	// should request a delta that starts from the map's current version.
 	ErrGap = errors.New("the cluster map update skips versions")
 )
 
-// formatVersion is the first byte of every row, command and delta.
+// formatVersion is the first byte of every stored catalog row, Raft command and encoded Delta.
 const formatVersion = 2
 
 // Delta holds the changes to a map since an earlier version, so that an edit does not require
@@ -26,8 +26,9 @@ const formatVersion = 2
 type Delta struct {
 	// Base is the version that the changes are relative to.
 	Base uint64
-	// Part has the map's header fields, plus the schema, keys, nodes and shards that changed after
-	// Base. Nodes and shards are never deleted from a map.
+	// Part is a partial cluster map. It always has the header fields, such as Version, but includes
+	// the schema, the API keys and each node and shard only if they changed after version Base.
+	// Deletions need no representation, because nodes and shards are never deleted from a map.
 	Part Map
 }
 
@@ -176,7 +177,8 @@ func (d Delta) Encode() []byte {
 	return e.b
 }
 
-// bootstrappingFlag is set in the encoded replication factor if Map.Bootstrapping is true.
+// bootstrappingFlag is the bit that encodes Map.Bootstrapping. It is packed into the same value as
+// the replication factor.
 const bootstrappingFlag = 8
 
 func (e *encoder) header(m *Map) {
@@ -241,8 +243,8 @@ func (d *decoder) nodes(out *Delta) {
 	}
 }
 
-// shards reads the shards of a delta. The catalog comes first if present, and the rest are in slot
-// order.
+// shards reads the shards of a delta. The catalog's own shard comes first if present, and the rest
+// are in slot order.
 func (d *decoder) shards(out *Delta) {
 	for n := d.uvarint(kv.NumSlots + 1); n > 0 && d.in.Err == nil; n-- {
 		s := d.shard()

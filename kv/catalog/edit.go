@@ -11,8 +11,8 @@ import (
 // Errors with which the catalog rejects an edit, leaving the map unchanged. Test for them with
 // errors.Is.
 var (
-	// ErrStale means that the edit's target changed after the expected version. Retry with a newer
-	// map.
+	// ErrStale means that the edited node, shard or setting changed after the map version on which
+	// the edit was based. Retry with a newer map.
 	ErrStale = errors.New("concurrent modification")
 	// ErrUninitialized means that the catalog has no map yet.
 	ErrUninitialized = errors.New("the cluster is not initialized")
@@ -27,7 +27,7 @@ var (
 	ErrRemoved = errors.New("the node was removed")
 )
 
-// AnyVersion is an expected version that disables conflict detection.
+// AnyVersion can be passed to EncodeCommand as the expected map version to disable conflict detection.
 const AnyVersion = math.MaxUint64
 
 // Edit is a change to one node, one shard or the cluster settings.
@@ -85,9 +85,9 @@ type Initialize struct {
 // caches if the catalog has lost the end of its Raft log. The edit has no effect if Map is not newer.
 type FastForward struct{ Map *Map }
 
-// RegisterNode adds a node or updates its addresses, roles, zone and feature level. It does not
-// change the node's state. A node below the cluster's feature level is rejected. Addresses need not
-// be unique, because restarted nodes can swap them.
+// RegisterNode adds a node or updates its addresses, roles, zone and feature level. It does not change
+// Node.State. A node whose feature level is lower than the cluster's is rejected. Addresses need not be
+// unique, because a restarted node can get an address that is still recorded for another node.
 type RegisterNode struct {
 	ID                 string
 	Incarnation        uint64 // identifies the data directory; 0 skips the check for a wiped node
@@ -104,8 +104,8 @@ type SetNodeState struct {
 	State NodeState
 }
 
-// SetReplicas overwrites a shard's replicas to match its Raft configuration. It is rejected during
-// a move.
+// SetReplicas overwrites a shard's replica list in the cluster map to match its Raft configuration.
+// The edit is rejected while a replica of the shard is moving.
 type SetReplicas struct {
 	Shard    uint32
 	Replicas []Replica
@@ -117,7 +117,8 @@ type SetReplicaID struct {
 	Node, ID string
 }
 
-// StartMove records the start of a replica move. To and Next, if set, must be active storage nodes.
+// StartMove records the start of a replica move. The target nodes To and Next, if set, must be
+// active storage nodes. See Move.
 type StartMove struct {
 	Shard          uint32
 	From, To, Next string
@@ -129,8 +130,8 @@ type FinishMove struct{ Shard uint32 }
 // CancelMove abandons a shard's move.
 type CancelMove struct{ Shard uint32 }
 
-// SetSchema replaces the schema. The caller must check that the new schema is a valid successor of
-// the schema in the map version that it passes to EncodeCommand.
+// SetSchema replaces the schema. The caller must check that the new schema is a valid change to the
+// current one, and must pass the map version that it checked against to EncodeCommand.
 type SetSchema struct{ Text []byte }
 
 // SetKeys replaces all API keys.
@@ -157,8 +158,8 @@ type FinishSplit struct {
 	New   uint32
 }
 
-// RaiseLevel raises the cluster's feature level. It is rejected if a node is below Level, and has
-// no effect if the cluster is already at or above it.
+// RaiseLevel raises the cluster's feature level to Level. The edit is rejected if any node does not
+// support Level, and has no effect if the cluster has already reached Level.
 type RaiseLevel struct{ Level uint32 }
 
 func (Initialize) kind() editKind     { return kindInitialize }
@@ -247,8 +248,9 @@ func EncodeCommand(expected uint64, edit Edit) ([]byte, error) {
 	return e.b, nil
 }
 
-// DecodeCommand decodes the output of EncodeCommand. Errors match kv.ErrCorruption. Decode commands
-// from other nodes before proposing them, because a malformed command stops every catalog replica.
+// DecodeCommand decodes the output of EncodeCommand. Errors match kv.ErrCorruption. Use it to
+// validate a command from another node before proposing the command, because applying a malformed
+// command stops every catalog replica.
 func DecodeCommand(b []byte) (expected uint64, edit Edit, err error) {
 	d := newDecoder(b)
 	kind := editKind(d.byte(math.MaxUint8))

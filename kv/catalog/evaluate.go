@@ -7,8 +7,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// This file defines the effect of each edit. It is part of the replicated state machine, so any
-// change in behavior must be gated on a feature level. Otherwise catalog replicas diverge.
+// This file defines the effect of each edit to the cluster map. It is part of the replicated state
+// machine, so new behavior must be enabled only once all nodes support it (see Map.Level).
+// Otherwise catalog replicas diverge during a rolling upgrade.
 
 func (c Initialize) targetVersion(*state) uint64 { return 0 }
 
@@ -133,7 +134,7 @@ func (w *state) cloneShard(id uint32) (Shard, error) {
 	return out, nil
 }
 
-// shardChange validates a modified shard and returns it as a change.
+// shardChange validates the modified shard s and returns a change that stores s in the cluster map.
 func (w *state) shardChange(s Shard) (change, error) {
 	s.Changed = w.m.Version
 	if err := w.m.validatePlacement(&s); err != nil {

@@ -72,7 +72,7 @@ func readBounded(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// Save writes m atomically and durably, unless it is no newer than the last map loaded or saved.
+// Save writes m atomically and durably if m is newer than the last map loaded or saved.
 func (f *File) Save(m *Map) error {
 	if m.Version <= f.version {
 		return nil
@@ -108,8 +108,8 @@ func writeAtomically(path string, b []byte) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// SaveUpdates saves each new map, at most once per interval, and a final time when ctx ends. It
-// passes errors to report and retries at the next update.
+// SaveUpdates saves each new cluster map, at most once per interval, and a final time when ctx
+// ends. If a save fails, it calls report with the error and tries again at the next update.
 func (f *File) SaveUpdates(ctx context.Context, maps *MapCache, interval time.Duration, report func(error)) {
 	for {
 		last := ctx.Err() != nil // Check this first, so that the final save sees the final map.

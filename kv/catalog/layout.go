@@ -22,15 +22,15 @@ type ClusterStatus struct {
 	LowDisk map[string]bool
 	// Leaders maps shard IDs to their leader nodes, if known.
 	Leaders map[uint32]string
-	// Blocked holds the shards that currently cannot add a replica, each with the reason. The planner
-	// skips them and cancels their pending additions, so that other shards can move.
+	// Blocked maps each shard that currently cannot add a replica to the reason. The planner skips
+	// these shards and cancels their unfinished replica additions, so that other shards can move.
 	Blocked map[uint32]string
 }
 
 func (s ClusterStatus) isReachable(node string) bool { return !s.Unreachable[node] && !s.Dead[node] }
 
-// layout is the placement that will result from all moves in progress and all steps planned so far.
-// It refers to nodes and shards by index.
+// layout is the assignment of replicas to nodes that will result once all current and planned moves
+// have finished. It refers to nodes and shards by index.
 type layout struct {
 	status        ClusterStatus
 	replication   int
@@ -39,8 +39,8 @@ type layout struct {
 	zones         []zone
 	maxPerZone    int         // replicas of one shard allowed in one zone
 	shards        []placement // in map order, followed by the catalog
-	// byUrgency lists the shards that are free to move, those with the fewest reachable replicas
-	// first. In a tie, the catalog shard comes first, because it is small and all moves depend on it.
+	// byUrgency lists the shards that are free to move, those with the fewest reachable replicas first. In a
+	// tie, the catalog shard comes first, because it is small and every move must be recorded in it.
 	byUrgency []int
 
 	plan Plan
@@ -215,9 +215,10 @@ func (l *layout) addStep(k, from, to int, reason Reason) {
 	l.plan.Steps = append(l.plan.Steps, s)
 }
 
-// targetReplicas returns the desired replica count of a shard that now has n replicas. If there are fewer
-// nodes than the replication factor, it rounds the node count down to an odd number, because one more
-// replica would tolerate no more failures. A shortage of nodes never makes the result less than n.
+// targetReplicas returns the desired replica count of a shard that now has n replicas. Normally
+// that is the replication factor. With too few nodes, it is the node count rounded down to an odd
+// number, because an even number of replicas adds no fault tolerance. A shortage of nodes never
+// causes existing replicas to be removed.
 func (l *layout) targetReplicas(n int) int {
 	target := l.replication
 	if target > l.eligibleNodes {
@@ -237,7 +238,8 @@ func (l *layout) countInZone(p *placement, zone, skip int) int {
 	return n
 }
 
-// isLeader reports whether node i leads p. If the leader is unknown, the first replica is assumed.
+// isLeader reports whether node i leads the shard that p describes. If the leader is unknown, the
+// first replica is assumed to lead.
 func (l *layout) isLeader(p *placement, i int) bool {
 	if leader, known := l.status.Leaders[p.shard.ID]; known {
 		return leader == l.nodes[i].node.ID
@@ -265,8 +267,8 @@ func (l *layout) setBands() {
 // share is a number of replicas to divide among a number of nodes.
 type share struct{ replicas, nodes int }
 
-// shares divides replicas among zones in proportion to their node counts. If a zone reaches its
-// capacity, the other zones share the excess.
+// shares divides replicas among zones in proportion to their node counts. If that gives a zone more
+// replicas than it may hold, the excess is divided among the other zones.
 func (l *layout) shares(total, shards int) []share {
 	shares := make([]share, len(l.zones))
 	eligible := l.eligibleNodes
@@ -288,7 +290,7 @@ func (l *layout) shares(total, shards int) []share {
 	return shares
 }
 
-// band returns the range of counts that is considered balanced when total is divided among n nodes.
+// band returns the range of per-node counts that is considered balanced when n nodes share the given total.
 func band(total, n int) (lo, hi int) {
 	down := func(a, b int) int { return a / b }
 	up := func(a, b int) int { return (a + b - 1) / b }
@@ -297,8 +299,9 @@ func band(total, n int) (lo, hi int) {
 	return lo, hi
 }
 
-// pickTarget returns the best node for another replica of shard k, or -1. It ignores the existing replica
-// on the node whose index is skip. If strict is false, it may exceed maxPerZone as a last resort.
+// pickTarget returns the best node for another replica of shard k, or -1. It ignores the existing
+// replica on the node whose index is skip. If strict is false, it may as a last resort choose a
+// zone that already has maxPerZone replicas of the shard.
 func (l *layout) pickTarget(k, skip int, strict bool) int {
 	p := &l.shards[k]
 	best, bestLegal, bestLoad, bestMix := -1, false, 0, uint64(0)

@@ -4,9 +4,9 @@ package catalog
 // and evens out the number of leaders per node with few transfers. Only active, reachable nodes are
 // chosen, and shards with no replica on such a node are omitted. The result is deterministic.
 //
-// Nodes that are low on disk space are normally not chosen. If a shard needs such a node for its
-// quorum, however, one of them is made the leader so that it can reject writes. As a follower, it
-// would keep replicating until its disk was full, and the shard would lose its quorum.
+// A node that is low on disk space is chosen only if the shard's quorum depends on such a node. As
+// the leader, the node can reject writes. As a follower, it would keep replicating until its disk
+// was full, and the shard would lose its quorum.
 func PreferredLeaders(m *Map, status ClusterStatus) map[uint32]string {
 	b := newLeaderBalancer(m, status)
 	b.balance()

@@ -29,8 +29,8 @@ type Machine struct {
 	maps    *MapCache
 	leading atomic.Bool
 
-	// Only Apply, WriteBatch, Publish and Restore use these fields, and they never run
-	// concurrently.
+	// Only Apply, WriteBatch, Publish and Restore use the following fields. Those methods never run
+	// concurrently, so no lock is needed.
 	state       *state
 	unpublished bool // state has changes that are not yet in the MapCache
 	failure     error
@@ -53,7 +53,7 @@ func NewMachine(store kv.Reader) (*Machine, error) {
 	return m, nil
 }
 
-// MapCache returns the cache that holds the last published map.
+// MapCache returns the cache through which readers get this replica's latest cluster map.
 func (m *Machine) MapCache() *MapCache { return m.maps }
 
 // IsLeader reports whether this replica is the leader and has applied an entry of its own term.
@@ -175,7 +175,8 @@ func (w *state) writeDirtyShards(b kv.Batch) error {
 	return nil
 }
 
-// load reads the map from its rows. It returns an uninitialized map if there is no header row.
+// load reads the cluster map from the store. It returns an uninitialized map if the store has no
+// header row.
 func load(r kv.Reader) (*Map, error) {
 	head, err := r.Get(nil, []byte(rowHeader))
 	if errors.Is(err, kv.ErrNotFound) {

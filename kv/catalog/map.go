@@ -39,23 +39,23 @@ type Map struct {
 	Timeline  uint64 // identifies the history of the data
 	PageKey   []byte // signs page tokens; a secret
 
-	// SettingsVersion is the version that last changed Replication or Schema.
+	// SettingsVersion is the map version at which Replication or Schema last changed.
 	SettingsVersion uint64
 	Replication     int    // desired replicas per shard, 1 to MaxReplication
 	Schema          []byte // opaque to this package
 
-	// Bootstrapping is set in the first map of a replicated cluster, and is cleared permanently once
-	// every shard and the catalog have Replication replicas. The flag is stored because replica counts
-	// alone cannot distinguish a new cluster from a recovered one, which also has too few replicas but
-	// must accept writes.
+	// Bootstrapping is true from the creation of a replicated cluster until every shard, including
+	// the catalog, first reaches the replication factor. The flag cannot be inferred from replica
+	// counts: a cluster also has too few replicas after disaster recovery, but unlike a new cluster
+	// it must accept writes.
 	Bootstrapping bool
 
-	// KeysVersion is the version that last changed Keys, or 0 if they were never set.
+	// KeysVersion is the map version at which Keys last changed, or 0 if Keys was never set.
 	KeysVersion uint64
 	Keys        []byte // hashed API keys; opaque to this package
 
-	// Level is the cluster's feature level. A binary of this level can decode all log entries and
-	// messages. It never decreases.
+	// Level is the cluster's feature level, which never decreases. A binary that supports this level
+	// can decode all of the cluster's log entries and messages.
 	Level uint32
 
 	Nodes   []Node  // ascending by ID
@@ -66,8 +66,8 @@ type Map struct {
 // Node describes a cluster member, which is one server process with its own data directory.
 type Node struct {
 	ID string
-	// Incarnation is a random number that identifies the data directory, or 0 if unknown. It
-	// detects a wiped node that reuses its ID.
+	// Incarnation is a random number that identifies the data directory, or 0 if unknown. It is used
+	// to detect a node that has lost its data and rejoins under the same node ID.
 	Incarnation uint64
 	PeerAddr    string // for other nodes
 	GRPCAddr    string // for clients
@@ -82,7 +82,7 @@ type Node struct {
 // NodeState is the administrative state of a node. The map does not record liveness.
 type NodeState byte
 
-// The values are stored and must not change.
+// These are the node states. Their values are persisted and must not change.
 const (
 	Active   NodeState = 1
 	Draining NodeState = 2 // replicas are being moved off the node
@@ -122,8 +122,8 @@ func (m *Map) LowestLevel() uint32 {
 type Shard struct {
 	ID          uint32
 	First, Last uint16
-	// Replicas lists the shard's replicas, without the effect of any move in progress. The first
-	// replica is the default leader.
+	// Replicas lists the shard's replicas. A replica move changes the list only when the move
+	// finishes. The first replica is the default leader.
 	Replicas []Replica
 	Moving   *Move
 	// Splitting is the split in progress, if any. The shard keeps all its slots until the split finishes.
@@ -146,8 +146,9 @@ type Move struct {
 	From, To string // IDs of the source and target nodes
 	ID       string // ID of the replica on To; empty until it is created
 	// Next, if not empty, is a second target node, used to grow a shard from one replica to three.
-	// The learners on To and Next both catch up before either is promoted, because a group of two
-	// voters tolerates no failure. FinishMove then starts another move with Next as its target.
+	// The learners on To and Next both catch up before either is promoted. This minimizes the time
+	// with two voters, when losing either would stop the shard. FinishMove then starts another move
+	// with Next as its target.
 	Next string
 }
 

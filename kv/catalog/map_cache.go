@@ -27,8 +27,8 @@ func (b *MapCache) Map() *Map {
 	return b.m
 }
 
-// NewerThan returns a channel that is closed at the next map update. If the map is already newer
-// than version, the channel is already closed.
+// NewerThan returns a channel that is closed at the next map update. If the cached map's version
+// already exceeds the given one, it returns a closed channel.
 func (b *MapCache) NewerThan(version uint64) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()

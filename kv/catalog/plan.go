@@ -16,8 +16,8 @@ type Plan struct {
 	Stuck []StuckShard
 }
 
-// Step is a planned replica move. From, To and Next have the same meaning as in Move. If Next is
-// set, the following step adds a replica on that node.
+// Step is a planned replica move. From, To and Next have the same meaning as in Move. If Next names
+// a node, the step after this one in the plan adds a replica there.
 type Step struct {
 	Shard          uint32
 	From, To, Next string
@@ -175,9 +175,9 @@ func (l *layout) pickSurplus(k int) int {
 	})
 }
 
-// spreadAcrossZones moves replicas of shard k out of zones that exceed maxPerZone. It treats all
-// dead and draining nodes as one zone. That does not affect the plan, because earlier steps have
-// already moved every replica that can be moved off those nodes.
+// spreadAcrossZones moves replicas of shard k out of zones that hold more than maxPerZone of them.
+// Dead and draining nodes all count as zone -1. That causes no extra moves, because the planner has
+// already moved every replica that it can off those nodes.
 func (l *layout) spreadAcrossZones(k int) {
 	p := &l.shards[k]
 	for p.allReachable {
@@ -198,7 +198,7 @@ func (l *layout) spreadAcrossZones(k int) {
 	}
 }
 
-// preferToMove reports whether the replica on node a is a better one to move than that on node b.
+// preferToMove reports whether it is better to move the shard's replica off node a than off node b.
 func (l *layout) preferToMove(p *placement, a, b int) bool {
 	if la, lb := l.isLeader(p, a), l.isLeader(p, b); la != lb {
 		return lb

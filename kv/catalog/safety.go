@@ -8,9 +8,9 @@ import (
 
 // Limits caps the number of concurrent replica moves. Zero means no limit.
 type Limits struct {
-	// PerNode limits the concurrent moves in which a node receives a replica or, as the shard's
-	// leader, sends the data. A move does not count against the node that gives up the replica, so
-	// this limit does not slow the evacuation of a dead or draining node.
+	// PerNode limits the concurrent replica moves for which one node sends or receives data. The
+	// sender is the shard's leader, not necessarily the node that loses the replica, so a dead or
+	// draining node does not become a bottleneck under this limit.
 	PerNode int
 	// Total limits the moves in the whole cluster.
 	Total int
@@ -47,7 +47,8 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 		for _, node := range participants(s, step.To, step.Next, status) {
 			full = full || limits.PerNode > 0 && load[node] >= limits.PerNode
 		}
-		// Mark the shard even if this step cannot start yet, so that its later steps do not run out of order.
+		// Mark the shard as considered even if this step cannot start yet, so that the shard's later
+		// steps do not start before this one.
 		considered[s.ID] = true
 		if !full {
 			take(s, step.To, step.Next)
@@ -180,8 +181,8 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 		ErrRejected, node, action, replicas, eligible, max(1, eligible-(eligible+1)%2))
 }
 
-// checkQuorums returns an error if a shard on the node lacks quorum. If removing is true, the
-// node's own vote does not count.
+// checkQuorums returns an error if any shard with a replica on the node lacks quorum. If removing
+// is true, that replica does not count toward the quorum.
 func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) error {
 	var lost []*Shard
 	for _, s := range shardsOn(m, node) {

@@ -67,7 +67,7 @@ func atomicBatches(t *testing.T, s kv.Store) {
 	wg.Wait()
 }
 
-// readBatchNumber returns the batch number that all keys in r have in common.
+// readBatchNumber checks that every key in r holds the same batch sequence number, and returns that number.
 func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 	it, err := r.NewIter(kv.Span{})
 	if err != nil {

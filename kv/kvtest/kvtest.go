@@ -67,7 +67,7 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-// write commits one batch, which fill populates.
+// write calls fill to populate a new batch, and then commits the batch.
 func write(t *testing.T, s kv.Store, fill func(kv.Batch)) {
 	t.Helper()
 	b := s.NewBatch()
@@ -76,7 +76,7 @@ func write(t *testing.T, s kv.Store, fill func(kv.Batch)) {
 	must(t, b.Close())
 }
 
-// set commits one batch. pairs alternates keys and values.
+// set writes the given alternating keys and values in one batch.
 func set(t *testing.T, s kv.Store, pairs ...string) {
 	t.Helper()
 	write(t, s, func(b kv.Batch) {
@@ -140,8 +140,9 @@ func wantPairs(t *testing.T, r kv.Reader, span kv.Span, want string) {
 	}
 }
 
-// Merger returns a merge operator for tests. Values start with 'v' and operands with 'o'. Applying an
-// operand appends its bytes after the 'o' to the value. An operand that contains '!' is treated as corrupt.
+// Merger returns a merge operator for tests. Values start with 'v' and operands with 'o'. Merging
+// appends the operand without its prefix, so "va" and "ob" merge to "vab". An operand that contains
+// '!' is treated as corrupt.
 func Merger() *kv.Merger {
 	join := func(kind byte, base []byte, operands [][]byte) ([]byte, error) {
 		out := append([]byte{kind}, base...)

@@ -47,7 +47,8 @@ func span(lower, upper string) kv.Span {
 	return s
 }
 
-// replace replaces the spans in parts using Store.Replace. pairs holds alternating keys and values to write.
+// replace calls Store.Replace to replace the content of the given key spans. The pairs argument
+// holds the new content as alternating keys and values.
 func replace(t *testing.T, s kv.Store, parts kv.SpanSet, rows []kv.Row, pairs ...string) error {
 	t.Helper()
 	r, err := s.Replace(parts)
@@ -242,8 +243,8 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 	}
 }
 
-// replaceRandom mixes random replacements with the operations of RandomOps. It takes no snapshots,
-// because replaced keys may disappear from them.
+// replaceRandom mixes random Store.Replace calls with the operations of RandomOps. It takes no
+// snapshots, because Replace may remove keys from an open snapshot.
 func replaceRandom(t *testing.T, open New, seed uint64) {
 	r := &randomRun{T: t, rng: rand.New(rand.NewPCG(seed, 2)), s: open(t, Merger()), model: map[string]string{}}
 	defer func() { must(t, r.s.Close()) }()

@@ -33,10 +33,10 @@ const (
 	clockJumpSamples = 3
 )
 
-// leaderClock assigns timestamps to the Raft log entries of one term. The clock starts at the
-// median wall time of a majority of the voters and advances with the local monotonic clock. It is
-// resynchronized with the voters once per minute. If it is ahead of their wall time, it runs at
-// half speed until they catch up, so it never stops or runs backward. All times are in µs.
+// leaderClock assigns timestamps to the Raft log entries of one term. The clock starts at the median of the
+// voters' wall clocks, sampled from at least a majority, and advances with the local monotonic clock. It is
+// resynchronized with the voters once per minute. It never stops or runs backward: if it is ahead of the
+// voters' clocks, it runs at half speed until they catch up. All times are in µs.
 type leaderClock struct {
 	read   Clock // only the monotonic reading is used
 	opened int64 // monotonic reading at the start of the term
@@ -70,11 +70,12 @@ func localOffset(read Clock) int64 {
 	return min(max(0, w.UnixMicro()), maxMicroseconds) - m.Microseconds()
 }
 
-// advanceTo ensures that future timestamps are not less than the given timestamp, which is already
-// in the Raft log.
+// advanceTo ensures that the clock never again returns a time before now, which is a timestamp from
+// an existing Raft log entry.
 func (c *leaderClock) advanceTo(now int64) { c.last = max(c.last, now) }
 
-// timestamp returns the wall time to record in the next entry and the time since the term started.
+// timestamp returns the two times to record in the next Raft entry: the wall time, and the time
+// elapsed since the term started.
 func (c *leaderClock) timestamp() (wall, inTerm int64) {
 	mono := c.now()
 	passed := max(0, mono-c.lastMono)
@@ -94,7 +95,8 @@ func (c *leaderClock) sampleDue() bool {
 	return true
 }
 
-// observe updates c.offset from a sample. A large change takes effect only after several samples agree.
+// observe records a new measurement of the offset between the voters' wall time and the local
+// monotonic clock. A large change takes effect only after several measurements agree.
 func (c *leaderClock) observe(offset int64) {
 	if distance(offset, c.offset) <= maxClockStep {
 		c.offset, c.jumpSamples = offset, 0
@@ -119,8 +121,9 @@ type clockSample struct {
 	err    error
 }
 
-// clockStragglerWait is how long sampling waits for the remaining voters after a majority has
-// responded. An unreachable voter delays each leader change by this much.
+// clockStragglerWait is how long a leader that is reading the voters' clocks waits for the
+// remaining voters after a majority has responded. Every new leader reads the clocks, so an
+// unreachable voter delays each leader change by this much.
 const clockStragglerWait = 20 * time.Millisecond
 
 // sampleClocks reads the wall clocks of at least a majority of the voters and returns their median, as an

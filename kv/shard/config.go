@@ -14,9 +14,9 @@ import (
 
 // NodeConfig holds the resources and settings that the shards of a node share.
 type NodeConfig struct {
-	// State holds the state of all shards. This package reserves the key prefix 0xFE in it. Log
-	// holds only the Raft logs. The caller opens both stores, calls Node.StateFlushed after each
-	// flush of State, and closes them after Node.Close.
+	// State stores the state machine data of all shards, and Log stores only their Raft logs. This
+	// package reserves the key prefix 0xFE in State. The caller must open both stores, call
+	// Node.StateFlushed after each flush of State, and close both stores after Node.Close.
 	State, Log kv.Store
 	// StablePath is the file for Raft terms and votes. It is created if it does not exist.
 	StablePath string
@@ -32,15 +32,15 @@ type NodeConfig struct {
 	Dial func(ctx context.Context, nodeID string) (net.Conn, error)
 	// Logger receives shard and Raft events. By default they are discarded.
 	Logger *slog.Logger
-	// Clock provides entry timestamps. The default is SystemClock.
+	// Clock provides the timestamps of Raft log entries. The default is SystemClock.
 	Clock Clock
 	// Heartbeat is Raft's heartbeat, election and lease timeout on a standalone node, where Dial is
 	// nil. Such a node's replicas become leaders one to two timeouts after they start. The default is
 	// 50 ms and the minimum 10 ms.
 	Heartbeat time.Duration
-	// PeerHeartbeat is used instead of Heartbeat if Dial is set, and must be at least Heartbeat.
-	// The default of 1 s tolerates GC and scheduler pauses. A leader whose process exits is
-	// replaced without waiting for this timeout.
+	// PeerHeartbeat is Raft's heartbeat, election and lease timeout on a node that can have peers
+	// (Dial is set). It must be at least Heartbeat. The default of 1 s tolerates GC and scheduler
+	// pauses. A leader whose process exits is replaced without waiting for this timeout.
 	PeerHeartbeat time.Duration
 	// OnFault is called once for each replica that fails. It runs on a goroutine of that shard and
 	// must not close the shard or the node.
@@ -59,8 +59,8 @@ type Limits struct {
 	MaxInflight int
 	// QueueCommands (default 32,768) and QueueBytes (default 64 MiB) limit the pending proposals of a shard.
 	QueueCommands, QueueBytes int
-	// LogBytes (default 256 MiB) is the combined size of the node's Raft logs at which the node
-	// flushes the state store, so that the logs can be truncated.
+	// LogBytes (default 256 MiB) is a threshold for the combined size of the node's Raft logs. When
+	// they reach it, the node flushes the state store so that the logs can be truncated.
 	LogBytes int64
 	// KeepEntries (default 1,024) and KeepBytes (default 16 MiB) limit the applied entries that each
 	// Raft log keeps for lagging followers. The last entry is always kept.
@@ -73,8 +73,9 @@ type Limits struct {
 	// TransferBytes limits the combined rate of outgoing snapshots, in bytes per second. By
 	// default, the rate is unlimited.
 	TransferBytes int64
-	// StoreTimeout (default 10 s) is how long a write of log entries, a term or a vote may take
-	// before the replica fails. The thresholds for detecting a slow disk are derived from it.
+	// StoreTimeout (default 10 s) limits how long a replica may take to persist log entries, a term
+	// or a vote. A slower write stops the replica with an error. The thresholds for detecting a slow
+	// disk are derived from this timeout.
 	StoreTimeout time.Duration
 }
 
@@ -128,9 +129,9 @@ func (c *NodeConfig) validate() error {
 	return nil
 }
 
-// raftTimeout returns Raft's heartbeat, election and lease timeout. The value depends on whether
-// the node can have peers, not on whether it has any now, because Raft cannot change its lease
-// timeout while it runs.
+// raftTimeout returns Raft's heartbeat, election and lease timeout. A node that can have peers uses
+// PeerHeartbeat even while it has none, because the lease timeout cannot be changed later when a
+// peer joins.
 func (c *NodeConfig) raftTimeout() time.Duration {
 	if c.Dial == nil {
 		return c.Heartbeat

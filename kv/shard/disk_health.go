@@ -11,8 +11,9 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 )
 
-// A replica waits slowDiskCooldown*Limits.StoreTimeout between leadership transfers caused by a
-// slow disk. This keeps leadership from circulating when all disks are slow.
+// slowDiskCooldown is the minimum time, in multiples of Limits.StoreTimeout, between leadership
+// transfers that a replica starts because its disk is slow. It keeps leadership from moving
+// constantly when all disks are slow.
 const slowDiskCooldown = 30
 
 // diskTransfers tracks the leadership transfers that a replica started because its disk was unhealthy.
@@ -54,7 +55,7 @@ func (n *Node) watchDisk() {
 	}
 }
 
-// DiskProblem describes why the disk is considered slow or stalled. It returns "" if it is healthy.
+// DiskProblem describes why the disk is considered slow or stalled, or returns "" if the disk is healthy.
 func (n *Node) DiskProblem() string {
 	problem, _ := n.diskProblem.Load().(string)
 	return problem

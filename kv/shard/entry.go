@@ -29,9 +29,9 @@ const (
 // logEntry is the decoded payload of a Raft command entry.
 type logEntry struct {
 	kind entryKind
-	// term is the Raft term in which the entry's timestamps were assigned. If the replica loses and
-	// regains leadership, it may append the entry in a later term. inTerm is then invalid, because it
-	// was measured from the start of the earlier term.
+	// term is the Raft term in which the entry's timestamps were assigned. It differs from the term
+	// in which the entry was appended if the replica lost and regained leadership in between. The
+	// inTerm field is then invalid, because it counts from the start of the earlier term.
 	term     uint64
 	wall     int64 // log time, in µs since the Unix epoch
 	inTerm   int64 // µs since the leader started its term

@@ -34,13 +34,13 @@ var (
 	// ErrRunning means that the replica is running, or was closed but is still blocked in a store
 	// call.
 	ErrRunning = errors.New("the replica is still running")
-	// ErrForeignStore means that the state, log and stable stores do not all belong to the same
-	// node.
+	// ErrForeignStore means that the state store, the Raft log store and Raft's stable store do not
+	// all belong to the same node.
 	ErrForeignStore = errors.New("store does not belong to this node")
 	// ErrLogLost means that entries are missing from the log. The replica must not vote again.
 	ErrLogLost = errors.New("the Raft log has lost entries")
-	// ErrStableCorrupt means that the stable store is unreadable. Such errors also match
-	// kv.ErrCorruption.
+	// ErrStableCorrupt means that the file that stores Raft terms and votes is unreadable. Such
+	// errors also match kv.ErrCorruption.
 	ErrStableCorrupt = stablestore.ErrCorrupt
 	// ErrNoReplica means that Config.Join is set but this node has no such replica. A replica that
 	// lost its data must rejoin under a new ID.

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// freshness bounds the staleness of a follower. The time since the last heartbeat would
-// underestimate the staleness, because heartbeats also reach a follower that is far behind.
-// Heartbeats therefore carry the leader's applied index. Once the follower has applied that index,
-// it has every write that was acknowledged before the leader read the index.
+// freshness tracks how stale a follower's data may be. Each heartbeat carries the leader's applied
+// index. Once the follower has applied that index, it has every write that was acknowledged before
+// the leader prepared the heartbeat. Receiving a heartbeat is not enough, because heartbeats also
+// reach a follower that is far behind.
 type freshness struct {
 	since atomic.Pointer[time.Time] // all writes acknowledged before this time are applied
 
@@ -25,9 +25,9 @@ type freshnessMark struct {
 	before  time.Time
 }
 
-// maxFreshnessMarks limits how many applied indexes from the leader's heartbeats a follower
-// remembers while it catches up to them. Dropping further indexes is safe, because the follower
-// then only appears staler than it is.
+// maxFreshnessMarks limits the freshnessMark values that a lagging follower keeps for Raft indexes
+// that it has not applied yet. Discarding a mark is safe, because it only makes the follower
+// overestimate its staleness.
 const maxFreshnessMarks = 64
 
 func (f *freshness) addMark(m freshnessMark) {
@@ -58,7 +58,7 @@ func (f *freshness) advance() {
 	}
 }
 
-// age returns an upper bound on the staleness of the state.
+// age returns an upper bound on how stale the follower's data is.
 func (f *freshness) age() time.Duration {
 	if t := f.since.Load(); t != nil {
 		return time.Since(*t)

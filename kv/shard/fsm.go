@@ -24,8 +24,8 @@ type writePolicy struct {
 	maxDeferred int // maximum number of entries that a DeferredWriter may leave unwritten
 }
 
-// maxDeferredEntries limits the Raft entries that are applied in memory but not yet written to the store.
-// The limit bounds the work of replaying those entries after a restart and of scanning them in MaySplit.
+// maxDeferredEntries limits the Raft entries that are applied in memory but whose effects are not yet in
+// the state store. A restart must replay those entries, and MaySplit must scan them for split commands.
 const maxDeferredEntries = 1024
 
 // fsm adapts a statemachine.Machine to raft.BatchingFSM. It stores configuration entries itself,
@@ -42,8 +42,8 @@ type fsm struct {
 	onInstall func(installedRow) error
 
 	mu sync.Mutex // held during calls to the machine
-	// applied identifies the last Raft entry applied in memory. It is never behind written, the
-	// last entry whose effects were written to the state store.
+	// applied identifies the last Raft entry applied in memory. It may be ahead of, but is never
+	// behind, the last entry whose effects were written to the state store.
 	applied   snapshot.Position
 	unwritten int // entries applied since the last write
 	isLeader  bool
@@ -56,14 +56,15 @@ type fsm struct {
 	appliedIndex atomic.Uint64 // copy of applied.Index that can be read without mu
 	freshness    freshness
 	entries      atomic.Uint64 // entries applied since startup
-	// installs and installsStarted count the snapshot installations that have finished and started.
+	// installs counts finished snapshot installations, and installsStarted counts started ones.
 	installs, installsStarted atomic.Uint64
 	receiver                  snapshot.Receiver
 	pins                      snapshot.Pins
 	wasSplit                  atomic.Bool
 }
 
-// applyResult is the value that Raft passes from ApplyBatch to the entry's future.
+// applyResult is the result of applying one entry. ApplyBatch returns it, and Raft delivers it to
+// the proposer through raft.ApplyFuture.
 type applyResult struct {
 	results []any
 	term    uint64
@@ -117,7 +118,8 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		return err
 	}
 	defer s.recoverPanic(&err)
-	// A configuration change is written immediately, because startup reads it from the store.
+	// Write Raft configuration changes to the state store immediately, because a restarting replica
+	// reads its configuration from there.
 	configChanged := false
 	for i, log := range logs {
 		if log.Index <= s.applied.Index {
@@ -225,8 +227,9 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 	return applyResult{results: results, term: log.Term, now: next.Now}, nil
 }
 
-// advanceClocks advances p.Now and p.Elapsed to the timestamps of e. Elapsed does not advance if e
-// was timestamped in another term, because e.inTerm counts from the start of that term.
+// advanceClocks advances p.Now and p.Elapsed to the timestamps of e. If e was timestamped in one
+// Raft term but appended in another, p.Elapsed does not advance, because e.inTerm counts from the
+// start of the wrong term.
 func advanceClocks(p *snapshot.Position, term uint64, e logEntry) {
 	p.Now = max(p.Now, e.wall)
 	switch {
@@ -237,8 +240,8 @@ func advanceClocks(p *snapshot.Position, term uint64, e logEntry) {
 	}
 }
 
-// writeBatch writes the machine's changes and the applied position in one unsynced batch. It then
-// makes the changes visible to readers.
+// writeBatch writes the state machine's changes and the position of the last applied Raft entry in
+// one unsynced batch. It then makes the changes visible to readers.
 func (s *fsm) writeBatch() error {
 	b := s.store.NewBatch()
 	defer b.Close()
@@ -249,9 +252,9 @@ func (s *fsm) writeBatch() error {
 		return fmt.Errorf("shard %v: record applied index %d: %w", ids.Shard(s.shard), s.applied.Index, err)
 	}
 	if s.installedAt != (installedRow{}) {
-		// An entry after the installed snapshot has been applied, so delete the record of the
-		// installation. If the record remained and the Raft log were later truncated, the next restart
-		// would wrongly conclude that the log conflicts with the snapshot, and would delete the log.
+		// The replica has moved past the snapshot that it installed, so delete the row that records the
+		// snapshot's index and term. A restart compares that row with the Raft log. If the log had been
+		// truncated past that index, the restart would see a conflict and delete the log.
 		if err := b.Delete(stateRowKey(stateInstalled, s.shard)); err != nil {
 			return fmt.Errorf("shard %v: snapshot installation record: %w", ids.Shard(s.shard), err)
 		}
@@ -279,7 +282,7 @@ func (s *fsm) commit(b kv.Batch) error {
 	return b.Commit(kv.NoSync)
 }
 
-// setLeader notifies the machine if the leadership has changed.
+// setLeader notifies the state machine if this replica has gained or lost leadership.
 func (s *fsm) setLeader(leading bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

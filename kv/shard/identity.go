@@ -21,8 +21,8 @@ const maxClusterID = 64
 
 const stableIdentityKey = "stamp"
 
-// loadIdentity returns the node identity that is recorded in the state, log and stable stores, or
-// creates one if all three are new. It writes the stable store last, so an identity there means
+// loadIdentity returns the node identity that is recorded in all three stores, or creates one if
+// the stores are new. A new identity is written to the stable store last, so finding it there means
 // that initialization has completed.
 func loadIdentity(state, log kv.Store, stable *stablestore.Store, wanted string) (identity, error) {
 	b, err := stable.Get([]byte(stableIdentityKey))

@@ -18,8 +18,8 @@ import (
 // keeps its state on disk.
 func (s *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
 
-// OpenSnapshot captures the stored state for sending to another replica, and protects later log
-// entries from truncation.
+// OpenSnapshot takes a snapshot of the stored state to send to another replica. It keeps the Raft log
+// entries after the snapshot from being truncated, because the recipient needs them to catch up.
 func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -37,7 +37,8 @@ func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 	return out, nil
 }
 
-// ReceiveSnapshot receives a snapshot for a later Restore. The replica keeps working meanwhile.
+// ReceiveSnapshot reads a snapshot from conn and keeps it for Restore to install later. The replica
+// keeps working during the transfer.
 func (s *fsm) ReceiveSnapshot(conn net.Conn, term func() uint64) error {
 	err := s.receiver.Receive(conn, s, term)
 	if errors.Is(err, snapshot.ErrUnknownRow) { // Every retry would fail in the same way.

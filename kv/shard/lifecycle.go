@@ -112,8 +112,8 @@ func (s *Shard) serve() error {
 	}
 }
 
-// restartRaft starts a new Raft instance. It is called after installing the snapshot at index has
-// discarded a conflicting local log.
+// restartRaft replaces the Raft instance with a new one. This is necessary when the local log was
+// discarded because it conflicted with an installed snapshot. index is the snapshot's index.
 func (s *Shard) restartRaft(index uint64) error {
 	old := s.raft()
 	// Let the old instance acknowledge the snapshot, or the leader would send it again.
@@ -142,8 +142,8 @@ func (s *Shard) transferBeforeClose() {
 	}
 }
 
-// waitForStalledApply waits for an apply that is stuck in the state store. If Raft were shut down
-// first, the futures queued behind that apply would never complete.
+// waitForStalledApply blocks while applying a log entry is stuck in a call to the state store. It
+// must run before Raft is shut down, or the futures of later entries would never complete.
 func (s *Shard) waitForStalledApply() {
 	idle := func() bool { return !s.fsm.timers.Apply.Running() || s.proposer.futures.Load() == 0 }
 	if !idle() {

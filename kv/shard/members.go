@@ -64,9 +64,9 @@ func (s *Shard) Progress(ctx context.Context) []Member {
 	return members
 }
 
-// AddLearner adds a non-voting replica. It is idempotent. The learner receives a snapshot if the
-// log is long or the shard has ever split. To know whether the shard has split, the leader first
-// applies its whole log.
+// AddLearner adds a non-voting replica. It is idempotent. If the log is long or the shard has ever
+// split, the learner starts from a snapshot instead of replaying the log. AddLearner first waits
+// for the leader to apply its whole log, in case the log contains a split.
 func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 	err := s.reconfigure(ctx, "apply the log before adding", replica, s.raft().Barrier)
 	if err != nil {
@@ -120,8 +120,9 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 	if reachable <= voters/2 {
 		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded", ids.Shard(s.id), replica, ErrNoQuorum, reachable, voters)
 	}
-	// An earlier promotion may be uncommitted because Raft missed the new voter's acknowledgment.
-	// Appending a barrier entry makes that promotion commit. See override.Raft.Promote.
+	// Append a barrier entry first. An earlier promotion of a learner may still be uncommitted
+	// because hashicorp/raft ignored the new voter's acknowledgment. Replicating another entry lets
+	// the promotion commit. See override.Raft.Promote.
 	err := s.reconfigure(ctx, "apply the log before removing", replica, s.raft().Barrier)
 	if err != nil {
 		return err

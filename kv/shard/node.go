@@ -39,8 +39,8 @@ type Node struct {
 	stop           chan struct{}
 	wg             sync.WaitGroup
 
-	// replicaMu is held while a replica is created, started or destroyed. These operations wait for
-	// the disk, so holding mu instead would block heartbeats.
+	// replicaMu is held while a replica is created, started or destroyed. It is separate from mu
+	// because these operations wait for the disk, and heartbeat handling needs mu.
 	replicaMu sync.Mutex
 
 	mu     sync.Mutex
@@ -130,7 +130,8 @@ func (n *Node) runningShards() []*Shard {
 	return slices.Collect(maps.Values(n.shards))
 }
 
-// HandshakeMagic starts every connection between replicas, so that the peer port can be shared.
+// HandshakeMagic is the byte sequence at the start of every connection between replicas. It lets
+// other protocols share the peer port.
 const HandshakeMagic = transport.Magic
 
 // Accept takes ownership of an incoming connection that starts with HandshakeMagic. It returns
@@ -152,7 +153,8 @@ func (n *Node) lookupReplica(shard uint32, replica string) (transport.Replica, e
 	}
 }
 
-// notifyAll returns a function that reports an event about another node to all running replicas.
+// notifyAll returns a function that takes a peer's node ID and calls event with that ID for each
+// running replica.
 func (n *Node) notifyAll(event func(r *override.Raft, node string)) func(node string) {
 	return func(node string) {
 		for _, s := range n.runningShards() {

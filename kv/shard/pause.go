@@ -34,8 +34,9 @@ func (p *pauseDetector) run(stop <-chan struct{}) {
 	}
 }
 
-// lastPause returns the time at which the process last resumed from a pause. It also detects a
-// pause itself, because a read request may run before the ticker goroutine has noticed the pause.
+// lastPause returns the time at which the process last resumed after being suspended or starved of
+// CPU. It checks for a new pause first, because the caller may have resumed before the background
+// goroutine that normally detects pauses.
 func (p *pauseDetector) lastPause() int64 {
 	if now := p.now(); now-p.lastTick.Load() > int64(p.limit) {
 		p.resumedAt.Store(now)
@@ -44,6 +45,6 @@ func (p *pauseDetector) lastPause() int64 {
 }
 
 // WasPaused reports whether the process was suspended or starved of CPU since the last successful
-// ReadIndex. If so, the result of s.Leader may be more out of date than it reports. WasPaused is
-// cheap enough to call for every read.
+// ReadIndex. If so, s.Leader may name a former leader and understate this replica's staleness.
+// WasPaused is cheap enough to call for every read.
 func (s *Shard) WasPaused() bool { return s.verifiedAt.Load() < s.node.pauses.lastPause() }

@@ -19,9 +19,9 @@ import (
 // openTermRetryDelay is how long a new leader waits to retry if it fails to commit its first entry.
 const openTermRetryDelay = 20 * time.Millisecond
 
-// minPipelinedCommands is the number of queued commands needed to propose an entry while another is
-// in flight, in a group with several replicas. Smaller entries are wasteful, because an entry's
-// overhead equals that of dozens of commands.
+// minPipelinedCommands is how many commands must be queued before the leader proposes a log entry
+// while another is still in flight. It applies only to groups with several replicas. Smaller
+// entries are wasteful, because the fixed cost of an entry equals the cost of dozens of commands.
 const minPipelinedCommands = 64
 
 // proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership and
@@ -148,15 +148,16 @@ func (p *proposer) run() {
 	}
 }
 
-// onStored is called by Raft's main goroutine after it has stored n command entries. n may include
-// entries from another term, which at worst makes the proposer send its next entry a little early.
+// onStored is called by Raft's main goroutine after it has written n command entries to the local
+// log. n may include entries proposed in another term. That overcount is harmless: at worst, the
+// next entry is proposed a little early.
 func (p *proposer) onStored(n int) {
 	p.stored.Add(int64(n))
 	p.queue.wakeProposer()
 }
 
-// becomeLeader starts sampling the voters' clocks, which is needed to timestamp the term's first
-// entry.
+// becomeLeader handles this replica's election. It starts querying the voters' clocks, because the
+// timestamp of the term's first log entry depends on them.
 func (p *proposer) becomeLeader() {
 	p.epoch++
 	p.isLeader, p.open, p.termClock = true, false, nil
@@ -194,8 +195,8 @@ func (p *proposer) handleClockSample(sample clockSample) {
 func (p *proposer) proposeOpenTerm(offset int64) {
 	p.termClock = newLeaderClock(p.clock, offset)
 	wall, _ := p.termClock.timestamp()
-	// Leave the entry's term unset. It is not known for certain yet, and the FSM does not need it for
-	// kindOpenTerm.
+	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
+	// the FSM does not need the field for a term's first entry.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
 	epoch, future := p.epoch, p.raft().Apply(data, 0)
 	p.await(future, func(r applyResult, err error) {
@@ -230,9 +231,9 @@ func (p *proposer) stepDown() {
 	p.fsm.setLeader(false)
 }
 
-// dispatch batches queued commands into a log entry, unless the node's shared log store is syncing
-// or too many entries are in flight. Each entry therefore holds the commands that arrived during
-// the previous sync.
+// dispatch batches queued commands into a log entry and proposes it. It leaves the commands queued
+// if too many entries are in flight or the node's log store is syncing to disk. Commands that
+// arrive during a sync thus share one entry.
 func (p *proposer) dispatch() {
 	p.queue.setWakeOnPush(true)
 	for p.open {

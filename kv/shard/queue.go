@@ -12,8 +12,8 @@ import (
 )
 
 // A queue is congested, and rejects Client proposals, if more than congestedBytes are waiting and
-// the oldest proposal has waited for more than congestedDelay. Neither is enough alone: a burst
-// drains quickly, and a short queue behind a slow sync is not overload.
+// the oldest proposal has waited for more than congestedDelay. Both conditions are required,
+// because a large queue may be just a brief burst, and a long wait may be just one slow disk sync.
 const (
 	congestedBytes = 512 << 10
 	congestedDelay = time.Second
@@ -141,8 +141,8 @@ func (q *queue) congested(now time.Time) bool {
 	return q.queuedBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
 }
 
-// setWakeOnPush controls whether push wakes the proposer. A needless wake-up costs about as much as
-// processing a command.
+// setWakeOnPush controls whether adding a proposal to the queue wakes the proposer goroutine.
+// Needless wake-ups are worth avoiding, because each costs about as much as processing a command.
 func (q *queue) setWakeOnPush(on bool) {
 	q.mu.Lock()
 	q.suppressWake = !on
@@ -261,9 +261,9 @@ func (q *queue) length() int {
 	return q.queued
 }
 
-// gather yields the CPU until the queue stops growing or its length reaches count. This gives
-// callers that just received a result time to add their next command to the same entry. It never
-// sleeps, so a single caller is delayed by only one yield.
+// gather yields the CPU until the queue stops growing or its length reaches count. This lets
+// clients whose previous command just completed add their next command to the upcoming log entry.
+// gather never sleeps, so a lone client is delayed by only one yield.
 func (q *queue) gather(count int) {
 	for last := 0; ; {
 		n := q.length()

@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/ids"
 )
 
-// readIndexer batches leadership checks into rounds. A round serves only calls that arrived before
-// it started.
+// readIndexer lets concurrent ReadIndex calls share one leadership check, called a round. A call
+// that arrives during a round waits for the next round.
 type readIndexer struct {
 	mu     sync.Mutex
 	wg     sync.WaitGroup
@@ -94,9 +94,9 @@ func (c *readIndexer) running() bool {
 	return c.busy
 }
 
-// checkLeadership confirms leadership with a quorum. Unlike standard ReadIndex, it need not wait
-// for the commit index to be applied. A leader applies its own writes before acknowledging them,
-// and the writes of earlier leaders before it serves requests.
+// checkLeadership confirms leadership with a quorum. Unlike standard ReadIndex, it does not wait for the
+// commit index to be applied, because every acknowledged write is already applied here. A leader applies
+// its own writes before acknowledging them, and applies those of earlier leaders before serving requests.
 func (s *Shard) checkLeadership() error {
 	if err := s.fault.get(); err != nil {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)

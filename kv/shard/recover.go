@@ -23,8 +23,8 @@ import (
 type StoredReplica struct {
 	Shard   uint32
 	Replica string
-	// Term and LastIndex identify the last log entry, or the last applied entry if the log is
-	// empty. The replica with the greatest pair has the newest log.
+	// Term and LastIndex identify the last log entry, or the last applied entry if the log is empty.
+	// To find the replica with the newest log, compare Term first and then LastIndex.
 	Term, LastIndex uint64
 	Applied         Applied
 	// Members is the latest configuration in the log.
@@ -190,13 +190,13 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
 	}}
 	if len(commands) > 0 {
-		// Leave logEntry's term at 0 and reuse the last applied timestamp, so that the entry does not
-		// advance the shard's replicated clocks.
+		// This entry must not advance the shard's clocks, which are driven by log entries. It therefore
+		// reuses the last applied timestamp and leaves logEntry's term field at 0.
 		e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
 		logs = append(logs, &raft.Log{Index: r.LastIndex + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 	}
-	// Keep the row that records the last installed snapshot. If StoreLogs fails, checkLog needs that
-	// row to accept an empty log.
+	// Do not delete the record of the last installed snapshot here. If StoreLogs fails, the log may
+	// remain empty, and without that record checkLog would report the log as lost.
 	return true, r.log.StoreLogs(logs)
 }
 

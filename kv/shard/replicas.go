@@ -58,8 +58,8 @@ func readReplica(state kv.Reader, shard uint32) (row replicaRow, err error) {
 }
 
 // readUsableReplica is like readReplica, but returns ErrNoReplica if the replica's bootstrap was
-// interrupted. hashicorp/raft saves the term and then the first entry. After a crash between the
-// two, it can neither bootstrap again nor elect a leader.
+// interrupted. During bootstrap, hashicorp/raft saves the term and the first log entry in separate writes.
+// A crash between them leaves a replica that can neither bootstrap again nor elect a leader.
 func readUsableReplica(state kv.Reader, shard uint32) (replicaRow, error) {
 	row, err := readReplica(state, shard)
 	if err == nil && row.origin == replicaBootstrapping {
@@ -111,8 +111,8 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 		return fmt.Errorf("shard %v: destroy: %w", ids.Shard(shard), err)
 	}
 	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
-	// Delete the state first, including the row that records the replica's existence. If a crash then
-	// leaves the Raft log or vote behind, they are never used.
+	// Delete the state first, including the row that records the replica's existence. Without that
+	// row, any Raft log or vote that a crash leaves behind is ignored.
 	parts.Local = slices.Clone(parts.Local)
 	for _, row := range []byte{stateApplied, stateReplica, stateInstalled} {
 		key := stateRowKey(row, shard)

@@ -92,7 +92,8 @@ func decodeReplicaRow(b []byte) (replicaRow, error) {
 	return replicaRow{origin: replicaOrigin(b[1]), number: binary.BigEndian.Uint64(b[2:])}, nil
 }
 
-// identity is written to all three stores of a node, to detect stores that do not belong together.
+// identity identifies a node. It is written to the node's state, log and stable stores, so that
+// mixing the stores of different nodes can be detected.
 type identity struct {
 	incarnation [8]byte // chosen at random when the node is initialized
 	nodeID      string
@@ -124,8 +125,9 @@ func holdsOnly(store kv.Store, key []byte) (bool, error) {
 	return only, errors.Join(it.Error(), it.Close())
 }
 
-// installedRow records the index and term of an installed Raft snapshot. The row is deleted once a later
-// entry is written. While the row exists, the Raft log may be empty or may conflict with the snapshot.
+// installedRow records the index and term of an installed Raft snapshot. The row is deleted once
+// the state store advances past that index. While the row exists, it is not an error for the Raft
+// log to be empty or to conflict with the snapshot.
 type installedRow struct{ index, term uint64 }
 
 func (r installedRow) encode() []byte {

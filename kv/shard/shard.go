@@ -112,9 +112,10 @@ func (s *Shard) open(cfg Config) error {
 		return err
 	}
 	if s.fsm.installedAt != (installedRow{}) {
-		// Rewrite the replica row to sync the store. If a split created this replica, it did so in an
-		// unsynced batch. That batch must be durable before the replica acknowledges anything, because
-		// offline recovery does not replay the parent shard's log to recreate it.
+		// Rewrite the replica row only to force the state store to disk. A shard split may have created
+		// this replica with an unsynced write, which must be durable before the replica acknowledges
+		// anything. If that write were lost, offline recovery could not recreate the replica, because
+		// it does not replay the split.
 		if err := writeReplica(s.node.cfg.State, s.id, row); err != nil {
 			return err
 		}
@@ -162,8 +163,8 @@ func (s *Shard) onInstall(r installedRow) error {
 // time fail with kv.ErrOutcomeUnknown.
 //
 // Close returns an error if a call to the storage engine hangs. The replica cannot be restarted or
-// destroyed until that call returns, because a late write could overwrite the data of the replica's
-// successor on this node.
+// destroyed until that call returns, because the call could still overwrite the data of a restarted
+// or recreated replica.
 func (s *Shard) Close() error {
 	s.closeOnce.Do(func() { close(s.closing) })
 	<-s.done

@@ -24,7 +24,8 @@ type pendingChild struct {
 	at    snapshot.Position
 }
 
-// handleEffects writes the state immediately if the last applied entry split the shard or requested a write.
+// handleEffects writes the applied changes to the state store immediately if the last entry split
+// the shard, or if the state machine requested an immediate write.
 func (s *fsm) handleEffects() error {
 	sp, ok := s.machine.(statemachine.Splitter)
 	if !ok {
@@ -80,9 +81,9 @@ func (s *fsm) updateWasSplit() {
 	}
 }
 
-// writeChild adds the metadata of a child replica to the batch that contains the split. The child
-// starts at the parent's applied index and term, and has replicas on the same nodes. It has no log
-// yet, so it is marked as if it had installed a snapshot.
+// writeChild adds to b the metadata for the local replica of a newly split-off (child) shard. b is the
+// batch that writes the split. The child starts at the parent's applied index and term, and has replicas on
+// the same nodes. The new replica has no Raft log yet, so it is recorded as having installed a snapshot.
 func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	number, err := ids.Number(s.replica)
 	if err != nil {
@@ -93,8 +94,8 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
 		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w", ids.Shard(s.shard), c.child, err)
 	case err == nil && !bytes.Equal(have, row):
-		// This node applies the split so late that the child shard's Raft group has already replaced
-		// its member on this node with a new replica. Keep that replica, which will receive a snapshot.
+		// This node already has a different replica of the child shard, which the child's Raft group added
+		// before this node got to apply the split. Keep that replica. It will receive its data in a snapshot.
 		return nil
 	}
 	at := c.at
@@ -113,16 +114,17 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	return nil
 }
 
-// childNumber derives the numeric part of a new replica's ID from that of the replica being split,
-// so that all members compute the same IDs without communicating.
+// childNumber returns the numeric part of the ID of a replica created by a shard split. It hashes
+// the parent replica's number and the child shard's ID, so that all nodes compute the same result
+// without communicating.
 func childNumber(parent uint64, child uint32) uint64 {
 	b := binary.BigEndian.AppendUint64([]byte("child"), parent)
 	sum := sha256.Sum256(binary.BigEndian.AppendUint32(b, child))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// childConfiguration translates the replica IDs in the parent's encoded configuration to those of
-// the child.
+// childConfiguration returns the Raft configuration for a shard created by a split. It takes b, the parent
+// shard's encoded configuration, and replaces each replica ID with that of the corresponding child replica.
 func childConfiguration(b []byte, child uint32) ([]byte, error) {
 	c, err := raftlog.DecodeConfiguration(b)
 	if err != nil {

@@ -16,8 +16,9 @@ type Status struct {
 	CaughtUp bool
 	Term     uint64
 
-	// These are Raft log indexes: the last entry whose effects are flushed to disk (Durable), the
-	// last written to the state store, the last applied in memory and the last committed.
+	// These are Raft log indexes. Durable is the last entry whose effects are flushed to disk.
+	// Written is the last entry whose effects are in the state store. Applied is the last entry
+	// applied in memory. Commit is the commit index.
 	Durable, Written, Applied, Commit uint64
 	FirstLog, LastLog                 uint64
 	LogBytes                          int64 // estimated size of the log
@@ -33,8 +34,8 @@ type Status struct {
 	ReadIndexRounds    uint64           // leadership checks run for ReadIndex
 	SnapshotsInstalled uint64           // snapshots installed since startup
 
-	// DiskProblem is the result of Node.DiskProblem. SlowDiskTransfers counts the leadership
-	// transfers that such problems caused.
+	// DiskProblem describes why the node's disk is considered slow or stalled, or is empty if the
+	// disk is healthy. SlowDiskTransfers counts the leadership transfers caused by disk problems.
 	DiskProblem       string
 	SlowDiskTransfers uint64
 
@@ -95,7 +96,7 @@ func (s *Shard) Status() Status {
 	return st
 }
 
-// cachedDurableIndex caches the result of durableIndex. It is valid until the node's flush count changes.
+// cachedDurableIndex caches the result of durableIndex. It is valid until the state store flushes again.
 type cachedDurableIndex struct{ flushes, index uint64 }
 
 // durableIndex returns the applied index that would survive a power loss. The result is cached
@@ -112,10 +113,10 @@ func (s *Shard) durableIndex() uint64 {
 	return p.Index
 }
 
-// Leader returns the ID of the leader's node, or "" if it is unknown. It also returns this
-// replica's staleness (age): every write that was acknowledged longer ago than that is visible
-// here. The age is 0 on the leader, although a partitioned leader may be stale by one heartbeat
-// timeout. Leader is cheap enough to call for every read.
+// Leader returns the ID of the leader's node, or "" if it is unknown. age bounds this replica's
+// staleness: the replica has every write that was acknowledged before now minus age. The leader
+// reports an age of 0, although it may be stale by one heartbeat timeout if it is partitioned.
+// Leader is cheap enough to call for every read.
 func (s *Shard) Leader() (node string, age time.Duration) {
 	_, id := s.raft().LeaderWithID()
 	switch {

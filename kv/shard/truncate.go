@@ -90,8 +90,8 @@ func (n *Node) Truncate(flush bool) error {
 // entries that are still being replicated.
 const lowDiskKeepBytes = 2 << 20
 
-// ShrinkLogs is Truncate for a node that is low on disk space. It keeps fewer entries for
-// followers that lag, which may then need a snapshot. It does not flush the state.
+// ShrinkLogs is like Truncate, but for a node that is low on disk space. It keeps fewer log
+// entries, so lagging followers may need a snapshot. It does not flush the state store.
 func (n *Node) ShrinkLogs() error {
 	return n.truncateLogs(min(n.cfg.Limits.KeepBytes, lowDiskKeepBytes))
 }
@@ -99,7 +99,8 @@ func (n *Node) ShrinkLogs() error {
 func (n *Node) truncateLogs(keepBytes int64) error {
 	shards := n.runningShards()
 	l := n.cfg.Limits
-	// Entries kept for followers may use at most half of LogBytes.
+	// Log entries kept for lagging followers may use at most half of the node's LogBytes limit,
+	// divided evenly among the shards.
 	keep := min(keepBytes, l.LogBytes/2/int64(max(1, len(shards))))
 	var errs []error
 	for _, s := range shards {
@@ -137,8 +138,8 @@ const (
 	joinEntries = 128
 )
 
-// truncateForJoin truncates a long log to what the current members need, so that a new replica
-// receives a snapshot.
+// truncateForJoin shortens a long Raft log, keeping only the entries that the current members still
+// need. The joining replica then receives a snapshot instead of replaying the log.
 func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	if s.log.Size() < joinBytes {
 		return nil
@@ -165,8 +166,9 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	return s.truncate(keep, joinBytes)
 }
 
-// advancePins queries the last log index of each follower that was sent a snapshot. Entries that
-// were retained for such a follower can be truncated once it has received them.
+// advancePins lets the Raft log be truncated further as snapshot recipients catch up. Each
+// recipient has a pin, which is the log index from which entries are retained for it. advancePins
+// queries each recipient's last log index and moves the pin forward to that index.
 func (s *Shard) advancePins(kept uint64) {
 	replicas := s.fsm.pins.Recipients()
 	responses := s.raft().Probe(replicas...)

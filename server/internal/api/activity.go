@@ -23,8 +23,8 @@ type activityService struct {
 	local *localActivity
 }
 
-// gather sends req to this node and then to the others, and passes each response to merge. It stops
-// if this node returns an error, which usually means that the request is invalid.
+// gather sends req to this node and then to the other nodes, and passes each response to merge. If this
+// node returns an error, gather skips the other nodes, because the request is probably invalid.
 func gather[Req, R any](
 	ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
 	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(R),
@@ -102,8 +102,8 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 	return out, nil
 }
 
-// GetListShape returns the page layout of an edge list. It queries the other nodes if this node has
-// no replica of the list's shard.
+// GetListShape describes how an edge list is divided into storage pages. It queries the other nodes
+// if this node has no replica of the list's shard.
 func (s *activityService) GetListShape(ctx context.Context, req *pb.GetListShapeRequest) (*pb.GetListShapeResponse, error) {
 	out, err := s.local.GetListShape(ctx, req)
 	if !errors.Is(err, kv.ErrNotLeader) {

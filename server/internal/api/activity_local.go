@@ -13,9 +13,10 @@ import (
 )
 
 type listInspector interface {
-	// LongestLists returns the n longest lists accessed since the node started.
+	// LongestLists returns the n longest edge lists among those accessed since the node started.
 	LongestLists(n int) []graph.ListCount
-	// ListShape returns the page layout of a list, or kv.ErrNotLeader if this node has no replica.
+	// ListShape describes how an edge list is divided into storage pages. It returns kv.ErrNotLeader
+	// if this node has no replica of the list's shard.
 	ListShape(ctx context.Context, l graph.ListKey) (edgelist.Shape, error)
 }
 

@@ -37,8 +37,8 @@ type adminService struct {
 	scans chan struct{}
 }
 
-// maxScans limits concurrent full scans of the data. Two allow an export and a consistency check to
-// run at the same time.
+// maxScans limits concurrent full scans of the data. A limit of two lets an export and a
+// consistency check run at the same time.
 const maxScans = 2
 
 func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*pb.GetStatusResponse, error) {
@@ -76,7 +76,7 @@ func (s *adminService) startScan() (end func(), err error) {
 	}
 }
 
-// maxFindings limits the findings in a CheckResponse.
+// maxFindings limits how many problems a CheckResponse lists.
 const maxFindings = 1000
 
 func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingServer[pb.CheckResponse]) error {

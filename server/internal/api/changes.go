@@ -67,8 +67,9 @@ func (s *changeService) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingS
 	return rpcerr.WithMetadata(err, watchErrorMetadata(err, token)...)
 }
 
-// checkFilterNames returns an error if a name in req, which sc has decoded, does not refer to the same
-// type in the current schema. Such a watch would stay silent, or change its meaning when it reconnects.
+// checkFilterNames returns an error if a type that req filters on was renamed or dropped during the watch.
+// sc holds the schema from the start of the watch, and current holds the latest schema. Without this check,
+// the watch could silently stop receiving changes, or match a different type after the client reconnects.
 func (sc schemaCodec) checkFilterNames(req *pb.WatchRequest, current schemaCodec) error {
 	if current.Version == sc.Version {
 		return nil
@@ -186,9 +187,9 @@ func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
 	return encodedChange(b), err
 }
 
-// sendChanges sends a batch of changes in one or more messages, with the resume token in the last.
-// It stores the encoded changes as unknown fields, which protobuf copies verbatim. Each change is
-// therefore encoded once, regardless of the number of watchers.
+// sendChanges sends a batch of changes in one or more messages. The last message carries the resume
+// token. The changes are already encoded, so sendChanges attaches their bytes as protobuf unknown
+// fields, which are marshaled verbatim. This avoids encoding each change again for every watcher.
 func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Batch) error {
 	for {
 		size, n := 0, 0

@@ -135,8 +135,9 @@ func (s *counterService) Get(ctx context.Context, req *pb.GetCounterRequest) (*p
 	return &pb.GetCounterResponse{Counters: encodeCounters(requested, values), Token: token}, nil
 }
 
-// decodeGet returns the requested counters in two forms: with schema names and with numeric IDs. If
-// the request names a vertex but no metric, it returns all metrics of the vertex.
+// decodeGet returns the requested counters as two parallel slices: API references, which use names,
+// and storage references, which use numeric IDs. If the request names a vertex but no metric,
+// decodeGet returns a counter for each metric of the vertex.
 func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []graph.CounterRef, error) {
 	ref := req.GetCounter()
 	wanted := req.GetMetrics()
@@ -253,7 +254,8 @@ func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*p
 func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
 	var ref graph.CounterRef
 	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		// A retry must resolve a string ID to the same vertex, even if the ID is unknown at first.
+		// If the request has a request ID, assign an internal ID even to an unknown string vertex ID. A
+		// retry then refers to the same internal ID and is recognized as a duplicate.
 		ref, err = sc.creating(req.GetRequestId() != "").decodeWritableCounter("counter", req.GetCounter())
 		return err
 	}, func(md *graph.Metadata) error {

@@ -54,8 +54,8 @@ func (s *adminService) export(
 		return err
 	}
 	defer end()
-	// Restoring a backup can change which string ID each internal ID stands for. To avoid mixing the
-	// two mappings, resolve every page against the cluster history ID from the start of the export.
+	// Restoring a backup during the export could change which string ID each internal vertex ID stands for.
+	// To avoid mixing the old and new mappings, every page uses the string ID resolver that is created here.
 	first := s.ids.codec()
 	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
 		sc := s.ids.codec()

@@ -78,8 +78,8 @@ func checkFeedValues(n int) error {
 }
 
 // feedPlan converts a GetVertices request to storage lookups and builds the response from their
-// results. The response is a table with one row per vertex. It has one column for each requested
-// count, metric and type of edge to check for the viewing user.
+// results. The response is a table with one row per vertex. Each column is an edge count, a metric,
+// or a check for an edge between the viewing user and the vertex.
 type feedPlan struct {
 	sc       schemaCodec
 	vertices []graph.Vertex
@@ -95,8 +95,8 @@ func (p *feedPlan) add(row, column int, q graph.Lookup) {
 	p.lookups, p.cells = append(p.lookups, q), append(p.cells, feedCell{uint16(row), uint16(column)})
 }
 
-// decode builds the lookups for req. It groups them by requested field instead of by vertex, so
-// that lookups in the same edge list of the viewing user are adjacent.
+// decode builds the storage lookups for req. It orders them by requested field instead of by vertex. This
+// keeps together the lookups that read the same edge list, such as the viewing user's likes.
 func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 	p.vertices = make([]graph.Vertex, len(req.GetVertices()))
 	p.lookups, p.cells = make([]graph.Lookup, 0, feedValues(req)), make([]feedCell, 0, feedValues(req))
@@ -129,8 +129,8 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 		if err := p.addCount(i, list); err != nil {
 			return prefixField(elementPath("counts", i), err)
 		}
-		// Check the limit again, because one requested count expands to a separate lookup for each
-		// destination vertex type.
+		// Check the limit on the number of values again. A requested edge count needs one lookup per
+		// destination vertex type, so there may be more lookups than requested values.
 		if err := checkFeedValues(len(p.lookups)); err != nil {
 			return err
 		}
@@ -205,8 +205,9 @@ func (p *feedPlan) addCount(column int, req *pb.ListKind) error {
 			p.add(row, column, graph.Lookup{Kind: graph.LookupCount, List: list})
 		}
 	}
-	// If the vertices can have only incoming edges of this type, an omitted direction or an inverse
-	// name with IN is probably a mistake. Return an error instead of counts that are all zero.
+	// The request may select outgoing edges implicitly, by omitting the direction or by combining IN
+	// with the edge type's inverse name. If the vertices can have only incoming edges of this type,
+	// that is probably a mistake. Return an error instead of counts that are all zero.
 	isDestination := func(v graph.Vertex) bool { return len(k.def.Select(v.Type, graph.In, 0)) > 0 }
 	if len(p.lookups) == before && k.dir == graph.Out && req.GetDirection() != pb.Direction_OUT &&
 		slices.ContainsFunc(p.vertices, isDestination) {
@@ -231,8 +232,8 @@ func (p *feedPlan) encode(req *pb.GetVerticesRequest, results []graph.LookupResu
 		case graph.LookupMetric:
 			row.Metrics[cell.column] = r.Value
 		default:
-			// Limit the total size of edge properties. A request for only one edge per vertex never
-			// exceeds the limit. See maxPageOverhead for the encoded size of the response.
+			// Limit the total size of edge properties, so that the response fits in a gRPC message (see
+			// maxPageOverhead). Only a request for several edges per vertex can exceed the limit.
 			if propBytes += len(r.Props); propBytes > graph.MaxPageBytes {
 				return nil, graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties", graph.MaxPageBytes),
 					"the response is too large; request fewer vertices or viewer edges")

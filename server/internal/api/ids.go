@@ -18,8 +18,8 @@ type idCodec struct {
 	dict   *dictionary.Dictionary
 }
 
-// read resolves the vertex IDs of a read request and returns the codec that it passed to decode.
-// The decode callback must decode every vertex ID in the request.
+// read resolves the vertex IDs of a read request to internal IDs. It passes a codec to the decode
+// callback, which must decode every vertex ID in the request, and then returns that codec.
 //
 // decode may run twice: once to collect the string IDs, and again after they have been looked up in one
 // batch. It must decode the same IDs in the same order each time, and overwrite its earlier results.
@@ -63,7 +63,7 @@ func (c idCodec) codec() schemaCodec {
 	return sc
 }
 
-// requestIDs holds the string IDs of a request.
+// requestIDs holds the string vertex IDs that appear in one request.
 type requestIDs struct {
 	*dictionary.Batch
 	resolved  bool
@@ -95,9 +95,9 @@ func (sc schemaCodec) decodeStringID(field string, t graph.VertexType, text stri
 	}
 }
 
-// pageConsistency returns the read options for resolving string IDs in a paginated read. Pages
-// after the first use linearizable reads, because a lagging replica might not know an ID that was
-// resolved for the first page.
+// pageConsistency returns the read options for looking up string vertex IDs in a paginated read.
+// After the first page, the lookups are linearizable. Otherwise a lagging replica might fail to
+// find an ID that was found for the first page.
 func pageConsistency(opts graph.ReadOptions, pageToken string) graph.ReadOptions {
 	if pageToken != "" {
 		opts.Level = graph.Linearizable
@@ -105,8 +105,8 @@ func pageConsistency(opts graph.ReadOptions, pageToken string) graph.ReadOptions
 	return opts
 }
 
-// creating returns a copy of the codec that, if create is true, adds unknown string IDs to the
-// dictionary. Pass true for operations that can write data for a new vertex.
+// creating returns a copy of sc. If create is true, the copy assigns new internal IDs to unknown
+// string vertex IDs. Pass true for operations that can write data for a new vertex.
 func (sc schemaCodec) creating(create bool) schemaCodec {
 	sc.create = create
 	return sc
@@ -139,8 +139,9 @@ func (sc schemaCodec) decodeVertexID(field string, t graph.VertexType, v *pb.Ver
 	return id, nil
 }
 
-// decodeIDs decodes a list of vertex IDs. A request gives them either as strings in the named field, or as
-// integers in the matching "packed_" field. The caller must have checked the number of IDs.
+// decodeIDs decodes a list of vertex IDs, which a request supplies either as strings (texts) or as
+// integers (packed). field names the request field for the strings. The field for the integers has
+// the same name with the prefix "packed_". The caller must have checked the number of IDs.
 func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string, packed []uint64) ([]uint64, error) {
 	if len(packed) > 0 {
 		if len(texts) > 0 {
@@ -217,7 +218,8 @@ func (enc *encoder) setVertex(dst *pb.Vertex, v graph.Vertex) *pb.Vertex {
 
 func (enc *encoder) vertex(v graph.Vertex) *pb.Vertex { return enc.setVertex(new(pb.Vertex), v) }
 
-// flush looks up the pending string IDs in one batch.
+// flush looks up, in one batch, the string IDs of the vertices encoded so far, and writes them into
+// the response messages.
 func (enc *encoder) flush(ctx context.Context) error {
 	if len(enc.pending) == 0 {
 		return nil

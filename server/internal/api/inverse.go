@@ -7,8 +7,9 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// decodeDirectedType resolves the edge type name in a read request. If name is the schema's name
-// for the reverse of an edge type, it returns that edge type and the opposite of dir.
+// decodeDirectedType resolves the edge type name in a read request. An edge type may have an
+// inverse name, such as "liked_by" for "like". Given an inverse name, decodeDirectedType returns
+// the underlying edge type and the opposite of dir.
 func (sc schemaCodec) decodeDirectedType(field, name string, dir graph.Direction) (*graph.EdgeTypeDef, graph.Direction, error) {
 	if def, ok := sc.EdgeTypeByInverse(name); ok {
 		return def, graph.In - dir, nil
@@ -24,8 +25,8 @@ type edgeRequest interface {
 	GetDst() *pb.Vertex
 }
 
-// decodeEdgeRead is like decodeEndpoints, but also accepts the schema's name for the reverse of an
-// edge type. In that case it swaps the source and destination.
+// decodeEdgeRead is like decodeEndpoints, but also accepts an edge type's inverse name, such as
+// "liked_by" for "like". In that case it swaps the source and destination.
 func (sc schemaCodec) decodeEdgeRead(req edgeRequest) (def *graph.EdgeTypeDef, src, dst uint64, err error) {
 	forward, ok := sc.EdgeTypeByInverse(req.GetType())
 	if !ok {

@@ -189,8 +189,8 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	return &pb.CountEdgesBatchResponse{Counts: counts, Token: token}, nil
 }
 
-// decodeLists returns a list for each vertex and kind (edge type and direction), grouped by
-// vertex.
+// decodeLists returns one edge list for each combination of a vertex and a kind (edge type and
+// direction). The lists are grouped by vertex.
 func decodeLists(sc schemaCodec, vertices []*pb.Vertex, kinds []*pb.ListKind) ([]edgeList, error) {
 	decoded, err := decodeKinds(sc, "vertices", len(vertices), kinds)
 	if err != nil {
@@ -299,13 +299,13 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	return &pb.ListEdgesResponse{Edges: edges, NextPageToken: page.Next, Token: page.Token}, enc.flush(ctx)
 }
 
-// maxPageOverhead is the space left for a page of edges in a 4 MiB gRPC message after reserving
-// space for their properties. Properties can take up to three times their stored size, because
-// protobuf encodes each name and value as a map entry with two fields.
+// maxPageOverhead is how many bytes a page of edges may use for everything except edge properties.
+// It is what remains of a 4 MiB gRPC message after reserving space for the properties. They can
+// take up to three times their stored size, because protobuf encodes each property as a map entry.
 const maxPageOverhead = 4<<20 - 3*graph.MaxPageBytes - 64<<10
 
-// pageSize validates the requested page size and reduces it if long type names would make the
-// response too large.
+// pageSize validates the requested number of edges per page, and reduces it if the response might
+// not fit in a gRPC message. overhead is the maximum encoded size of one edge without properties.
 func pageSize(requested int32, overhead int) (int, error) {
 	if requested == 0 {
 		requested = graph.DefaultPageSize
@@ -322,9 +322,9 @@ func (sc schemaCodec) edgeOverhead(variants ...*graph.EdgeTypeDef) int {
 	for _, v := range variants {
 		dst = max(dst, sc.maxVertexBytes(v.To))
 	}
-	// In the protobuf encoding, the edge's tag and length take 4 bytes. The tag and length take 2
-	// bytes for each of the three type names, and at most 3 bytes for each of the two vertices and
-	// two IDs. The time takes at most 11 bytes.
+	// The constants are protobuf overhead. Field tags and length prefixes take 4 bytes for the edge,
+	// 2 for each of the three type names, and at most 3 for each of the two vertices and two IDs. The
+	// timestamp takes at most 11 bytes.
 	return 4 + 3*2 + 4*3 + 11 + len(def.Name) + sc.maxVertexBytes(def.From) + dst
 }
 

@@ -19,7 +19,8 @@ func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.Get
 	return &pb.GetSchemaResponse{Yaml: schema.YAML(), Version: schema.Version}, nil
 }
 
-// maxListedChanges keeps a PutSchemaResponse below gRPC's 4 MiB limit even with the longest names.
+// maxListedChanges limits the schema changes listed in a PutSchemaResponse. The message stays below
+// gRPC's 4 MiB limit even with the longest type names.
 const maxListedChanges = 5000
 
 func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) (*pb.PutSchemaResponse, error) {

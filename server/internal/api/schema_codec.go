@@ -101,7 +101,8 @@ func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Cou
 	return graph.CounterRef{Vertex: v, Metric: m}, err
 }
 
-// decodeWritableCounter is like decodeCounter, but rejects derived metrics, which are read-only.
+// decodeWritableCounter is like decodeCounter, but rejects derived metrics, whose values are
+// computed and cannot be written.
 func (sc schemaCodec) decodeWritableCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
 	r, err := sc.decodeCounter(field, ref)
 	if err != nil || r.Key != "" {

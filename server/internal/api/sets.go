@@ -24,7 +24,7 @@ type setRequest interface {
 	GetConsistency() *pb.Consistency
 }
 
-// setPage is a page of a set operation with its encoded members.
+// setPage holds one page of a set operation's result, along with the page's vertices as API messages.
 type setPage struct {
 	query.SetPage
 	members []*pb.SetMember

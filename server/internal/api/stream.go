@@ -67,9 +67,10 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 			}
 		}
 	})
-	// token accumulates the consistency tokens of all batches. The client cannot pass each token to
-	// the next batch, because it sends batches without waiting for responses. Compacting the token
-	// could block on other shards, so that is left to the client's next unary call.
+	// token is the merged consistency token of all batches so far. The server merges the tokens
+	// because the client sends batches without waiting for responses, and so cannot pass one batch's
+	// token to the next. Shrinking the merged token may require waiting for other shards, so it is
+	// deferred until the client uses the token in a unary call.
 	var token graph.Token
 	for {
 		select {

@@ -38,13 +38,15 @@ func (s *Services) Invoke(ctx context.Context, req any, handle grpc.UnaryHandler
 	return resp, err
 }
 
-// tokenMessage is a message that has a consistency token field. Write requests and responses implement it.
+// tokenMessage is a message that has a top-level consistency token field, such as a write request
+// or a response.
 type tokenMessage interface {
 	proto.Message
 	GetToken() string
 }
 
-// session holds the consistency token of a request, or nil if there is none.
+// session holds the consistency token that the client sent with a request. token is nil if the
+// client sent none.
 type session struct {
 	token *graph.Token
 	write bool
@@ -67,9 +69,9 @@ func parseSession(req any) (s session, err error) {
 // returns the token to send to the client.
 func (s session) extend(ctx context.Context, backend tokenExtender, result string) string {
 	if s.token == nil {
-		// If a read touched more slots than a token can hold, return a token without positions, as
-		// ExtendToken does. An overflowed token would force the client's next read to be linearizable.
-		// The length check avoids parsing tokens that are too short to have overflowed.
+		// A token overflows if a read touches more hash slots than the token can track. That would force the
+		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does. The
+		// length check avoids parsing tokens that are too short to have overflowed.
 		if !s.write && len(result) > 4*graph.MaxTokenSlots {
 			if t, err := graph.ParseToken(result); err == nil && t.Overflow {
 				return (&graph.Token{Timeline: t.Timeline}).Encode()

@@ -9,8 +9,9 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// decodeVariant returns the definition of edge type def for the destination vertex type dstType. If
-// dstType is empty, it uses the first destination type that the schema declares for def.
+// decodeVariant returns the variant of edge type def whose destination vertex type is dstType. An
+// edge type has one variant for each destination type that it allows. If dstType is empty,
+// decodeVariant returns the first variant in the schema.
 func (sc schemaCodec) decodeVariant(field string, def *graph.EdgeTypeDef, dstType string) (*graph.EdgeTypeDef, error) {
 	if dstType == "" {
 		return def.Variants()[0], nil
@@ -42,7 +43,7 @@ type listKind struct {
 	peer graph.VertexType // 0 selects all types
 }
 
-// listKindRequest is a message that names a listKind.
+// listKindRequest is a request message that selects a vertex's edges by type and direction.
 type listKindRequest interface {
 	GetType() string
 	GetDirection() pb.Direction
@@ -68,8 +69,9 @@ func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error
 // edgeList is an edge list as clients see it. In storage, it is divided into one list per
 // destination vertex type.
 type edgeList struct {
-	// ListKey identifies the stored list that has the lowest edge type ID. That choice keeps page
-	// tokens, which depend on this key, valid if the schema adds or reorders destination types.
+	// Each destination type has its own stored list and edge type ID. ListKey identifies the list
+	// with the lowest ID, which stays the same if the schema adds or reorders destination types. The
+	// key must be stable because page tokens depend on it.
 	graph.ListKey
 	peer     graph.VertexType // see listKind
 	variants []*graph.EdgeTypeDef
@@ -89,7 +91,7 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 	return l, nil
 }
 
-// appendKeys appends to keys the key of each stored list that l consists of.
+// appendKeys appends the storage keys of l to keys. There is one key per destination vertex type.
 func (l *edgeList) appendKeys(keys []graph.ListKey) []graph.ListKey {
 	for _, def := range l.variants {
 		keys = append(keys, graph.ListKey{Vertex: l.Vertex, Type: def.ID, Dir: l.Dir})
@@ -97,9 +99,9 @@ func (l *edgeList) appendKeys(keys []graph.ListKey) []graph.ListKey {
 	return keys
 }
 
-// mergedTypes returns the destination types whose stored lists a read of l must merge, for use as
-// graph.ListQuery.PeerTypes. The result is non-nil even for a single type if a schema change could
-// add another type between two pages.
+// mergedTypes returns the value of graph.ListQuery.PeerTypes for reading l: the destination vertex types
+// whose separately stored lists must be merged. It returns nil only if l can never span several types.
+// Having just one type now is not enough, because a schema change could add another during pagination.
 func (l *edgeList) mergedTypes() []graph.VertexType {
 	if l.Dir == graph.In || l.peer != 0 || l.variants[0].Symmetric {
 		return nil

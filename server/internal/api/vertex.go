@@ -36,8 +36,8 @@ func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.V
 	var x graph.Vertex
 	var unknown bool
 	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		// For a hide request, add an unknown string ID to the dictionary. Even a vertex without data
-		// must be marked as hidden, so that new edges are rejected.
+		// When hiding a vertex, assign it an internal ID if its string ID is unknown. Even a vertex
+		// without data must be marked as hidden, so that new edges are rejected.
 		x, err = sc.creating(op == graph.VertexHide).decodeVertex("vertex", v)
 		unknown = sc.StringIDs(x.Type) && x.IsPlaceholder()
 		return err

@@ -77,7 +77,7 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	return &pb.ToggleEdgeResponse{Exists: r.Created, Token: r.token, Count: r.count}, nil
 }
 
-// edgeWriteOptions holds the fields that all requests for a single edge write have.
+// edgeWriteOptions provides the fields that are common to all requests that write a single edge.
 type edgeWriteOptions interface {
 	GetWait() pb.Wait
 	GetRequestId() string
@@ -135,9 +135,9 @@ func (s *graphService) writeEdge(
 // internal IDs and would not be recognized as a duplicate.
 func needsStableIDs(op graph.Op, requestID string) bool { return op.MayAdd() || requestID != "" }
 
-// mutateOne applies a single mutation. If the edge is stored but its inverse edge (the copy in the
-// destination's list) is not written yet, mutateOne returns an error whose metadata carries the
-// fields of the response.
+// mutateOne applies a single mutation. An edge is stored in its source's list and then copied to
+// its destination's list. If the backend reports that the copy is still pending, mutateOne returns
+// an error and puts the mutation's result in the error's metadata.
 func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait graph.Wait) (graph.MutationResult, string, error) {
 	results, token, err := s.backend.Mutate(ctx, []graph.Mutation{m}, wait)
 	if err != nil {
@@ -155,10 +155,10 @@ func (s *graphService) mutateOne(ctx context.Context, m graph.Mutation, wait gra
 	return r, token, r.Err
 }
 
-// countAfterWrite returns the number of edges in list, as of a state that includes the write that
-// returned token. If the read fails, it returns nil instead of an error, so that the successful
-// write is not reported as failed. The read may use only half of the time until ctx's deadline, so
-// that the write's response is still sent in time.
+// countAfterWrite returns the number of edges in list after a write. token is the write's consistency
+// token, which ensures that the count reflects the write. If counting fails, countAfterWrite returns nil
+// instead of an error, so that the successful write is not reported as failed. Counting may use only half
+// of the time until ctx's deadline, so that the write's response is still sent in time.
 func (s *graphService) countAfterWrite(ctx context.Context, list graph.ListKey, token string) *uint64 {
 	timeout := graph.LeaderTimeout
 	if deadline, ok := ctx.Deadline(); ok {

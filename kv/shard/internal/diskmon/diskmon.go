@@ -16,16 +16,16 @@ import (
 // These constants define the thresholds for a slow or stalled disk, relative to the timeout for
 // store calls.
 const (
-	// A write counts as stalled after timeout/stallDivisor. That leaves time for the node's other
-	// shards to transfer leadership before the write times out and fails its replica.
+	// A write counts as stalled after timeout/stallDivisor. At the full timeout, the replica that issued the
+	// write fails. Detecting the stall earlier gives the node's other shards time to transfer leadership.
 	stallDivisor = 2
 	// Applying Raft entries counts as stalled after applyFactor*timeout. The limit is generous
 	// because applying is mostly CPU work; it is meant to catch only a disk read that hangs.
 	applyFactor = 3
-	// The disk counts as slow if its syncs keep taking timeout/slowDivisor or longer, over a period
-	// as long as timeout.
+	// A sync is slow if it takes at least timeout/slowDivisor. The disk counts as slow once its syncs
+	// have been slow for a full timeout period.
 	slowDivisor = 10
-	// The disk no longer counts as slow after expiryFactor*timeout without a sync.
+	// A slow disk counts as healthy again if no sync has been measured for expiryFactor*timeout.
 	expiryFactor = 6
 )
 
@@ -43,15 +43,15 @@ type Monitor struct {
 	syncDuration atomic.Int64
 }
 
-// New returns a Monitor for the given store timeout.
+// New returns a Monitor. timeout is the longest that a store call may take.
 func New(timeout time.Duration) *Monitor { return &Monitor{timeout: timeout, start: time.Now()} }
 
 // CheckInterval returns how often the caller must call Check.
 func (m *Monitor) CheckInterval() time.Duration { return m.timeout / 10 }
 
-// Now returns a positive clock reading in nanoseconds. The clock does not advance while the process
-// is paused, so suspending the host does not make store calls time out and stop their replicas. A
-// long gap between two calls to Now is treated as a pause.
+// Now returns a positive clock reading in nanoseconds. The clock excludes time during which the
+// process was paused, which it detects as a long gap between two calls to Now. Otherwise,
+// suspending the host would make store calls time out and replicas fail.
 func (m *Monitor) Now() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -128,7 +128,7 @@ type Timer struct {
 // Start marks the start of a call.
 func (t *Timer) Start() { t.start.Store(t.monitor.Now()) }
 
-// Stop marks the end of a call.
+// Stop marks the end of the storage call that is being timed.
 func (t *Timer) Stop() { t.start.Store(0) }
 
 // Running reports whether a call is in progress.
@@ -148,8 +148,9 @@ func (t *Timer) Do(call func() error, onTimeout func(error)) error {
 	return err
 }
 
-// watch calls onTimeout if the call that began at start exceeds the store timeout. It polls, so
-// that process pauses do not count toward the timeout.
+// watch calls onTimeout if the storage call that began at start exceeds the store timeout. It
+// checks periodically instead of setting one deadline, so that time during which the process was
+// suspended does not count.
 func (t *Timer) watch(start int64, onTimeout func(error)) *time.Timer {
 	return time.AfterFunc(t.monitor.CheckInterval(), func() {
 		switch m := t.monitor; {

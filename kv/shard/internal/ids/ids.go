@@ -28,8 +28,8 @@ func (s Shard) LogValue() slog.Value {
 // String implements fmt.Stringer.
 func (s Shard) String() string { return s.LogValue().String() }
 
-// Replica returns a replica ID, which is both the Raft server ID and the Raft address. A rebuilt
-// replica has a new number, so it is never mistaken for the one that lost its data.
+// Replica builds a replica ID, which serves as both the Raft server ID and the Raft address. A replica that
+// is recreated after losing its data gets a new number, so Raft never mistakes it for its predecessor.
 func Replica(node string, number uint64) string { return fmt.Sprintf("%s-%016x", node, number) }
 
 // Node returns the node ID in a replica ID.
@@ -40,7 +40,7 @@ func Node(replica string) string {
 	return replica
 }
 
-// Number returns the number in a replica ID.
+// Number returns the numeric suffix of a replica ID.
 func Number(replica string) (uint64, error) {
 	n, err := strconv.ParseUint(replica[strings.LastIndexByte(replica, '-')+1:], 16, 64)
 	if err != nil {

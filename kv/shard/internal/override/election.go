@@ -15,8 +15,8 @@ const (
 	// voters may not have noticed the leader's failure yet, or may not have applied the shard split
 	// that created the group.
 	preVoteInterval = 20 * time.Millisecond
-	// Voters start their campaigns at intervals of Config.Timeout/staggerDivisor, to avoid split
-	// votes.
+	// staggerDivisor spaces out elections to avoid split votes. Each voter campaigns
+	// Config.Timeout/staggerDivisor later than the previous voter.
 	staggerDivisor = 5
 )
 
@@ -45,9 +45,9 @@ func (r *Raft) campaign(ctx context.Context, others []string, need int, delay ti
 	return false
 }
 
-// ForceElection starts an election without a pre-vote by fabricating the TimeoutNow request of a
-// leadership transfer. The election follows the normal rules, so it is safe, but it deposes any
-// current leader. A sole voter calls it at startup.
+// ForceElection starts an election without a pre-vote. It sends this replica a TimeoutNow request, as a
+// leader would during a leadership transfer. The election follows the normal rules, so it is safe, but it
+// deposes any current leader. A replica that is its group's only voter calls ForceElection at startup.
 func (r *Raft) ForceElection() {
 	r.transport.spawn(func() {
 		r.transport.inject(r.transport.deliver, &raft.TimeoutNowRequest{RPCHeader: rpcHeader(r.cfg.Replica)})
@@ -84,8 +84,8 @@ func (t *raftTransport) preVote(term uint64, others []string, need int) bool {
 func (r *Raft) NodeDown(node string) { r.transport.spawn(func() { r.replaceLeaderOn(node, 0) }) }
 
 // NodeSilent is like NodeDown, but for an unresponsive node, which may be paused or partitioned.
-// Before it campaigns, it waits for the leader's lease to expire, at which point a partitioned
-// leader steps down anyway.
+// This replica campaigns only after the leader's lease has expired. By then, a partitioned leader
+// steps down on its own.
 func (r *Raft) NodeSilent(node string) {
 	r.transport.spawn(func() {
 		contact := r.LastContact()
@@ -100,9 +100,9 @@ func (r *Raft) replaceLeaderOn(node string, delay time.Duration) {
 	_, leader := r.LeaderWithID()
 	term := r.CurrentTerm()
 	if leader == "" || string(leader) == r.cfg.Replica || ids.Node(string(leader)) != node {
-		// As far as this replica knows, the failed node was not the leader. Campaign only if this
-		// replica is still a candidate after a failed pre-vote, because Raft would wait a full election
-		// timeout before retrying.
+		// As far as this replica knows, the failed node was not the leader, so there is usually nothing
+		// to do. The exception is if this replica is a candidate whose pre-vote failed. It campaigns
+		// now, because Raft would wait a full election timeout before retrying.
 		if _, lastTerm := r.transport.lastEntry(); r.State() != raft.Candidate || lastTerm != term {
 			return
 		}

@@ -36,11 +36,11 @@ type guard struct {
 func (r *Raft) ReleaseFailedCalls() { r.guard.release() }
 
 // Retire prevents this Raft instance from changing the log again. The caller must close the
-// instance and start a new one. Retire is needed after installing a snapshot has discarded a
-// conflicting log whose last index was at or beyond the snapshot's index.
+// instance and start a new one. Call Retire if a snapshot installation discards log entries at or
+// beyond the snapshot's index.
 //
-// Liveness: hashicorp/raft caches its last log index and does not reset it after a snapshot, so it
-// would reject every further append.
+// Liveness: hashicorp/raft would keep the discarded log's last index in its cache, and would
+// therefore reject every further append.
 func (r *Raft) Retire() {
 	r.guard.retired.Store(true)
 	r.guard.release()
@@ -103,8 +103,9 @@ func (l guardedLog) GetLog(index uint64, entry *raft.Log) error {
 	if err := l.Log.GetLog(index, entry); err != nil {
 		return l.guard.filter(err)
 	}
-	// Skip guard.filter, which would end the goroutine if the replica has failed. A replication
-	// goroutine that exited here would leak the goroutine that reads the follower's responses.
+	// A successful read bypasses guard.filter, which terminates the calling goroutine if the replica
+	// has failed. The caller may be one of Raft's replication goroutines. Terminating it would leak
+	// the goroutine that it started to read the follower's responses.
 	return nil
 }
 

@@ -44,11 +44,11 @@ func capCommitIndex(req *raft.AppendEntriesRequest) {
 }
 
 // skipCompacted removes from req the entries that this replica has already compacted out of its
-// log. If req.PrevLogEntry was compacted too, it disables the log matching check. This is safe
-// because compacted entries are committed and therefore match the leader's.
+// log. If req.PrevLogEntry was compacted too, skipCompacted disables the log matching check. This
+// is safe because compacted entries are committed and therefore match the leader's.
 //
-// Liveness: hashicorp/raft looks for PrevLogEntry only in the log. If the first append after a
-// snapshot were resent, the follower would reject it and the leader would send another snapshot.
+// Liveness: hashicorp/raft rejects an append whose PrevLogEntry is no longer in the log. If the
+// leader resent the first append after a snapshot, that rejection would trigger another snapshot.
 func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 	first, _ := t.cfg.Log.Bounds()
 	if first == 0 {
@@ -60,9 +60,9 @@ func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 	}
 }
 
-// admitCandidate handles a vote request from a candidate that this replica does not know as a voter. If the
-// candidate's log is newer than this replica's, it returns the ID of a known voter, which the caller can
-// use to pass hashicorp/raft's membership check. In all other cases admitCandidate returns nil.
+// admitCandidate lets this replica vote for a candidate that its configuration does not list as a voter, if
+// the candidate's log is newer than its own. It returns the ID of a known voter, which the caller can put
+// in the request to pass hashicorp/raft's membership check. In all other cases it returns nil.
 //
 // Liveness: the candidate may have been promoted by an entry that this replica missed.
 // hashicorp/raft denies the vote, which can leave a live majority without a leader. Section 4.1 of

@@ -10,9 +10,9 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// CheckLeadership probes the voters and returns nil if a majority of them has no term greater than
-// term. That proves that no newer leader was elected before the call. This is the quorum check of
-// ReadIndex (Ongaro's dissertation, section 6.4). Any error matches kv.ErrNotLeader.
+// CheckLeadership returns nil if a majority of the voters report that they have not advanced past
+// the given term. That proves that no newer leader was elected before the call. This is the quorum
+// check of ReadIndex (Ongaro's dissertation, section 6.4). Any error matches kv.ErrNotLeader.
 //
 // Safety: hashicorp/raft's VerifyLeader counts learners, and counts responses to heartbeats that
 // were sent before the call. Either flaw lets a deposed leader serve a stale read.
@@ -50,18 +50,18 @@ func (r *Raft) Promote(replica string, timeout time.Duration) raft.Future {
 	return future
 }
 
-// transferDrainSends is how many messages must be sent to a follower before a failed leadership
-// transfer to it may be retried. The failed transfer can leave a request queued for the follower's
-// replication goroutine. That goroutine selects among ready channels at random, so it takes several
-// sends to be almost certain that the request was consumed.
+// transferDrainSends is how many messages the leader must send to a follower before retrying a
+// failed leadership transfer to that follower. A failed transfer can leave a stale request in a
+// channel of hashicorp/raft's replication goroutine. For each send, that goroutine selects a ready
+// channel at random, so after this many sends it has almost certainly consumed the stale request.
 const transferDrainSends = 16
 
 // CanTransferTo reports whether leadership may be transferred to replica. After a failed
 // TransferTo, it returns false until replication to that replica has resumed.
 //
-// Liveness: a failed transfer can leave a request queued for the replication goroutine. While that
-// goroutine is stuck, the next transfer blocks behind the request without a timeout, and
-// hashicorp/raft rejects all writes, even in later terms.
+// Liveness: if the goroutine that replicates to the target is stuck, a failed transfer leaves its
+// request in that goroutine's queue. A second transfer would wait behind the request without a
+// timeout. During that wait, hashicorp/raft rejects all writes, even in later terms.
 func (r *Raft) CanTransferTo(replica string) bool {
 	return r.transport.follower(raft.ServerAddress(replica)).canTransfer()
 }

@@ -24,8 +24,8 @@ type State interface {
 	AppliedIndex() uint64
 	// Written returns the position of the last log entry whose effects are written to the state store.
 	Written() snapshot.Position
-	// WasSplit reports whether the state in the store is the result of a shard split. MaySplit
-	// reports whether the log entries after that state may contain a split command.
+	// WasSplit reports whether the state store already reflects a split of this shard. MaySplit reports
+	// whether the Raft log may contain a split command that the state store does not reflect yet.
 	WasSplit() bool
 	MaySplit(*raftlog.Log) bool
 	OpenSnapshot() (*snapshot.Outgoing, error)
@@ -57,7 +57,8 @@ type Config struct {
 	// OpenTerm returns the current term if this replica is the leader and has applied an entry in
 	// that term. Otherwise it returns 0.
 	OpenTerm func() uint64
-	// OnStored is called after each append with the number of command entries in it.
+	// OnStored is called after each append to the Raft log, with the number of command entries that
+	// were appended.
 	OnStored func(commands int)
 	// If OnBootstrap is non-nil, Start creates a new Raft group with this replica as its only voter.
 	// OnBootstrap is called after the group's configuration is stored and before Raft starts.
@@ -79,11 +80,12 @@ func libraryConfig(replica string, timeout time.Duration) *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(replica)
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = timeout, timeout, timeout
-	// If there are no new entries, followers learn the leader's commit index after one to two times
-	// CommitTimeout.
+	// When there are no new entries, the leader sends its commit index to followers after a delay of
+	// between CommitTimeout and 2*CommitTimeout.
 	conf.CommitTimeout = min(25*time.Millisecond, timeout/2)
 	conf.ShutdownOnRemove = false
-	// Disable automatic snapshots and log truncation. The state store is the snapshot; Shard truncates the log.
+	// Disable hashicorp/raft's automatic snapshots and log truncation. Snapshots are read directly
+	// from the state store, and package shard truncates the log itself.
 	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, math.MaxUint64
 	conf.SnapshotInterval = 24 * time.Hour
 	conf.NoSnapshotRestoreOnStart = true

@@ -18,8 +18,8 @@ const (
 	// maxQuiesce limits how long the replication goroutine of an idle group sleeps, because a
 	// sleeping goroutine cannot notice that hashicorp/raft wants it to stop.
 	maxQuiesce = 2 * time.Second
-	// pipelineTimeout is how long a send may block before its pipeline is closed. It exceeds the
-	// request timeout, so a slow response alone does not trigger it.
+	// pipelineTimeout is how long a send on an AppendEntries pipeline may block before the pipeline is
+	// closed. It is longer than the request timeout, so a slow response alone does not close the pipeline.
 	//
 	// Liveness: after a follower rejects an append, hashicorp/raft stops reading responses but may
 	// keep sending. The unread responses fill the pipeline, and the next send would block forever.
@@ -100,9 +100,9 @@ func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 	return &pipeline{AppendPipeline: inner, follower: t.follower(target), quiescer: &t.quiescer}, nil
 }
 
-// pipeline suppresses the replication traffic of an idle group. It drops appends that have no
-// entries and no new commit index, and blocks the sending goroutine. Resending is unnecessary,
-// because a pipeline closes as soon as any append fails.
+// pipeline suppresses the replication traffic of an idle Raft group. If an append has no entries
+// and repeats the previous commit index, pipeline drops it and pauses the sending goroutine. The
+// previous append cannot have been lost unnoticed, because any failed append closes the pipeline.
 //
 // Idle cost: hashicorp/raft resends the commit index to each follower 20 to 40 times per second.
 type pipeline struct {
@@ -112,8 +112,8 @@ type pipeline struct {
 	sentCommit uint64 // commit index that the follower has been sent
 }
 
-// AppendEntries sends req unless it is redundant. In that case it returns a nil future, which
-// hashicorp/raft never uses.
+// AppendEntries sends req, unless req carries nothing new for the follower. For a skipped request
+// it returns a nil future, which is safe because hashicorp/raft ignores the returned future.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	limitAppendSize(req)
 	p.follower.sends.Add(1)

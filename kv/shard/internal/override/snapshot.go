@@ -22,9 +22,9 @@ const (
 	// These are the snapshot IDs of the local state store and of the most recently received snapshot.
 	stateSnapshotID    = "state"
 	receivedSnapshotID = "received"
-	// hashicorp/raft computes the InstallSnapshot timeout as one network timeout per
-	// snapshotTimeoutScale bytes. The request holds only a small snapshot.Handle, so the scale must
-	// be tiny to give a slow receiver over a minute.
+	// hashicorp/raft allows InstallSnapshot one network timeout for every snapshotTimeoutScale bytes of
+	// snapshot. Raft sees only a small snapshot.Handle, because the data is sent separately. This value must
+	// therefore be tiny for the timeout to exceed a minute, which a slow receiver may need.
 	snapshotTimeoutScale = 4
 )
 

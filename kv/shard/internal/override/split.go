@@ -12,12 +12,12 @@ import (
 
 var errFenced = errors.New("the shard may have been split, so a new replica must wait for a current snapshot")
 
-// splitFence ensures that a replica that joins a previously split shard starts from a post-split
+// splitFence ensures that a replica that joins a shard after a split starts from a post-split
 // snapshot instead of replaying the Raft log.
 //
 // Safety: if the leader still has log entry 1, hashicorp/raft sends a new replica the whole log.
-// Replaying the log would overwrite rows that now belong to the child shard. Replaying the split
-// would also create a replica of the child that is not a member of the child's Raft group.
+// Replaying the log would overwrite rows that the split moved to a new (child) shard. It would also
+// repeat the split and create a child replica that the child's Raft group does not know.
 type splitFence struct {
 	state    State
 	log      *raftlog.Log
@@ -29,15 +29,15 @@ type splitFence struct {
 func (f splitFence) hides(index uint64) bool { return index == 1 && f.state.WasSplit() }
 
 // allowsReplay reports whether the leader may send a follower the log from entry 1, which is safe
-// only if the shard has never split. A leader that has not yet applied an entry of its own term
-// must also scan its log for an unapplied split. It cannot wait for that entry, which may need this
-// follower's acknowledgment to commit.
+// only if the shard has never split. A new leader may have an unapplied split command, so it also
+// scans its log for one. The leader cannot wait until the log is applied, because committing the
+// log may require this follower's acknowledgment.
 func (f splitFence) allowsReplay(term uint64) bool {
 	return (f.openTerm() == term || !f.state.MaySplit(f.log)) && !f.state.WasSplit()
 }
 
-// allowsSnapshot reports whether r may send a snapshot. A new leader must not while its log may
-// hold an unapplied shard split.
+// allowsSnapshot reports whether r may send a snapshot. It returns false if r is a new leader whose
+// log may contain a shard split that has not been applied yet.
 func (f splitFence) allowsSnapshot(r *raft.Raft) bool {
 	return r == nil || r.State() != raft.Leader || f.openTerm() != 0 || !f.state.MaySplit(f.log)
 }
@@ -45,10 +45,10 @@ func (f splitFence) allowsSnapshot(r *raft.Raft) bool {
 // RaiseTerm ensures that the stored term of a stopped replica is at least term. It writes a key
 // that is private to hashicorp/raft.
 //
-// Safety: a shard created by a split inherits the index and term of its parent's last applied
-// entry, but has no current term in the stable store, so hashicorp/raft would start at term 0. New
-// entries would then look older than the initial state, so a replica that lacks committed entries
-// could win an election.
+// Safety: a shard created by a split starts from its parent's last applied index and term, but
+// hashicorp/raft would start it at term 0. New entries would then have lower terms than the
+// inherited state. A replica without those entries would look more up to date, and could win an
+// election even if the entries were committed.
 func RaiseTerm(store raft.StableStore, replica string, term uint64) error {
 	key := stablestore.ReplicaKey(replica, []byte("CurrentTerm"))
 	stored, err := store.GetUint64(key)

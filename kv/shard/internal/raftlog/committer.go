@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// maxBatchBytes limits one batch. Further writes go into the next one.
+	// maxBatchBytes limits the size of one group commit. Writes that do not fit wait for the next commit.
 	maxBatchBytes = 16 << 20
 	// A batch stops collecting writes after maxYields calls to runtime.Gosched without a new write,
 	// or after maxGatherTime in total.
 	maxYields     = 6
 	maxGatherTime = 100 * time.Microsecond
-	// maxSyncWait is how long the next batch waits for the current disk sync. After that, the batch
-	// starts without waiting further.
+	// maxSyncWait is how long a batch of log writes waits for the previous batch's disk sync. If the
+	// sync takes longer, the two batches proceed concurrently.
 	maxSyncWait = time.Second
 )
 
@@ -40,8 +40,8 @@ func NewCommitter(store kv.Store) *Committer { return &Committer{store: store} }
 type pendingWrite struct {
 	keys, values [][]byte
 	size         int
-	// turn wakes the waiting writer. True means that the writer must commit the next batch, and false
-	// that its write is done.
+	// turn wakes the goroutine that is waiting for this write. The goroutine receives true if it must
+	// commit the next batch itself, or false once the write is done.
 	turn chan bool
 	err  error
 }
@@ -80,7 +80,8 @@ func (c *Committer) commitNext() {
 	}
 }
 
-// release lets the next batch start once the given sync has finished or timed out.
+// release lets the next batch start. It is called when the disk sync of the batch with the given
+// number finishes or times out.
 func (c *Committer) release(number uint64) {
 	c.mu.Lock()
 	if c.syncing != number {
@@ -144,10 +145,12 @@ func (c *Committer) commit(batch []*pendingWrite) error {
 	return b.Commit(kv.Sync)
 }
 
-// ShouldWait reports whether a proposer should delay its next entry until the current disk sync
-// ends. The entry could not be written sooner anyway, and can collect more commands meanwhile. If
-// so, wake is called when the sync ends. *awaited prevents waiting for two syncs in a row; the
-// caller must start it at 0 and preserve it between calls.
+// ShouldWait reports whether the caller should delay proposing a log entry until the current disk
+// sync ends. The entry could not be written sooner anyway, and the delay lets it include more
+// commands. If ShouldWait returns true, wake is called when the sync ends.
+//
+// *awaited records which sync the caller is waiting for, so that it never waits for two in a row.
+// The caller must initialize it to 0 and preserve it between calls.
 func (c *Committer) ShouldWait(wake func(), awaited *uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

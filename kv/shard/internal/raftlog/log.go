@@ -39,8 +39,8 @@ type Log struct {
 
 var _ raft.LogStore = (*Log)(nil)
 
-// Open opens the log of a replica. If total is non-nil, the log's size in bytes is counted in
-// *total, and onAppend is called after each append.
+// Open opens the Raft log of a replica. If total is non-nil, the log adds its size in bytes to that
+// shared counter, keeps the counter up to date, and calls onAppend after each append.
 func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onAppend func()) (*Log, error) {
 	if total == nil {
 		total, onAppend = new(atomic.Int64), func() {}
@@ -116,7 +116,8 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	}
 	b, err := l.store.Get(nil, l.Key(index))
 	if errors.Is(err, kv.ErrNotFound) {
-		// Check the bounds after the read, because truncation runs concurrently.
+		// Check the log's bounds after the read, because a concurrent truncation may have just deleted
+		// the entry.
 		if first, last := l.Bounds(); index < first || index > last || last == 0 {
 			return raft.ErrLogNotFound
 		}
@@ -166,7 +167,8 @@ func (l *Log) DeleteRange(min, max uint64) error {
 	if err := b.DeleteRange(kv.Span{Lower: l.Key(min), Upper: l.Key(max + 1)}); err != nil {
 		return l.wrapError(fmt.Sprintf("deleting %d..%d", min, max), err)
 	}
-	// Shrink the bounds first, or a concurrent reader would report a deleted entry as corruption.
+	// Update the in-memory first and last index before deleting. Otherwise a concurrent reader could
+	// find an entry missing within that range and report corruption.
 	l.shrinkBounds(min, max)
 	// No sync is needed. The next append makes the deletion durable, and nothing relies on it
 	// before that.
@@ -176,7 +178,7 @@ func (l *Log) DeleteRange(min, max uint64) error {
 	return nil
 }
 
-// shrinkBounds removes the entries from min to max from the in-memory state.
+// shrinkBounds updates the log's in-memory bookkeeping for the deletion of entries min through max.
 func (l *Log) shrinkBounds(min, max uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -194,8 +196,9 @@ func (l *Log) shrinkBounds(min, max uint64) {
 	}
 }
 
-// Truncate deletes entries with index <= durable and returns how many it deleted. It retains a tail
-// of the log, limited by both keepEntries and keepBytes, and never deletes the last entry.
+// Truncate deletes entries with index <= durable and returns how many it deleted. It spares the
+// newest entries, up to keepEntries entries or keepBytes bytes, whichever limit is reached first.
+// It never deletes the last entry.
 func (l *Log) Truncate(durable, keepEntries uint64, keepBytes int64) (uint64, error) {
 	l.mu.Lock()
 	first, last := l.first, l.last
@@ -214,7 +217,8 @@ func (l *Log) Truncate(durable, keepEntries uint64, keepBytes int64) (uint64, er
 	return to - first + 1, l.DeleteRange(first, to)
 }
 
-// Clear deletes the logs of all replicas of a shard that have existed on this node.
+// Clear deletes a shard's Raft log from store, including any logs left by earlier replicas of the
+// shard on this node.
 func Clear(store kv.Store, shard uint32) error {
 	b := store.NewBatch()
 	defer b.Close()

@@ -19,8 +19,8 @@ const (
 	headerVersion = 2
 	blockBytes    = 256 << 10
 	maxBlockBytes = 64 << 20 // A single large row can exceed blockBytes.
-	// MaxHandleBytes limits the encoded size of a Handle or a transfer header. It leaves room for the
-	// Raft configuration in each.
+	// MaxHandleBytes limits the encoded size of a Handle and of a snapshot transfer's header. Both
+	// contain a Raft configuration, so the limit is generous.
 	MaxHandleBytes = 64 << 10
 	growBytes      = 1 << 20 // Read buffers grow in steps, because the length is untrusted.
 	// StallTimeout is how long a transfer may make no progress.
@@ -38,12 +38,13 @@ const (
 )
 
 var (
-	// ErrReplaced means that the sending replica's own state was replaced by another snapshot during
-	// the transfer.
+	// ErrReplaced means that a snapshot transfer is invalid because the sender itself installed
+	// another snapshot while sending.
 	ErrReplaced = errors.New("the snapshot being sent is no longer valid, because the sending replica installed another snapshot during the transfer")
 	// ErrNotReceived means that no received snapshot matches a handle.
 	ErrNotReceived = errors.New("the snapshot to install does not match any snapshot that this replica has received")
-	// ErrUnknownRow means that Target.ValidateKey rejected a row.
+	// ErrUnknownRow means that the snapshot contains a row that the receiver cannot read, according
+	// to Target.ValidateKey.
 	ErrUnknownRow = errors.New("the snapshot has rows from a newer version that this binary cannot read")
 	// ErrRejected means that the receiver rejected the snapshot.
 	ErrRejected = errors.New("snapshot rejected")

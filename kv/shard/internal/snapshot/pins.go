@@ -16,7 +16,8 @@ type Pins struct {
 	set map[*Pin]struct{}
 }
 
-// Pin retains the log from one entry onward.
+// Pin prevents the Raft log entries from a given index onward from being truncated while a
+// snapshot's recipient needs them.
 type Pin struct {
 	pins *Pins
 
@@ -27,7 +28,7 @@ type Pin struct {
 	lastProgress time.Time
 }
 
-// Add pins the log from index onward.
+// Add returns a new Pin, which protects the log entries from index onward from truncation.
 func (p *Pins) Add(index uint64) *Pin {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -39,7 +40,8 @@ func (p *Pins) Add(index uint64) *Pin {
 	return pin
 }
 
-// SetRecipient assigns the pin to a replica and removes any earlier pin for that replica.
+// SetRecipient records which replica needs the log entries that pin retains. It removes any earlier
+// pin for that replica.
 func (pin *Pin) SetRecipient(replica string) {
 	pin.pins.mu.Lock()
 	defer pin.pins.mu.Unlock()
@@ -51,7 +53,7 @@ func (pin *Pin) SetRecipient(replica string) {
 	pin.replica = replica
 }
 
-// release records that the transfer has ended, successfully or not.
+// release records that the snapshot transfer has ended, successfully or not.
 func (pin *Pin) release() {
 	pin.pins.mu.Lock()
 	defer pin.pins.mu.Unlock()
@@ -61,14 +63,14 @@ func (pin *Pin) release() {
 	}
 }
 
-// Clear removes all pins.
+// Clear removes all pins, so that no log entries are retained for snapshot recipients.
 func (p *Pins) Clear() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	clear(p.set)
 }
 
-// Recipients returns the replicas for which the log is pinned.
+// Recipients returns the snapshot recipients for which log entries are being retained.
 func (p *Pins) Recipients() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -81,8 +83,9 @@ func (p *Pins) Recipients() []string {
 	return out
 }
 
-// Advance records that the replica's log now reaches index last, and moves its pin there. end is the
-// leader's last index. The pin is removed once the replica has caught up, that is, once end-last <= kept.
+// Advance records that replica has received the log through index last, so earlier entries need not
+// be retained for it. end is the leader's last index. Once end-last <= kept, the replica counts as
+// caught up and nothing more is retained for it.
 func (p *Pins) Advance(replica string, last, end, kept uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,8 +100,8 @@ func (p *Pins) Advance(replica string, last, end, kept uint64) {
 	}
 }
 
-// Limit returns the highest index through which the log may be truncated without deleting a pinned
-// entry. The result never exceeds the durable index.
+// Limit returns the highest index through which the log may be truncated without deleting an entry
+// that a snapshot recipient needs. The result is at most durable.
 func (p *Pins) Limit(durable uint64, now time.Time) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -107,8 +110,8 @@ func (p *Pins) Limit(durable uint64, now time.Time) uint64 {
 			delete(p.set, pin)
 			continue
 		}
-		// Keep the pinned entry itself. Raft needs its term to send the next entry, and would
-		// otherwise send snapshots forever.
+		// Keep the entry at pin.index too. Raft needs that entry's term to send the following entry,
+		// and would otherwise send snapshots forever.
 		durable = min(durable, max(pin.index, 1)-1)
 	}
 	return durable

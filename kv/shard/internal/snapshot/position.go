@@ -10,16 +10,17 @@ import (
 
 const positionVersion = 1
 
-// Position identifies the last entry applied to a state, and holds the Raft configuration and the
-// timestamps as of that entry. The zero value precedes the first entry.
+// Position identifies the last Raft log entry applied to a shard's state. It also holds the Raft
+// configuration and the shard's timestamps as of that entry. The zero value means that nothing has
+// been applied.
 type Position struct {
 	Index, Term uint64
 	Now         int64 // log time, µs
 	Elapsed     int64 // clock that measures the request deduplication window, µs
 	TermBase    int64 // value of Elapsed at the start of the current term
 
-	// Configuration is the latest applied configuration in the format of raft.EncodeConfiguration.
-	// It is empty before the first one.
+	// Configuration is the latest applied Raft configuration, in the format of
+	// raft.EncodeConfiguration. It is empty if none has been applied.
 	Configuration      []byte
 	ConfigurationIndex uint64
 }

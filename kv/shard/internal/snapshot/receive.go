@@ -40,7 +40,7 @@ type Receiver struct {
 	newest *Incoming
 }
 
-// start registers a snapshot and aborts the one that it supersedes.
+// start registers a new incoming snapshot and aborts the transfer of the previous one.
 func (r *Receiver) start(in *Incoming) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,8 +96,8 @@ type Target interface {
 	ValidateKey(key []byte) error
 }
 
-// Receive reads a snapshot and makes it available to Take until the sender closes conn. term
-// returns the replica's current term.
+// Receive reads a snapshot from conn. The snapshot can then be claimed with r.Take until the sender
+// closes conn. The term callback returns the receiving replica's current Raft term.
 func (r *Receiver) Receive(conn net.Conn, target Target, term func() uint64) error {
 	err := r.receive(conn, target, term)
 	if err != nil {

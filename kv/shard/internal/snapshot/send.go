@@ -21,7 +21,8 @@ type Outgoing struct {
 	Replaced func() bool
 }
 
-// Close releases o.View. The log is not truncated past o.Pin until the recipient has caught up.
+// Close releases o.View. The log entries that follow the snapshot stay protected from truncation
+// until the recipient has caught up.
 func (o *Outgoing) Close() error {
 	o.Pin.release()
 	return o.closeView()

@@ -13,7 +13,8 @@ const maxDelay = 2 * time.Second
 // Throttle limits the combined rate of the transfers that share it. The zero value is unlimited.
 type Throttle struct{ limiter *rate.Limiter }
 
-// NewThrottle returns a Throttle that allows bursts of 100 ms. A rate of 0 is unlimited.
+// NewThrottle returns a Throttle with the given rate, which allows bursts of 100 ms worth of data.
+// A rate of 0 is unlimited.
 func NewThrottle(bytesPerSecond int64) Throttle {
 	if bytesPerSecond == 0 {
 		return Throttle{}

@@ -35,8 +35,9 @@ func createBolt(path string, record []byte) (*raftboltdb.BoltStore, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Pad the bucket so that bbolt reads it from the memory map. bbolt copies a bucket smaller than a
-	// quarter page to the heap, where a corrupt length would make it read unrelated Go objects.
+	// Pad the bucket to a quarter page, so that bbolt reads it directly from the memory-mapped file.
+	// bbolt copies smaller buckets to the heap, where a corrupt length field could cause a read of
+	// unrelated Go objects.
 	padding := make([]byte, os.Getpagesize()/4)
 	if err = errors.Join(bolt.Set([]byte("padding"), padding), bolt.Set([]byte(recordKey), record)); err == nil {
 		err = errors.Join(os.Rename(temp, path), dir.Sync())
@@ -73,9 +74,10 @@ func readBolt(path string) (record []byte, err error) {
 	return nil, kv.Corruptionf("%w: the record that holds the terms and votes is missing", ErrCorrupt)
 }
 
-// verifyBoltMeta checks both meta pages of a bolt file (format version 2). If the newer one is
-// corrupt, bbolt silently uses the older one, and the node would forget a vote. A torn write cannot
-// cause a false alarm, because the checked bytes of each page fit in one disk sector.
+// verifyBoltMeta verifies the checksums of both meta pages of a bolt file (format version 2). If
+// the newer page is corrupt, bbolt silently uses the older one, and the node would forget a Raft
+// vote. A crash during a write cannot make this check fail, because the checked bytes of each page
+// fit in one disk sector, which is written atomically.
 func verifyBoltMeta(path string) error {
 	const metaOffset, pageSizeOffset, checksumOffset = 16, 24, 72
 	b, err := os.ReadFile(path)

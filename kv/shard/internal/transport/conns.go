@@ -89,7 +89,7 @@ func (c *Conns) Dial(ctx context.Context, target string, purpose Purpose) (net.C
 	return nil, fmt.Errorf("shard %v: connect to replica %s: %w", ids.Shard(c.shard), target, err)
 }
 
-// HasOutgoing reports whether a connection to a matching replica is open.
+// HasOutgoing reports whether an outgoing connection is open to any replica for which match returns true.
 func (c *Conns) HasOutgoing(match func(replica string) bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

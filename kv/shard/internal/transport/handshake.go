@@ -13,7 +13,8 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// Magic starts every connection, so that the port can be shared with other protocols.
+// Magic is the byte sequence at the start of every connection. It lets the port be shared with
+// other protocols.
 const Magic = "\xf3LianaRaft"
 
 const handshakeVersion = 1

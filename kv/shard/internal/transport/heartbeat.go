@@ -42,9 +42,9 @@ type pendingHeartbeat struct {
 	result    chan HeartbeatResult
 }
 
-// coalesceDelay is how long a sender waits to batch heartbeats, and also how long a receiver waits for a
-// busy replica before responding to the batch. Together the waits take half of the heartbeat timeout. A
-// longer delay would use less CPU when idle, but would cause elections on an overloaded machine.
+// coalesceDelay returns the length of two waits: the sender's wait to collect heartbeats into a batch, and
+// the receiver's wait for a busy replica to respond. Together they take at most half of the heartbeat
+// timeout. A longer delay would use less CPU when idle, but would cause elections on an overloaded machine.
 func (c *Config) coalesceDelay() time.Duration { return c.HeartbeatTimeout / 4 }
 
 // SendHeartbeat queues hb for the next batch to the follower's node. The returned channel always
@@ -169,7 +169,8 @@ func (h *Host) serveHeartbeats(conn net.Conn) error {
 	return nil
 }
 
-// heartbeatLoop serves conn until it fails, and returns the remote node if that is known.
+// heartbeatLoop responds to heartbeats on conn until the connection fails. It returns the ID of the
+// remote node, if known.
 func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 	defer conn.Close()
 	defer interruptOnDone(h.ctx, conn)()

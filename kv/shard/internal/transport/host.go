@@ -20,8 +20,8 @@ const (
 	Timeout = 5 * time.Second
 	// maxHandshakes limits the incoming connections that have not completed the handshake.
 	maxHandshakes = 128
-	// maxAccepted limits the incoming connections of a replica, which needs about ten per peer. It
-	// also limits the incoming heartbeat connections of a node.
+	// maxAccepted limits the number of incoming connections per replica. A replica needs about ten
+	// for each peer. The same limit applies separately to a node's incoming heartbeat connections.
 	maxAccepted = 256
 )
 
@@ -37,8 +37,9 @@ type Replica interface {
 	Status() Status
 	// ReceiveSnapshot serves a snapshot connection until the transfer ends.
 	ReceiveSnapshot(net.Conn)
-	// HandleHeartbeat must not block, and must eventually send one value to result. The since argument is a
-	// time on the local clock such that hb.Progress is at least that recent, or zero if unknown.
+	// HandleHeartbeat must not block, and must eventually send one value to result. The leader read
+	// hb.Progress no earlier than the time since, which is on the local clock. since is zero if no
+	// such time is known.
 	HandleHeartbeat(hb Heartbeat, since time.Time, result chan<- HeartbeatResult)
 }
 

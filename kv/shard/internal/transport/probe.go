@@ -17,10 +17,11 @@ import (
 const (
 	probeBytes  = 8
 	statusBytes = 48
-	// redialDelay is the minimum time between a failed probe and the next attempt to connect. Probes
-	// fail immediately in between.
+	// redialDelay is how long to wait before reconnecting after a failed status request (probe).
+	// Probes made during the wait fail immediately.
 	redialDelay = 50 * time.Millisecond
-	// MaxMicroseconds caps wall times at about the year 11,000, so that their sums cannot overflow.
+	// MaxMicroseconds is the largest allowed wall-clock timestamp, around the year 11,000. The limit
+	// ensures that adding timestamps cannot overflow.
 	MaxMicroseconds = 1 << 58
 )
 
@@ -31,7 +32,7 @@ type Status struct {
 	AppliedIndex uint64
 	LastIndex    uint64
 
-	// The Prober sets the remaining fields.
+	// The remaining fields are not sent by the replica. The local Prober fills them in.
 	Replica     string
 	ClockOffset int64 // remote wall time minus local monotonic time, in µs
 	Err         error
@@ -85,8 +86,8 @@ func NewProber(c *Conns) *Prober {
 	return &Prober{cfg: probeConfig{c.Dial, c.cfg.Clock, 2 * c.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{}}
 }
 
-// Probe returns a channel that yields one status or error per replica. It never blocks. No status
-// predates the call; linearizable reads depend on this guarantee.
+// Probe requests the status of each replica without blocking. The returned channel yields one status or
+// error per replica. Every status is read after Probe was called, which linearizable reads depend on.
 func (p *Prober) Probe(replicas []string) <-chan Status {
 	results := make(chan Status, len(replicas))
 	p.mu.Lock()
@@ -130,8 +131,8 @@ func (p *Prober) Close() {
 	p.wg.Wait()
 }
 
-// probeClient sends one request at a time to one replica. Callers that arrive during a request
-// share the next one.
+// probeClient sends status requests to one replica, one at a time. Callers that arrive while a
+// request is in flight all receive the result of the next request.
 type probeClient struct {
 	cfg     probeConfig
 	replica string
