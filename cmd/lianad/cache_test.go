@@ -67,6 +67,7 @@ func (s *clientSession) observe(d *daemon, text string, dst *pb.Vertex) {
 		s.observe(d, resp.GetToken(), dst)
 	}
 	s.merged.Timeline = tok.Timeline
+	s.merged.Merge(&graph.Token{Timeline: tok.Timeline, Floors: tok.Floors})
 	for _, p := range tok.Seen {
 		i := slices.IndexFunc(s.merged.Seen, func(q graph.SlotPosition) bool { return q.Slot == p.Slot })
 		if i < 0 {

@@ -110,7 +110,7 @@ func TestValidateErrors(t *testing.T) {
 		`from node "d", because`:             func(m *Map) { m.Shards[2].Moving = &Move{From: "d", To: "b"} },
 		"to node a, because it already has":  func(m *Map) { m.Shards[2].Moving = &Move{From: "b", To: "a"} },
 		"cannot remove its only":             func(m *Map) { m.Shards[2].Replicas = m.Shards[2].Replicas[1:2]; m.Shards[2].Moving = &Move{From: "b"} },
-		"with replica ID \"b-00":             func(m *Map) { m.Shards[2].Moving = &Move{From: "b", ID: ReplicaID("b", 1)} },
+		"new replica ID \"b-00":              func(m *Map) { m.Shards[2].Moving = &Move{From: "b", ID: ReplicaID("b", 1)} },
 		"replica on node e, which is":        func(m *Map) { m.Shards[2].Moving = &Move{To: "e"} },
 		"on node \"x\", which is":            func(m *Map) { m.Shards[2].Moving = &Move{To: "x"} },
 		"the catalog has 0 replicas":         func(m *Map) { m.Catalog.Replicas = nil },
