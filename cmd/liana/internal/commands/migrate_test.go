@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -69,7 +70,11 @@ func importWithKills(t *testing.T, n int, args []string) {
 			t.Fatal(err)
 		}
 		done := make(chan error, 1)
-		go func() { done <- command.Wait() }()
+		var memory int64
+		go func() {
+			memory = peakMemory(command.Process.Pid)
+			done <- command.Wait()
+		}()
 		for ended := false; until >= 0 && !ended; {
 			select {
 			case err := <-done:
@@ -87,13 +92,28 @@ func importWithKills(t *testing.T, n int, args []string) {
 		if err := <-done; until < 0 && err != nil {
 			t.Fatalf("%v\n%s", err, &out)
 		}
-		memory := command.ProcessState.SysUsage().(*syscall.Rusage).Maxrss << 10
+		if memory == 0 {
+			memory = command.ProcessState.SysUsage().(*syscall.Rusage).Maxrss << 10
+		}
 		t.Logf("peak memory %d MB: %s", memory>>20, &out)
 		if memory > maxImportMemory {
 			t.Errorf("the import used %d MB, more than maxImportMemory", memory>>20)
 		}
 	}
 	t.Logf("%.0f rows per second overall", float64(n)/time.Since(start).Seconds())
+}
+
+// peakMemory waits until a process exits and returns its peak resident size in bytes. It returns 0
+// if /proc is not available. Rusage.Maxrss is only an upper bound on Linux, because a child process
+// inherits the peak of its parent.
+func peakMemory(pid int) int64 {
+	for kib := int64(0); ; time.Sleep(5 * time.Millisecond) {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		_, value, _ := strings.Cut(string(status), "VmHWM:")
+		if _, err := fmt.Sscan(value, &kib); err != nil { // An exited process has no such line.
+			return kib << 10
+		}
+	}
 }
 
 // startDualWriter adds and deletes likes in both the source and Liana until stop is called.
