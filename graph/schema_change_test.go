@@ -79,7 +79,7 @@ func TestSchemaErrorsNameTheProblem(t *testing.T) {
 		"symmetric edge type cannot have a limit":     {"follow", "pal, symmetric: true, max_out_degree: 5"},
 		"note must stay first":                        {"[note, clip]", "[clip, note]"},
 		"listed twice":                                {"[note, clip]", "[note, note]"},
-		`has no "folow"`:                              {"follow", "fan, renamed_from: folow"},
+		`has no type or metric named "folow"`:         {"follow", "fan, renamed_from: folow"},
 		`the name "wrote" is in use`:                  {followLine, "", "name: wrote", "name: wrote, renamed_from: follow"},
 		"two declarations":                            {"{name: views}", "{name: views}, {name: seen, renamed_from: views}"},
 		"cannot change from 3 to 9":                   {"follow", "follow, id: 9"},
