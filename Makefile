@@ -25,6 +25,8 @@ TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 
 # These black-box tests take minutes with the race detector, so only test-long enables it for them.
 SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete|TutorialSurvivesNodeFailure)$$
+# This test checks a real 5-second deadline, which a server built with the race detector may miss.
+SYSTEM_TESTS := $(SYSTEM_TESTS)|^TestClientSurvivesNodeFailure$$
 
 # These simulations use one goroutine, so the race detector only slows them down. `make test` runs
 # them in full, and test-long also runs them with the race detector.
