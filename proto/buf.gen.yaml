@@ -9,3 +9,8 @@ plugins:
   - local: ["go", "run", "google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2"]
     out: .
     opt: paths=source_relative
+  # Generates faster encoders and decoders for frequently used messages. See package protocodec.
+  - local: ["go", "run", "github.com/planetscale/vtprotobuf/cmd/protoc-gen-go-vtproto@v0.6.1-0.20240319094008-0393e58bdf10"]
+    out: .
+    opt: [paths=source_relative, features=marshal+unmarshal+size]
+    types: [liana.v1.Graph, liana.v1.Counters, peer.v1.Request, peer.v1.Response]

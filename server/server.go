@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/graph/protocodec"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/activity"
@@ -137,6 +138,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	}
 	options := []grpc.ServerOption{
 		grpc.Creds(preAuthCredentials{creds}),
+		grpc.ForceServerCodecV2(protocodec.GRPC{}),
 		grpc.InTapHandle(s.interceptor.checkHeaders),
 		grpc.MaxRecvMsgSize(l.MaxMessageBytes),
 		grpc.MaxConcurrentStreams(l.MaxConnectionCalls),

@@ -19,6 +19,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
+
+	"github.com/lianadb/liana/graph/protocodec"
 )
 
 // These gRPC service configurations select the nodes that a channel uses.
@@ -63,6 +65,7 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 	}
 	opts := []grpc.DialOption{
 		grpc.WithTransportCredentials(creds), grpc.WithContextDialer(ch.dial),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(protocodec.GRPC{})),
 		grpc.WithDisableServiceConfig(), grpc.WithDefaultServiceConfig(serviceConfig),
 		// The server disconnects clients that ping more often than every 10 seconds.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 10 * time.Second}),

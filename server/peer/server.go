@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/graph/protocodec"
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -97,6 +98,7 @@ func (p *Server) Addr() string { return p.listener.Addr().String() }
 func (p *Server) Serve(s Services) {
 	p.acceptRaft = s.AcceptRaft
 	p.grpc = grpc.NewServer(append(serverInterceptors(s.NodeID, p.log),
+		grpc.ForceServerCodecV2(protocodec.GRPC{}),
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
