@@ -69,11 +69,16 @@ const (
 	minMemTable  = 64 << 10
 	maxMemTable  = 1 << 30
 	// stateBlockSize is the uncompressed block size of the State profile, in bytes.
-	stateBlockSize = 16 << 10
+	stateBlockSize = 4 << 10
 	// flushDelay is the maximum time between a range deletion and the next memtable flush. The
 	// deleted range's disk space cannot be freed before that flush.
 	flushDelay = 10 * time.Second
 )
+
+// MemoryBytes returns the memory that a store uses for its block cache and memtables together.
+// Pebble charges memtables to the cache. A store normally has two: the mutable one, and one that is
+// being flushed or kept for reuse. Any others temporarily displace cached blocks.
+func MemoryBytes(cacheBytes, memTableBytes int64) int64 { return cacheBytes + 2*memTableBytes }
 
 // withDefaults applies defaults and validates the options.
 func (o Options) withDefaults() (Options, error) {
@@ -110,7 +115,7 @@ func (o Options) withDefaults() (Options, error) {
 func (o Options) pebble() *pebble.Options {
 	p := &pebble.Options{
 		FormatMajorVersion:          formatVersion,
-		CacheSize:                   o.CacheBytes,
+		CacheSize:                   MemoryBytes(o.CacheBytes, int64(o.MemTableBytes)),
 		MemTableSize:                o.MemTableBytes,
 		MemTableStopWritesThreshold: maxMemTables,
 		ReadOnly:                    o.ReadOnly,
