@@ -132,7 +132,7 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 	t.Parallel()
 	const batches, changeLog = 75, 1 << 20
 	dir := filepath.Join(t.TempDir(), "data")
-	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("storage:\n  memtable_bytes: 8388608\n  change_log_bytes: %d\n", changeLog))
+	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("memory: 256MiB\nstorage:\n  change_log_bytes: %d\n", changeLog))
 	d := startDaemon(t, dir, "--shards", "2", "--config", cfg)
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)

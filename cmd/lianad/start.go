@@ -9,8 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
-	"runtime"
-	"runtime/debug"
 	"strconv"
 	"strings"
 	"syscall"
@@ -45,7 +43,7 @@ nodes have joined and hold every shard. Its nodes print "liana waiting" first.
 
 Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
 3 forced shutdown.`,
-		Example: "  lianad start\n  lianad start --data-dir /var/lib/liana --grpc-addr 127.0.0.1:0 --log-format json",
+		Example: "  lianad start\n  lianad start --data-dir /var/lib/liana --memory 8GiB --grpc-addr 127.0.0.1:0 --log-format json",
 		Args:    noArguments,
 	}
 	return withConfig(cmd, func(cfg node.Config) error {
@@ -57,7 +55,9 @@ Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
 		cfg.Host = processHost(host, log)
 		redis.SetLogger(libraryLog{log})
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, libraryLog{log}))
-		defer runtime.KeepAlive(tuneGC(cfg))
+		budget := cfg.MemoryBudget()
+		log.Info("memory budget", "memory", budget.Total)
+		defer budget.TuneGC()()
 
 		return supervise(cfg.StopTimeout, signals, log, func(ctx context.Context, stopping func()) error {
 			return runNode(ctx, stopping, cfg, cmd.OutOrStdout())
@@ -73,21 +73,6 @@ func processHost(host node.Host, log *slog.Logger) node.Host {
 		os.Exit(exitFailed)
 	}
 	return host
-}
-
-// tuneGC sets Go's soft memory limit, without which the heap would grow to twice the size of the
-// caches. It may return a ballast, an unused allocation that makes the GC run less often. The
-// caller must keep the ballast reachable.
-func tuneGC(cfg node.Config) (ballast []byte) {
-	if !cfg.Cluster.HasRole(node.RoleStorage) {
-		// Without a ballast, a gateway's live heap is so small that the GC would run 20 times per
-		// second. The ballast is never written, so it uses no physical memory.
-		ballast = make([]byte, 64<<20)
-	}
-	if limit := cfg.Storage.MemoryLimitBytes; limit > 0 {
-		debug.SetMemoryLimit(limit + int64(len(ballast)))
-	}
-	return ballast
 }
 
 // supervise runs task and cancels its context on the first signal. If task begins to shut down without a

@@ -129,7 +129,7 @@ func startSystem(t *testing.T, cli string, seed int64) *systemRun {
 
 	// Small pages turn short lists into trees. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
-	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576, memtable_bytes: 1048576")
+	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
 	args := []string{
 		"--config", testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"),
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),

@@ -179,7 +179,7 @@ func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *ran
 // crashes, snapshots, moves, splits and Redis faults.
 func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	server := startRedis(t)
-	file := testenv.WriteFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n  memtable_bytes: 1048576\n")
+	file := testenv.WriteFile(t, "sink.yaml", "sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n")
 	tc := startCluster(t, 4, "--config", file)
 	shards := len(tc.overview().GetShards()) - 1 // Exclude the catalog.
 	ctx, cancel := context.WithCancel(context.Background())

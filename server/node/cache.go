@@ -73,7 +73,7 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
 	hotKeys := cache.NewTopK(trackedKeys, hotKeyThreshold)
-	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, cfg.MemoryBytes, cacheLoadTimeout)
+	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, uint64(n.memory.ReadCache), cacheLoadTimeout)
 	poller := cache.NewPoller(cfg.Staleness)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)

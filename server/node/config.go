@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/node/memory"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -28,6 +29,9 @@ type Config struct {
 	Schema    string `yaml:"schema"` // path of a schema to apply at startup
 	LogFormat string `yaml:"log_format"`
 	LogLevel  string `yaml:"log_level"`
+	// Memory is the memory budget of the process. Start uses it to size the caches. The garbage
+	// collector is shared by the whole process, so the caller must call MemoryBudget().TuneGC.
+	Memory memory.Size `yaml:"memory"`
 
 	server.Config `yaml:",inline"`
 
@@ -114,14 +118,8 @@ func (c PeerTLSConfig) Load(log *slog.Logger) (*auth.Certificates, error) {
 	return certs, nil
 }
 
-// StorageConfig sets the memory and disk budgets.
+// StorageConfig sets the limits of logs and background jobs.
 type StorageConfig struct {
-	// MemoryLimitBytes is the Go runtime's soft memory limit. Start does not set it, because it
-	// affects the whole process; the caller must.
-	MemoryLimitBytes  int64         `yaml:"memory_limit_bytes"`
-	PageCacheBytes    int           `yaml:"page_cache_bytes"`
-	BlockCacheBytes   int64         `yaml:"block_cache_bytes"`
-	MemtableBytes     uint64        `yaml:"memtable_bytes"`
 	RaftLogBytes      int64         `yaml:"raft_log_bytes"`
 	ChangeLogEntries  uint64        `yaml:"change_log_entries"`
 	ChangeLogBytes    uint64        `yaml:"change_log_bytes"`
@@ -133,9 +131,9 @@ type StorageConfig struct {
 type CacheConfig struct {
 	// Staleness is the maximum age of a cached result for a read without a consistency token.
 	Staleness time.Duration `yaml:"staleness"`
-	// MemoryBytes is the size of the in-process cache in front of Redis; 0 disables it.
-	MemoryBytes uint64        `yaml:"memory_bytes"`
-	TTL         time.Duration `yaml:"ttl"`
+	// MemoryPercent is the share of Config.Memory for the in-process cache in front of Redis; 0 disables it.
+	MemoryPercent int           `yaml:"memory_percent"`
+	TTL           time.Duration `yaml:"ttl"`
 	// RedisTimeout limits each Redis round trip of a read.
 	RedisTimeout time.Duration `yaml:"redis_timeout"`
 }
@@ -163,16 +161,12 @@ func DefaultConfig() Config {
 			ScrubInterval:      24 * time.Hour,
 		},
 		Storage: StorageConfig{
-			MemoryLimitBytes:  768 << 20,
-			PageCacheBytes:    96 << 20,
-			BlockCacheBytes:   96 << 20,
-			MemtableBytes:     32 << 20,
 			RaftLogBytes:      256 << 20,
 			ChangeLogEntries:  1 << 20,
 			ChangeLogBytes:    256 << 20,
 			JobEdgesPerSecond: 5_000,
 		},
-		Cache: CacheConfig{Staleness: time.Second, MemoryBytes: 64 << 20, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},
+		Cache: CacheConfig{Staleness: time.Second, MemoryPercent: 6, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},
 		Sink:  SinkConfig{Stream: "liana:changes"},
 	}
 }
@@ -183,6 +177,15 @@ func DefaultConfig() Config {
 // because applying entries takes only a third of the CPU time.
 func (c Config) defaultShards(cores int) int {
 	return min(max(cores, c.Cluster.Replication, 2), 32)
+}
+
+// MemoryBudget divides c.Memory among the parts of the node.
+func (c Config) MemoryBudget() memory.Budget {
+	s := memory.Settings{Total: c.Memory, RaftLogBytes: c.Storage.RaftLogBytes}
+	if c.Redis.Addrs != "" {
+		s.ReadCachePercent = c.Cache.MemoryPercent
+	}
+	return memory.NewBudget(s)
 }
 
 func (c Config) expectsPeers() bool { return c.Cluster.Join != "" || c.Cluster.Replication > 1 }

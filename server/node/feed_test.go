@@ -311,7 +311,7 @@ func TestGetVerticesInACluster(t *testing.T) {
 	gateway := func(redis string) feedNode {
 		return startFeedNode(t, func(c *node.Config) {
 			c.Cluster.Join, c.Cluster.Roles, c.Host.Dial = nodes[0].Info().PeerAddr, node.RoleGateway, counter.dial
-			c.Redis.Addrs, c.Cache.MemoryBytes, c.Cache.RedisTimeout = redis, 0, 250*time.Millisecond
+			c.Redis.Addrs, c.Cache.MemoryPercent, c.Cache.RedisTimeout = redis, 0, 250*time.Millisecond
 		})
 	}
 	uncached, cached, m := gateway(""), gateway(counter.redis), newFeedModel()

@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/reclaim"
 	"github.com/lianadb/liana/server/node/internal/storage"
+	"github.com/lianadb/liana/server/node/memory"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -29,8 +30,9 @@ var (
 
 // Node is a running node. Its methods are safe for concurrent use.
 type Node struct {
-	cfg Config
-	log *slog.Logger
+	memory memory.Budget
+	cfg    Config
+	log    *slog.Logger
 
 	// lifetime is canceled when the node fails or is closed.
 	lifetime   context.Context
@@ -72,7 +74,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler))}
+	n := &Node{cfg: cfg, memory: cfg.MemoryBudget(), log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler))}
 	if err := fitConnectionLimits(&n.cfg.Config, n.log); err != nil {
 		return nil, err
 	}

@@ -115,8 +115,7 @@ func (n *Node) openStores() (err error) {
 		return err
 	}
 	n.stores, err = storage.Open(n.dir, storage.Options{
-		BlockCacheBytes: n.cfg.Storage.BlockCacheBytes, MemtableBytes: n.cfg.Storage.MemtableBytes,
-		FS: host.FS, Logger: n.log, OnFatal: host.OnFatal,
+		Memory: n.memory, FS: host.FS, Logger: n.log, OnFatal: host.OnFatal,
 	})
 	if err != nil {
 		return err
@@ -140,7 +139,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Schema: initialSchema,
 		Timeline: id.Timeline, PageKey: id.TokenKey,
 		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member.NewDeliverer(),
-		CacheBytes: cfg.PageCacheBytes, Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
+		CacheBytes: int(n.memory.PageCache), Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
 		Retention: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
 		Admit:     n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
 	})
@@ -150,7 +149,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	n.router = router.New(router.Config{
 		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
 		Writable:   n.member.Bootstrapped,
-		Dictionary: dictionary.Config{CacheBytes: int64(cfg.PageCacheBytes) / 2, Hash: n.cfg.Host.StringIDHash},
+		Dictionary: dictionary.Config{CacheBytes: n.memory.Dictionary, Hash: n.cfg.Host.StringIDHash},
 	})
 	// On a single-node cluster, fail at startup if the catalog would reject the configured schema. A
 	// node with peers skips this check, because its copy of the cluster's schema may be stale. It

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/localpath"
 	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/node/memory"
 )
 
 // Validate returns a ConfigError that lists every invalid field by its YAML key, or nil.
@@ -25,6 +26,8 @@ func (c Config) Validate() error {
 	err := errors.Join(
 		errorIf(c.DataDir == "", "data_dir: must not be empty"),
 		checkOptionalRange("shards", c.Shards, 1, graph.MaxShards),
+		errorIf(c.Memory != memory.Auto && (c.Memory < memory.Min || c.Memory > memory.Max),
+			"memory: %v (allowed: auto, or %v to %v)", c.Memory, memory.Min, memory.Max),
 		errorIf(c.LogFormat != "text" && c.LogFormat != "json", "log_format: %q (allowed: text, json)", c.LogFormat),
 		errorIf(new(slog.Level).UnmarshalText([]byte(c.LogLevel)) != nil,
 			"log_level: %q (allowed: debug, info, warn, error)", c.LogLevel),
@@ -83,10 +86,6 @@ func (c ClusterConfig) validate() error {
 
 func (c StorageConfig) validate() error {
 	return errors.Join(
-		checkRange("storage.memory_limit_bytes", c.MemoryLimitBytes, 0, 1<<44),
-		checkRange("storage.page_cache_bytes", int64(c.PageCacheBytes), 1<<20, 1<<40),
-		checkRange("storage.block_cache_bytes", c.BlockCacheBytes, 1<<20, 1<<40),
-		checkRange("storage.memtable_bytes", c.MemtableBytes, 1<<20, 1<<30),
 		checkRange("storage.raft_log_bytes", c.RaftLogBytes, 1<<20, 1<<40),
 		checkRange("storage.change_log_entries", c.ChangeLogEntries, 1, 1<<40),
 		checkRange("storage.change_log_bytes", c.ChangeLogBytes, 1<<20, 1<<44),
@@ -98,7 +97,7 @@ func (c StorageConfig) validate() error {
 func (c CacheConfig) validate() error {
 	return errors.Join(
 		checkRange("cache.staleness", c.Staleness, 100*time.Millisecond, time.Minute),
-		checkOptionalRange("cache.memory_bytes", c.MemoryBytes, 1<<20, 1<<40),
+		checkRange("cache.memory_percent", c.MemoryPercent, 0, memory.MaxReadCachePercent),
 		checkRange("cache.ttl", c.TTL, time.Minute, 30*24*time.Hour),
 		checkRange("cache.redis_timeout", c.RedisTimeout, time.Millisecond, cacheLoadTimeout/2),
 	)

@@ -143,7 +143,7 @@ func (r *cacheScenario) measureGateways(ctx context.Context) error {
 		}
 	}
 	noMemoryConfig := filepath.Join(backends.storage.Dir, "no-memory-tier.yaml")
-	if err := os.WriteFile(noMemoryConfig, []byte("cache: {memory_bytes: 0}\n"), 0o600); err != nil {
+	if err := os.WriteFile(noMemoryConfig, []byte("cache: {memory_percent: 0}\n"), 0o600); err != nil {
 		return err
 	}
 	fromRedis, err := r.startGateway(ctx, &backends, redisTier, "--redis", backends.redisAddr, "--config", noMemoryConfig)

@@ -12,14 +12,14 @@ import (
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/node/memory"
 )
 
 // Options configures the storage engines. Logger is required.
 type Options struct {
-	BlockCacheBytes int64
-	MemtableBytes   uint64
-	FS              pebblekv.FS
-	Logger          *slog.Logger
+	Memory memory.Budget
+	FS     pebblekv.FS
+	Logger *slog.Logger
 	// OnFatal, if non-nil, is called when a storage engine cannot continue. The engine's locks are
 	// held during the call.
 	OnFatal func(error)
@@ -40,7 +40,8 @@ type Stores struct {
 func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	s = &Stores{dir: dir}
 	s.State, err = pebblekv.Open(dir.StatePath(), pebblekv.Options{
-		Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: opts.BlockCacheBytes, MemTableBytes: opts.MemtableBytes,
+		Profile: pebblekv.State, Merger: graph.Merger(),
+		CacheBytes: opts.Memory.State.BlockCache, MemTableBytes: uint64(opts.Memory.State.Memtable),
 		FS: opts.FS, Logger: opts.Logger.With("store", "state"), OnFault: s.faultHandler("state", opts),
 		OnFlush: func() {
 			if f := s.onFlush.Load(); f != nil {
@@ -52,7 +53,8 @@ func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 		return nil, fmt.Errorf("state store: %w", err)
 	}
 	s.Log, err = pebblekv.Open(dir.LogPath(), pebblekv.Options{
-		Profile: pebblekv.Log, FS: opts.FS, Logger: opts.Logger.With("store", "log"), OnFault: s.faultHandler("log", opts),
+		Profile: pebblekv.Log, CacheBytes: opts.Memory.Log.BlockCache, MemTableBytes: uint64(opts.Memory.Log.Memtable),
+		FS: opts.FS, Logger: opts.Logger.With("store", "log"), OnFault: s.faultHandler("log", opts),
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("log store: %w", err), s.State.Close())

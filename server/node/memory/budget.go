@@ -1,0 +1,74 @@
+// Package memory divides a node's memory setting among its caches and configures the garbage
+// collector to keep the process within it. All sizes are upper limits; nothing is allocated in
+// advance.
+package memory
+
+import "github.com/lianadb/liana/kv/pebblekv"
+
+const (
+	// programBytes is reserved for the executable's code and data, which Go's limit does not count.
+	programBytes = 48 << 20
+	// maxMemtableBytes and maxWriteBufferBytes limit the writes that a node must replay after a crash.
+	maxMemtableBytes    = 128 << 20
+	maxWriteBufferBytes = 256 << 20
+	maxLogMemtableBytes = 32 << 20
+	maxHeapGrowthBytes  = 128 << 20
+)
+
+// MaxReadCachePercent is the largest valid value of Settings.ReadCachePercent.
+const MaxReadCachePercent = 30
+
+// Settings are the parts of a node's configuration that determine its Budget.
+type Settings struct {
+	Total Size
+	// ReadCachePercent is the share of Total for the in-process cache in front of Redis.
+	ReadCachePercent int
+	// RaftLogBytes is the size of the Raft logs that forces a flush of the state store.
+	RaftLogBytes int64
+}
+
+// Budget holds the size of each consumer of memory, in bytes.
+type Budget struct {
+	Total Size // never Auto
+
+	State, Log  Engine
+	PageCache   int64 // edge list pages
+	WriteBuffer int64 // changed pages that are not yet in the state store
+	Dictionary  int64 // string IDs
+	ReadCache   int64 // in-process cache in front of Redis
+
+	// GoLimit is the soft memory limit of the Go runtime.
+	GoLimit int64
+	// MinHeapGrowth is how much a small heap may grow between two garbage collections.
+	MinHeapGrowth int64
+}
+
+// Engine holds the sizes for one Pebble store. See pebblekv.Options.
+type Engine struct{ BlockCache, Memtable int64 }
+
+func (e Engine) bytes() int64 { return pebblekv.MemoryBytes(e.BlockCache, e.Memtable) }
+
+// NewBudget divides s.Total. Caches and memtables get about 55% of it. The remainder holds requests
+// in progress and garbage: the collector's CPU cost is inversely proportional to the room for garbage.
+func NewBudget(s Settings) Budget {
+	b := Budget{Total: s.Total.resolve()}
+	total := int64(b.Total)
+	usable := total - programBytes - total/20 // The runtime can briefly exceed its soft limit.
+	b.ReadCache = total * int64(s.ReadCachePercent) / 100
+
+	rest := usable*60/100 - b.ReadCache
+	b.State.Memtable = min(rest/12, maxMemtableBytes, s.RaftLogBytes)
+	b.Log.Memtable = min(rest/48, maxLogMemtableBytes)
+	b.Log.BlockCache = b.Log.Memtable
+	b.WriteBuffer = min(rest/6, maxWriteBufferBytes)
+	rest -= b.State.bytes() + b.Log.bytes() + b.WriteBuffer
+	b.State.BlockCache, b.PageCache, b.Dictionary = rest*45/100, rest*45/100, rest*10/100
+
+	b.GoLimit = usable
+	if pebblekv.OffHeap {
+		// Allow a quarter more for fragmentation in the C allocator.
+		b.GoLimit -= (b.State.bytes() + b.Log.bytes()) * 5 / 4
+	}
+	b.MinHeapGrowth = min(total/4, maxHeapGrowthBytes)
+	return b
+}
