@@ -63,7 +63,7 @@ func (s *server) kill() {
 	s.cmd = nil
 }
 
-func (s *server) pause()  { _ = s.cmd.Process.Signal(syscall.SIGSTOP) }
+func (s *server) pause()  { testenv.Pause(s.t, s.cmd.Process) }
 func (s *server) resume() { _ = s.cmd.Process.Signal(syscall.SIGCONT) }
 
 // client returns a client for s. The given functions modify its options.

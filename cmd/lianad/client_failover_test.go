@@ -176,7 +176,7 @@ func TestClientSurvivesNodeFailure(t *testing.T) {
 
 	awaitProgress()
 	paused := tc.node(tc.busiestLeader())
-	paused.signal(syscall.SIGSTOP)
+	paused.pause()
 	awaitProgress()
 	t.Log("resuming the paused node")
 	paused.signal(syscall.SIGCONT)

@@ -77,7 +77,7 @@ func (s *redisServer) kill() {
 	s.cmd = nil
 }
 
-func (s *redisServer) pause()  { _ = s.cmd.Process.Signal(syscall.SIGSTOP) }
+func (s *redisServer) pause()  { testenv.Pause(s.t, s.cmd.Process) }
 func (s *redisServer) resume() { _ = s.cmd.Process.Signal(syscall.SIGCONT) }
 
 // stat returns a field of INFO stats.

@@ -24,6 +24,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // daemonEnv makes the test binary run as lianad, so that tests exercise real signals, exit codes,
@@ -203,6 +204,12 @@ func (p *process) signal(s syscall.Signal) {
 	if err := p.cmd.Process.Signal(s); err != nil {
 		p.t.Fatal(err)
 	}
+}
+
+// pause suspends the process until it receives SIGCONT.
+func (p *process) pause() {
+	p.t.Helper()
+	testenv.Pause(p.t, p.cmd.Process)
 }
 
 // wait waits for the process to exit and returns its exit code.

@@ -197,7 +197,7 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	tc.nodes[2].start("--peer-addr", tc.nodes[2].peer, "--join", tc.nodes[0].peer)
 	// Pausing a second node leaves one of the three original voters.
 	gone := tc.nodes[1].markDown()
-	gone.signal(syscall.SIGSTOP)
+	gone.pause()
 	time.Sleep(2 * time.Second) // Let the leader leases expire.
 	for deadline := time.Now().Add(4 * time.Second); time.Now().Before(deadline); {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)

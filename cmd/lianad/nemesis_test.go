@@ -52,7 +52,7 @@ func pauseNode(tc *testCluster, rng *rand.Rand) {
 // pauseFor suspends a node with SIGSTOP for a random time.
 func (tc *testCluster) pauseFor(i int, rng *rand.Rand, minMillis, maxMillis int) {
 	d := tc.node(i)
-	d.signal(syscall.SIGSTOP)
+	d.pause()
 	sleepBetween(rng, minMillis, maxMillis)
 	d.signal(syscall.SIGCONT)
 }

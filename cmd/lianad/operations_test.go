@@ -116,7 +116,7 @@ func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	}
 	// Without a majority, the request is rejected with an explanation.
 	tc.nodes[1].destroy()
-	tc.node(0).signal(syscall.SIGSTOP)
+	tc.node(0).pause()
 	_, err = fourth.cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: nodeAt(a, tc.nodes[1].peer).GetId()})
 	tc.node(0).signal(syscall.SIGCONT)
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "needs 2 to elect a leader") {

@@ -213,7 +213,7 @@ func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 		switch rng.Intn(5) {
 		case 0:
 			d := tc.node(1 + rng.Intn(2))
-			d.signal(syscall.SIGSTOP)
+			d.pause()
 			sleepBetween(rng, 500, 2000)
 			d.signal(syscall.SIGCONT)
 		case 1:
@@ -308,7 +308,7 @@ func testReadsOnPausedLeader(t *testing.T, tc *testCluster) {
 		tc.waitForStable()
 		at := tc.busiestLeader()
 		write(tc.node(at))
-		tc.node(at).signal(syscall.SIGSTOP)
+		tc.node(at).pause()
 		write(tc.node((at + 1) % 3)) // These writes succeed once new leaders are elected.
 		time.Sleep(staleness)
 		var wg sync.WaitGroup
