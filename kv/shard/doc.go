@@ -39,7 +39,8 @@
 // # Lock order
 //
 //	Node.replicaMu -> Node.mu
-//	Node.replicaMu -> fsm.mu -> locks of the machine
+//	Node.replicaMu -> fsm.mu -> locks of the machine -> queue.mu
+//	proposer.lock -> fsm.mu
 //
 // The machine is called with fsm.mu held. It may call ProposeAsync, but must not wait for a
 // proposal, call ReadIndex or close the shard.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/kv"
@@ -16,10 +17,11 @@ import (
 // start starts Raft and the replica's goroutines.
 func (s *Shard) start(row replicaRow) error {
 	s.proposer = &proposer{
-		shard: s.id, limits: s.node.cfg.Limits, raft: s.raft, fsm: s.fsm, committer: s.node.committer,
-		queue: s.queue, wake: s.queue.wakeProposer, clock: s.node.cfg.Clock, sampleClocks: s.sampleClocks,
+		shard: s.id, limits: s.node.cfg.Limits, raft: s.raft, fsm: s.fsm, log: s.log,
+		queue: s.queue, clock: s.node.cfg.Clock, sampleClocks: s.sampleClocks,
 		notify: make(chan bool, 16), samples: make(chan clockSample),
-		opened: make(chan openTermResult), finished: make(chan *inflightEntry), stop: make(chan struct{}),
+		opened: make(chan openTermResult), stop: make(chan struct{}),
+		lock: make(chan struct{}, 1), inflight: make([]atomic.Pointer[inflightEntry], s.node.cfg.Limits.MaxInflight),
 	}
 	if err := s.startRaft(row); err != nil {
 		return err
@@ -33,7 +35,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 	cfg := override.Config{
 		Shard: s.id, Replica: s.replica, Timeout: n.cfg.raftTimeout(), Logger: s.logger,
 		State: s.fsm, Log: s.log, Stable: n.stable, Timers: s.fsm.timers, Host: n.host, Throttle: n.throttle,
-		Notify: s.proposer.notify, OpenTerm: s.proposer.openTerm.Load, OnStored: s.proposer.onStored,
+		Notify: s.proposer.notify, OpenTerm: s.proposer.openTerm.Load, OnStored: s.queue.onStored,
 	}
 	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodePosition has validated it.
 	soleMember := len(members.Servers) == 1 && string(members.Servers[0].ID) == s.replica

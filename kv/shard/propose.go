@@ -1,9 +1,9 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,47 +19,37 @@ import (
 // openTermRetryDelay is how long a new leader waits to retry if it fails to commit its first entry.
 const openTermRetryDelay = 20 * time.Millisecond
 
-// minPipelinedCommands is how many commands must be queued before the leader proposes a log entry
-// while another is still in flight. It applies only to groups with several replicas. Smaller
-// entries are wasteful, because the fixed cost of an entry equals the cost of dozens of commands.
-const minPipelinedCommands = 64
-
-// proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership and
-// builds entries. A short-lived goroutine per entry waits for the result.
+// proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership.
+// Each of its Limits.MaxInflight workers handles one log entry at a time, from the queue to the results.
 type proposer struct {
-	shard     uint32
-	limits    Limits
-	raft      func() *override.Raft // returns the current instance
-	queue     *queue
-	fsm       *fsm
-	committer *raftlog.Committer
-	clock     Clock
-	wake      func() // queue.wakeProposer, bound once to avoid an allocation per entry
+	shard  uint32
+	limits Limits
+	raft   func() *override.Raft // returns the current instance
+	queue  *queue
+	fsm    *fsm
+	log    *raftlog.Log
+	clock  Clock
 
 	sampleClocks func() (int64, error)
 
-	notify   chan bool // leadership changes from Raft
-	samples  chan clockSample
-	opened   chan openTermResult
-	finished chan *inflightEntry
-	stop     chan struct{}
+	notify  chan bool // leadership changes from Raft
+	samples chan clockSample
+	opened  chan openTermResult
+	stop    chan struct{}
 
-	// These fields are owned by the run goroutine.
+	// lock is a semaphore that guards the fields below. A worker holds it from taking commands until
+	// Raft has accepted them, which keeps them in order.
+	lock        chan struct{}
 	epoch       uint64       // incremented on each leadership change
 	isLeader    bool         // whether Raft last reported this replica as the leader
 	termClock   *leaderClock // set when the leader proposes the term's first entry
 	open        bool         // whether the term's first entry has been applied
 	currentTerm uint64       // the Raft term; valid once its first entry has been applied
-	numInflight int
-	storing     []*inflightEntry // in-flight entries that are not in the local log yet, oldest first
-	retry       *time.Timer      // schedules another attempt to commit the term's first entry
-	scratch     []*Proposal
-	awaitedSync uint64 // log sync that is delaying the next entry; see ShouldWait
+	retry       *time.Timer  // schedules another attempt to commit the term's first entry
 
-	stored   atomic.Int64  // entries appended to the log since run last checked
 	openTerm atomic.Uint64 // term in which proposals are accepted, or 0; read concurrently
 
-	inflight inflightSet
+	inflight []atomic.Pointer[inflightEntry] // the current entry of each worker
 	awaiting sync.WaitGroup
 	futures  atomic.Int64 // number of Raft futures being awaited
 
@@ -75,90 +65,55 @@ type openTermResult struct {
 	err   error
 }
 
-// inflightEntry is a log entry that was passed to Raft and has no result yet.
-type inflightEntry struct{ proposals []*Proposal }
-
-// inflightSet holds the in-flight entries. The goroutine that removes an entry must complete its
-// proposals.
-type inflightSet struct {
-	mu  sync.Mutex
-	set map[*inflightEntry]struct{}
-}
-
-func (f *inflightSet) add(e *inflightEntry) {
-	f.mu.Lock()
-	if f.set == nil {
-		f.set = make(map[*inflightEntry]struct{})
-	}
-	f.set[e] = struct{}{}
-	f.mu.Unlock()
-}
-
-func (f *inflightSet) remove(e *inflightEntry) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	_, ok := f.set[e]
-	delete(f.set, e)
-	return ok
-}
-
-func (f *inflightSet) removeAll() []*inflightEntry {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var all []*inflightEntry
-	for e := range f.set {
-		all = append(all, e)
-	}
-	clear(f.set)
-	return all
+// inflightEntry is a log entry that has no result yet. The goroutine that removes it from
+// proposer.inflight must complete its proposals.
+type inflightEntry struct {
+	proposals []*Proposal
+	omitted   []bool // whether each proposal has no command in the entry; nil if all have one
 }
 
 func (p *proposer) run() {
 	p.retry = time.NewTimer(time.Hour)
 	p.retry.Stop()
 	defer p.retry.Stop()
+	for i := range p.inflight {
+		p.awaiting.Go(func() { p.work(&p.inflight[i]) })
+	}
 	for {
 		select {
 		case leading := <-p.notify:
 			if leading {
-				p.becomeLeader()
+				p.locked(p.becomeLeader)
 			} else {
-				p.stepDown()
+				p.locked(p.stepDown)
 			}
 		case sample := <-p.samples:
-			p.handleClockSample(sample)
+			p.locked(func() { p.handleClockSample(sample) })
 		case result := <-p.opened:
-			p.handleOpenTerm(result)
+			p.locked(func() { p.handleOpenTerm(result) })
 		case <-p.retry.C:
-			if p.isLeader && !p.open {
-				p.becomeLeader()
+			if p.isLeader && !p.open { // Only this goroutine changes these fields.
+				p.locked(p.becomeLeader)
 			}
-		case <-p.queue.wake:
-		case f := <-p.finished:
-			p.numInflight--
-			p.storing = slices.DeleteFunc(p.storing, func(s *inflightEntry) bool { return s == f })
 		case <-p.stop:
-			p.stepDown()
+			p.locked(p.stepDown)
 			return
 		}
-		if n := int(p.stored.Swap(0)); n > 0 {
-			p.storing = slices.Delete(p.storing, 0, min(n, len(p.storing)))
-		}
-		p.dispatch()
 	}
 }
 
-// onStored is called by Raft's main goroutine after it has written n command entries to the local
-// log. n may include entries proposed in another term. That overcount is harmless: at worst, the
-// next entry is proposed a little early.
-func (p *proposer) onStored(n int) {
-	p.stored.Add(int64(n))
-	p.queue.wakeProposer()
+func (p *proposer) locked(do func()) {
+	p.lock <- struct{}{}
+	do()
+	<-p.lock
 }
 
 // becomeLeader handles this replica's election. It starts querying the voters' clocks, because the
 // timestamp of the term's first log entry depends on them.
 func (p *proposer) becomeLeader() {
+	if p.open {
+		p.stepDown() // The queue must be closed while there is no term clock.
+	}
 	p.epoch++
 	p.isLeader, p.open, p.termClock = true, false, nil
 	p.startClockSample()
@@ -198,8 +153,9 @@ func (p *proposer) proposeOpenTerm(offset int64) {
 	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
 	// the FSM does not need the field for a term's first entry.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
-	epoch, future := p.epoch, p.raft().Apply(data, 0)
-	p.await(future, func(r applyResult, err error) {
+	epoch, future := p.epoch, p.apply(data)
+	p.awaiting.Go(func() {
+		r, err := p.await(future)
 		result := openTermResult{epoch: epoch, term: r.term, now: r.now, err: err}
 		select {
 		case p.opened <- result:
@@ -231,80 +187,83 @@ func (p *proposer) stepDown() {
 	p.fsm.setLeader(false)
 }
 
-// dispatch batches queued commands into a log entry and proposes it. It leaves the commands queued
-// if too many entries are in flight or the node's log store is syncing to disk. Commands that
-// arrive during a sync thus share one entry.
-func (p *proposer) dispatch() {
-	p.queue.setWakeOnPush(true)
-	for p.open {
-		if len(p.storing) > 0 || p.numInflight >= p.limits.MaxInflight {
-			p.queue.setWakeOnPush(false) // The proposer wakes when an in-flight entry is stored or applied.
-			return
-		}
-		if p.queue.length() == 0 {
-			return
-		}
-		if p.committer.ShouldWait(p.wake, &p.awaitedSync) {
-			p.queue.setWakeOnPush(false) // The end of the sync wakes the proposer.
-			return
-		}
-		if p.numInflight > 0 && p.queue.length() < minPipelinedCommands && len(p.raft().GetConfiguration().Configuration().Servers) > 1 {
-			return
+// work proposes log entries until the queue is closed permanently. It leaves commands queued while
+// the node's log store is syncing, so that all commands that arrive during a sync share one entry.
+func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
+	for turn := p.queue.nextTurn(0); turn != 0; turn = p.queue.nextTurn(turn) {
+		if synced := p.log.Reserve(); synced != nil {
+			select {
+			case <-synced:
+			case <-p.stop:
+			}
 		}
 		p.queue.gather(p.limits.EntryCommands)
-		p.scratch = p.queue.take(p.scratch[:0], p.limits.EntryCommands, p.limits.EntryBytes)
-		if len(p.scratch) == 0 {
-			return
+		var (
+			future raft.ApplyFuture
+			result applyResult
+			err    error
+		)
+		start := time.Now()
+		p.locked(func() { future = p.send(current) })
+		if future != nil {
+			result, err = p.await(future)
+			p.latency.add(time.Since(start))
 		}
-		p.send(p.scratch)
-		clear(p.scratch)
+		if future == nil || err != nil {
+			p.log.CancelReservation()
+		}
+		if f := current.Swap(nil); f != nil {
+			p.complete(f, result.results, proposalError(err))
+		}
 	}
 }
 
-func (p *proposer) send(proposals []*Proposal) {
-	e := logEntry{kind: kindTick, term: p.currentTerm}
-	for _, c := range proposals {
-		if c.cmd != nil {
-			e.kind = kindCommands
-			e.commands = append(e.commands, c.cmd)
+// send moves proposals from the queue to current and passes their commands to Raft. It returns nil
+// if no log entry is needed. The caller must hold p.lock.
+func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture {
+	f := &inflightEntry{proposals: p.queue.take(nil, p.limits.EntryCommands, p.limits.EntryBytes)}
+	e := logEntry{kind: kindTick, term: p.currentTerm, commands: make([][]byte, 0, len(f.proposals))}
+	tick := false
+	for i, c := range f.proposals {
+		cmd := c.cmd
+		if c.deferred != nil {
+			cmd = c.deferred.Build()
 		}
+		if cmd != nil {
+			e.kind, e.commands = kindCommands, append(e.commands, cmd)
+			continue
+		}
+		if f.omitted == nil {
+			f.omitted = make([]bool, len(f.proposals))
+		}
+		f.omitted[i], tick = true, tick || c.deferred == nil
+	}
+	current.Store(f)
+	if len(e.commands) == 0 && !tick { // This includes a closed term, whose queue is empty.
+		return nil
 	}
 	if p.termClock.sampleDue() {
 		p.startClockSample()
 	}
 	e.wall, e.inTerm = p.termClock.timestamp()
-	f := &inflightEntry{proposals: append([]*Proposal(nil), proposals...)}
-	p.inflight.add(f)
-	p.numInflight++
-	p.storing = append(p.storing, f)
 	p.entriesProposed.Add(1)
 	p.commandsProposed.Add(uint64(len(e.commands)))
-	start := time.Now()
-	future := p.raft().Apply(e.encode(), 0)
-	p.await(future, func(r applyResult, err error) {
-		p.latency.add(time.Since(start))
-		if p.inflight.remove(f) {
-			p.complete(f, r.results, proposalError(err))
-		}
-		select {
-		case p.finished <- f:
-		case <-p.stop:
-		}
-	})
+	return p.apply(e.encode())
 }
 
-// await calls done in a new goroutine when future completes.
-func (p *proposer) await(future raft.ApplyFuture, done func(r applyResult, err error)) {
+// apply passes an encoded entry to Raft. The caller must pass the future to await.
+func (p *proposer) apply(data []byte) raft.ApplyFuture {
+	future := p.raft().Apply(data, 0)
 	p.futures.Add(1)
-	p.awaiting.Go(func() {
-		err := future.Error()
-		r, _ := future.Response().(applyResult)
-		if err == nil {
-			err = r.err
-		}
-		p.futures.Add(-1)
-		done(r, err)
-	})
+	return future
+}
+
+// await returns the result of an entry.
+func (p *proposer) await(future raft.ApplyFuture) (applyResult, error) {
+	defer p.futures.Add(-1)
+	err := future.Error()
+	r, _ := future.Response().(applyResult)
+	return r, cmp.Or(err, r.err)
 }
 
 // complete delivers the results of an entry to its proposals.
@@ -314,9 +273,9 @@ func (p *proposer) complete(f *inflightEntry, results []any, err error) {
 		err = fmt.Errorf("shard %v: %w", ids.Shard(p.shard), err)
 	}
 	next := 0
-	for _, c := range f.proposals {
+	for i, c := range f.proposals {
 		var result any
-		if c.cmd != nil && err == nil {
+		if err == nil && (f.omitted == nil || !f.omitted[i]) {
 			result = results[next]
 			next++
 		}
@@ -326,8 +285,10 @@ func (p *proposer) complete(f *inflightEntry, results []any, err error) {
 
 // abandon fails all in-flight proposals with kv.ErrOutcomeUnknown.
 func (p *proposer) abandon(reason error) {
-	for _, f := range p.inflight.removeAll() {
-		p.complete(f, nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, reason))
+	for i := range p.inflight {
+		if f := p.inflight[i].Swap(nil); f != nil {
+			p.complete(f, nil, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, reason))
+		}
 	}
 }
 
@@ -359,6 +320,16 @@ func (s *Shard) Submit(ctx context.Context, cmd []byte, class Class) (*Proposal,
 		return nil, fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", ids.Shard(s.id), ErrTooLarge, len(cmd), MaxCommandBytes)
 	}
 	return s.queue.push(ctx, cmd, class)
+}
+
+// ProposeDeferred queues a System command that d builds later. The command must have at most
+// maxBytes bytes. If ProposeDeferred returns an error, it does not call d.
+func (s *Shard) ProposeDeferred(d Deferred, maxBytes int) error {
+	if maxBytes < 1 || maxBytes > MaxCommandBytes {
+		return fmt.Errorf("shard %v: %w: got %d bytes, must be 1 to %d", ids.Shard(s.id), ErrTooLarge, maxBytes, MaxCommandBytes)
+	}
+	_, err := s.queue.add(&Proposal{deferred: d, maxBytes: maxBytes, class: System, ctx: context.Background()})
+	return err
 }
 
 // Tick replicates an empty entry and waits until it is applied. The entry's timestamp advances the

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"testing"
@@ -53,6 +54,52 @@ func TestCancelWithdrawsQueuedCommand(t *testing.T) {
 	}
 }
 
+// forceEntry queues enough commands to start a log entry even while another is in flight.
+func forceEntry(t *testing.T, s *Shard) {
+	t.Helper()
+	for range minPipelinedCommands {
+		if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// deferredCommand is a Deferred that sends its result or error to done.
+type deferredCommand struct {
+	cmd  []byte
+	done chan any
+}
+
+func (d *deferredCommand) Build() []byte { return d.cmd }
+
+func (d *deferredCommand) Done(result any, err error) { d.done <- cmp.Or[any](err, result) }
+
+func TestDeferredCommandsAreBuiltWithTheirEntry(t *testing.T) {
+	s, unblock := newBlockedShard(t, nil)
+	propose := func() *deferredCommand {
+		d := &deferredCommand{done: make(chan any, 1)}
+		if err := s.ProposeDeferred(d, 10); err != nil {
+			t.Fatal(err)
+		}
+		return d
+	}
+	rejected := propose()
+	s.queue.close(kv.ErrNotLeader)
+	if err, _ := (<-rejected.done).(error); !errors.Is(err, kv.ErrNotLeader) {
+		t.Errorf("got %v after the queue was closed, want ErrNotLeader", err)
+	}
+	s.queue.open()
+	first, empty, second := propose(), propose(), propose()
+	first.cmd, second.cmd = []byte("a"), []byte("a")
+	unblock()
+	if got, want := [3]any{<-first.done, <-empty.done, <-second.done}, [3]any{int64(1), nil, int64(2)}; got != want {
+		t.Errorf("got results %v, want %v", got, want)
+	}
+	if got := <-propose().done; got != nil || s.Status().Entries != 2 {
+		t.Errorf("an empty command returned %v after %d entries, want nil after 2", got, s.Status().Entries)
+	}
+}
+
 func TestCancelInFlightReturnsOutcomeUnknown(t *testing.T) {
 	s, unblock := newBlockedShard(t, func(c *NodeConfig) { c.Limits.MaxInflight = 2 })
 	c, cancel := context.WithCancel(context.Background())
@@ -60,7 +107,8 @@ func TestCancelInFlightReturnsOutcomeUnknown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the second command to leave the queue", func() bool { return s.Status().Queued == 0 })
+	forceEntry(t, s)
+	eventually(t, "the second command to leave the queue", func() bool { return s.Status().Entries == 2 })
 	cancel()
 	if _, err := p.Wait(c); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want ErrOutcomeUnknown and Canceled", err)

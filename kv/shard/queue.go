@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,6 +20,25 @@ const (
 	congestedDelay = time.Second
 )
 
+// While a log entry is in flight, the leader starts another only if minPipelinedCommands commands or
+// minPipelinedBytes bytes are queued. Smaller entries are wasteful, because the fixed cost of an entry
+// equals the cost of dozens of commands.
+const (
+	minPipelinedCommands = 64
+	minPipelinedBytes    = 8 << 10
+)
+
+// Deferred is a command that is encoded only when its log entry is built, so that it can include
+// everything that has accumulated by then. Its methods must not block.
+type Deferred interface {
+	// Build returns the command, or nil if there is nothing to do. It is called at most once per
+	// proposal.
+	Build() []byte
+	// Done is called once per accepted proposal, with the values that Propose would return. result is
+	// nil if there was no command. Done may submit further proposals.
+	Done(result any, err error)
+}
+
 // Class determines whether a proposal is subject to the queue limits.
 type Class uint8
 
@@ -33,11 +53,14 @@ const (
 // Proposal is a pending command, returned by Submit or ProposeAsync.
 type Proposal struct {
 	queue  *queue
-	cmd    []byte // nil for Shard.Tick
+	cmd    []byte // nil for Shard.Tick and for a Deferred
 	class  Class
 	ctx    context.Context // if it ends while the command is queued, the command is dropped
 	queued time.Time
 	taken  bool // whether it has left the queue; guarded by queue.mu
+
+	deferred Deferred // if non-nil, it replaces cmd and the fields below
+	maxBytes int      // space to leave for the command in a log entry
 
 	done   chan struct{}
 	result any // result and err are set before done is closed
@@ -80,6 +103,10 @@ func (p *Proposal) expired(now time.Time) error {
 }
 
 func (p *Proposal) complete(result any, err error) {
+	if p.deferred != nil {
+		p.deferred.Done(result, err)
+		return
+	}
 	p.result, p.err = result, err
 	close(p.done)
 }
@@ -90,7 +117,6 @@ type queue struct {
 	shard       uint32
 	maxCommands int
 	maxBytes    int
-	wake        chan struct{} // wakes the proposer
 
 	mu     sync.Mutex
 	closed error
@@ -100,39 +126,43 @@ type queue struct {
 	queued                int
 	queuedBytes           int
 	rejected              uint64
-	suppressWake          bool // if set, push does not wake the proposer
+
+	// The proposer's workers take turns. A turn lasts until the worker's entry is in the local log.
+	turnReady sync.Cond
+	lastTurn  uint64
+	inTurn    bool
+	signaled  bool // whether a worker has been woken and has not run yet
+	inflight  int  // entries that were started and have no result yet
 }
 
 func newQueue(shard uint32, commands, bytes int) *queue {
-	return &queue{
-		shard: shard, maxCommands: commands, maxBytes: bytes,
-		wake: make(chan struct{}, 1), closed: kv.ErrNotLeader,
-	}
+	q := &queue{shard: shard, maxCommands: commands, maxBytes: bytes, closed: kv.ErrNotLeader}
+	q.turnReady.L = &q.mu
+	return q
 }
 
 func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
-	p := &Proposal{queue: q, cmd: cmd, class: class, ctx: ctx, queued: time.Now(), done: make(chan struct{})}
+	return q.add(&Proposal{cmd: cmd, maxBytes: len(cmd), class: class, ctx: ctx, done: make(chan struct{})})
+}
+
+func (q *queue) add(p *Proposal) (*Proposal, error) {
+	p.queue, p.queued = q, time.Now()
 	q.mu.Lock()
+	defer q.unlockAndSignal()
 	err := q.closed
-	if err == nil && class == Client && q.pending > 0 &&
-		(q.pending >= q.maxCommands || q.pendingBytes+len(cmd) > q.maxBytes || q.congested(p.queued)) {
+	if err == nil && p.class == Client && q.pending > 0 &&
+		(q.pending >= q.maxCommands || q.pendingBytes+len(p.cmd) > q.maxBytes || q.congested(p.queued)) {
 		q.rejected++
 		err = ErrBusy
 	}
 	if err != nil {
-		q.mu.Unlock()
 		return nil, fmt.Errorf("shard %v: %w", ids.Shard(q.shard), err)
 	}
 	q.items = append(q.items, p)
 	q.queued++
-	q.queuedBytes += len(cmd)
+	q.queuedBytes += len(p.cmd)
 	q.pending++
-	q.pendingBytes += len(cmd)
-	suppressWake := q.suppressWake
-	q.mu.Unlock()
-	if !suppressWake {
-		q.wakeProposer()
-	}
+	q.pendingBytes += len(p.cmd)
 	return p, nil
 }
 
@@ -141,19 +171,48 @@ func (q *queue) congested(now time.Time) bool {
 	return q.queuedBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
 }
 
-// setWakeOnPush controls whether adding a proposal to the queue wakes the proposer goroutine.
-// Needless wake-ups are worth avoiding, because each costs about as much as processing a command.
-func (q *queue) setWakeOnPush(on bool) {
-	q.mu.Lock()
-	q.suppressWake = !on
-	q.mu.Unlock()
+// needsEntry reports whether a worker should start a log entry. q.mu must be held.
+func (q *queue) needsEntry() bool {
+	return !q.inTurn && q.queued > 0 && (q.inflight == 0 || q.queued >= minPipelinedCommands || q.queuedBytes >= minPipelinedBytes)
 }
 
-func (q *queue) wakeProposer() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
+// unlockAndSignal unlocks q.mu and wakes a worker if one is needed.
+func (q *queue) unlockAndSignal() {
+	signal := !q.signaled && q.needsEntry()
+	q.signaled = q.signaled || signal
+	q.mu.Unlock()
+	if signal {
+		q.turnReady.Signal()
 	}
+}
+
+// nextTurn waits until the calling worker should build a log entry, and returns the number of its
+// turn. It returns 0 if the queue is closed permanently. finished is the worker's previous turn, or 0.
+func (q *queue) nextTurn(finished uint64) uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if finished != 0 {
+		q.inflight--
+		q.inTurn = q.inTurn && finished != q.lastTurn // The entry may never have reached the log.
+	}
+	for q.signaled = false; !q.needsEntry(); q.signaled = false {
+		if q.closed != nil && q.closed != kv.ErrNotLeader {
+			return 0
+		}
+		q.turnReady.Wait()
+	}
+	q.inTurn = true
+	q.inflight++
+	q.lastTurn++
+	return q.lastTurn
+}
+
+// onStored ends the current turn after Raft has written n command entries to the local log. They may
+// be from another term. At worst, the next entry then starts a little early.
+func (q *queue) onStored(n int) {
+	q.mu.Lock()
+	q.inTurn = q.inTurn && n == 0
+	q.unlockAndSignal()
 }
 
 // take moves proposals from the queue to dst, up to the count and byte limits. It takes the first
@@ -161,16 +220,17 @@ func (q *queue) wakeProposer() {
 func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	dst = slices.Grow(dst, min(q.queued, count))
 	n, now := 0, time.Now()
 	for _, p := range q.items {
 		if err := p.expired(now); err != nil {
 			q.withdrawLocked(p, err)
 		}
 		if !p.taken { // Skip withdrawn proposals.
-			if len(dst) > 0 && (len(dst) >= count || bytes < len(p.cmd)) {
+			if len(dst) > 0 && (len(dst) >= count || bytes < p.maxBytes) {
 				break
 			}
-			bytes -= len(p.cmd)
+			bytes -= p.maxBytes
 			p.taken = true
 			q.queued--
 			q.queuedBytes -= len(p.cmd)
@@ -232,19 +292,30 @@ func (q *queue) open() {
 // that error is kv.ErrNotLeader.
 func (q *queue) close(reason error) {
 	q.mu.Lock()
-	defer q.mu.Unlock()
 	if q.closed == nil || q.closed == kv.ErrNotLeader {
 		q.closed = reason
 	}
+	err := fmt.Errorf("shard %v: %w", ids.Shard(q.shard), q.closed)
+	var deferred []*Proposal
 	for _, p := range q.items {
-		if !p.taken {
-			p.taken = true
-			q.pending--
-			q.pendingBytes -= len(p.cmd)
-			p.complete(nil, fmt.Errorf("shard %v: %w", ids.Shard(q.shard), q.closed))
+		if p.taken {
+			continue
+		}
+		p.taken = true
+		q.pending--
+		q.pendingBytes -= len(p.cmd)
+		if p.deferred == nil {
+			p.complete(nil, err)
+		} else {
+			deferred = append(deferred, p)
 		}
 	}
 	q.items, q.queued, q.queuedBytes = nil, 0, 0
+	q.mu.Unlock()
+	q.turnReady.Broadcast()
+	for _, p := range deferred { // Deferred.Done may use the queue, so it must run without q.mu.
+		p.complete(nil, err)
+	}
 }
 
 // empty reports whether no proposal is queued or in flight.

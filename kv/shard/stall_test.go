@@ -43,9 +43,7 @@ func TestStuckReplicaCannotBeDestroyedOrRestarted(t *testing.T) {
 				return s.fsm.timers.Log.Running() || s.fsm.timers.Apply.Running()
 			})
 			for range 3 { // These queue up behind the stuck call.
-				if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
-					t.Fatal(err)
-				}
+				forceEntry(t, s)
 				time.Sleep(20 * time.Millisecond)
 			}
 			if err := s.Close(); err == nil {

@@ -123,6 +123,7 @@ type Timer struct {
 	limit        time.Duration
 	samplesSyncs bool         // whether call durations are used to detect a slow disk
 	start        atomic.Int64 // start of the current call, from Monitor.Now, or 0 between calls
+	watching     atomic.Bool  // whether a check for a timeout is scheduled
 }
 
 // Start marks the start of a call.
@@ -135,12 +136,12 @@ func (t *Timer) Stop() { t.start.Store(0) }
 func (t *Timer) Running() bool { return t.start.Load() != 0 }
 
 // Do runs call and measures its duration. If call runs for longer than the store timeout, onTimeout
-// is called from another goroutine.
+// is called from another goroutine. All calls must pass an equivalent onTimeout.
 func (t *Timer) Do(call func() error, onTimeout func(error)) error {
 	start := t.monitor.Now()
 	t.start.Store(start)
 	defer t.Stop()
-	defer t.watch(start, onTimeout).Stop()
+	t.watch(onTimeout)
 	err := call()
 	if err == nil && t.samplesSyncs {
 		t.monitor.recordSync(start)
@@ -148,17 +149,22 @@ func (t *Timer) Do(call func() error, onTimeout func(error)) error {
 	return err
 }
 
-// watch calls onTimeout if the storage call that began at start exceeds the store timeout. It
-// checks periodically instead of setting one deadline, so that time during which the process was
+// watch calls onTimeout if a storage call exceeds the store timeout. It checks periodically instead
+// of setting a deadline for each call. That is cheaper, and time during which the process was
 // suspended does not count.
-func (t *Timer) watch(start int64, onTimeout func(error)) *time.Timer {
-	return time.AfterFunc(t.monitor.CheckInterval(), func() {
-		switch m := t.monitor; {
-		case t.start.Load() != start: // The call has returned.
-		case time.Duration(m.Now()-start) >= m.timeout:
-			onTimeout(fmt.Errorf("%s timed out after %v", t.name, m.timeout))
+func (t *Timer) watch(onTimeout func(error)) {
+	if t.watching.Swap(true) {
+		return
+	}
+	time.AfterFunc(t.monitor.CheckInterval(), func() {
+		t.watching.Store(false)
+		now := t.monitor.Now()
+		switch start := t.start.Load(); {
+		case start == 0: // The next call resumes the checks.
+		case time.Duration(now-start) >= t.monitor.timeout:
+			onTimeout(fmt.Errorf("%s timed out after %v", t.name, t.monitor.timeout))
 		default:
-			t.watch(start, onTimeout)
+			t.watch(onTimeout)
 		}
 	})
 }

@@ -1,7 +1,7 @@
 package raftlog
 
 import (
-	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,156 +11,180 @@ import (
 const (
 	// maxBatchBytes limits the size of one group commit. Writes that do not fit wait for the next commit.
 	maxBatchBytes = 16 << 20
-	// A batch stops collecting writes after maxYields calls to runtime.Gosched without a new write,
-	// or after maxGatherTime in total.
-	maxYields     = 6
-	maxGatherTime = 100 * time.Microsecond
+	// maxReservationWait is how long a batch waits for the logs that have reserved a place in it.
+	maxReservationWait = 2 * time.Millisecond
 	// maxSyncWait is how long a batch of log writes waits for the previous batch's disk sync. If the
 	// sync takes longer, the two batches proceed concurrently.
 	maxSyncWait = time.Second
 )
 
 // Committer implements group commit for all logs of a node. It syncs one batch at a time, and the
-// writes that arrive during a sync form the next batch.
+// writes that arrive during a sync form the next batch. A batch also waits for the writes that were
+// announced with Log.Reserve. One of a batch's writers commits it on behalf of the others.
 type Committer struct {
 	store kv.Store
 
-	mu      sync.Mutex
-	busy    bool   // whether a writer is gathering or syncing a batch
-	syncing uint64 // sequence number of the batch being synced, or 0
-	last    uint64 // sequence number of the most recent batch
-	waiting []*pendingWrite
-	wakeups []func() // called when the current sync ends
+	mu       sync.Mutex
+	next     uint64          // sequence number of the batch that is being collected
+	waiting  []*pendingWrite // writes of that batch
+	reserved int             // writes that the batch is still waiting for
+	syncing  bool            // whether batch next-1 is being synced
+	synced   chan struct{}   // closed when that sync ends; nil if nobody is waiting
+
+	timer    *time.Timer // calls expire
+	deadline time.Time   // end of the wait for a sync or for reservations; zero when idle
 }
 
 // NewCommitter returns a Committer that writes to store.
-func NewCommitter(store kv.Store) *Committer { return &Committer{store: store} }
-
-// pendingWrite holds the rows of one StoreLogs call.
-type pendingWrite struct {
-	keys, values [][]byte
-	size         int
-	// turn wakes the goroutine that is waiting for this write. The goroutine receives true if it must
-	// commit the next batch itself, or false once the write is done.
-	turn chan bool
-	err  error
+func NewCommitter(store kv.Store) *Committer {
+	c := &Committer{store: store, next: 1}
+	c.timer = time.AfterFunc(maxSyncWait, c.expire)
+	c.timer.Stop()
+	return c
 }
 
-func (w *pendingWrite) set(key, value []byte) {
-	w.keys, w.values = append(w.keys, key), append(w.values, value)
-	w.size += len(key) + len(value)
+// pendingWrite holds the rows of one StoreLogs call. Each log reuses one for all of its calls.
+type pendingWrite struct {
+	data []byte // keys and values, alternating
+	ends []int  // end of each key and value in data
+	// reservation is the sequence number of the batch that expects this write. Committer.mu guards it.
+	reservation uint64
+	wake        chan wakeup
+}
+
+// wakeup gives a waiting writer either a batch to commit or the result of its write.
+type wakeup struct {
+	batch  []*pendingWrite
+	number uint64
+	err    error
+}
+
+func newPendingWrite() *pendingWrite { return &pendingWrite{wake: make(chan wakeup, 1)} }
+
+// extend replaces w.data with data, to which the caller has appended one key or value.
+func (w *pendingWrite) extend(data []byte) { w.data, w.ends = data, append(w.ends, len(data)) }
+
+func (w *pendingWrite) reset() {
+	const maxRetainedBytes = 64 << 10
+	if w.data, w.ends = w.data[:0], w.ends[:0]; cap(w.data) > maxRetainedBytes {
+		w.data = nil
+	}
+}
+
+// reserve implements Log.Reserve.
+func (c *Committer) reserve(w *pendingWrite) <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if w.reservation != c.next {
+		w.reservation = c.next
+		c.reserved++
+	}
+	if c.syncing && c.synced == nil {
+		c.synced = make(chan struct{})
+	}
+	return c.synced
+}
+
+// cancel implements Log.CancelReservation.
+func (c *Committer) cancel(w *pendingWrite) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.endReservation(w)
+}
+
+func (c *Committer) endReservation(w *pendingWrite) {
+	if w.reservation == c.next {
+		w.reservation = 0
+		c.reserved--
+	}
+	c.startIfReady()
 }
 
 // write returns once w is stored and synced.
 func (c *Committer) write(w *pendingWrite) error {
-	w.turn = make(chan bool, 1)
 	c.mu.Lock()
 	c.waiting = append(c.waiting, w)
-	first := !c.busy
-	c.busy = true
+	c.endReservation(w)
 	c.mu.Unlock()
-	if first || <-w.turn {
-		c.commitNext()
-		<-w.turn
+	turn := <-w.wake
+	if turn.batch == nil {
+		return turn.err
 	}
-	return w.err
-}
-
-// commitNext gathers and commits one batch on behalf of all its writers.
-func (c *Committer) commitNext() {
-	c.gather()
-	batch, number := c.take()
-	timer := time.AfterFunc(maxSyncWait, func() { c.release(number) })
-	err := c.commit(batch)
-	timer.Stop()
-	c.release(number)
-	for _, w := range batch { // Never retry, because a sync can falsely succeed after a failed one.
-		w.err = err
-		w.turn <- false
-	}
-}
-
-// release lets the next batch start. It is called when the disk sync of the batch with the given
-// number finishes or times out.
-func (c *Committer) release(number uint64) {
+	err := c.commit(turn.batch) // Never retry, because a sync can falsely succeed after a failed one.
 	c.mu.Lock()
-	if c.syncing != number {
-		c.mu.Unlock()
+	if c.syncing && turn.number == c.next-1 {
+		c.endSync()
+	}
+	c.mu.Unlock()
+	for _, other := range turn.batch {
+		if other != w {
+			other.wake <- wakeup{err: err}
+		}
+	}
+	return err
+}
+
+// startIfReady hands the next batch to its last writer, unless the batch must wait. That writer is
+// usually the calling goroutine, which saves a context switch. c.mu must be held.
+func (c *Committer) startIfReady() {
+	if c.syncing || len(c.waiting) == 0 {
 		return
 	}
-	wakeups := c.wakeups
-	c.syncing, c.wakeups = 0, nil
-	c.busy = len(c.waiting) > 0
-	if c.busy {
-		c.waiting[0].turn <- true
-	}
-	c.mu.Unlock()
-	for _, wake := range wakeups {
-		wake()
-	}
-}
-
-// gather yields the CPU while writes keep arriving, so that they can share the next sync.
-func (c *Committer) gather() {
-	start := time.Now()
-	for n, yields := 0, 0; yields < maxYields && time.Since(start) < maxGatherTime; yields++ {
-		c.mu.Lock()
-		now := len(c.waiting)
-		c.mu.Unlock()
-		if now > n {
-			n, yields = now, 0
+	if c.reserved > 0 {
+		if c.deadline.IsZero() {
+			c.expireAfter(maxReservationWait)
 		}
-		runtime.Gosched()
+		return
 	}
+	n, size := 1, len(c.waiting[0].data)
+	for ; n < len(c.waiting) && size+len(c.waiting[n].data) <= maxBatchBytes; n++ {
+		size += len(c.waiting[n].data)
+	}
+	c.waiting[n-1].wake <- wakeup{batch: slices.Clone(c.waiting[:n]), number: c.next}
+	c.waiting = slices.Delete(c.waiting, 0, n)
+	c.next++
+	c.syncing = true
+	c.expireAfter(maxSyncWait)
 }
 
-// take dequeues the next batch, which has at least one write, and assigns it a sequence number.
-func (c *Committer) take() (batch []*pendingWrite, number uint64) {
+// endSync lets the next batch start. c.mu must be held.
+func (c *Committer) endSync() {
+	if c.synced != nil {
+		close(c.synced)
+	}
+	c.syncing, c.synced, c.deadline = false, nil, time.Time{}
+	c.timer.Stop()
+	c.startIfReady()
+}
+
+func (c *Committer) expireAfter(d time.Duration) {
+	c.deadline = time.Now().Add(d)
+	c.timer.Reset(d)
+}
+
+// expire stops waiting for a stalled sync or for overdue writes.
+func (c *Committer) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n, size := 1, c.waiting[0].size
-	for n < len(c.waiting) && size+c.waiting[n].size <= maxBatchBytes {
-		size += c.waiting[n].size
-		n++
+	switch {
+	case c.deadline.IsZero() || time.Now().Before(c.deadline): // The wait ended just as the timer fired.
+	case c.syncing:
+		c.endSync()
+	default:
+		c.reserved = 0
+		c.startIfReady()
 	}
-	batch = append(batch, c.waiting[:n]...)
-	rest := copy(c.waiting, c.waiting[n:])
-	clear(c.waiting[rest:])
-	c.waiting = c.waiting[:rest]
-	c.last++
-	c.syncing = c.last
-	return batch, c.last
 }
 
 func (c *Committer) commit(batch []*pendingWrite) error {
 	b := c.store.NewBatch()
 	defer b.Close()
 	for _, w := range batch {
-		for i, key := range w.keys {
-			if err := b.Set(key, w.values[i]); err != nil {
+		for i, start := 0, 0; i < len(w.ends); i, start = i+2, w.ends[i+1] {
+			if err := b.Set(w.data[start:w.ends[i]], w.data[w.ends[i]:w.ends[i+1]]); err != nil {
 				return err
 			}
 		}
 	}
 	return b.Commit(kv.Sync)
-}
-
-// ShouldWait reports whether the caller should delay proposing a log entry until the current disk
-// sync ends. The entry could not be written sooner anyway, and the delay lets it include more
-// commands. If ShouldWait returns true, wake is called when the sync ends.
-//
-// *awaited records which sync the caller is waiting for, so that it never waits for two in a row.
-// The caller must initialize it to 0 and preserve it between calls.
-func (c *Committer) ShouldWait(wake func(), awaited *uint64) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch {
-	case c.syncing == 0 || *awaited != 0 && *awaited != c.syncing:
-		*awaited = 0
-		return false
-	case *awaited == 0:
-		*awaited = c.syncing
-		c.wakeups = append(c.wakeups, wake)
-	}
-	return true
 }

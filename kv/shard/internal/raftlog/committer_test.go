@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/lianadb/liana/kv"
 )
@@ -37,13 +38,12 @@ func (b gatedBatch) Commit(d kv.Durability) error {
 func TestGroupsShareASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &gatedStore{Store: kv.NewMem(nil), started: make(chan int), gate: make(chan error)}
-		c := &Committer{store: s}
+		c := NewCommitter(s)
 		var wg sync.WaitGroup
 		var failed atomic.Int32
 		write := func(i int) {
 			wg.Go(func() {
-				w := &pendingWrite{}
-				w.set(fmt.Appendf(nil, "key %d", i), []byte("value"))
+				w := writeOf(fmt.Appendf(nil, "key %d", i))
 				if err := c.write(w); err != nil {
 					failed.Add(1)
 				}
@@ -70,54 +70,62 @@ func TestGroupsShareASync(t *testing.T) {
 	})
 }
 
-// A proposer must not wait forever while other Raft groups keep starting new syncs.
-func TestProposerWaitsForAtMostOneSync(t *testing.T) {
+func writeOf(key []byte) *pendingWrite {
+	w := newPendingWrite()
+	w.extend(key)
+	w.extend(append(w.data, "value"...))
+	return w
+}
+
+func TestBatchWaitsForReservations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &gatedStore{Store: kv.NewMem(nil), started: make(chan int), gate: make(chan error)}
-		c, woken := NewCommitter(s), make(chan struct{}, 1)
-		wake := func() { woken <- struct{}{} }
-		var awaited uint64
-		if c.ShouldWait(wake, &awaited) {
-			t.Error("ShouldWait = true with no sync in progress")
-		}
+		c, early, late := NewCommitter(s), writeOf([]byte("a")), writeOf([]byte("b"))
 		var wg sync.WaitGroup
-		startSync := func() {
+		write := func(w *pendingWrite) {
 			wg.Go(func() {
-				w := &pendingWrite{}
-				w.set([]byte("k"), nil)
 				if err := c.write(w); err != nil {
 					t.Error(err)
 				}
 			})
-			<-s.started
+			synctest.Wait()
 		}
-		startSync()
-		for range 3 { // Spurious wake-ups must not end the wait.
-			if !c.ShouldWait(wake, &awaited) {
-				t.Error("ShouldWait = false during a sync")
+		if c.reserve(late) != nil {
+			t.Error("reserve requires a wait with no sync in progress")
+		}
+		for _, tc := range []struct {
+			name   string
+			then   func(*pendingWrite)
+			writes int
+			delay  time.Duration
+		}{
+			{"abandoned", func(*pendingWrite) {}, 1, maxReservationWait},
+			{"used", write, 2, 0},
+			{"canceled", c.cancel, 1, 0},
+		} {
+			start := time.Now()
+			write(early)
+			tc.then(late)
+			if n := <-s.started; n != tc.writes || time.Since(start) != tc.delay {
+				t.Errorf("%s reservation: %d writes after %v, want %d after %v", tc.name, n, time.Since(start), tc.writes, tc.delay)
 			}
+			c.cancel(late) // A reservation for an earlier batch must not count against the next one.
+			synced := c.reserve(late)
+			s.gate <- nil
+			<-synced // A proposer waits for only one sync.
+			wg.Wait()
 		}
-		s.gate <- nil
-		<-woken
-		startSync() // Another group starts the next sync first.
-		if c.ShouldWait(wake, &awaited) {
-			t.Error("ShouldWait = true for a second sync")
-		}
-		s.gate <- nil
-		wg.Wait()
 	})
 }
 
 func TestStalledSyncDoesNotBlockOtherWriters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &gatedStore{Store: kv.NewMem(nil), started: make(chan int), gate: make(chan error)}
-		c, woken := NewCommitter(s), make(chan struct{}, 1)
-		wake := func() { woken <- struct{}{} }
+		c := NewCommitter(s)
 		var wg sync.WaitGroup
 		write := func(key string) {
 			wg.Go(func() {
-				w := &pendingWrite{}
-				w.set([]byte(key), nil)
+				w := writeOf([]byte(key))
 				if err := c.write(w); err != nil {
 					t.Error(err)
 				}
@@ -125,10 +133,7 @@ func TestStalledSyncDoesNotBlockOtherWriters(t *testing.T) {
 		}
 		write("hangs")
 		<-s.started
-		var awaited uint64
-		if !c.ShouldWait(wake, &awaited) {
-			t.Error("ShouldWait = false during a sync")
-		}
+		woken := c.reserve(newPendingWrite())
 		write("waits")
 		<-s.started // The second commit runs concurrently with the first.
 		<-woken

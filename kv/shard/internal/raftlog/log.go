@@ -25,6 +25,7 @@ type Log struct {
 	shard     uint32
 	store     kv.Store
 	committer *Committer
+	pending   *pendingWrite
 	prefix    []byte
 	total     *atomic.Int64 // total size of the node's logs in bytes
 	onAppend  func()        // called without mu after each append
@@ -46,7 +47,7 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 		total, onAppend = new(atomic.Int64), func() {}
 	}
 	store, prefix := c.store, binary.BigEndian.AppendUint64(ShardPrefix(shard), replica)
-	l := &Log{shard: shard, store: store, committer: c, prefix: prefix, total: total, onAppend: onAppend}
+	l := &Log{shard: shard, store: store, committer: c, pending: newPendingWrite(), prefix: prefix, total: total, onAppend: onAppend}
 	span := kv.PrefixSpan(l.prefix)
 	it, err := store.NewIter(span)
 	if err != nil {
@@ -132,19 +133,30 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	return nil
 }
 
+// Reserve announces a call to StoreLogs, so that the next group commit waits briefly for it. If a
+// sync is in progress, Reserve returns a channel that is closed when the sync ends. Otherwise it
+// returns nil. A leader should build its entry only then: the entry could not be written sooner, and
+// the delay lets it include more commands.
+func (l *Log) Reserve() <-chan struct{} { return l.committer.reserve(l.pending) }
+
+// CancelReservation undoes Reserve. It does nothing if StoreLogs has been called since.
+func (l *Log) CancelReservation() { l.committer.cancel(l.pending) }
+
 // StoreLog stores one entry.
 func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs appends entries atomically and durably.
+// StoreLogs appends entries atomically and durably. Calls must not overlap.
 func (l *Log) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	w := pendingWrite{keys: make([][]byte, 0, len(logs)), values: make([][]byte, 0, len(logs))}
+	w := l.pending
+	defer w.reset()
 	for _, log := range logs {
-		w.set(l.Key(log.Index), appendEntry(make([]byte, 0, len(log.Data)+len(log.Extensions)+24), log))
+		w.extend(binary.BigEndian.AppendUint64(append(w.data, l.prefix...), log.Index))
+		w.extend(appendEntry(w.data, log))
 	}
-	if err := l.committer.write(&w); err != nil {
+	if err := l.committer.write(w); err != nil {
 		return l.wrapError(fmt.Sprintf("storing entry %d", logs[0].Index), err)
 	}
 	l.mu.Lock()
@@ -153,7 +165,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	}
 	l.last = logs[len(logs)-1].Index
 	l.cache.add(logs)
-	l.total.Add(l.size.add(l.last, int64(w.size)))
+	l.total.Add(l.size.add(l.last, int64(len(w.data))))
 	l.mu.Unlock()
 	l.onAppend()
 	return nil

@@ -15,7 +15,7 @@ import (
 func openTestLog(t *testing.T, store kv.Store) (*Log, *atomic.Int64) {
 	t.Helper()
 	var total atomic.Int64
-	l, err := Open(&Committer{store: store}, 1, 42, &total, func() {})
+	l, err := Open(NewCommitter(store), 1, 42, &total, func() {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
 	store := kv.NewMem(nil)
 	l, _ := openTestLog(t, store)
 	wantBounds(t, l, 0, 0)
-	other, err := Open(&Committer{store: store}, 2, 42, new(atomic.Int64), func() {})
+	other, err := Open(NewCommitter(store), 2, 42, new(atomic.Int64), func() {})
 	if err != nil {
 		t.Fatal(err)
 	}
