@@ -70,7 +70,7 @@ var layers = []layer{
 		"graph/internal/pagecache", "graph/internal/wait", "kv", "kv/counter",
 	}},
 	{"graph/watch", []string{"graph", "graph/consistency", "graph/internal/codec", "graph/internal/wait", "kv", "kv/wire"}},
-	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "graph/internal/wait", "kv"}},
+	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
 	{"graph/internal/state", []string{
 		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/statemachine", "kv/wire",

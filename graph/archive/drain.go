@@ -10,12 +10,12 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
@@ -26,6 +26,7 @@ const stallTimeout = 30 * time.Second
 // Afterward, every edge has its inverse copy, and all counters that are derived from edges are exact.
 func (a *Archive) DrainOutboxes(ctx context.Context) error {
 	n := &network{replicas: map[uint32]*replica{}}
+	n.sender = outbox.NewSender(n)
 	defer n.close()
 	cache := pagecache.New(64 << 20)
 	for id, s := range a.shards {
@@ -33,7 +34,7 @@ func (a *Archive) DrainOutboxes(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r := &replica{now: s.Time, machine: m, outbox: outbox.New(m.Views(), n)}
+		r := &replica{now: s.Time, machine: m, outbox: outbox.New(m.Views(), n.sender)}
 		m.SetOutboxListener(r.outbox)
 		n.replicas[id] = r
 		if v := m.Views().Peek(); v.Schema == nil || v.Descriptor == nil {
@@ -52,8 +53,10 @@ type replica struct {
 	machine *state.Machine
 }
 
-// A network connects the outboxes of an archive's shards. It applies commands synchronously.
+// A network connects the outboxes of an archive's shards.
 type network struct {
+	sender            *outbox.Sender
+	sends             sync.WaitGroup
 	replicas          map[uint32]*replica
 	started, finished atomic.Uint64 // commands that apply has started and finished
 }
@@ -69,6 +72,8 @@ func (n *network) setLeader(leader bool) {
 
 func (n *network) close() {
 	n.setLeader(false) // No outbox may deliver to a closed state machine.
+	n.sender.Close()
+	n.sends.Wait()
 	for _, r := range n.replicas {
 		r.machine.Close()
 	}
@@ -111,29 +116,31 @@ func (n *network) apply(r *replica, cmd []byte) (any, error) {
 	return results[0], r.machine.Commit()
 }
 
-// Send applies cmd, a batch of outbox records, to the receiving shard.
-func (n *network) Send(_ context.Context, to uint32, cmd []byte) (outbox.Future, bool, error) {
+// Send applies a batch of outbox records to the receiving shard. It uses a new goroutine, because
+// the caller may hold the mutex of the sending shard.
+func (n *network) Send(_ context.Context, to uint32, c outbox.Command) {
+	n.sends.Go(func() { c.Done(n.deliver(to, c)) })
+}
+
+func (n *network) deliver(to uint32, c outbox.Command) ([]codec.DeliverResult, error) {
 	r := n.replicas[to]
 	if r == nil {
-		return nil, false, fmt.Errorf("shard %d is not in the backup", to)
+		return nil, fmt.Errorf("shard %d is not in the backup", to)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	result, err := n.apply(r, cmd)
-	if err != nil {
-		return nil, false, err
+	cmd := c.Build(false)
+	if cmd == nil {
+		return nil, nil
 	}
-	return outbox.Completed{Value: result}, false, nil
+	result, err := n.apply(r, cmd)
+	return codec.DeliverResults(result), err
 }
 
-// ProposeLocal applies a command from a shard's outbox to that same shard. It does not wait for the
-// replica's mutex, because the mutex holder may be waiting for the outbox to stop, which would
-// deadlock. If the mutex is held, the outbox retries later.
+// ProposeLocal applies a command from a shard's outbox to that same shard.
 func (n *network) ProposeLocal(id uint32, cmd []byte) error {
 	r := n.replicas[id]
-	if !r.mu.TryLock() {
-		return shard.ErrBusy
-	}
+	r.mu.Lock()
 	defer r.mu.Unlock()
 	_, err := n.apply(r, cmd)
 	return err

@@ -75,9 +75,9 @@ func (c *Checker) Check(ctx context.Context, progress func(Progress)) (Report, e
 func (s *scan) checkOutboxes(ctx context.Context, replicas []*Replica) error {
 	start := time.Now()
 	for _, r := range replicas {
-		for _, sender := range r.Outbox.SortedSenders() {
-			waiting, stuck := sender.Status(start)
-			for ; waiting && stuck == nil; waiting, stuck = sender.Status(start) {
+		for _, stream := range r.Outbox.Streams() {
+			waiting, stuck := stream.Status(start)
+			for ; waiting && stuck == nil; waiting, stuck = stream.Status(start) {
 				if err := wait.Sleep(ctx, pollInterval); err != nil {
 					return err
 				}

@@ -121,7 +121,7 @@ func (h offlineHost) forEachUndelivered(fn func(*codec.Record)) error {
 			if receiver := h[to]; receiver != nil {
 				cursor = receiver.Views().Received(v.Shard)
 			}
-			if err := forEachOutboxRecord(v, to, cursor, fn); err != nil {
+			if err := forEachOutboxRecord(v, to, max(cursor, streams[to].Trimmed), fn); err != nil {
 				return err
 			}
 		}

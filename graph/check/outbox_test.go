@@ -1,31 +1,22 @@
 package check
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/outbox"
 )
 
-// scriptedPeers responds to each delivery with the result for its destination shard.
-type scriptedPeers func(to uint32) codec.DeliverResult
-
-func (p scriptedPeers) Send(_ context.Context, to uint32, _ []byte) (outbox.Future, bool, error) {
-	return outbox.Completed{Value: p(to)}, false, nil
-}
-func (scriptedPeers) ProposeLocal(uint32, []byte) error { return nil }
-func (scriptedPeers) ObserveOwners(graph.Owners)        {}
-
 // startOutbox starts the outbox of shard 0 with the given streams.
-func startOutbox(t *testing.T, host fakeHost, p scriptedPeers, streams ...*codec.Stream) {
+func startOutbox(t *testing.T, host fakeHost, p graphtest.Transport, streams ...*codec.Stream) {
 	r := host[0]
-	r.Outbox = outbox.New(r.Views, p)
+	sender := outbox.NewSender(p)
+	t.Cleanup(sender.Close)
+	r.Outbox = outbox.New(r.Views, sender)
 	r.Outbox.Start(0, streams)
 	t.Cleanup(r.Outbox.Stop)
 }
@@ -36,7 +27,7 @@ func TestCheckReportsStuckOutbox(t *testing.T) {
 			m := graphtest.NewMachine(t, 0, 2)
 			defer m.Close()
 			host, start := hostOf(m), time.Now()
-			startOutbox(t, host, func(uint32) codec.DeliverResult {
+			startOutbox(t, host, func(uint32, []byte) codec.DeliverResult {
 				if recovers && time.Since(start) >= 5*time.Second {
 					return codec.DeliverResult{Cursor: 1}
 				}

@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/lianadb/liana/edgelist"
@@ -99,20 +98,10 @@ func forEachEntry(ctx context.Context, v *view.View, skip map[graph.ListKey]bool
 // forEachOutboxRecord calls fn with each outbox record that is addressed to the given shard and has
 // a sequence number greater than after.
 func forEachOutboxRecord(v *view.View, to uint32, after uint64, fn func(*codec.Record)) error {
-	it, err := v.Snapshot.NewIter(kv.Span{
-		Lower: codec.OutboxKey(nil, v.Shard, to, after+1),
-		Upper: codec.OutboxKey(nil, v.Shard, to+1, 0),
+	err := v.ScanOutbox(to, after, func(row []byte, _ uint64) (bool, error) {
+		return true, codec.ForEachRecordAfter(after, row, fn)
 	})
 	if err != nil {
-		return err
-	}
-	for ok := it.First(); ok && err == nil; ok = it.Next() {
-		var row []byte
-		if row, err = it.Value(); err == nil {
-			err = codec.ForEachRecordAfter(after, row, fn)
-		}
-	}
-	if err = errors.Join(err, it.Error(), it.Close()); err != nil {
 		return fmt.Errorf("shard %d: outbox to shard %d: %w", v.Shard, to, err)
 	}
 	return nil

@@ -48,7 +48,7 @@ type Set struct {
 	cfg         Config
 	cache       *pagecache.Cache
 	activity    view.Activity
-	transport   outbox.Transport
+	sender      *outbox.Sender // nil before Load
 	counterRows int
 
 	// mu serializes changes to the following fields. Lookups do not lock.
@@ -70,7 +70,7 @@ func NewSet(cfg Config) *Set {
 
 // Load opens the state machines of the given shards. All outboxes will send through transport.
 func (s *Set) Load(ids []uint32, transport outbox.Transport) error {
-	s.transport = transport
+	s.sender = outbox.NewSender(transport)
 	s.counterRows = min(max(nodeCounterRows/max(len(ids), 1), minReplicaCounterRows), maxReplicaCounterRows)
 	for _, id := range ids {
 		if err := validateID(id); err != nil {
@@ -103,6 +103,9 @@ func (s *Set) Stop() {
 // Close closes the state machines. If Start was called, Stop must be called first.
 func (s *Set) Close() {
 	s.wg.Wait()
+	if s.sender != nil {
+		s.sender.Close()
+	}
 	for _, r := range s.All() {
 		r.Machine.Close()
 	}
@@ -142,7 +145,7 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 		return err
 	}
 	r.Views = r.Machine.Views()
-	r.Outbox = outbox.New(r.Views, s.transport)
+	r.Outbox = outbox.New(r.Views, s.sender)
 	r.Machine.SetOutboxListener(r.Outbox)
 	s.put(id, r)
 	return nil

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,54 +58,84 @@ func (t *Transport) ProposeLocal(id uint32, cmd []byte) error {
 	return err
 }
 
-// Send implements outbox.Transport.
-func (t *Transport) Send(ctx context.Context, to uint32, cmd []byte) (f outbox.Future, remote bool, err error) {
-	if err := t.barrier.Wait(ctx); err != nil {
-		return nil, false, err
+// Send implements outbox.Transport. A command for a shard that this node leads is built when that
+// shard forms its next log entry. Calls to another node share that node's connection.
+func (t *Transport) Send(ctx context.Context, to uint32, c outbox.Command) {
+	if t.barrier.remaining() > 0 {
+		t.wg.Go(func() {
+			if err := t.barrier.Wait(ctx); err != nil {
+				c.Done(nil, err)
+				return
+			}
+			t.Send(ctx, to, c)
+		})
+		return
 	}
-	p, err := t.propose(to, cmd)
+	group, err := t.replicas.InitializedGroup(to)
 	if err == nil {
-		return p, false, nil
+		err = group.ProposeDeferred(deferredCommand{c, t.barrier}, outbox.MaxDeliveryBytes)
 	}
-	if t.remote == nil || !graph.IsWrongReplica(err) {
-		return nil, false, err
+	switch {
+	case err == nil:
+	case t.remote == nil || !graph.IsWrongReplica(err):
+		c.Done(nil, err)
+	default:
+		t.wg.Go(func() {
+			if cmd := (deferredCommand{c, t.barrier}).build(false); cmd != nil {
+				c.Done(t.callRemote(ctx, to, cmd))
+			} else {
+				c.Done(nil, nil)
+			}
+		})
 	}
-	call := &remoteCall{done: make(chan struct{})}
-	t.wg.Go(func() {
-		defer close(call.done)
-		var resp []byte
-		if resp, call.err = t.remote.Deliver(ctx, to, cmd); call.err == nil {
-			call.result, call.err = codec.DecodeDeliverResult(resp)
-		}
-	})
-	return call, true, nil
 }
 
-type remoteCall struct {
-	done   chan struct{}
-	result codec.DeliverResult
-	err    error
+// deferredCommand adapts an outbox command to shard.Deferred.
+type deferredCommand struct {
+	command outbox.Command
+	barrier *Barrier
 }
 
-func (c *remoteCall) Done() <-chan struct{} { return c.done }
-func (c *remoteCall) Result() (any, error)  { return c.result, c.err }
+func (c deferredCommand) Build() []byte { return c.build(true) }
+func (c deferredCommand) Done(result any, err error) {
+	c.command.Done(codec.DeliverResults(result), err)
+}
+
+// build returns nil if a backup has paused deliveries since the command was submitted. The command
+// could otherwise carry records that are missing from the snapshot of their source shard.
+func (c deferredCommand) build(ordered bool) []byte {
+	if c.barrier.remaining() > 0 {
+		return nil
+	}
+	return c.command.Build(ordered)
+}
+
+func (t *Transport) callRemote(ctx context.Context, to uint32, cmd []byte) ([]codec.DeliverResult, error) {
+	resp, err := t.remote.Deliver(ctx, to, cmd)
+	if err != nil {
+		return nil, err
+	}
+	return codec.DecodeDeliverResults(resp)
+}
 
 // Execute sends a command to the leader of a shard and waits for its result.
 func (t *Transport) Execute(ctx context.Context, to uint32, cmd []byte) (codec.DeliverResult, error) {
-	future, _, err := t.Send(ctx, to, cmd)
-	if err != nil {
+	if err := t.barrier.Wait(ctx); err != nil {
 		return codec.DeliverResult{}, err
 	}
-	select {
-	case <-future.Done():
-	case <-ctx.Done():
-		return codec.DeliverResult{}, ctx.Err()
+	var results []codec.DeliverResult
+	p, err := t.propose(to, cmd)
+	if err == nil {
+		var result any
+		result, err = p.Wait(ctx)
+		results = codec.DeliverResults(result)
+	} else if t.remote != nil && graph.IsWrongReplica(err) {
+		results, err = t.callRemote(ctx, to, cmd)
 	}
-	res, err := future.Result()
 	if err != nil {
-		return codec.DeliverResult{}, err
+		return codec.DeliverResult{}, cmp.Or(ctx.Err(), err)
 	}
-	return res.(codec.DeliverResult), nil
+	return results[0], nil
 }
 
 // Deliver applies a command from another node to a shard that this node leads, and returns the
@@ -122,7 +153,7 @@ func (t *Transport) Deliver(ctx context.Context, to uint32, cmd []byte) ([]byte,
 	if err != nil {
 		return nil, t.replicas.WithLeaderHint(to, err)
 	}
-	return res.(codec.DeliverResult).Encode(), nil
+	return codec.EncodeDeliverResults(codec.DeliverResults(res)...), nil
 }
 
 // propose submits a command to the local replica, unless the replica cannot accept it yet.
@@ -144,7 +175,7 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 	return r.Propose(cmd)
 }
 
-// checkSchemaVersion rejects cmd, a batch of updates from another shard, if it needs a newer schema
+// checkSchemaVersion rejects cmd, a batch of updates from other shards, if they all need a newer schema
 // than r has. The sender retries until the receiving shard's leader has applied that schema.
 func checkSchemaVersion(r *Replica, cmd []byte) error {
 	required, err := codec.DeliveryVersion(cmd[1:])

@@ -161,11 +161,11 @@ func applyStep(ctx context.Context, r *replica.Replica, cmd []byte) bool {
 // exceeds maxJobBacklogBytes.
 func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 	for _, from := range w.replicas.All() {
-		for to, sender := range from.Outbox.Senders() {
-			if from != r && to != r.ID {
+		for _, stream := range from.Outbox.Streams() {
+			if from != r && stream.To() != r.ID {
 				continue
 			}
-			if bytes, _ := sender.Backlog(); bytes > maxJobBacklogBytes {
+			if bytes, _ := stream.Backlog(time.Now()); bytes > maxJobBacklogBytes {
 				return true
 			}
 		}
@@ -190,9 +190,7 @@ func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []code
 		if len(proposals) == 0 {
 			// First propose removing acknowledged records from the outbox. That is how the state machine
 			// learns that other shards have applied the job's updates.
-			for _, trim := range r.Outbox.Trims() {
-				_, _ = r.Propose(trim.Encode())
-			}
+			_, _ = r.Propose(r.Outbox.Trim().Encode())
 		}
 		if p, err := r.Propose(codec.JobEnd{Vertex: job.Vertex, Job: job.Job}.Encode()); err == nil {
 			proposals = append(proposals, p)

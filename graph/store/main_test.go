@@ -48,10 +48,10 @@ func waitForDeliveries(t *testing.T, node *storetest.Node) {
 	defer cancel()
 	for range 2 { // An inverse edge can cause one more delivery, for a derived counter.
 		for _, r := range node.Store.Replicas.All() {
-			for to, sender := range r.Outbox.Senders() {
+			for _, stream := range r.Outbox.Streams() {
 				streams, err := codec.ReadStreams(node.State, r.ID)
 				graphtest.Must(t, err)
-				graphtest.Must(t, sender.WaitAcked(ctx, streams[to].Last, math.MaxUint64))
+				graphtest.Must(t, stream.WaitAcked(ctx, streams[stream.To()].Last, math.MaxUint64))
 			}
 		}
 	}

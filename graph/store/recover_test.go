@@ -38,8 +38,8 @@ func newNodeWithLostLog(t *testing.T, change func(node *storetest.Node, cursor u
 	}
 	var cursor uint64
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		cursor = streamPosition(node, 1, codec.LocalStreamIn, 0)
-		if trimmed := streamPosition(node, 0, codec.LocalStreamOut, 1); trimmed == cursor {
+		cursor = storedStream(node, 1, 0).Cursor
+		if trimmed := storedStream(node, 0, 1).Trimmed; trimmed == cursor {
 			break
 		}
 		if time.Now().After(end) {
@@ -55,22 +55,15 @@ func newNodeWithLostLog(t *testing.T, change func(node *storetest.Node, cursor u
 	return node
 }
 
-func streamPosition(node *storetest.Node, shard uint32, family byte, peer uint32) (pos uint64) {
+// storedStream returns the state of a shard's stream to and from peer.
+func storedStream(node *storetest.Node, shard, peer uint32) *codec.Stream {
 	node.T.Helper()
-	row, err := node.State.Get(nil, codec.StreamKey(nil, shard, family, peer))
-	if errors.Is(err, kv.ErrNotFound) {
-		return 1<<64 - 1
-	}
+	v, err := node.Store.Replicas.Get(shard).AcquireFlushed()
 	graphtest.Must(node.T, err)
-	var s codec.Stream
-	if family == codec.LocalStreamIn {
-		err = s.DecodeIncoming(row)
-	} else {
-		err = s.DecodeOutgoing(row)
-	}
-	pos = max(s.Cursor, s.Trimmed)
+	defer v.Release()
+	streams, err := codec.ReadStreams(v.Snapshot, shard)
 	graphtest.Must(node.T, err)
-	return pos
+	return streams[peer]
 }
 
 func recoverShard(node *storetest.Node, shard uint32) {
@@ -111,7 +104,7 @@ func TestRecoveredReceiverSkipsGap(t *testing.T) {
 	t.Parallel()
 	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor uint64) (key, row []byte) {
 
-		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor - 5}).EncodeIncoming()
+		return codec.StreamKey(nil, 1, 0), codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: cursor - 5})
 	})
 	if tryAdd(node, 30, stallTimeout) {
 		t.Fatal("the stream skipped a gap without a recovery")
@@ -134,7 +127,7 @@ func TestRecoveredSenderDoesNotReusePositions(t *testing.T) {
 	t.Parallel()
 	advanceReceiver := func(node *storetest.Node, cursor uint64) (key, row []byte) {
 
-		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor + 500}).EncodeIncoming()
+		return codec.StreamKey(nil, 1, 0), codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: cursor + 500})
 	}
 	node := newNodeWithLostLog(t, advanceReceiver)
 	if tryAdd(node, 30, stallTimeout) {
@@ -160,8 +153,8 @@ func TestDeliveryWithNewerSchemaIsRejected(t *testing.T) {
 	if _, err := node.Store.Transport.Deliver(context.Background(), 1, d.Encode()); err == nil || !strings.Contains(err.Error(), "of the schema yet") {
 		t.Errorf("unexpected error: %v", err)
 	}
-	if _, _, err := node.Store.Transport.Send(context.Background(), 1, d.Encode()); err == nil {
-		t.Error("Send accepted a delivery with a newer schema")
+	if _, err := node.Store.Transport.Execute(context.Background(), 1, d.Encode()); err == nil {
+		t.Error("Execute accepted a delivery with a newer schema")
 	}
 	if now := g.Status().Applied; now != before {
 		t.Errorf("got %d new log entries, want 0", now-before)
@@ -183,11 +176,11 @@ func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 	node := newNodeWithLostLog(t, func(node *storetest.Node, cursor uint64) (key, row []byte) {
 		want = cursor
 
-		return codec.StreamKey(nil, 1, codec.LocalStreamIn, 0), (&codec.Stream{Cursor: cursor - 5}).EncodeIncoming()
+		return codec.StreamKey(nil, 1, 0), codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: cursor - 5})
 	})
 	recoverShard(node, 1)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		got := streamPosition(node, 1, codec.LocalStreamIn, 0)
+		got := storedStream(node, 1, 0).Cursor
 		if got == want {
 			return
 		}

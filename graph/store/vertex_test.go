@@ -396,7 +396,7 @@ func (n *fakePeer) Deliver(ctx context.Context, _ uint32, _ []byte) ([]byte, err
 		return nil, graph.ErrUnreachable
 	}
 	n.calls.Add(1)
-	return codec.DeliverResult{Owners: *n.owners.Load()}.Encode(), nil
+	return codec.EncodeDeliverResults(codec.DeliverResult{Owners: *n.owners.Load()}), nil
 }
 
 // A request that a parent shard has acknowledged may not have reached its child. A deletion

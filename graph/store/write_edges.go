@@ -3,8 +3,6 @@ package store
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -12,8 +10,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/outbox"
-	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -44,7 +40,7 @@ func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait gr
 	if err := w.admit(ctx, onlyDeletes); err != nil {
 		return nil, "", err
 	}
-	if err := w.checkBacklogs(p.streams, wait); err != nil {
+	if err := w.checkBacklogs(p.inverses, wait); err != nil {
 		return nil, "", err
 	}
 	p.propose(ctx)
@@ -93,58 +89,6 @@ func (c *edgeClock) next(now int64) int64 {
 	}
 }
 
-// streamID identifies the queue that carries inverse edges from the source vertex's shard to the
-// destination vertex's shard.
-type streamID struct{ from, to uint32 }
-
-// sender returns the stream's sender, or nil if the stream is unused or this node does not lead its source shard.
-func (w *Writer) sender(stream streamID) *outbox.Sender {
-	if r := w.replicas.Get(stream.from); r != nil {
-		return r.Outbox.Sender(stream.to)
-	}
-	return nil
-}
-
-// checkBacklogs returns graph.ErrBacklogged if any of the outbox streams exceeds
-// Config.MaxBacklogBytes or, for a write that waits for its inverse edges, Config.MaxBacklogAge.
-func (w *Writer) checkBacklogs(streams []streamID, wait graph.Wait) error {
-	checked := map[streamID]bool{}
-	for _, stream := range streams {
-		if stream.from == stream.to || checked[stream] {
-			continue
-		}
-		checked[stream] = true
-		sender := w.sender(stream)
-		if sender == nil {
-			continue
-		}
-		if bytes, age := sender.Backlog(); bytes > w.maxBacklogBytes || wait == graph.WaitBoth && age > w.maxBacklogAge {
-			return fmt.Errorf("the outbox from shard %d to shard %d is behind by %d bytes and %v: %w",
-				stream.from, stream.to, bytes, age, graph.ErrBacklogged)
-		}
-	}
-	return nil
-}
-
-// awaitStream waits until the destination shard has acknowledged the stream's records through
-// sequence number pos. routesVersion is 0 unless a split moved the write to this stream, in which
-// case it is the version of the routing table used.
-func (w *Writer) awaitStream(ctx context.Context, stream streamID, pos, routesVersion uint64) error {
-	for {
-		if sender := w.sender(stream); sender != nil {
-			return sender.WaitAcked(ctx, pos, routesVersion)
-		}
-		if !w.replicas.IsLeader(stream.from) || routesVersion == 0 {
-			return fmt.Errorf("this node no longer leads shard %d: %w", stream.from, graph.ErrInversePending)
-		}
-		// A split has just created the destination shard, and its sender has not started yet. Try again
-		// shortly.
-		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
-			return fmt.Errorf("%w: %w", graph.ErrInversePending, err)
-		}
-	}
-}
-
 // pendingWrite is the state of one Mutate call.
 type pendingWrite struct {
 	writer    *Writer
@@ -152,21 +96,20 @@ type pendingWrite struct {
 	wait      graph.Wait
 	mutations []graph.Mutation
 	results   []graph.MutationResult
-	streams   []streamID // outbox stream of each mutation; recordResult may update it
+	inverses  []inverseEdge // one for each mutation
 	batches   []shardBatch
-	targets   map[streamID]uint64 // position that each stream must reach to deliver the inverse edges
 }
 
 func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *pendingWrite {
 	p := &pendingWrite{
 		writer: w, schema: schema, mutations: mutations, wait: wait,
-		results: make([]graph.MutationResult, len(mutations)), streams: make([]streamID, len(mutations)),
+		results: make([]graph.MutationResult, len(mutations)), inverses: make([]inverseEdge, len(mutations)),
 	}
 	open := map[uint32]struct{ index, bytes int }{} // last batch of each shard
 	for i := range mutations {
 		src, dst := p.slots(i)
 		from := w.meta.ShardOf(src)
-		p.streams[i] = streamID{from, w.meta.ShardOf(dst)}
+		p.inverses[i] = inverseEdge{from: from, to: w.meta.ShardOf(dst)}
 		last, ok := open[from]
 		if !ok || last.bytes > maxCommandBytes {
 			last.index, last.bytes = len(p.batches), 0
@@ -224,14 +167,7 @@ func (p *pendingWrite) recordResult(b *shardBatch, res *codec.MutateResult) {
 			continue
 		}
 		p.results[i] = graph.MutationResult{Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created}
-		p.streams[i].to = res.InverseShards[j]
-	}
-	for _, target := range res.Waits {
-		if p.targets == nil {
-			p.targets = make(map[streamID]uint64, len(res.Waits))
-		}
-		stream := streamID{b.shard, target.Shard}
-		p.targets[stream] = max(p.targets[stream], target.Pos)
+		p.inverses[i].to, p.inverses[i].pos = res.Inverses[j].Shard, res.Inverses[j].Pos
 	}
 }
 
@@ -258,79 +194,25 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 	return nil
 }
 
-// awaitInverses waits until the destination shards have applied the inverse edges. If waiting for a
-// shard fails, the affected mutations are marked InversePending. It waits even for a mutation that
-// changed nothing, which may be the retry of one whose inverse edge is still in flight. If a
-// destination shard splits, it waits for the new owner instead.
-func (p *pendingWrite) awaitInverses(ctx context.Context) {
-	versions := map[uint32]uint64{} // routing table version, keyed by source shard
-	for targets := p.targets; len(targets) > 0; {
-		// Keep newer routing table versions separate until the next iteration of the outer loop. The other
-		// streams in targets were chosen with the old table, so they must still be checked for a split.
-		next, nextVersions := map[streamID]uint64{}, map[uint32]uint64{}
-		for stream, pos := range targets {
-			err := p.writer.awaitStream(ctx, stream, pos, versions[stream.from])
-			if errors.Is(err, outbox.ErrRerouted) {
-				if version := p.reroute(stream, pos, next); nextVersions[stream.from] == 0 {
-					nextVersions[stream.from] = version // Keep the oldest version seen in this round.
-				}
-			} else if err != nil {
-				p.markInversesPending(stream, err)
-			}
-		}
-		targets, versions = next, nextVersions
-	}
-}
-
-func (p *pendingWrite) markInversesPending(stream streamID, err error) {
-	for i := range p.results {
-		if r := &p.results[i]; p.streams[i] == stream && r.Err == nil {
-			r.Outcome, r.Err = graph.InversePending, err
-		}
-	}
-}
-
-// reroute handles a split of the old stream's destination shard. It adds the replacement streams to
-// the next map, and returns the version of the routing table that it used.
-func (p *pendingWrite) reroute(old streamID, pos uint64, next map[streamID]uint64) uint64 {
-	r := p.writer.replicas.Get(old.from)
-	if r == nil {
-		next[old] = pos // The next round finds no sender and reports the error.
-		return math.MaxUint64
-	}
-	routes := r.Views.Routes()
-	for i := range p.results {
-		if p.streams[i] != old || p.results[i].Err != nil {
-			continue
-		}
-		_, dst := p.slots(i)
-		stream := streamID{old.from, routes.OfSlot(dst).Shard}
-		p.streams[i] = stream
-		next[stream] = max(next[stream], pos)
-		p.targets[stream] = max(p.targets[stream], pos)
-	}
-	return routes.Version
-}
-
 // token returns a consistency token that covers both directions of each edge. If this node does not
 // know the sequence number at which the destination's shard applied an inverse edge, the token
 // lists that edge as pending, so that a read waits for its delivery.
 func (p *pendingWrite) token() string {
 	replicas := p.writer.replicas
 	t := graph.Token{Timeline: p.writer.meta.Timeline()}
-	t.Undelivered = p.wait != graph.WaitBoth && len(p.targets) > 0 ||
+	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses, func(e inverseEdge) bool { return e.pos > 0 }) ||
 		slices.ContainsFunc(p.results, func(r graph.MutationResult) bool { return r.Outcome == graph.InversePending })
 	for i := 0; i < len(p.mutations) && !t.Overflow; i++ {
-		outcome, stream := p.results[i].Outcome, p.streams[i]
+		outcome, e := p.results[i].Outcome, p.inverses[i]
 		if outcome == graph.Failed || outcome == graph.Unknown {
 			continue
 		}
 		src, dst := p.slots(i)
-		t.Observe(src, replicas.LastChange(stream.from, src))
-		if stream.from == stream.to || p.wait == graph.WaitBoth && outcome != graph.InversePending && replicas.IsLeader(stream.to) {
-			t.Observe(dst, replicas.LastChange(stream.to, dst))
-		} else if pos := p.targets[stream]; pos > 0 {
-			t.AddPending(graph.PendingInverse{Src: stream.from, Pos: pos, Dst: dst})
+		t.Observe(src, replicas.LastChange(e.from, src))
+		if e.from == e.to || p.wait == graph.WaitBoth && outcome != graph.InversePending && replicas.IsLeader(e.to) {
+			t.Observe(dst, replicas.LastChange(e.to, dst))
+		} else if e.pos > 0 {
+			t.AddPending(graph.PendingInverse{Src: e.from, Pos: e.pos, Dst: dst})
 		}
 	}
 	return t.Encode()

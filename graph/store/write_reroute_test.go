@@ -8,14 +8,14 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/graphtest"
 )
 
 // Both destination shards of a batch split before they receive its inverse edges. Their streams are
 // acknowledged, but the edges have moved to the streams of the new shards.
 func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := OpenWithoutRaft(t, 3, stubTransport(func(to uint32) codec.DeliverResult {
+		s := OpenWithoutRaft(t, 3, graphtest.Transport(func(to uint32, _ []byte) codec.DeliverResult {
 			if to < 3 {
 				return codec.DeliverResult{Cursor: 9}
 			}
@@ -25,7 +25,7 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 		s.Replicas.Get(0).Views.SetRoutes(after)
 		o := s.Replicas.Get(0).Outbox
 		o.Start(0, nil)
-		w := &pendingWrite{writer: s.Writer, schema: s.meta.Schema(), targets: map[streamID]uint64{}, results: make([]graph.MutationResult, 2)}
+		w := &pendingWrite{writer: s.Writer, schema: s.meta.Schema(), results: make([]graph.MutationResult, 2)}
 		def, _ := w.schema.EdgeTypeByID(1)
 		for parent, child := range map[uint32]uint32{1: 3, 2: 4} {
 			o.Reroute(&codec.Stream{Peer: parent, Last: 9, Reach: 9}, 2)
@@ -36,8 +36,7 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 				dst++
 			}
 			w.mutations = append(w.mutations, graph.Mutation{Type: 1, Dst: dst})
-			w.streams = append(w.streams, streamID{0, parent})
-			w.targets[streamID{0, parent}] = 9
+			w.inverses = append(w.inverses, inverseEdge{0, parent, 9})
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -49,12 +48,3 @@ func TestWriteFollowsEveryReroutedStream(t *testing.T) {
 		}
 	})
 }
-
-// stubTransport responds to each delivery with the result for its destination shard.
-type stubTransport func(to uint32) codec.DeliverResult
-
-func (p stubTransport) Send(_ context.Context, to uint32, _ []byte) (outbox.Future, bool, error) {
-	return outbox.Completed{Value: p(to)}, false, nil
-}
-func (stubTransport) ProposeLocal(uint32, []byte) error { return nil }
-func (stubTransport) ObserveOwners(graph.Owners)        {}

@@ -38,11 +38,11 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 		return err
 	}
 	backlog := func() int {
-		sender := g.Replicas.Get(from).Outbox.Sender(1)
-		if sender == nil {
+		stream := g.Replicas.Get(from).Outbox.Stream(1)
+		if stream == nil {
 			return 0
 		}
-		bytes, _ := sender.Backlog()
+		bytes, _ := stream.Backlog(time.Now())
 		return bytes
 	}
 	var err error

@@ -18,8 +18,8 @@ import (
 const (
 	CmdInit          byte = 0x01 // timeline [8] | "schema" | initial shard count
 	CmdMutate        byte = 0x02 // "request ID" | n | n × mutation (see EncodeMutate)
-	CmdDeliver       byte = 0x03 // schema version | from | epoch | after | up to | predecessor | base | n | n × "row"
-	CmdTrim          byte = 0x04 // to | epoch | position
+	CmdDeliver       byte = 0x03 // repeated (schema version | from | epoch | after | up to | predecessor | base | n | n × "row")
+	CmdTrim          byte = 0x04 // epoch | up to | n | n × (destination | position)
 	CmdIncrement     byte = 0x05 // "request ID" | n | n × item (see Increments)
 	CmdSetCounter    byte = 0x06 // "request ID" | counter | ±value | ±expiry
 	CmdRemoveCounter byte = 0x07 // "request ID" | counter
@@ -58,7 +58,7 @@ func CheckDelivery(cmd []byte) error {
 	var err error
 	switch cmd[0] {
 	case CmdDeliver:
-		_, err = DecodeDelivery(cmd[1:])
+		_, err = DeliveryVersion(cmd[1:])
 	case CmdStreamEnd:
 		_, err = DecodeStreamEnd(cmd[1:])
 	case CmdSkip:

@@ -35,16 +35,15 @@ const (
 	LocalStaged      = 'z' // + data key: a row staged for a restore
 	LocalTree        = 'b' // + list head key: marks an In list that is in tree form
 	LocalChange      = 'c' // + last position [8]: a change log row
-	LocalOutbox      = 'o' // + destination shard [4] + last position [8]: an outbox row
-	LocalStreamOut   = 's' // + peer shard [4]: outgoing half of a Stream
-	LocalStreamIn    = 'd' // + peer shard [4]: incoming half of a Stream
+	LocalOutbox      = 'o' // + destination shard or SharedOutbox [4] + last position [8]: an outbox row
+	LocalStreams     = 's' // + peer shard / StreamsPerRow [4]: see EncodeStreams
 )
 
 // LocalFamilies lists the key family bytes of all rows that belong to a shard itself rather than to
 // a hash slot.
 var LocalFamilies = []byte{
 	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalPurge,
-	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreamOut, LocalStreamIn,
+	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreams,
 }
 
 // AppendVertexKey appends the prefix of all keys of a vertex.
@@ -168,9 +167,9 @@ func OutboxKey(b []byte, shard, to uint32, pos uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, pos)
 }
 
-// StreamKey appends the key of a LocalStreamOut or LocalStreamIn row.
-func StreamKey(b []byte, shard uint32, family byte, peer uint32) []byte {
-	return binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, family), peer)
+// StreamKey appends the key of the row that holds the state of a shard's stream to and from peer.
+func StreamKey(b []byte, shard, peer uint32) []byte {
+	return binary.BigEndian.AppendUint32(AppendLocalKey(b, shard, LocalStreams), peer/StreamsPerRow)
 }
 
 // IsKnownKey reports whether k matches one of the key layouts.

@@ -17,14 +17,13 @@ type IncrementResult struct {
 // ExpireResult is the result of CmdExpire. More is set if the command reached its work limit.
 type ExpireResult struct{ More bool }
 
-// MutateResult is the result of CmdMutate. For each other shard in InverseShards, Waits holds the
-// sequence number of the last record queued for that shard. In WaitBoth mode, even a no-op write
-// waits until those records are acknowledged, because an earlier, identical write may not have
-// delivered its inverse edge yet.
+// MutateResult is the result of CmdMutate. Both slices have one element per mutation.
 type MutateResult struct {
-	Effects       []MutationEffect
-	InverseShards []uint32 // for each mutation, the shard that stores the inverse edge
-	Waits         []StreamPosition
+	Effects []MutationEffect
+	// Inverses holds the shard that stores the inverse edge, and the position of the last record
+	// queued for that shard, or 0 if there is none. In WaitBoth mode, even a no-op write waits for
+	// that record, because an earlier, identical write may not have delivered its inverse edge yet.
+	Inverses []StreamPosition
 }
 
 // StreamPosition is a sequence number in the stream of outbox records that is sent to or received
@@ -32,20 +31,6 @@ type MutateResult struct {
 type StreamPosition struct {
 	Shard uint32
 	Pos   uint64
-}
-
-// AddWait records that the write must wait until the given shard has acknowledged outbox position pos.
-func (r *MutateResult) AddWait(to uint32, pos uint64) {
-	if pos == 0 {
-		return
-	}
-	for i := range r.Waits {
-		if r.Waits[i].Shard == to {
-			r.Waits[i].Pos = max(r.Waits[i].Pos, pos)
-			return
-		}
-	}
-	r.Waits = append(r.Waits, StreamPosition{to, pos})
 }
 
 // DeliverResult is the result of a command sent by another shard or node. Cursor is the sequence
@@ -57,28 +42,42 @@ type DeliverResult struct {
 	Owners   graph.Owners // set if the sender's slot owners are out of date
 }
 
-// Encode returns Cursor as a varint, followed by Rejected with a length prefix, and by Owners if it
-// is non-nil.
-func (r DeliverResult) Encode() []byte {
-	b := wire.AppendBytes(binary.AppendUvarint(nil, r.Cursor), r.Rejected)
-	if r.Owners != nil {
-		b = append(b, EncodeOwners(r.Owners)...)
+// DeliverResults converts the state machine's result for a command from another shard or node. A
+// CmdDeliver has one result per delivery, and other commands have one.
+func DeliverResults(result any) []DeliverResult {
+	if r, ok := result.(DeliverResult); ok {
+		return []DeliverResult{r}
+	}
+	results, _ := result.([]DeliverResult)
+	return results
+}
+
+// EncodeDeliverResults encodes each result as cursor | "rejected" | "owners".
+func EncodeDeliverResults(results ...DeliverResult) (b []byte) {
+	for _, r := range results {
+		var owners []byte
+		if r.Owners != nil {
+			owners = EncodeOwners(r.Owners)
+		}
+		b = wire.AppendBytes(wire.AppendBytes(binary.AppendUvarint(b, r.Cursor), r.Rejected), owners)
 	}
 	return b
 }
 
-// DecodeDeliverResult is the inverse of DeliverResult.Encode.
-func DecodeDeliverResult(b []byte) (DeliverResult, error) {
-	d := wire.Decoder{Rest: b}
-	r := DeliverResult{Cursor: d.Uvarint(), Rejected: string(d.Bytes())}
-	err := d.Err
-	if err == nil && len(d.Rest) > 0 {
-		r.Owners, err = DecodeOwners(d.Rest)
+// DecodeDeliverResults is the inverse of EncodeDeliverResults. It requires at least one result.
+func DecodeDeliverResults(b []byte) (results []DeliverResult, err error) {
+	for d := (wire.Decoder{Rest: b}); len(d.Rest) > 0 || results == nil; {
+		r := DeliverResult{Cursor: d.Uvarint(), Rejected: string(d.Bytes())}
+		owners := d.Bytes()
+		if err = d.Err; len(owners) > 0 {
+			r.Owners, err = DecodeOwners(owners)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("decoding delivery result: %w", err)
+		}
+		results = append(results, r)
 	}
-	if err != nil {
-		return r, fmt.Errorf("decoding delivery result: %w", err)
-	}
-	return r, nil
+	return results, nil
 }
 
 // EditsResult is the result of CmdEdit. An item's outcome is 0 if the shard does not own the

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
@@ -20,7 +21,8 @@ type Stream struct {
 	Peer uint32
 
 	// These fields track the records that this shard sends to the peer.
-	Trimmed     uint64 // rows up to this position are deleted
+	Trimmed     uint64 // rows up to this position are acknowledged and may be deleted
+	Spilled     uint64 // rows after this position are part of shared rows; see Trim
 	Last        uint64 // position of the last record, but at least Reach
 	Reach       uint64 // position that the peer must acknowledge even if no record is there
 	Predecessor Predecessor
@@ -38,93 +40,73 @@ type Predecessor struct {
 	Base  uint64
 }
 
-// A stream has one row per direction:
+// StreamsPerRow is the number of consecutive peer shard IDs whose streams are stored in one row. A
+// busy shard changes nearly all of its streams between two writes, so separate rows would be costly.
+const StreamsPerRow = 16
+
+const streamVersion = 4
+
+// EncodeStreams encodes a row of streams. It omits unused streams, so that replicas write identical
+// rows whichever of those they have in memory.
 //
-//	outgoing  version [1] | trimmed, reach, predecessor shard, predecessor base (uvarint)
-//	incoming  version [1] | cursor (uvarint)
-const streamVersion = 3
-
-// EncodeOutgoing encodes the fields that track the records sent to the peer shard.
-func (s *Stream) EncodeOutgoing() []byte {
-	return encodeUvarints(streamVersion, s.Trimmed, s.Reach, uint64(s.Predecessor.Shard), s.Predecessor.Base)
+//	row    = version [1] | repeated stream
+//	stream = peer | trimmed | spilled | last | reach | predecessor shard | predecessor base | cursor
+//
+// The cursor is stored plus one, or as zero if HasCursor is false.
+func EncodeStreams(streams ...*Stream) []byte {
+	b := append(make([]byte, 0, 1+20*len(streams)), streamVersion)
+	for _, s := range streams {
+		cursor := uint64(0)
+		if s.HasCursor {
+			cursor = s.Cursor + 1
+		} else if s.Last == 0 {
+			continue
+		}
+		b = appendUvarints(b, uint64(s.Peer), s.Trimmed, s.Spilled, s.Last, s.Reach, uint64(s.Predecessor.Shard), s.Predecessor.Base, cursor)
+	}
+	return b
 }
 
-// EncodeIncoming encodes the cursor that tracks the records received from the peer shard.
-func (s *Stream) EncodeIncoming() []byte { return encodeUvarints(streamVersion, s.Cursor) }
-
-// DecodeOutgoing decodes a row written by EncodeOutgoing. The row does not include s.Last, so the
-// caller must advance s.Last to the last record stored in the outbox.
-func (s *Stream) DecodeOutgoing(row []byte) error {
-	d := rowDecoder("outgoing stream", streamVersion, row)
-	s.Trimmed, s.Reach, s.Predecessor = d.Uvarint(), d.Uvarint(), Predecessor{d.Uint32(), d.Uvarint()}
-	s.Last = max(s.Trimmed, s.Reach)
-	return d.Finish()
-}
-
-// DecodeIncoming decodes a row written by EncodeIncoming.
-func (s *Stream) DecodeIncoming(row []byte) error {
-	d := rowDecoder("incoming stream", streamVersion, row)
-	s.Cursor, s.HasCursor = d.Uvarint(), true
-	return d.Finish()
+// DecodeStreams adds the streams of a row to dst, keyed by peer.
+func DecodeStreams(dst map[uint32]*Stream, row []byte) error {
+	d := rowDecoder("stream", streamVersion, row)
+	for len(d.Rest) > 0 {
+		s := &Stream{Peer: d.Uint32(), Trimmed: d.Uvarint(), Spilled: d.Uvarint(), Last: d.Uvarint(), Reach: d.Uvarint()}
+		s.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
+		if cursor := d.Uvarint(); cursor > 0 {
+			s.HasCursor, s.Cursor = true, cursor-1
+		}
+		if s.Last > 0 && s.Peer >= graph.MaxShards {
+			d.Failf("stream row has the invalid destination shard %d", s.Peer)
+		}
+		dst[s.Peer] = s
+	}
+	return d.Err
 }
 
 // ReadStreams returns the state of outbox delivery between shard id and each peer shard, keyed by
 // the peer's ID.
 func ReadStreams(r kv.Reader, id uint32) (map[uint32]*Stream, error) {
+	it, err := r.NewIter(kv.PrefixSpan(AppendLocalKey(nil, id, LocalStreams)))
+	if err != nil {
+		return nil, err
+	}
 	all := map[uint32]*Stream{}
-	load := func(family byte, set func(s *Stream, row []byte) error) error {
-		it, err := r.NewIter(kv.PrefixSpan(AppendLocalKey(nil, id, family)))
-		if err != nil {
-			return err
+	for ok := it.First(); ok && err == nil; ok = it.Next() {
+		var row []byte
+		if row, err = it.Value(); err == nil {
+			err = DecodeStreams(all, row)
 		}
-		defer it.Close()
-		for ok := it.First(); ok; ok = it.Next() {
-			v, err := it.Value()
-			if err != nil {
-				return err
-			}
-			k := it.Key()
-			peer := binary.BigEndian.Uint32(k[len(k)-4:])
-			if all[peer] == nil {
-				all[peer] = &Stream{Peer: peer}
-			}
-			if err := set(all[peer], v); err != nil {
-				return err
-			}
-		}
-		return it.Error()
 	}
-	if err := load(LocalStreamIn, (*Stream).DecodeIncoming); err != nil {
-		return nil, fmt.Errorf("incoming streams: %w", err)
+	if err = errors.Join(err, it.Error(), it.Close()); err != nil {
+		return nil, fmt.Errorf("reading the outbox streams: %w", err)
 	}
-	if err := load(LocalStreamOut, (*Stream).DecodeOutgoing); err != nil {
-		return nil, fmt.Errorf("outgoing streams: %w", err)
-	}
-	return all, readOutboxEnds(r, id, all)
+	return all, nil
 }
 
-// readOutboxEnds advances each Stream.Last to the sequence number of the last record stored in that
-// stream's outbox.
-func readOutboxEnds(r kv.Reader, shard uint32, streams map[uint32]*Stream) error {
-	for id, s := range streams { // any order: the streams are independent
-		it, err := r.NewIter(kv.Span{Lower: OutboxKey(nil, shard, id, 0), Upper: OutboxKey(nil, shard, id+1, 0)})
-		if err != nil {
-			return err
-		}
-		if it.Last() {
-			k := it.Key()
-			s.Last = max(s.Last, binary.BigEndian.Uint64(k[len(k)-8:]))
-		}
-		err = errors.Join(it.Error(), it.Close())
-		if err != nil {
-			return fmt.Errorf("reading the outbox to shard %d: %w", id, err)
-		}
-	}
-	return nil
-}
-
-// Delivery is the command that carries outbox rows from one shard to another. The rows continue
-// from sequence number After, which lets the receiver detect a gap.
+// A Delivery carries outbox rows from one shard to another. The rows continue from sequence number
+// After, which lets the receiver detect a gap. A CmdDeliver holds one or more deliveries, which are
+// accepted or rejected independently. Its result is a []DeliverResult in the same order.
 type Delivery struct {
 	From          uint32
 	Epoch         uint64
@@ -135,57 +117,50 @@ type Delivery struct {
 	Rows          [][]byte
 }
 
-// Encode returns the command encoded for the Raft log.
-func (v *Delivery) Encode() []byte {
-	n := 48
+// Encode returns a CmdDeliver that holds only v.
+func (v *Delivery) Encode() []byte { return v.AppendTo([]byte{CmdDeliver}) }
+
+// AppendTo appends v to a CmdDeliver.
+func (v *Delivery) AppendTo(cmd []byte) []byte {
+	cmd = appendUvarints(cmd,
+		v.SchemaVersion, uint64(v.From), v.Epoch, v.After, v.UpTo, uint64(v.Predecessor.Shard), v.Predecessor.Base, uint64(len(v.Rows)))
 	for _, r := range v.Rows {
-		n += len(r) + 4
+		cmd = wire.AppendBytes(cmd, r)
 	}
-	b := appendUvarints(append(make([]byte, 0, n), CmdDeliver),
-		v.SchemaVersion, uint64(v.From), v.Epoch, v.After, v.UpTo, uint64(v.Predecessor.Shard), v.Predecessor.Base)
-	b = binary.AppendUvarint(b, uint64(len(v.Rows)))
-	for _, r := range v.Rows {
-		b = wire.AppendBytes(b, r)
-	}
-	return b
+	return cmd
 }
 
-// DecodeDelivery decodes the body of a CmdDeliver.
-func DecodeDelivery(b []byte) (*Delivery, error) {
-	d := wire.Decoder{Rest: b}
-	v := &Delivery{SchemaVersion: d.Uvarint(), From: d.Uint32(), Epoch: d.Uvarint(), After: d.Uvarint(), UpTo: d.Uvarint()}
-	v.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
-	v.Rows = make([][]byte, 0, min(d.Count(), 1024))
-	for len(d.Rest) > 0 {
-		v.Rows = append(v.Rows, d.Bytes())
+// ForEachDelivery calls fn with each delivery in the body of a CmdDeliver, and stops at the first
+// error. The delivery is valid only during the call.
+func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
+	var buf struct { // one allocation for both
+		Delivery
+		rows [1][]byte
 	}
-	return v, d.Finish()
+	d, v := wire.Decoder{Rest: b}, &buf.Delivery
+	for v.Rows = buf.rows[:0]; ; v.Rows = v.Rows[:0] {
+		v.SchemaVersion, v.From, v.Epoch, v.After, v.UpTo = d.Uvarint(), d.Uint32(), d.Uvarint(), d.Uvarint(), d.Uvarint()
+		v.Predecessor = Predecessor{d.Uint32(), d.Uvarint()}
+		for n := d.Count(); n > 0 && d.Err == nil; n-- {
+			v.Rows = append(v.Rows, d.Bytes())
+		}
+		if d.Err != nil {
+			return d.Err
+		}
+		if err := fn(v); err != nil || len(d.Rest) == 0 {
+			return err
+		}
+	}
 }
 
-// DeliveryVersion decodes only the schema version from the body of a delivery.
+// DeliveryVersion returns the lowest schema version that a delivery in the body of a CmdDeliver needs.
 func DeliveryVersion(b []byte) (uint64, error) {
-	d := wire.Decoder{Rest: b}
-	version := d.Uvarint()
-	return version, d.Err
-}
-
-// Trim is the command that deletes acknowledged outbox rows up to position Pos. To is their destination shard.
-type Trim struct {
-	To    uint32
-	Epoch uint64
-	Pos   uint64
-}
-
-// Encode returns the command encoded for the Raft log.
-func (t Trim) Encode() []byte {
-	return encodeUvarints(CmdTrim, uint64(t.To), t.Epoch, t.Pos)
-}
-
-// DecodeTrim decodes the body of a CmdTrim.
-func DecodeTrim(b []byte) (Trim, error) {
-	d := wire.Decoder{Rest: b}
-	t := Trim{To: d.Uint32(), Epoch: d.Uvarint(), Pos: d.Uvarint()}
-	return t, d.Finish()
+	version := uint64(math.MaxUint64)
+	err := ForEachDelivery(b, func(v *Delivery) error {
+		version = min(version, v.SchemaVersion)
+		return nil
+	})
+	return version, err
 }
 
 // EncodeStreamEnd returns a command that reads the sequence number of the last outbox record

@@ -6,7 +6,6 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
@@ -62,16 +61,4 @@ func MustApply(t testing.TB, m *state.Machine, at int64, cmds ...[]byte) []any {
 	Must(t, err)
 	Commit(t, m)
 	return res
-}
-
-// OutboxTo returns the outbox rows that m has queued for the given shard, limited to as many as fit
-// in one delivery.
-func OutboxTo(t *testing.T, m *state.Machine, to uint32) [][]byte {
-	t.Helper()
-	v, err := m.Views().Acquire()
-	Must(t, err)
-	defer v.Release()
-	rows, _, err := v.OutboxRows(to, 0, 1<<62, outbox.MaxDeliveryBytes)
-	Must(t, err)
-	return rows
 }

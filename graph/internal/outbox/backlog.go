@@ -1,15 +1,24 @@
 package outbox
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Backlog returns the size of the unacknowledged rows and the age of the oldest one.
-func (s *Sender) Backlog() (bytes int, age time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.unacked) > 0 {
-		age = time.Since(s.unacked[0].at)
-	}
-	return s.backlogBytes, age
+func (s *Stream) Backlog(now time.Time) (bytes int, age time.Duration) {
+	s.dest.mu.Lock()
+	defer s.dest.mu.Unlock()
+	return s.backlog.bytes, now.Sub(s.backlog.oldest(now))
+}
+
+// A backlog measures the unacknowledged rows of a stream, whether or not they are in memory.
+type backlog struct {
+	groups []rowGroup
+	bytes  int
+	// stale is set if the rows must be counted again, for example because a split has moved some.
+	// Backpressure uses the old numbers until then.
+	stale bool
 }
 
 // rowGroup summarizes consecutive unacknowledged rows.
@@ -28,76 +37,42 @@ const groupInterval = 100 * time.Millisecond
 // maxGroupBytes limits the size of a rowGroup.
 const maxGroupBytes = 64 << 10
 
-// addToBacklog counts an unacknowledged row. s.mu must be held.
-func (s *Sender) addToBacklog(last uint64, size int, now time.Time) {
-	s.backlogBytes += size
-	if n := len(s.unacked); n > 0 {
-		if r := &s.unacked[n-1]; now.Sub(r.at) < groupInterval && r.bytes+size <= maxGroupBytes {
-			r.last, r.bytes, r.rows = last, r.bytes+size, r.rows+1
+func (b *backlog) add(last uint64, size int, now time.Time) {
+	b.bytes += size
+	if n := len(b.groups); n > 0 {
+		if g := &b.groups[n-1]; now.Sub(g.at) < groupInterval && g.bytes+size <= maxGroupBytes {
+			g.last, g.bytes, g.rows = last, g.bytes+size, g.rows+1
 			return
 		}
 	}
-	s.unacked = append(s.unacked, rowGroup{last, size, 1, now})
+	b.groups = append(b.groups, rowGroup{last, size, 1, now})
 }
 
-// recountBacklog recomputes the backlog from the store after this replica becomes the leader or a shard
-// split moves rows. Backpressure uses the old backlog until the recount finishes. Stored rows have no
-// timestamp, so they are assumed to be as old as the oldest tracked row, or new if there is none.
-func (s *Sender) recountBacklog() error {
-	s.mu.Lock()
-	if !s.needsRecount {
-		s.mu.Unlock()
-		return nil
+func (b *backlog) removeUpTo(pos uint64) {
+	n := 0
+	for ; n < len(b.groups) && b.groups[n].last <= pos; n++ {
+		b.bytes -= b.groups[n].bytes
 	}
-	at, after, upTo := time.Now(), s.acked, s.last
-	if len(s.unacked) > 0 {
-		at = s.unacked[0].at
-	}
-	s.needsRecount = false
-	s.mu.Unlock()
-	counted, err := s.readGroups(after, upTo, at)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err != nil || s.needsRecount { // A split may have moved rows during the scan.
-		s.needsRecount = true
-		return err
-	}
-	for _, r := range s.unacked {
-		if r.last > upTo { // This group was appended during the scan.
-			counted = append(counted, r)
-		}
-	}
-	s.unacked, s.backlogBytes = nil, 0
-	for _, r := range counted {
-		if r.last > s.acked {
-			s.unacked = append(s.unacked, r)
-			s.backlogBytes += r.bytes
-		}
-	}
-	return nil
+	b.groups = slices.Delete(b.groups, 0, n)
 }
 
-// readGroups summarizes the stored outbox rows with sequence numbers in (after, upTo].
-func (s *Sender) readGroups(after, upTo uint64, at time.Time) ([]rowGroup, error) {
-	v, err := s.views.Acquire()
-	if err != nil {
-		return nil, err
+// replaceUpTo replaces the groups up to pos with the result of a recount.
+func (b *backlog) replaceUpTo(pos uint64, counted backlog) {
+	b.removeUpTo(pos)
+	*b = backlog{groups: append(counted.groups, b.groups...), bytes: counted.bytes + b.bytes}
+}
+
+// oldest returns when the oldest row was added, or now if there is none.
+func (b *backlog) oldest(now time.Time) time.Time {
+	if len(b.groups) == 0 {
+		return now
 	}
-	defer v.Release()
-	var out []rowGroup
-	for after < upTo {
-		rows, last, err := v.OutboxRows(s.to, after, upTo, maxGroupBytes)
-		if err != nil {
-			return nil, err
-		}
-		if len(rows) == 0 {
-			break
-		}
-		r := rowGroup{last: last, rows: len(rows), at: at}
-		for _, row := range rows {
-			r.bytes += len(row)
-		}
-		out, after = append(out, r), last
+	return b.groups[0].at
+}
+
+func (b *backlog) rows() (n uint64) {
+	for _, g := range b.groups {
+		n += uint64(g.rows)
 	}
-	return out, nil
+	return n
 }

@@ -1,16 +1,32 @@
 // Package outbox delivers records between shards exactly once and in order. The records update
 // inverse edges and derived counters, and carry requests to delete, hide or unhide edges.
 //
-// The state machine stores outbox rows in the same batch as the writes that cause them. The leader runs one
-// [Sender] per destination shard. Each record has a sequence number, called its position. Positions are not
-// consecutive, so each delivery also states the position that precedes it. The receiver keeps a cursor,
-// which is the last position that it applied. It ignores records up to the cursor, rejects a delivery that
-// would leave a gap, and always returns the cursor. After any failure, the sender resumes from the cursor.
-// A Raft command in the sending shard deletes acknowledged rows.
+// # Protocol
+//
+// The state machine stores outbox rows in the same batch as the writes that cause them. The records
+// from one shard to another form a [Stream]. Each record has a sequence number, called its position.
+// Positions are not consecutive, so each delivery also states the position that precedes it. The
+// receiver keeps a cursor, which is the last position that it applied. It ignores records up to the
+// cursor, rejects a delivery that would leave a gap, and always returns the cursor. After any
+// failure, the stream resumes from the cursor. Once per second, one Raft command in the sending
+// shard deletes the acknowledged rows of all its streams. See [codec.Trim].
 //
 // If the receiver has been split, it returns the new slot-to-shard map. The sending shard commits
 // that map and redirects the affected records to the new shard, keeping their positions. If the
 // sending shard is split, pending records stay with the parent. See [codec.Predecessor].
 //
-// Outbox.mu is acquired before Sender.mu. A sender holds neither while it calls the [Transport].
+// # Sending
+//
+// A node has one [Sender], and each replica has an [Outbox] that holds its streams. When a state
+// machine appends a row, the Sender passes an empty [Command] for the destination shard to the
+// [Transport], unless one is already waiting. The command is filled as late as possible, with the
+// new rows of every stream to that shard. Its result wakes the waiting writers directly. These steps
+// run on the callers' goroutines and never block, so an unavailable shard does not delay the others.
+// The Sender's only goroutine trims outboxes, retries after failures and reads rows from the store.
+//
+// # Lock order
+//
+//	Outbox.mu -> destination.mu -> Sender.mu
+//
+// No lock is held during a call to the Transport.
 package outbox

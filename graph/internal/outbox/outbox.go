@@ -1,11 +1,10 @@
 package outbox
 
 import (
-	"cmp"
-	"context"
-	"maps"
+	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -13,168 +12,157 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// Outbox runs one Sender per destination shard while its replica is the leader.
+// An Outbox holds the streams from one shard while its replica is the leader.
 type Outbox struct {
-	views *view.Publisher
+	sender *Sender
+	views  *view.Publisher
 
-	mu        sync.Mutex
-	senders   map[uint32]*Sender
-	transport Transport
-	epoch     uint64
-	ctx       context.Context    // lifetime of the senders
-	stop      context.CancelFunc // non-nil between Start and Stop
-	done      sync.WaitGroup
+	mu      sync.Mutex // serializes changes to streams and guards the other fields
+	running bool
+	epoch   uint64
+	streams atomic.Pointer[[]*Stream] // copy-on-write and indexed by destination; unused elements are nil
+	// lastTrim is the last periodic trim command, and lastEnd is the outbox's last position at that time.
+	lastTrim codec.Trim
+	lastEnd  uint64
 }
-
-// A Transport submits an outbox's commands to other shards and to its own shard.
-type Transport interface {
-	// Send submits a command to a shard's leader without waiting. remote is true if the leader is
-	// on another node.
-	Send(ctx context.Context, to uint32, cmd []byte) (d Future, remote bool, err error)
-	// ProposeLocal proposes a command to the outbox's own shard without waiting.
-	ProposeLocal(own uint32, cmd []byte) error
-	// ObserveOwners is called with the slot-to-shard map that a receiving shard returns.
-	ObserveOwners(o graph.Owners)
-}
-
-// Future is the pending result of a delivery. Once Done is closed, Result returns a
-// codec.DeliverResult or an error.
-type Future interface {
-	Done() <-chan struct{}
-	Result() (any, error)
-}
-
-// Completed is a Future whose result is already available.
-type Completed struct{ Value any }
-
-// Done returns a closed channel.
-func (Completed) Done() <-chan struct{} {
-	done := make(chan struct{})
-	close(done)
-	return done
-}
-
-// Result returns Value.
-func (a Completed) Result() (any, error) { return a.Value, nil }
-
-// These limits apply separately to each destination shard.
-const (
-	MaxQueueBytes    = 1 << 20                // size of the rows buffered in memory
-	MaxDeliveryBytes = 256 << 10              // size of the rows in one delivery
-	maxInflight      = 4                      // concurrent deliveries to a shard on the same node
-	trimInterval     = time.Second            // each trim costs a Raft command and a range tombstone
-	minBackoff       = 5 * time.Millisecond   // first delay after a failed delivery
-	maxBackoff       = 400 * time.Millisecond // jitter adds up to 25%
-)
 
 // New returns an outbox that reads its rows from the shard snapshots that views publishes. It sends
 // nothing until Start is called.
-func New(views *view.Publisher, p Transport) *Outbox {
-	return &Outbox{views: views, transport: p, senders: map[uint32]*Sender{}}
+func New(views *view.Publisher, sender *Sender) *Outbox {
+	o := &Outbox{views: views, sender: sender}
+	o.streams.Store(new([]*Stream))
+	return o
 }
 
-// Start starts a Sender for each destination for which records have ever been queued. It must not
-// be called while the outbox is running.
+// Start resumes each stream at its oldest stored row. A stream skips the rows that its receiver
+// reports as applied. Start must not be called while the outbox is running.
 func (o *Outbox) Start(epoch uint64, streams []*codec.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.epoch = epoch
-	o.ctx, o.stop = context.WithCancel(context.Background())
-	for _, s := range streams {
-		if s.Last > 0 {
-			o.ensureSender(s)
+	o.running, o.epoch, o.lastTrim, o.lastEnd = true, epoch, codec.Trim{}, 0
+	for _, st := range streams {
+		if st.Last > 0 {
+			o.reload(st, 0)
 		}
 	}
+	o.sender.setRunning(o, true)
 }
 
-// Stop stops all senders and waits for them.
+// Stop stops all streams. Writes that wait for them fail with graph.ErrInversePending.
 func (o *Outbox) Stop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.stop != nil {
-		o.stop()
-		o.stop = nil
-		o.done.Wait()
-	}
-	clear(o.senders)
+	o.forEachStream(func(s *Stream) {
+		s.stopped = true
+		s.rewind()
+	})
+	o.running = false
+	o.streams.Store(new([]*Stream))
+	o.sender.setRunning(o, false)
 }
 
-// Append queues an outbox row for delivery to shard s.Peer. last is the position of the row's last record.
-func (o *Outbox) Append(s *codec.Stream, last uint64, row []byte) {
+// Append sends the records of a new shared outbox row.
+func (o *Outbox) Append(shared []byte) {
+	o.mu.Lock()
+	running := o.running
+	o.mu.Unlock()
+	if !running {
+		return
+	}
+	now := time.Now()
+	// The state machine has just encoded the row, so it cannot be malformed.
+	_ = codec.ForEachOutboxRow(shared, func(r codec.OutboxRow) {
+		s := o.Stream(r.To)
+		if s == nil {
+			o.mu.Lock()
+			s = o.ensureStream(&codec.Stream{Peer: r.To})
+			o.mu.Unlock()
+		}
+		s.dest.mu.Lock()
+		s.push(r.Last, r.Records, now)
+		s.dest.unlockAndSend()
+	})
+}
+
+// Reroute makes the stream to shard st.Peer reload its rows from the store. It is called after a
+// shard split has changed the destination of queued records. Pending WaitAcked calls return ErrRerouted.
+func (o *Outbox) Reroute(st *codec.Stream, routesVersion uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.stop != nil {
-		o.ensureSender(s).push(last, row)
+	o.reload(st, routesVersion)
+}
+
+// reload starts or restarts a stream from its stored state. o.mu must be held.
+func (o *Outbox) reload(st *codec.Stream, routesVersion uint64) {
+	if o.running {
+		s := o.ensureStream(st)
+		s.dest.mu.Lock()
+		defer s.dest.mu.Unlock()
+		s.reroutedUpTo, s.routesVersion = st.Last, routesVersion
+		s.reload(st)
 	}
 }
 
-// ensureSender returns the Sender for shard s.Peer, starting one if needed. A new Sender begins at the
-// oldest stored row and skips the rows that the receiver reports as already applied. o.mu must be held.
-func (o *Outbox) ensureSender(s *codec.Stream) *Sender {
-	ctx, to := o.ctx, s.Peer
-	if snd := o.senders[to]; snd != nil {
-		return snd
+// ensureStream returns the stream to shard st.Peer, creating it if needed. o.mu must be held.
+func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
+	if s := o.Stream(st.Peer); s != nil {
+		return s
 	}
-	snd := &Sender{
-		views: o.views, transport: o.transport, to: to, epoch: o.epoch,
-		acked: s.Trimmed, trimmed: s.Trimmed, scanTo: s.Last, last: s.Last, reach: s.Reach, pred: s.Predecessor,
-		needsRecount: s.Last > s.Trimmed, wake: make(chan struct{}, 1),
+	s := &Stream{
+		dest: o.sender.destination(st.Peer), views: o.views, epoch: o.epoch, pred: st.Predecessor,
+		trimmed: st.Trimmed, acked: st.Trimmed, stopped: !o.running,
 	}
-	snd.progress.restart()
-	o.senders[to] = snd
-	o.done.Go(func() { snd.run(ctx) })
-	return snd
+	s.extend(st.Last, time.Now())
+	if o.running {
+		old := *o.streams.Load()
+		streams := make([]*Stream, max(len(old), int(st.Peer)+1))
+		copy(streams, old)
+		streams[st.Peer] = s
+		o.streams.Store(&streams)
+	}
+	return s
 }
 
-// Reroute makes the Sender for shard s.Peer reload its rows from the store. It is called after a
-// shard split has changed the destination of queued records.
-func (o *Outbox) Reroute(s *codec.Stream, routesVersion uint64) {
+// Stream returns the stream to a shard. It returns nil if nothing was ever queued for that shard or
+// the outbox is stopped.
+func (o *Outbox) Stream(to uint32) *Stream {
+	if streams := *o.streams.Load(); int(to) < len(streams) {
+		return streams[to]
+	}
+	return nil
+}
+
+// Streams returns the streams, ordered by destination.
+func (o *Outbox) Streams() []*Stream {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.stop != nil {
-		o.ensureSender(s).reroute(s, routesVersion)
-	}
+	return slices.DeleteFunc(slices.Clone(*o.streams.Load()), func(s *Stream) bool { return s == nil })
 }
 
-// Sender returns the Sender for a destination shard. It returns nil if nothing was ever queued for
-// that shard or the outbox is stopped.
-func (o *Outbox) Sender(to uint32) *Sender {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.senders[to]
+// forEachStream calls fn with each stream while that stream is locked. o.mu must be held.
+func (o *Outbox) forEachStream(fn func(*Stream)) {
+	for _, s := range *o.streams.Load() {
+		if s != nil {
+			s.dest.mu.Lock()
+			fn(s)
+			s.dest.mu.Unlock()
+		}
+	}
 }
 
 // Pending returns the number of unacknowledged rows.
 func (o *Outbox) Pending() (n uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, s := range o.senders {
-		s.mu.Lock()
-		for _, r := range s.unacked {
-			n += uint64(r.rows)
-		}
-		s.mu.Unlock()
-	}
+	o.forEachStream(func(s *Stream) { n += s.backlog.rows() })
 	return n
 }
 
-// Senders returns a copy of the senders, keyed by destination shard.
-func (o *Outbox) Senders() map[uint32]*Sender {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return maps.Clone(o.senders)
-}
-
-// SortedSenders returns the senders, ordered by destination.
-func (o *Outbox) SortedSenders() []*Sender {
-	return slices.SortedFunc(maps.Values(o.Senders()), func(a, b *Sender) int { return cmp.Compare(a.to, b.to) })
-}
-
-// Stuck describes a stalled Sender, or returns nil if there is none. If several are stalled, it
+// Stuck describes a stalled stream, or returns nil if there is none. If several are stalled, it
 // prefers one whose destination shard has a leader.
 func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 	now := time.Now()
-	for _, s := range o.SortedSenders() {
+	for _, s := range o.Streams() {
 		if _, stuck := s.Status(now); stuck != nil && (worst == nil || worst.NoLeader && !stuck.NoLeader) {
 			worst = stuck
 		}
@@ -185,23 +173,53 @@ func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 // AckedUpTo reports whether all destination shards have acknowledged their records up to sequence
 // number pos.
 func (o *Outbox) AckedUpTo(pos uint64) bool {
-	for _, s := range o.Senders() { // any order: the result is true only if it holds for every sender
-		s.mu.Lock()
-		done := s.acked >= min(pos, s.last)
-		s.mu.Unlock()
-		if !done {
-			return false
-		}
-	}
-	return true
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	acked := true
+	o.forEachStream(func(s *Stream) { acked = acked && s.acked >= min(pos, s.last) })
+	return acked
 }
 
-// Trims returns the commands that delete all acknowledged rows.
-func (o *Outbox) Trims() (out []codec.Trim) {
-	for to, s := range o.Senders() {
-		if acked := s.ackedPosition(); acked > 0 {
-			out = append(out, codec.Trim{To: to, Epoch: s.epoch, Pos: acked})
+// Trim returns a command that records all acknowledgments in the shard's state.
+func (o *Outbox) Trim() codec.Trim {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	t, _ := o.trim()
+	return t
+}
+
+// trim returns a command that deletes the shared rows that are fully acknowledged. It also returns
+// the outbox's last position. o.mu must be held.
+func (o *Outbox) trim() (t codec.Trim, end uint64) {
+	t = codec.Trim{Epoch: o.epoch, UpTo: math.MaxUint64}
+	o.forEachStream(func(s *Stream) {
+		if s.trimmed, end = s.acked, max(end, s.last); s.acked > 0 {
+			t.Acked = append(t.Acked, codec.StreamPosition{Shard: s.To(), Pos: s.acked})
 		}
+		if s.acked < s.last {
+			t.UpTo = min(t.UpTo, s.acked)
+		}
+	})
+	t.UpTo = min(t.UpTo, end)
+	return t, end
+}
+
+// maintain runs once per trimInterval. It probes recovered receivers and trims the outbox.
+func (o *Outbox) maintain() {
+	for _, s := range o.Streams() {
+		s.dest.mu.Lock()
+		s.probeIfRecovered()
+		s.dest.unlockAndSend()
 	}
-	return out
+	o.mu.Lock()
+	t, end := o.trim()
+	t.UpTo = min(max(t.UpTo, o.lastEnd), end) // Spill the rows that have waited for a whole interval.
+	changed := o.running && (t.UpTo != o.lastTrim.UpTo || !slices.Equal(t.Acked, o.lastTrim.Acked))
+	o.lastTrim, o.lastEnd = t, end
+	o.mu.Unlock()
+	if changed && o.sender.transport.ProposeLocal(o.views.Shard(), t.Encode()) != nil {
+		o.mu.Lock()
+		o.lastTrim = codec.Trim{} // Try again at the next call.
+		o.mu.Unlock()
+	}
 }

@@ -14,30 +14,53 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
+// newTestStream returns a stream to shard 1 whose Sender is not running, so nothing is delivered.
+func newTestStream() (*Outbox, testStream) {
+	sender := NewSender(nil)
+	sender.Close()
+	o := New(&view.Publisher{}, sender)
+	o.Start(0, nil)
+	return o, testStream{o.ensureStream(&codec.Stream{Peer: 1})}
+}
+
+// testStream adds locking to the unexported methods of a Stream.
+type testStream struct{ *Stream }
+
+func (s testStream) locked(fn func()) {
+	s.dest.mu.Lock()
+	defer s.dest.mu.Unlock()
+	fn()
+}
+
+func (s testStream) push(last uint64, row []byte) {
+	s.locked(func() { s.Stream.push(last, row, time.Now()) })
+}
+func (s testStream) ack(pos uint64) { s.locked(func() { s.Stream.ack(pos, time.Now()) }) }
+func (s testStream) fail(err error) { s.locked(func() { s.Stream.fail(err) }) }
+
 // The sender's memory use must stay small while a receiver is down for hours.
 func TestBacklogGroupsRows(t *testing.T) {
-	s, row := &Sender{wake: make(chan struct{}, 1)}, make([]byte, 50)
+	_, s := newTestStream()
+	row := make([]byte, 50)
 	const rows = 1_000_000
 	for i := range uint64(rows) {
 		s.push(i+1, row)
 	}
 	n := 0
-	for _, r := range s.unacked {
+	for _, r := range s.backlog.groups {
 		n += r.rows
 	}
-	if n != rows || s.backlogBytes != rows*len(row) || len(s.unacked) > rows/100 {
-		t.Errorf("got %d rows and %d bytes in %d groups, want all rows in few groups", n, s.backlogBytes, len(s.unacked))
+	if n != rows || s.backlog.bytes != rows*len(row) || len(s.backlog.groups) > rows/100 {
+		t.Errorf("got %d rows and %d bytes in %d groups, want all rows in few groups", n, s.backlog.bytes, len(s.backlog.groups))
 	}
-	if s.ack(rows); len(s.unacked) > 0 || s.backlogBytes != 0 {
-		t.Errorf("backlog = %d bytes, want 0", s.backlogBytes)
+	if s.ack(rows); len(s.backlog.groups) > 0 || s.backlog.bytes != 0 {
+		t.Errorf("backlog = %d bytes, want 0", s.backlog.bytes)
 	}
 }
 
 func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := New(&view.Publisher{}, nil)
-		s := &Sender{to: 1}
-		o.senders[1] = s
+		o, s := newTestStream()
 		expect := func(when string, stuck, noLeader bool) {
 			t.Helper()
 			if got := o.Stuck(); (got != nil) != stuck || stuck && got.NoLeader != noLeader {
@@ -53,12 +76,12 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 			s.ack(pos + 1)
 		}
 		expect("slow progress", false, false)
-		s.recordError(graph.ErrUnreachable)
+		s.fail(graph.ErrUnreachable)
 		time.Sleep(outboxStuckAfter)
 		s.push(11, nil)
 		expect("unreachable destination", true, true)
 		s.ack(5)
-		s.recordError(errors.New("rejected"))
+		s.fail(errors.New("rejected"))
 		expect("rejected delivery", true, false)
 		s.ack(11)
 		expect("recovered", false, false)
@@ -68,17 +91,16 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 // After the receiver is split, its acknowledgments no longer cover the records that moved. A
 // waiting write must look up its stream again.
 func TestSplitReroutesWaiters(t *testing.T) {
-	snd := &Sender{views: &view.Publisher{}, to: 1, wake: make(chan struct{}, 1), last: 5, scanTo: 5}
+	o, snd := newTestStream()
+	snd.push(5, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waits := make(chan error, 1)
 	go func() { waits <- snd.WaitAcked(ctx, 5, 1) }()
-	for waiting := 0; waiting == 0; time.Sleep(time.Millisecond) {
-		snd.mu.Lock()
-		waiting = len(snd.waiters)
-		snd.mu.Unlock()
+	for waiting := false; !waiting; time.Sleep(time.Millisecond) {
+		snd.locked(func() { waiting = snd.queue.rows[0].removed.c != nil })
 	}
-	snd.reroute(&codec.Stream{Peer: 1, Last: 5, Reach: 5}, 2)
+	o.Reroute(&codec.Stream{Peer: 1, Last: 5, Reach: 5}, 2)
 	if err := <-waits; !errors.Is(err, ErrRerouted) {
 		t.Errorf("existing waiter: got %v, want ErrRerouted", err)
 	}
@@ -97,12 +119,12 @@ func TestSplitReroutesWaiters(t *testing.T) {
 
 func TestWriteStopsWaitingForInverseWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Sender{views: &view.Publisher{}, to: 1}
+		_, s := newTestStream()
 		done := make(chan error, 1)
 		go func() { done <- s.WaitAcked(t.Context(), 1, 0) }()
 		failFor := func(d time.Duration) {
-			for start := time.Now(); time.Since(start) < d; time.Sleep(maxBackoff * 5 / 4) {
-				s.recordError(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
+			for start := time.Now(); time.Since(start) < d; time.Sleep(500 * time.Millisecond) {
+				s.fail(fmt.Errorf("shard 1: %w", kv.ErrNotLeader))
 			}
 		}
 		failFor(2 * time.Second)

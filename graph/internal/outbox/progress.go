@@ -11,19 +11,19 @@ import (
 // is reported as stuck. Elections and the pause for a backup are much shorter.
 const outboxStuckAfter = 10 * time.Second
 
-// deliveryProgress tracks whether an outbox stream advances. The sender's mutex guards it.
+// deliveryProgress tracks whether an outbox stream advances.
 type deliveryProgress struct {
 	// leaderlessSince is when a delivery first found no leader. It is zero once the receiver responds.
 	leaderlessSince time.Time
-	// since is when delivery last made progress, or when an idle sender got new records to send.
+	// since is when delivery last made progress, or when an idle stream got new records to send.
 	since time.Time
 	// err is the most recent delivery error. It is cleared when delivery makes progress or an idle
-	// sender gets new records.
+	// stream gets new records.
 	err error
 }
 
 // restart resets the stall timer and clears the last error.
-func (p *deliveryProgress) restart() { p.since, p.err = time.Now(), nil }
+func (p *deliveryProgress) restart(now time.Time) { p.since, p.err = now, nil }
 
 // responded records that the receiving shard is reachable. A rejection also counts as a response.
 func (p *deliveryProgress) responded() { p.leaderlessSince = time.Time{} }
@@ -44,26 +44,26 @@ func (p *deliveryProgress) leaderless() time.Duration {
 	return time.Since(p.leaderlessSince)
 }
 
-// extend updates the sequence number of the newest record to deliver. s.mu must be held.
-func (s *Sender) extend(last uint64) {
+// extend updates the sequence number of the newest record to deliver.
+func (s *Stream) extend(last uint64, now time.Time) {
 	if s.acked >= s.last {
-		s.progress.restart()
+		s.progress.restart(now)
 	}
 	s.last = last
 }
 
 // Status reports whether the stream has been waiting for an acknowledgment since before t. If the
 // wait has also lasted at least outboxStuckAfter, stuck describes the stall.
-func (s *Sender) Status(t time.Time) (waiting bool, stuck *graph.StuckOutbox) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *Stream) Status(t time.Time) (waiting bool, stuck *graph.StuckOutbox) {
+	s.dest.mu.Lock()
+	defer s.dest.mu.Unlock()
 	p := &s.progress
 	if s.stopped || s.acked >= s.last || p.since.After(t) {
 		return false, nil
 	}
 	if d := time.Since(p.since); d >= outboxStuckAfter {
 		silent := p.err == nil || graph.IsOutcomeUnknown(p.err)
-		stuck = &graph.StuckOutbox{To: s.to, For: d, NoLeader: silent || !p.leaderlessSince.IsZero(), Err: p.err}
+		stuck = &graph.StuckOutbox{To: s.To(), For: d, NoLeader: silent || !p.leaderlessSince.IsZero(), Err: p.err}
 	}
 	return true, stuck
 }

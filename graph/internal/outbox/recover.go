@@ -1,46 +1,50 @@
 package outbox
 
 import (
-	"context"
 	"fmt"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-// shouldProbe reports whether an idle sender should send an empty delivery to find out if the destination
-// shard has lost records. It returns true once after each recovery of that shard from quorum loss. A
-// recovery is detected when the sequence numbers received from that shard jump by RecoveryGap.
-func (s *Sender) shouldProbe(sent uint64) bool {
-	if sent == 0 {
-		return false
+// probeIfRecovered makes an idle stream send an empty delivery to find out if the destination shard
+// has lost records. It does so once after each recovery of that shard from quorum loss. A recovery
+// is detected when the sequence numbers received from that shard jump by RecoveryGap.
+func (s *Stream) probeIfRecovered() {
+	if recoveries := s.views.Received(s.To()) / codec.RecoveryGap; s.sent > 0 && recoveries > s.probed {
+		s.probed, s.probe = recoveries, true
+		s.advance()
 	}
-	before := s.probed
-	s.probed = s.views.Received(s.to) / codec.RecoveryGap
-	return s.probed > before
 }
 
 // handleLostRecords handles a receiver that lost acknowledged records while recovering from quorum
-// loss. It makes the receiver skip the records that this shard has already deleted. It always
-// returns an error, which makes the sender resend the remaining records.
-func (s *Sender) handleLostRecords(ctx context.Context, cursor uint64) error {
-	s.mu.Lock()
-	s.acked = max(cursor, s.trimmed)
-	s.mu.Unlock()
+// loss. It makes the receiver skip the records that this shard has deleted, and resends the others.
+func (s *Stream) handleLostRecords(cursor uint64) {
+	s.acked, s.backlog.stale = max(cursor, s.trimmed), true
 	if cursor >= s.trimmed {
-		return fmt.Errorf("shard %d lost acknowledged records; resending them", s.to)
+		s.fail(fmt.Errorf("shard %d lost acknowledged records; resending them", s.To()))
+		return
 	}
-	k := codec.Skip{From: s.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}
-	p, _, err := s.transport.Send(ctx, s.to, k.Encode())
-	if err != nil {
-		return err
+	skip, sender := skipCommand{From: s.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}, s.dest.sender
+	s.remedy = func() { sender.transport.Send(sender.ctx, s.To(), skip) }
+	s.fail(fmt.Errorf("shard %d lost records %d to %d, which are already trimmed from the sender's outbox and cannot be resent",
+		s.To(), cursor+1, s.trimmed))
+}
+
+// skipCommand is a Command that ignores its result. If it fails, the next rejection repeats it.
+type skipCommand codec.Skip
+
+func (c skipCommand) Build(bool) []byte               { return codec.Skip(c).Encode() }
+func (skipCommand) Done([]codec.DeliverResult, error) {}
+
+// adoptOwners proposes the receiver's slot-to-shard map to this shard if it is newer than the local
+// map. Applying the proposal redirects undelivered records to the shards that now own their slots.
+// It must be called without locks.
+func (s *Stream) adoptOwners(o graph.Owners) {
+	transport := s.dest.sender.transport
+	transport.ObserveOwners(o)
+	if current := s.views.Routes(); current != nil && current.OlderThan(o) {
+		// If the proposal fails, the next rejection triggers it again.
+		_ = transport.ProposeLocal(s.views.Shard(), codec.EncodeSetOwners(o))
 	}
-	select {
-	case <-p.Done():
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if _, err := p.Result(); err != nil {
-		return err
-	}
-	return fmt.Errorf("shard %d lost records %d to %d, which are already trimmed from the sender's outbox and cannot be resent", s.to, cursor+1, s.trimmed)
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
-	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
@@ -136,12 +135,8 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 	if st.Last == 0 {
 		return nil
 	}
-	v, err := m.Views().Acquire()
-	graphtest.Must(s.t, err)
-	defer v.Release()
 	acked := s.acked[[2]uint32{from, to}]
-	rows, _, err := v.OutboxRows(to, acked, st.Last, outbox.MaxDeliveryBytes)
-	graphtest.Must(s.t, err)
+	rows := graphtest.OutboxAfter(s.t, m, to, acked)
 	d := &codec.Delivery{From: from, Epoch: m.Epoch(), After: acked, SchemaVersion: m.Applied().Schema.Version, Rows: rows}
 	if len(rows) > n {
 		d.Rows = rows[:n]
@@ -163,13 +158,18 @@ func (s *testCluster) nextDelivery(from, to uint32, n int) *codec.Delivery {
 func (s *testCluster) deliver(to uint32, d *codec.Delivery, updateSender bool) codec.DeliverResult {
 	s.t.Helper()
 	cmd := d.Encode()
-	res := s.apply(s.machines[to], true, cmd)[0].(codec.DeliverResult)
+	res := s.apply(s.machines[to], true, cmd)[0].([]codec.DeliverResult)[0]
 	k := [2]uint32{d.From, to}
 	s.acked[k] = max(s.acked[k], res.Cursor)
 	if updateSender && res.Owners != nil {
 		s.apply(s.machines[d.From], true, codec.EncodeSetOwners(res.Owners))
 	}
 	return res
+}
+
+// trimCommand acknowledges one stream up to pos. It spills the other streams' rows up to there.
+func trimCommand(epoch uint64, to uint32, pos uint64) []byte {
+	return codec.Trim{Epoch: epoch, UpTo: pos, Acked: []codec.StreamPosition{{Shard: to, Pos: pos}}}.Encode()
 }
 
 // owners returns the newest shard descriptors that any machine knows.

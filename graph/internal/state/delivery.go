@@ -6,14 +6,22 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// applyDeliver applies a batch of records from another shard, skipping those that are already
+// applyDeliver applies the deliveries in a CmdDeliver and returns one result for each.
+func (m *Machine) applyDeliver(body []byte) ([]codec.DeliverResult, error) {
+	const typicalDeliveryBytes = 32
+	results := make([]codec.DeliverResult, 0, min(len(body)/typicalDeliveryBytes, len(m.meta.owners)))
+	err := codec.ForEachDelivery(body, func(d *codec.Delivery) error {
+		res, err := m.applyDelivery(d)
+		results = append(results, res)
+		return err
+	})
+	return results, err
+}
+
+// applyDelivery applies a batch of records from another shard, skipping those that are already
 // applied. It rejects the batch if earlier records are missing. The result always carries the last
 // applied sequence number, from which the sender resumes.
-func (m *Machine) applyDeliver(body []byte) (codec.DeliverResult, error) {
-	d, err := codec.DecodeDelivery(body)
-	if err != nil {
-		return codec.DeliverResult{}, err
-	}
+func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) {
 	s := m.streams.get(d.From)
 	if res, err := m.validateDelivery(d, s); err != nil || res.Rejected != "" {
 		return res, err
@@ -26,11 +34,11 @@ func (m *Machine) applyDeliver(body []byte) (codec.DeliverResult, error) {
 			if err := m.applyRecord(&r.Rec); err != nil {
 				return codec.DeliverResult{}, err
 			}
-			s.setCursor(r.Rec.Pos)
+			m.streams.setCursor(s, r.Rec.Pos)
 		}
 	}
 	if !s.HasCursor || d.UpTo > s.Cursor {
-		s.setCursor(d.UpTo)
+		m.streams.setCursor(s, d.UpTo)
 	}
 	return codec.DeliverResult{Cursor: s.Cursor}, nil
 }

@@ -47,7 +47,7 @@ func decodeRestore(row []byte) (r restoreState, err error) {
 	return r, err
 }
 
-func (m *Machine) SetCursor(peer uint32, pos uint64) { m.streams.get(peer).setCursor(pos) }
+func (m *Machine) SetCursor(peer uint32, pos uint64) { m.streams.setCursor(m.streams.get(peer), pos) }
 
 func (m *Machine) IsHidden(def *graph.EdgeTypeDef, src, dst uint64) (bool, error) {
 	_, _, found, err := m.edges.getHidden(forwardEdge{def, src, dst})

@@ -40,8 +40,9 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("key meta", codec.AppendLocalKey(nil, 3, codec.LocalMeta))
 	line("key change", codec.ChangeKey(nil, 3, 0x0102))
 	line("key outbox", codec.OutboxKey(nil, 3, 4, 0x0102))
-	line("key stream", codec.StreamKey(nil, 3, codec.LocalStreamIn, 4))
-	line("stream row", (&codec.Stream{Cursor: 2}).EncodeIncoming())
+	line("key stream", codec.StreamKey(nil, 3, 40))
+	line("stream row", codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: 2}, &codec.Stream{Peer: 1}))
+	line("shared outbox row", codec.OutboxRow{To: 1, Last: 3, Records: []byte{4, 5}}.AppendTo(nil))
 
 	recs := sampleRecords()
 	for _, withPrev := range []bool{true, false} {
@@ -73,8 +74,8 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd split", codec.Split{Child: 5, At: 700}.Encode())
 	f := codec.Lineage{Root: 1, First: 2, Last: 3, Base: codec.Totals{{Type: 1, Edges: [4]uint64{4, 5}}}}
 	line("lineage", f.Encode())
-	line("stream out", (&codec.Stream{Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}).EncodeOutgoing())
-	line("cmd trim", codec.Trim{To: 1, Epoch: 2, Pos: 3}.Encode())
+	line("stream out", codec.EncodeStreams(&codec.Stream{Peer: 1, Spilled: 6, Last: 7, Trimmed: 2, Reach: 3, Predecessor: codec.Predecessor{Shard: 4, Base: 5}}))
+	line("cmd trim", trimCommand(2, 1, 3))
 	inc := sampleIncrements()
 	line("cmd increment", inc.Encode())
 	line("cmd set", codec.EncodeSetCounter(&graph.CounterRef{Key: "k"}, -5, 7, "r"))
@@ -330,12 +331,17 @@ func FuzzDecoders(f *testing.F) {
 				t.Fatalf("increments do not round-trip (error: %v)", err)
 			}
 		}
-		if v, err := codec.DecodeDelivery(b); err == nil {
-			cmd := v.Encode()
-			if again, err := codec.DecodeDelivery(cmd[1:]); err != nil || len(again.Rows) != len(v.Rows) || again.UpTo != v.UpTo {
+		_ = codec.ForEachDelivery(b, func(v *codec.Delivery) error {
+			same := false
+			err := codec.ForEachDelivery(v.Encode()[1:], func(again *codec.Delivery) error {
+				same = len(again.Rows) == len(v.Rows) && again.UpTo == v.UpTo
+				return nil
+			})
+			if err != nil || !same {
 				t.Fatalf("delivery does not round-trip (error: %v)", err)
 			}
-		}
+			return nil
+		})
 		_, _ = codec.DecodeTrim(b)
 		_, _ = codec.DecodeBackfills(b)
 		_, _ = codec.DecodeBackfillStep(b)
@@ -349,7 +355,9 @@ func FuzzDecoders(f *testing.F) {
 		_, _ = codec.DecodeSkip(b)
 		_, _, _, _ = codec.DecodeInit(b)
 		_, _ = codec.DecodeOwners(b)
-		_, _ = new(codec.Stream).DecodeIncoming(b), new(codec.Stream).DecodeOutgoing(b)
+		_ = codec.DecodeStreams(map[uint32]*codec.Stream{}, b)
+		_ = codec.ForEachOutboxRow(b, func(codec.OutboxRow) {})
+		_, _ = codec.DecodeDeliverResults(b)
 		_, _ = codec.DecodeMeta(b)
 		if m, err := graph.DecodeProps(b); err == nil && len(b) <= graph.MaxProps {
 			if decoded, err := graph.EncodeProps(m); err == nil && len(decoded) > len(b) {

@@ -13,7 +13,6 @@ import (
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
-	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/state"
 )
 
@@ -133,7 +132,7 @@ func (s *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool)
 	cmds := [][]byte{codec.JobEnd{Vertex: j.Vertex, Job: j.Job}.Encode()}
 	for k, acked := range s.acked {
 		if k[0] == m.Config().ID {
-			cmds = append([][]byte{codec.Trim{To: k[1], Pos: acked}.Encode()}, cmds...)
+			cmds = append([][]byte{trimCommand(0, k[1], acked)}, cmds...)
 		}
 	}
 	s.apply(m, commit, cmds...)
@@ -393,12 +392,7 @@ func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 // outboxRowsTo returns m's outbox rows for a shard that come after the stream's last position.
 func outboxRowsTo(m *state.Machine, t *testing.T, to uint32) [][]byte {
 	t.Helper()
-	v, err := m.Views().Acquire()
-	graphtest.Must(t, err)
-	defer v.Release()
-	rows, _, err := v.OutboxRows(to, m.Stream(to).Last, 1<<62, outbox.MaxDeliveryBytes)
-	graphtest.Must(t, err)
-	return rows
+	return graphtest.OutboxAfter(t, m, to, m.Stream(to).Last)
 }
 
 // The source deletes and re-adds an edge while its destination is being deleted. Every delivered

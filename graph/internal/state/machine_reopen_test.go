@@ -110,7 +110,7 @@ func replicatedState(m *state.Machine) string {
 	fmt.Fprintln(&b, "purge", m.Applied().Purge)
 	for _, s := range m.Streams() {
 		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {
-			fmt.Fprintln(&b, "stream", s.Peer, "out", s.Trimmed, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
+			fmt.Fprintln(&b, "stream", s.Peer, "out", s.Trimmed, s.Spilled, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
 		}
 	}
 	return b.String()
@@ -183,7 +183,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 	case 4:
 		return []byte{codec.CmdExpire}
 	case 5:
-		return codec.Trim{To: peer, Epoch: m.Epoch(), Pos: s.acked[[2]uint32{m.Config().ID, peer}]}.Encode()
+		return trimCommand(m.Epoch(), peer, s.acked[[2]uint32{m.Config().ID, peer}])
 	case 6:
 		return codec.EncodeSetOwners(s.machines[peer].Applied().Owners)
 	case 7:

@@ -2,7 +2,6 @@ package state_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -91,22 +90,14 @@ func TestInvalidCommandsStopShard(t *testing.T) {
 	}
 }
 
-// recordingTransport acknowledges every delivery and passes it to the channel.
-type recordingTransport chan []byte
-
-func (r recordingTransport) Send(_ context.Context, _ uint32, cmd []byte) (outbox.Future, bool, error) {
-	r <- cmd
-	return outbox.Completed{Value: codec.DeliverResult{Cursor: deliveryEnd(cmd)}}, false, nil
-}
-func (recordingTransport) ProposeLocal(uint32, []byte) error { return nil }
-func (recordingTransport) ObserveOwners(graph.Owners)        {}
-
 // deliveryEnd returns the position of the last record in a delivery.
 func deliveryEnd(cmd []byte) (last uint64) {
-	d, _ := codec.DecodeDelivery(cmd[1:])
-	for _, row := range d.Rows {
-		_ = codec.ForEachRecordAfter(0, row, func(r *codec.Record) { last = r.Pos })
-	}
+	_ = codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error {
+		for _, row := range d.Rows {
+			_ = codec.ForEachRecordAfter(0, row, func(r *codec.Record) { last = r.Pos })
+		}
+		return nil
+	})
 	return last
 }
 
@@ -127,8 +118,13 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 	graphtest.MustApply(t, a, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: src, Dst: src + 1, Time: 1}))
 	graphtest.MustApply(t, a, 2, append(cmds, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 7}))...)
 	st := a.Stream(1)
-	commands := make(recordingTransport, 100)
-	o := outbox.New(a.Views(), commands)
+	commands := make(chan []byte, 100)
+	sender := outbox.NewSender(graphtest.Transport(func(_ uint32, cmd []byte) codec.DeliverResult {
+		commands <- cmd
+		return codec.DeliverResult{Cursor: deliveryEnd(cmd)}
+	}))
+	defer sender.Close()
+	o := outbox.New(a.Views(), sender)
 	o.Start(0, []*codec.Stream{st})
 	defer o.Stop()
 	sent, parts, size := uint64(0), 0, 0
@@ -139,7 +135,7 @@ func TestLargeRowIsDeliveredInParts(t *testing.T) {
 			t.Fatalf("delivery is too large or makes no progress: %d bytes, positions %d to %d", len(cmd), sent, last)
 		}
 		for range 2 { // Send it twice, as if the first response were lost.
-			if res := graphtest.MustApply(t, b, int64(parts), cmd)[0].(codec.DeliverResult); res.Cursor != last || res.Rejected != "" {
+			if res := graphtest.MustApply(t, b, int64(parts), cmd)[0].([]codec.DeliverResult)[0]; res.Cursor != last || res.Rejected != "" {
 				t.Fatalf("delivery result = %+v, want cursor %d", res, last)
 			}
 		}
@@ -183,7 +179,7 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 	send := func(from, to int, after uint64) codec.DeliverResult {
 		t.Helper()
 		d := codec.Delivery{From: 0, After: after, SchemaVersion: 1, Rows: rows[from:to]}
-		return graphtest.MustApply(t, b, 10, d.Encode())[0].(codec.DeliverResult)
+		return graphtest.MustApply(t, b, 10, d.Encode())[0].([]codec.DeliverResult)[0]
 	}
 	if r := send(1, 3, last(rows[0])); r.Rejected == "" || r.Cursor != 0 {
 		t.Errorf("delivery after a gap: got %+v, want a rejection with cursor 0", r)
@@ -202,7 +198,7 @@ func TestDeliveriesApplyOnceAndInOrder(t *testing.T) {
 		t.Errorf("overlapping delivery: got %+v, want success up to the last row", r)
 	}
 	d := codec.Delivery{From: 0, Epoch: 9, SchemaVersion: 1, Rows: rows}
-	if r := graphtest.MustApply(t, b, 11, d.Encode())[0].(codec.DeliverResult); r.Rejected == "" {
+	if r := graphtest.MustApply(t, b, 11, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" {
 		t.Error("delivery from another epoch was accepted")
 	}
 	v, err := b.Views().Acquire()
@@ -223,13 +219,13 @@ func TestDeliveryWaitsForSchema(t *testing.T) {
 	w := codec.RowWriter{}
 	w.Add(&codec.Record{Pos: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Peer: 1, Time: 1})
 	d := codec.Delivery{From: 0, SchemaVersion: 2, Rows: [][]byte{w.Buf}}
-	if r := graphtest.MustApply(t, m, 1, d.Encode())[0].(codec.DeliverResult); r.Rejected == "" || r.Cursor != 0 {
+	if r := graphtest.MustApply(t, m, 1, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" || r.Cursor != 0 {
 		t.Fatalf("delivery result = %+v, want a rejection", r)
 	}
 	s := *graph.DefaultSchema()
 	s.Version = 2
 	graphtest.MustApply(t, m, 2, codec.EncodeInit(77, &s, 1))
-	if r := graphtest.MustApply(t, m, 3, d.Encode())[0].(codec.DeliverResult); r.Rejected != "" || r.Cursor != 5 {
+	if r := graphtest.MustApply(t, m, 3, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected != "" || r.Cursor != 5 {
 		t.Fatalf("delivery result = %+v, want cursor 5", r)
 	}
 }
@@ -247,7 +243,7 @@ func TestApplyRejectsUnownedSlots(t *testing.T) {
 	w := codec.RowWriter{}
 	w.Add(&codec.Record{Pos: 5, Kind: codec.RecAdd, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}, Peer: src, Time: 1})
 	d := codec.Delivery{From: 1, SchemaVersion: 1, Rows: [][]byte{w.Buf}}
-	if r := graphtest.MustApply(t, m, 2, d.Encode())[0].(codec.DeliverResult); r.Rejected == "" || r.Cursor != 0 {
+	if r := graphtest.MustApply(t, m, 2, d.Encode())[0].([]codec.DeliverResult)[0]; r.Rejected == "" || r.Cursor != 0 {
 		t.Errorf("delivery for another shard's slot: got %+v, want a rejection", r)
 	}
 }

@@ -17,7 +17,7 @@ import (
 func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 	d := wire.Decoder{Rest: body}
 	requestID, n := string(d.Bytes()), d.Count()
-	res := &codec.MutateResult{Effects: make([]codec.MutationEffect, n), InverseShards: make([]uint32, n)}
+	res := &codec.MutateResult{Effects: make([]codec.MutationEffect, n), Inverses: make([]codec.StreamPosition, n)}
 	for i := range n {
 		mu := codec.DecodeMutation(&d, requestID)
 		if d.Err != nil {
@@ -36,8 +36,8 @@ func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 		// destination vertex's shard. The mutation may be a retry, and the first attempt's update may
 		// not have been delivered yet.
 		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
-		if res.InverseShards[i] = shard; !local {
-			res.AddWait(shard, ew.streams.get(shard).Last)
+		if res.Inverses[i].Shard = shard; !local {
+			res.Inverses[i].Pos = ew.streams.get(shard).Last
 		}
 	}
 	return res, d.Finish()

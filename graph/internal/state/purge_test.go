@@ -127,7 +127,7 @@ func TestDeliveryOfDroppedTypeIsAcknowledgedAndIgnored(t *testing.T) {
 	graphtest.MustApply(t, receiver, 1, codec.EncodeInit(77, onlyFollows(t), 2))
 	graphtest.MustApply(t, receiver, 1, nextPurgeStep(t, receiver))
 	d := codec.Delivery{SchemaVersion: 1, UpTo: sender.Views().Peek().Position, Rows: graphtest.OutboxTo(t, sender, 1)}
-	res := graphtest.MustApply(t, receiver, 1, d.Encode())[0].(codec.DeliverResult)
+	res := graphtest.MustApply(t, receiver, 1, d.Encode())[0].([]codec.DeliverResult)[0]
 	if keys := keysAfterPurge(t, store); res.Cursor != d.UpTo || len(keys) > 0 {
 		t.Errorf("got %+v and rows %v, want an acknowledgment and no rows", res, keys)
 	}

@@ -38,7 +38,7 @@ func (m *Machine) applyRecover() {
 func (m *Machine) extendAllStreams() {
 	for _, owner := range m.meta.owners {
 		if owner.Shard != m.cfg.ID {
-			m.streams.get(owner.Shard).extendTo(m.log.pos)
+			m.streams.extendTo(owner.Shard, m.log.pos)
 		}
 	}
 }
@@ -53,26 +53,27 @@ func (m *Machine) applySkip(body []byte) (codec.DeliverResult, error) {
 	}
 	s := m.streams.get(skip.From)
 	if m.meta.recoveries > 0 && m.restore.epoch == skip.Epoch && s.Cursor == skip.Cursor && skip.To > skip.Cursor {
-		s.setCursor(skip.To)
+		m.streams.setCursor(s, skip.To)
 	}
 	return codec.DeliverResult{Cursor: s.Cursor}, nil
 }
 
-// ForEachUnappliedRecord decodes cmd, which delivers records from another shard. It calls fn for each
+// ForEachUnappliedRecord decodes cmd, which delivers records from other shards. It calls fn for each
 // record that is addressed to this shard and has not been applied yet. It is for offline recovery only.
 func (m *Machine) ForEachUnappliedRecord(cmd []byte, fn func(*codec.Record)) error {
-	d, err := codec.DecodeDelivery(cmd[1:])
-	if err != nil || d.Epoch != m.restore.epoch {
+	return codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) (err error) {
+		if d.Epoch != m.restore.epoch {
+			return nil
+		}
+		for _, row := range d.Rows {
+			err = errors.Join(err, codec.ForEachRecordAfter(m.streams.get(d.From).Cursor, row, func(rec *codec.Record) {
+				if m.meta.serves(graph.SlotOf(rec.List.Vertex)) {
+					fn(rec)
+				}
+			}))
+		}
 		return err
-	}
-	for _, row := range d.Rows {
-		err = errors.Join(err, codec.ForEachRecordAfter(m.streams.get(d.From).Cursor, row, func(rec *codec.Record) {
-			if m.meta.serves(graph.SlotOf(rec.List.Vertex)) {
-				fn(rec)
-			}
-		}))
-	}
-	return err
+	})
 }
 
 // ReplaceList replaces the edges of a list, bypassing the Raft log. It is for offline recovery only.

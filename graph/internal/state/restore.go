@@ -102,7 +102,7 @@ func (m *Machine) switchRows() error {
 func (m *Machine) deleteOldData() {
 	r := m.restore
 	r.deletes = append(r.deletes, codec.DataSpan(m.meta.own))
-	r.deleteFamilies(codec.LocalTree, codec.LocalChange, codec.LocalOutbox, codec.LocalStreamOut, codec.LocalStreamIn)
+	r.deleteFamilies(codec.LocalTree, codec.LocalChange, codec.LocalOutbox, codec.LocalStreams)
 	m.streams.discard()
 	m.lists.totals = nil
 	m.derived.setBackfills(nil)
@@ -160,7 +160,7 @@ func (m *Machine) startNewTimeline() error {
 	// Discard the streams to and from other shards. A delayed command from before the restore may
 	// have created one while the backup's rows were being installed.
 	m.streams.discard()
-	m.restore.deleteFamilies(codec.LocalStreamOut, codec.LocalStreamIn)
+	m.restore.deleteFamilies(codec.LocalStreams)
 	return nil
 }
 

@@ -61,7 +61,7 @@ func TestRestoreResetsStreams(t *testing.T) {
 	}
 	s.applyRestore(0, codec.RestoreCommand{Op: codec.RestoreOpOpen, ID: 5})
 	d := codec.Delivery{From: 1, Epoch: m.Epoch(), UpTo: 3}
-	if res := s.apply(m, true, d.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
+	if res := s.apply(m, true, d.Encode())[0].([]codec.DeliverResult)[0]; res.Rejected != "" {
 		t.Errorf("delivery after the restore was rejected: %s", res.Rejected)
 	}
 }

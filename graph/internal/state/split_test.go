@@ -401,7 +401,7 @@ func runRandomSplits(t *testing.T, seed int64) {
 			s.deliver(o.to, o.d, false)
 		case n == 15:
 			from, to := pick(), pick()
-			s.apply(s.machines[from], true, codec.Trim{To: to, Pos: s.acked[[2]uint32{from, to}]}.Encode())
+			s.apply(s.machines[from], true, trimCommand(0, to, s.acked[[2]uint32{from, to}]))
 		case n == 16:
 			s.apply(s.machines[pick()], true, codec.EncodeSetOwners(s.machines[pick()].Applied().Owners))
 		case n == 17 && rng.Intn(3) == 0:

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -21,167 +22,270 @@ type OutboxListener interface {
 	Start(epoch uint64, streams []*codec.Stream)
 	// Stop is called when the replica stops leading or its streams are discarded.
 	Stop()
-	// Append is called for each new row of updates queued for another shard, once the row is visible
-	// to readers.
-	Append(s *codec.Stream, last uint64, row []byte)
+	// Append is called with each new shared outbox row, once the row is visible to readers.
+	Append(shared []byte)
 	// Reroute is called after a destination shard has split and queued rows have been moved into or out of s.
 	Reroute(s *codec.Stream, routesVersion uint64)
 }
 
 type noOutbox struct{}
 
-func (noOutbox) Start(uint64, []*codec.Stream)        {}
-func (noOutbox) Stop()                                {}
-func (noOutbox) Append(*codec.Stream, uint64, []byte) {}
-func (noOutbox) Reroute(*codec.Stream, uint64)        {}
+func (noOutbox) Start(uint64, []*codec.Stream) {}
+func (noOutbox) Stop()                         {}
+func (noOutbox) Append([]byte)                 {}
+func (noOutbox) Reroute(*codec.Stream, uint64) {}
 
 // streamSet tracks the ordered streams of updates that this shard exchanges with each other shard.
+// The cost of an entry depends only on the streams that the entry uses.
 type streamSet struct {
 	rows    shardRows
-	streams []*stream // ordered by peer
+	streams map[uint32]*stream // by peer
 
-	appended []outboxRow // new rows of the current batch
-	moved    []outboxRow // stored rows that a split rewrites; a nil value deletes the row
-	trims    []codec.Trim
+	sending  []*stream // streams that have records in the current entry
+	received []*stream // streams whose cursors are not published yet
+	rerouted []*stream // streams that the listener must read from the store again
+	unsent   [][]byte  // shared rows that the listener has not seen
+
+	// These fields hold the changes that are not in the store yet.
+	dirty   []*stream
+	shared  []codec.SharedRow // views refer to the elements, which must not be modified
+	spilled []codec.OutboxRow
+	moved   []codec.OutboxRow // stored rows that a split rewrites; nil records delete the row
+	deletes []kv.Span
+
+	sharedFloor uint64 // stored shared rows up to this position are deleted or covered by deletes
 }
 
 type stream struct {
 	codec.Stream
-	records           codec.RowWriter // outgoing records of the current entry
-	outDirty, inDirty bool
-	rerouted          bool // the sender must read the stream from the store again
+	records         codec.RowWriter // outgoing records of the current entry
+	dirty, received bool            // whether the stream is in the streamSet's list of that name
 }
 
-type outboxRow struct {
-	stream *stream
-	last   uint64 // position of the last record
-	value  []byte
-}
-
-func (s *stream) setCursor(pos uint64) { s.Cursor, s.HasCursor, s.inDirty = pos, true, true }
-
-// extendTo sets the stream's last sequence number to pos. The receiving shard is then advanced to
-// pos even if no record has that number.
-func (s *stream) extendTo(pos uint64) { s.Last, s.Reach, s.outDirty, s.rerouted = pos, pos, true, true }
+// maxIdleRecordBytes limits the total size of the buffers that the streams keep between entries.
+const maxIdleRecordBytes = 256 << 10
 
 func (ss *streamSet) load() error {
 	stored, err := codec.ReadStreams(ss.rows.store, ss.rows.shard)
-	for peer, s := range stored { // any order: get keeps the streams sorted
-		ss.get(peer).Stream = *s
+	for peer, state := range stored { // any order: the streams are independent
+		s := ss.get(peer)
+		s.Stream, s.received, ss.received = *state, true, append(ss.received, s)
 	}
 	return err
 }
 
 // get returns the state of the update stream to and from the given shard, creating the state if necessary.
 func (ss *streamSet) get(peer uint32) *stream {
-	i, ok := slices.BinarySearchFunc(ss.streams, peer, func(s *stream, peer uint32) int { return cmp.Compare(s.Peer, peer) })
-	if !ok {
-		ss.streams = slices.Insert(ss.streams, i, &stream{Stream: codec.Stream{Peer: peer}})
+	s := ss.streams[peer]
+	if s == nil {
+		if ss.streams == nil {
+			ss.streams = map[uint32]*stream{}
+		}
+		s = &stream{Stream: codec.Stream{Peer: peer}}
+		ss.streams[peer] = s
 	}
-	return ss.streams[i]
+	return s
 }
 
-func (ss *streamSet) states() []*codec.Stream {
-	states := make([]*codec.Stream, len(ss.streams))
-	for i, s := range ss.streams {
-		states[i] = &s.Stream
+// states returns all streams, ordered by peer.
+func (ss *streamSet) states() (states []*codec.Stream) {
+	for _, peer := range slices.Sorted(maps.Keys(ss.streams)) {
+		states = append(states, &ss.streams[peer].Stream)
 	}
 	return states
 }
 
 // discard drops the in-memory state of all streams. The caller must delete their stored rows.
-func (ss *streamSet) discard() { ss.streams, ss.trims = nil, nil }
+func (ss *streamSet) discard() { *ss = streamSet{rows: ss.rows} }
+
+func (ss *streamSet) markDirty(s *stream) {
+	if !s.dirty {
+		s.dirty, ss.dirty = true, append(ss.dirty, s)
+	}
+}
+
+func (ss *streamSet) setCursor(s *stream, pos uint64) {
+	s.Cursor, s.HasCursor = pos, true
+	ss.markDirty(s)
+	if !s.received {
+		s.received, ss.received = true, append(ss.received, s)
+	}
+}
+
+// extendTo sets the last sequence number of the stream to peer, and returns the stream. The
+// receiving shard is then advanced to pos even if no record has that number.
+func (ss *streamSet) extendTo(peer uint32, pos uint64) *stream {
+	s := ss.get(peer)
+	s.Last, s.Reach, ss.rerouted = pos, pos, append(ss.rerouted, s)
+	ss.markDirty(s)
+	return s
+}
 
 // send queues a record for delivery to the given shard.
 func (ss *streamSet) send(peer uint32, rec *codec.Record) {
 	s := ss.get(peer)
-	s.outDirty = s.outDirty || s.Last == 0
+	if s.records.Empty() {
+		ss.sending = append(ss.sending, s)
+		ss.markDirty(s)
+	}
 	s.Last = rec.Pos
 	s.records.Add(rec)
 }
 
-// trimmedUpTo reports whether all outbox records up to pos have been deleted, which implies that
+// finishEntry combines the entry's outgoing records into one shared row.
+func (ss *streamSet) finishEntry() {
+	if len(ss.sending) == 0 {
+		return
+	}
+	const headerBytes = 10 // typical size of the header of one destination's part
+	size := 0
+	for _, s := range ss.sending {
+		size += headerBytes + len(s.records.Buf)
+	}
+	row := codec.SharedRow{Value: make([]byte, 0, size)}
+	for _, s := range ss.sending {
+		row.Value = codec.OutboxRow{To: s.Peer, Last: s.records.Pos, Records: s.records.Buf}.AppendTo(row.Value)
+		row.Last = max(row.Last, s.records.Pos)
+		if s.records.Reset(); cap(s.records.Buf)*len(ss.streams) > maxIdleRecordBytes {
+			s.records.Buf = nil
+		}
+	}
+	ss.sending, ss.shared, ss.unsent = ss.sending[:0], append(ss.shared, row), append(ss.unsent, row.Value)
+}
+
+// trimmedUpTo reports whether all outbox records up to pos have been trimmed, which implies that
 // their receivers have applied them.
 func (ss *streamSet) trimmedUpTo(pos uint64) bool {
-	return !slices.ContainsFunc(ss.streams, func(s *stream) bool { return s.Trimmed < min(pos, s.Last) })
+	return !slices.ContainsFunc(ss.states(), func(s *codec.Stream) bool { return s.Trimmed < min(pos, s.Last) })
 }
 
 func (ss *streamSet) applyTrim(body []byte, epoch uint64) error {
 	t, err := codec.DecodeTrim(body)
-	if err != nil {
+	if err != nil || t.Epoch != epoch {
 		return err
 	}
-	if s := ss.get(t.To); t.Epoch == epoch && t.Pos > s.Trimmed && t.Pos <= s.Last {
-		s.Trimmed, s.outDirty = t.Pos, true
-		ss.trims = append(ss.trims, t)
-	}
-	return nil
-}
-
-func (ss *streamSet) finishEntry() {
-	for _, s := range ss.streams {
-		if !s.records.Empty() {
-			ss.appended = append(ss.appended, outboxRow{s, s.records.Pos, bytes.Clone(s.records.Buf)})
-			s.records.Reset()
+	for _, acked := range t.Acked {
+		if s := ss.get(acked.Shard); acked.Pos > s.Trimmed && acked.Pos <= s.Last {
+			if s.Spilled > s.Trimmed {
+				ss.deletes = append(ss.deletes, ss.span(s.Peer, 0, acked.Pos))
+				ss.spilled = slices.DeleteFunc(ss.spilled, func(r codec.OutboxRow) bool { return r.To == s.Peer && r.Last <= acked.Pos })
+			}
+			s.Trimmed = acked.Pos
+			ss.markDirty(s)
 		}
 	}
+	return ss.deleteShared(t.UpTo)
 }
+
+// deleteShared deletes the shared rows up to a position and spills their untrimmed parts.
+func (ss *streamSet) deleteShared(upTo uint64) error {
+	spill := func(r codec.OutboxRow) {
+		if s := ss.get(r.To); r.Last > s.Trimmed {
+			s.Spilled, r.Records = r.Last, bytes.Clone(r.Records)
+			ss.spilled = append(ss.spilled, r)
+			ss.markDirty(s)
+		}
+	}
+	floor := ss.sharedFloor
+	if upTo <= floor {
+		return nil
+	}
+	err := ss.scan(ss.span(codec.SharedOutbox, floor, upTo), func(last uint64, row []byte) error {
+		ss.sharedFloor = last
+		return codec.ForEachOutboxRow(row, spill)
+	})
+	if ss.sharedFloor > floor {
+		ss.deletes = append(ss.deletes, ss.span(codec.SharedOutbox, floor, ss.sharedFloor))
+	}
+	for ; err == nil && len(ss.shared) > 0 && ss.shared[0].Last <= upTo; ss.shared = ss.shared[1:] {
+		err = codec.ForEachOutboxRow(ss.shared[0].Value, spill)
+	}
+	return err
+}
+
+// needsWrite reports whether there are rows that readers can find only once they are in the store.
+func (ss *streamSet) needsWrite() bool { return len(ss.spilled) > 0 }
 
 func (ss *streamSet) key(peer uint32, pos uint64) []byte {
 	return codec.OutboxKey(nil, ss.rows.shard, peer, pos)
 }
 
+// span returns the keys of the outbox rows for peer that end in (after, upTo].
+func (ss *streamSet) span(peer uint32, after, upTo uint64) kv.Span {
+	return kv.Span{Lower: ss.key(peer, after+1), Upper: append(ss.key(peer, upTo), 0)}
+}
+
+func (ss *streamSet) scan(span kv.Span, fn func(last uint64, row []byte) error) error {
+	return ss.rows.scan(span, func(it kv.Iterator) error {
+		row, err := it.Value()
+		if err != nil {
+			return err
+		}
+		return fn(binary.BigEndian.Uint64(it.Key()[len(it.Key())-8:]), row)
+	})
+}
+
 func (ss *streamSet) write(b kv.Batch) error {
-	err := ss.writeRows(b, ss.appended)
-	for _, t := range ss.trims {
-		err = cmp.Or(err, b.DeleteRange(kv.Span{Lower: ss.key(t.To, 0), Upper: ss.key(t.To, t.Pos+1)}))
+	var err error
+	for _, span := range ss.deletes {
+		err = cmp.Or(err, b.DeleteRange(span))
 	}
-	err = cmp.Or(err, ss.writeRows(b, ss.moved))
-	ss.trims, ss.moved = ss.trims[:0], nil
-	for _, s := range ss.streams {
-		if s.outDirty {
-			err = cmp.Or(err, b.Set(codec.StreamKey(nil, ss.rows.shard, codec.LocalStreamOut, s.Peer), s.EncodeOutgoing()))
-		}
-		if s.inDirty {
-			err = cmp.Or(err, b.Set(codec.StreamKey(nil, ss.rows.shard, codec.LocalStreamIn, s.Peer), s.EncodeIncoming()))
-		}
-		s.outDirty, s.inDirty = false, false
+	var key []byte
+	for _, r := range ss.shared {
+		key = codec.OutboxKey(key[:0], ss.rows.shard, codec.SharedOutbox, r.Last)
+		err = cmp.Or(err, b.Set(key, r.Value))
 	}
+	for _, s := range ss.dirty {
+		if s.dirty {
+			err = cmp.Or(err, ss.writeStreamRow(b, s.Peer))
+		}
+	}
+	err = cmp.Or(err, ss.writeRows(b, ss.moved), ss.writeRows(b, ss.spilled))
+	ss.dirty, ss.shared, ss.spilled, ss.moved, ss.deletes = ss.dirty[:0], nil, nil, nil, nil
 	return err
 }
 
-func (ss *streamSet) writeRows(b kv.Batch, rows []outboxRow) (err error) {
+// writeStreamRow writes the row that holds the stream of peer, and marks all its streams as clean.
+func (ss *streamSet) writeStreamRow(b kv.Batch, peer uint32) error {
+	states := make([]*codec.Stream, 0, codec.StreamsPerRow)
+	for i := range uint32(codec.StreamsPerRow) {
+		if s := ss.streams[peer-peer%codec.StreamsPerRow+i]; s != nil {
+			s.dirty, states = false, append(states, &s.Stream)
+		}
+	}
+	return b.Set(codec.StreamKey(nil, ss.rows.shard, peer), codec.EncodeStreams(states...))
+}
+
+func (ss *streamSet) writeRows(b kv.Batch, rows []codec.OutboxRow) (err error) {
 	for _, r := range rows {
-		if key := ss.key(r.stream.Peer, r.last); r.value == nil {
+		if key := ss.key(r.To, r.Last); r.Records == nil {
 			err = cmp.Or(err, b.Delete(key))
 		} else {
-			err = cmp.Or(err, b.Set(key, r.value))
+			err = cmp.Or(err, b.Set(key, r.Records))
 		}
 	}
 	return err
 }
 
 func (ss *streamSet) publishCursors(views *view.Publisher) {
-	for _, s := range ss.streams {
+	for _, s := range ss.received {
+		s.received = false
 		views.SetReceived(s.Peer, s.Cursor)
 	}
+	ss.received = ss.received[:0]
 }
 
-// notify passes the last batch's new and redirected outbox rows to the listener. Call it once the
-// batch is visible to readers.
+// notify passes the new and redirected outbox rows to the listener. Call it once they are visible
+// to readers. Rerouted streams come first, so that they ignore the rows from before the change.
 func (ss *streamSet) notify(outbox OutboxListener, routes *view.Routes) {
-	for _, r := range ss.appended {
-		if !r.stream.rerouted {
-			outbox.Append(&r.stream.Stream, r.last, r.value)
-		}
+	for _, s := range ss.rerouted {
+		outbox.Reroute(&s.Stream, routes.Version)
 	}
-	reset(&ss.appended)
-	for _, s := range ss.streams {
-		if s.rerouted {
-			s.rerouted = false
-			outbox.Reroute(&s.Stream, routes.Version)
-		}
+	for _, row := range ss.unsent {
+		outbox.Append(row)
 	}
+	ss.rerouted = nil
+	reset(&ss.unsent)
 }
 
 // split returns the stream state for a child shard that is split off from this one. The child
@@ -190,14 +294,14 @@ func (ss *streamSet) notify(outbox OutboxListener, routes *view.Routes) {
 // stream, and the receiver applies the parent's records first.
 func (ss *streamSet) split(child shardRows) *streamSet {
 	c := &streamSet{rows: child}
-	for _, parent := range ss.streams {
+	for _, parent := range ss.states() {
 		s := c.get(parent.Peer)
 		if parent.Last > 0 {
-			s.extendTo(parent.Last)
+			c.extendTo(s.Peer, parent.Last)
 			s.Predecessor = codec.Predecessor{Shard: ss.rows.shard, Base: parent.Last}
 		}
 		if parent.HasCursor {
-			s.setCursor(parent.Cursor)
+			c.setCursor(s, parent.Cursor)
 		}
 	}
 	return c
@@ -211,42 +315,39 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 	if from.Last == 0 {
 		return nil
 	}
-	from.extendTo(from.Last)
-	for _, id := range children {
-		s := ss.get(id)
-		s.extendTo(from.Last)
-		s.Predecessor = from.Predecessor
+	if err := ss.deleteShared(math.MaxUint64); err != nil { // Afterward, only spilled rows remain.
+		return err
 	}
-	var appended []outboxRow
-	for _, r := range ss.appended {
-		if r.stream != from {
-			appended = append(appended, r)
+	ss.extendTo(parent, from.Last)
+	for _, id := range children {
+		s := ss.extendTo(id, from.Last)
+		s.Predecessor, s.Spilled = from.Predecessor, from.Spilled
+	}
+	var spilled []codec.OutboxRow
+	for _, r := range ss.spilled {
+		if r.To != parent {
+			spilled = append(spilled, r)
 			continue
 		}
-		parts, err := ss.partition(r.value, owners)
+		parts, err := partitionRow(r.Records, owners)
 		if err != nil {
 			return err
 		}
-		appended = append(appended, parts...)
+		spilled = append(spilled, parts...)
 	}
-	ss.appended = appended
-	return ss.rows.scan(kv.Span{Lower: ss.key(parent, from.Trimmed+1), Upper: ss.key(parent+1, 0)}, func(it kv.Iterator) error {
-		value, err := it.Value()
-		if err != nil {
+	ss.spilled = spilled
+	return ss.scan(ss.span(parent, from.Trimmed, math.MaxUint64), func(last uint64, row []byte) error {
+		parts, err := partitionRow(row, owners)
+		if err != nil || len(parts) == 1 && parts[0].To == parent {
 			return err
 		}
-		parts, err := ss.partition(value, owners)
-		if err != nil || len(parts) == 1 && parts[0].stream == from {
-			return err
-		}
-		last := binary.BigEndian.Uint64(it.Key()[len(it.Key())-8:])
-		ss.moved = append(append(ss.moved, outboxRow{stream: from, last: last}), parts...)
+		ss.moved = append(append(ss.moved, codec.OutboxRow{To: parent, Last: last}), parts...)
 		return nil
 	})
 }
 
-// partition divides an outbox row into one row per destination shard.
-func (ss *streamSet) partition(value []byte, owners graph.Owners) (parts []outboxRow, err error) {
+// partitionRow divides an outbox row into one row per destination shard.
+func partitionRow(value []byte, owners graph.Owners) (parts []codec.OutboxRow, err error) {
 	writers := map[uint32]*codec.RowWriter{}
 	err = codec.ForEachRecordAfter(0, value, func(rec *codec.Record) {
 		to := owners.OfSlot(graph.SlotOf(rec.List.Vertex)).Shard
@@ -256,7 +357,7 @@ func (ss *streamSet) partition(value []byte, owners graph.Owners) (parts []outbo
 		writers[to].Add(rec)
 	})
 	for _, to := range slices.Sorted(maps.Keys(writers)) {
-		parts = append(parts, outboxRow{ss.get(to), writers[to].Pos, writers[to].Buf})
+		parts = append(parts, codec.OutboxRow{To: to, Last: writers[to].Pos, Records: writers[to].Buf})
 	}
 	return parts, err
 }

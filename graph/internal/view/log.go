@@ -76,24 +76,6 @@ func (v *View) ReadChanges(ctx context.Context, after uint64, limit int, fn func
 	})
 }
 
-// OutboxRows returns the rows queued for delivery to the given shard with sequence numbers in
-// (after, upTo]. It also returns the sequence number of the last row returned. The rows total at
-// most maxBytes, unless the first row alone is larger.
-func (v *View) OutboxRows(to uint32, after, upTo uint64, maxBytes int) (rows [][]byte, last uint64, err error) {
-	lower, upper := codec.OutboxKey(nil, v.Shard, to, after+1), codec.OutboxKey(nil, v.Shard, to, upTo+1)
-	size := 0
-	_, err = v.scanRows(lower, upper, func(row []byte, pos uint64) (bool, error) {
-		if size += len(row); len(rows) == 0 || size <= maxBytes {
-			rows, last = append(rows, slices.Clone(row)), pos
-		}
-		return size < maxBytes, nil
-	})
-	if err != nil {
-		return nil, 0, err
-	}
-	return rows, last, nil
-}
-
 // ChangeLogSize returns the size of the retained change log.
 func (v *View) ChangeLogSize() graph.ChangeLogSize {
 	out := graph.ChangeLogSize{Entries: v.Position - v.ChangeFloor}

@@ -48,6 +48,9 @@ type View struct {
 	MarkCount int
 	Jobs      []codec.RunningJob
 
+	// Outbox holds the outbox rows that are not yet in Snapshot.
+	Outbox []codec.SharedRow
+
 	Schema   *graph.Schema
 	Timeline uint64
 	refs     atomic.Int64 // includes the publisher's reference

@@ -1,0 +1,74 @@
+package codec
+
+import (
+	"encoding/binary"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+// SharedOutbox takes the place of the destination shard in the key of a shared outbox row. A shared
+// row holds the records that one Raft entry sends to all other shards, so the number of rows does
+// not grow with the number of shards. It is keyed by its highest position.
+//
+//	shared row = repeated (destination shard | last position | "row of records")
+const SharedOutbox = graph.MaxShards
+
+// A SharedRow is a shared outbox row and the highest position in it.
+type SharedRow struct {
+	Last  uint64
+	Value []byte
+}
+
+// An OutboxRow holds the records that one Raft entry sends to shard To.
+type OutboxRow struct {
+	To      uint32
+	Last    uint64 // position of the last record
+	Records []byte // see ReadRow
+}
+
+// AppendTo appends r to a shared outbox row.
+func (r OutboxRow) AppendTo(shared []byte) []byte {
+	return wire.AppendBytes(appendUvarints(shared, uint64(r.To), r.Last), r.Records)
+}
+
+// ForEachOutboxRow calls fn with each destination's part of a shared outbox row. The parts alias it.
+func ForEachOutboxRow(shared []byte, fn func(OutboxRow)) error {
+	d := wire.Decoder{Rest: shared}
+	for len(d.Rest) > 0 {
+		if r := (OutboxRow{d.Uint32(), d.Uvarint(), d.Bytes()}); d.Err == nil {
+			fn(r)
+		}
+	}
+	return d.Err
+}
+
+// Trim is the command that deletes acknowledged outbox records, for all destinations at once.
+type Trim struct {
+	Epoch uint64
+	// UpTo is the position up to which shared rows are deleted. Their unacknowledged parts are
+	// spilled, which means that each is stored as a separate row under its destination's key. An
+	// unavailable shard therefore does not keep the records for other shards on disk.
+	UpTo uint64
+	// Acked holds the position that each destination has acknowledged.
+	Acked []StreamPosition
+}
+
+// Encode returns the command encoded for the Raft log.
+func (t Trim) Encode() []byte {
+	b := encodeUvarints(CmdTrim, t.Epoch, t.UpTo, uint64(len(t.Acked)))
+	for _, a := range t.Acked {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(a.Shard)), a.Pos)
+	}
+	return b
+}
+
+// DecodeTrim decodes the body of a CmdTrim.
+func DecodeTrim(b []byte) (Trim, error) {
+	d := wire.Decoder{Rest: b}
+	t := Trim{Epoch: d.Uvarint(), UpTo: d.Uvarint(), Acked: make([]StreamPosition, d.Count())}
+	for i := range t.Acked {
+		t.Acked[i] = StreamPosition{d.Uint32(), d.Uvarint()}
+	}
+	return t, d.Finish()
+}

@@ -1,0 +1,113 @@
+package outbox
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// deliveryOverhead is the typical encoded size of a delivery without its rows.
+const deliveryOverhead = 24
+
+// A destination combines the deliveries of all streams from this node to one shard.
+type destination struct {
+	sender *Sender
+	shard  uint32
+
+	mu       sync.Mutex // also guards the streams to this shard
+	ready    []*Stream  // streams that wait for a command, oldest first
+	inflight int        // commands that are not done
+	unbuilt  bool       // whether one of those commands has yet to take streams from ready
+	rows     [][]byte   // scratch space for building a delivery
+}
+
+// unlockAndSend releases d.mu, and submits a command if the ready streams need one.
+func (d *destination) unlockAndSend() {
+	send := len(d.ready) > 0 && !d.unbuilt && d.inflight < maxInflight
+	if send {
+		d.unbuilt = true
+		d.inflight++
+	}
+	d.mu.Unlock()
+	if send {
+		d.sender.transport.Send(d.sender.ctx, d.shard, &deliverCommand{dest: d})
+	}
+}
+
+// deliverCommand is a Command with one delivery from each of several streams.
+type deliverCommand struct {
+	dest       *destination
+	built      bool
+	deliveries []sentDelivery
+}
+
+type sentDelivery struct {
+	stream  *Stream
+	attempt uint64
+}
+
+// Build implements Command. Rows that do not fit are sent when this command is done, if not earlier.
+func (c *deliverCommand) Build(ordered bool) []byte {
+	d := c.dest
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c.built, d.unbuilt = true, false
+	limit, size := min(len(d.ready), maxDeliveries), 0
+	for _, s := range d.ready[:limit] {
+		size += deliveryOverhead + s.queue.unsentBytes
+	}
+	cmd := append(make([]byte, 0, min(size, MaxDeliveryBytes)), codec.CmdDeliver)
+	c.deliveries = make([]sentDelivery, 0, limit)
+	n := 0
+	for ; n < limit && len(cmd) < MaxDeliveryBytes; n++ {
+		s := d.ready[n]
+		if s.ready = false; !s.canSend() {
+			s.advance()
+		} else if v := s.views.Peek(); v != nil {
+			cmd = s.appendDelivery(cmd, v.Schema.Version)
+			s.awaitsResult = !ordered
+			c.deliveries = append(c.deliveries, sentDelivery{s, s.attempt})
+		}
+	}
+	d.ready = slices.Delete(d.ready, 0, n)
+	if len(c.deliveries) == 0 {
+		return nil
+	}
+	return cmd
+}
+
+// Done implements Command.
+func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
+	d, now := c.dest, time.Now()
+	if err == nil && len(results) != len(c.deliveries) {
+		err = fmt.Errorf("shard %d returned %d results for %d deliveries", d.shard, len(results), len(c.deliveries))
+	}
+	d.mu.Lock()
+	d.inflight--
+	d.unbuilt = d.unbuilt && c.built
+	for i, sent := range c.deliveries {
+		switch s := sent.stream; {
+		case sent.attempt != s.attempt: // The stream has been rewound or stopped.
+		case err != nil:
+			s.fail(err)
+		default:
+			s.handleResult(&results[i], now)
+		}
+	}
+	if err == nil {
+		d.unlockAndSend()
+		return
+	}
+	// The error concerns the whole shard, so the streams that wait for a command back off too.
+	for _, s := range d.ready {
+		if s.ready = false; s.canSend() {
+			s.fail(err)
+		}
+		s.advance()
+	}
+	d.ready = nil
+	d.mu.Unlock()
+}

@@ -1,0 +1,108 @@
+package outbox
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+)
+
+// resume refills the queue of a paused stream from the store and continues sending. It must be
+// called without locks.
+func (s *Stream) resume() {
+	s.dest.mu.Lock()
+	if s.stopped || !s.paused {
+		s.dest.mu.Unlock()
+		return
+	}
+	attempt, remedy := s.attempt, s.remedy
+	read := storeRead{to: s.To(), after: s.loaded, upTo: s.last, reach: s.reach, recount: s.backlog.stale, since: s.backlog.oldest(time.Now())}
+	s.remedy = nil
+	s.dest.mu.Unlock()
+
+	if remedy != nil {
+		remedy()
+	}
+	err := read.run(s.views)
+
+	s.dest.mu.Lock()
+	defer s.dest.unlockAndSend()
+	if s.attempt != attempt {
+		return // The stream has stopped, or another call is scheduled.
+	}
+	if err != nil {
+		s.fail(err)
+		return
+	}
+	if read.recount {
+		s.backlog.replaceUpTo(read.upTo, read.backlog)
+	}
+	for _, r := range read.queue.rows {
+		if r.last > s.loaded { // An acknowledgment may have arrived during the read.
+			s.queue.push(r.last, r.records)
+			s.loaded = r.last
+		}
+	}
+	if len(read.queue.rows) == 0 && s.loaded < read.upTo {
+		s.loaded, s.probe = read.upTo, true
+	}
+	s.paused = false
+	s.advance()
+}
+
+// A storeRead reads the first rows of a stream with positions in (after, upTo].
+type storeRead struct {
+	to                 uint32
+	after, upTo, reach uint64
+	recount            bool      // whether to measure all rows in the range
+	since              time.Time // stored rows have no timestamp, so they are assumed to be this old
+
+	queue   rowQueue
+	backlog backlog
+}
+
+func (r *storeRead) run(views *view.Publisher) error {
+	if r.after >= r.upTo {
+		return nil
+	}
+	v, err := views.Acquire()
+	if err != nil {
+		return err
+	}
+	defer v.Release()
+	if r.upTo > max(v.Position, r.reach) {
+		return fmt.Errorf("shard %d has not published outbox position %d", v.Shard, r.upTo)
+	}
+	return v.ScanOutbox(r.to, r.after, func(row []byte, last uint64) (more bool, err error) {
+		if last > r.upTo {
+			return false, nil
+		}
+		r.backlog.add(last, len(row), r.since)
+		switch {
+		case r.queue.bytes >= MaxDeliveryBytes:
+			return r.recount, nil
+		case len(row) > MaxQueueBytes:
+			row, last, err = sliceRow(row, r.after, MaxQueueBytes)
+		default:
+			row = bytes.Clone(row)
+		}
+		r.queue.push(last, row)
+		return true, err
+	})
+}
+
+// sliceRow extracts about maxBytes of records with sequence numbers > after from row. It also
+// returns the last sequence number included. Slicing is needed because a row can exceed the maximum
+// command size if one log entry unhides many edges with properties.
+func sliceRow(row []byte, after uint64, maxBytes int) (part []byte, last uint64, err error) {
+	var w codec.RowWriter
+	r := codec.ReadRow(row)
+	for len(w.Buf) < maxBytes && r.Next() {
+		if r.Rec.Pos > after {
+			w.Add(&r.Rec)
+		}
+	}
+	return w.Buf, w.Pos, r.Err()
+}

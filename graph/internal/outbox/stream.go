@@ -1,0 +1,170 @@
+package outbox
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
+)
+
+// A Stream tracks the delivery of one shard's outbox records to another shard. Its mutable fields
+// are guarded by dest.mu, which must be held to call an unexported method unless noted otherwise.
+type Stream struct {
+	dest  *destination
+	views *view.Publisher // of the sending shard
+	epoch uint64
+	pred  codec.Predecessor
+
+	// Invariant: trimmed <= acked <= sent <= loaded.
+	trimmed uint64 // rows up to this position may be deleted
+	acked   uint64
+	sent    uint64
+	loaded  uint64 // queue holds all rows in (acked, loaded]; later rows must be read from the store
+	last    uint64 // position of the last published row
+	reach   uint64 // see codec.Stream.Reach
+	queue   rowQueue
+	backlog backlog
+	changed signal // wakes the writers that wait for a row that is not in queue
+
+	ready        bool // the stream is in dest.ready
+	paused       bool // the stream waits for the Sender's goroutine to call resume
+	awaitsResult bool // the next delivery must wait, because it could overtake the one in flight
+	probe        bool // a delivery is due even if it is empty
+	stopped      bool
+	unavailable  bool // the receiver has failed or has no leader, so writes do not wait for it
+
+	attempt  uint64 // incremented to ignore the deliveries and store reads in progress
+	backoff  time.Duration
+	progress deliveryProgress
+	remedy   func() // if non-nil, resume calls it without locks to remove the cause of a rejection
+	probed   uint64 // number of receiver recoveries that probeIfRecovered has seen
+	// routesVersion identifies the last routing change that affected this stream. That change may
+	// have redirected records with sequence numbers up to reroutedUpTo to another shard.
+	reroutedUpTo, routesVersion uint64
+}
+
+// To returns the destination shard.
+func (s *Stream) To() uint32 { return s.dest.shard }
+
+// push adds the next row. If the queue is full, the row is read from the store later.
+func (s *Stream) push(last uint64, records []byte, now time.Time) {
+	if last <= s.last {
+		return // The row was already stored when the stream was started or rerouted.
+	}
+	caughtUp := s.loaded >= s.last
+	if s.extend(last, now); last <= s.acked {
+		return // The receiver already has the row from a newer leader.
+	}
+	s.backlog.add(last, len(records), now)
+	if caughtUp && !s.backlog.stale && s.queue.bytes+len(records) <= MaxQueueBytes {
+		// Copy the records, so that a slow stream does not keep the rows of other streams in memory.
+		s.queue.push(last, bytes.Clone(records))
+		s.loaded = last
+	}
+	s.advance()
+}
+
+// reload makes the stream read its rows and its backlog from the store.
+func (s *Stream) reload(st *codec.Stream) {
+	s.extend(st.Last, time.Now())
+	s.reach, s.backlog.stale = st.Reach, true
+	s.rewind()
+	s.pauseUntil(time.Time{})
+}
+
+// rewind forgets the queued rows and the deliveries in flight, and wakes all waiting writers.
+func (s *Stream) rewind() {
+	s.attempt++
+	s.sent, s.loaded, s.awaitsResult = s.acked, s.acked, false
+	s.queue.removeUpTo(math.MaxUint64)
+	s.changed.notify()
+}
+
+func (s *Stream) pauseUntil(t time.Time) {
+	s.paused = true
+	s.dest.sender.schedule(s, t)
+}
+
+func (s *Stream) canSend() bool {
+	return !s.stopped && !s.paused && !s.awaitsResult && (s.queue.hasUnsent() || s.probe || s.sent < min(s.reach, s.loaded))
+}
+
+// advance arranges the stream's next step, which is a delivery or a read from the store. The caller
+// must release the lock with unlockAndSend.
+func (s *Stream) advance() {
+	switch {
+	case s.ready || s.paused || s.stopped:
+	case s.canSend():
+		s.ready, s.dest.ready = true, append(s.dest.ready, s)
+	case s.loaded < s.last && s.queue.bytes < MaxQueueBytes:
+		s.pauseUntil(time.Time{})
+	}
+}
+
+// appendDelivery appends the stream's next delivery to cmd, which is shorter than MaxDeliveryBytes.
+func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64) []byte {
+	d := codec.Delivery{From: s.views.Shard(), Epoch: s.epoch, After: s.sent, SchemaVersion: schemaVersion, Rows: s.dest.rows[:0]}
+	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {
+		r := s.queue.takeUnsent()
+		d.Rows, s.sent, size = append(d.Rows, r.records), r.last, size+len(r.records)
+	}
+	if len(d.Rows) == 0 { // An empty delivery advances or queries the receiver's position.
+		s.sent = max(s.sent, min(s.reach, s.loaded))
+		d.UpTo = s.sent
+	}
+	if s.acked < s.pred.Base {
+		d.Predecessor = s.pred
+	}
+	cmd = d.AppendTo(cmd)
+	clear(d.Rows)
+	s.dest.rows, s.probe = d.Rows, false
+	return cmd
+}
+
+func (s *Stream) handleResult(r *codec.DeliverResult, now time.Time) {
+	if r.Rejected != "" && r.Cursor < s.acked {
+		s.handleLostRecords(r.Cursor)
+		return
+	}
+	s.ack(r.Cursor, now)
+	if r.Rejected == "" {
+		s.backoff, s.awaitsResult = 0, false
+		s.advance()
+		return
+	}
+	if owners := r.Owners; owners != nil {
+		s.remedy = func() { s.adoptOwners(owners) }
+	}
+	s.fail(fmt.Errorf("delivery from shard %d to %d was rejected: %s", s.views.Shard(), s.To(), r.Rejected))
+}
+
+func (s *Stream) ack(cursor uint64, now time.Time) {
+	s.unavailable = false
+	s.progress.responded()
+	if cursor <= s.acked {
+		return
+	}
+	s.acked, s.sent, s.loaded = cursor, max(s.sent, cursor), max(s.loaded, cursor)
+	s.progress.restart(now)
+	s.backlog.removeUpTo(cursor)
+	s.queue.removeUpTo(cursor)
+	s.changed.notify()
+}
+
+// fail resends all unacknowledged rows after a delay. If the receiving shard has failed, or has had
+// no reachable leader for LeaderTimeout, writes stop waiting for it until it responds again.
+func (s *Stream) fail(err error) {
+	s.progress.failed(err)
+	s.unavailable = errors.Is(err, kv.ErrReplicaFailed) || s.progress.leaderless() >= graph.LeaderTimeout
+	s.probed, s.backoff = 0, min(max(2*s.backoff, minBackoff), maxBackoff)
+	s.rewind()
+	// Retry at a multiple of the backoff, so that the streams to one shard retry together.
+	now := time.Now()
+	s.pauseUntil(now.Add(s.backoff - now.Sub(now.Truncate(s.backoff))))
+}

@@ -1,0 +1,36 @@
+package view
+
+import (
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// ScanOutbox calls fn with the outbox rows for shard to that end after the given position, in
+// order, until fn returns false or an error. A row is valid only during the call. Rows that end at
+// or before the stream's trimmed position may be missing.
+func (v *View) ScanOutbox(to uint32, after uint64, fn func(row []byte, last uint64) (bool, error)) error {
+	scan := func(prefix uint32, fn func([]byte, uint64) (bool, error)) (bool, error) {
+		return v.scanRows(codec.OutboxKey(nil, v.Shard, prefix, after+1), codec.OutboxKey(nil, v.Shard, prefix+1, 0), fn)
+	}
+	visitShared := func(shared []byte, _ uint64) (bool, error) {
+		var part codec.OutboxRow
+		err := codec.ForEachOutboxRow(shared, func(r codec.OutboxRow) {
+			if r.To == to {
+				part = r
+			}
+		})
+		if err != nil || part.Last <= after {
+			return true, err
+		}
+		return fn(part.Records, part.Last)
+	}
+	more, err := scan(to, fn) // Spilled rows are older than all shared rows.
+	if more {
+		more, err = scan(codec.SharedOutbox, visitShared)
+	}
+	for i := 0; more && err == nil && i < len(v.Outbox); i++ {
+		if r := v.Outbox[i]; r.Last > after {
+			more, err = visitShared(r.Value, r.Last)
+		}
+	}
+	return err
+}

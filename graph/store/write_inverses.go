@@ -1,0 +1,80 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/outbox"
+	"github.com/lianadb/liana/graph/internal/wait"
+)
+
+// inverseEdge locates the outbox record that carries a mutation from the source vertex's shard to
+// the destination vertex's shard.
+type inverseEdge struct {
+	from, to uint32
+	pos      uint64 // position that the stream must reach, or 0 if there is nothing to wait for
+}
+
+// checkBacklogs returns graph.ErrBacklogged if any of the edges' outbox streams exceeds
+// Config.MaxBacklogBytes or, for a write that waits for its inverse edges, Config.MaxBacklogAge.
+func (w *Writer) checkBacklogs(inverses []inverseEdge, wait graph.Wait) error {
+	now := time.Now()
+	for _, e := range inverses {
+		r := w.replicas.Get(e.from)
+		if r == nil {
+			continue
+		}
+		stream := r.Outbox.Stream(e.to)
+		if stream == nil {
+			continue
+		}
+		if bytes, age := stream.Backlog(now); bytes > w.maxBacklogBytes || wait == graph.WaitBoth && age > w.maxBacklogAge {
+			return fmt.Errorf("the outbox from shard %d to shard %d is behind by %d bytes and %v: %w",
+				e.from, e.to, bytes, age, graph.ErrBacklogged)
+		}
+	}
+	return nil
+}
+
+// awaitInverses waits until the destination shards have applied the inverse edges. If waiting for a
+// shard fails, the affected mutations are marked InversePending. It waits even for a mutation that
+// changed nothing, which may be the retry of one whose inverse edge is still in flight.
+func (p *pendingWrite) awaitInverses(ctx context.Context) {
+	for i := range p.inverses {
+		if p.inverses[i].pos == 0 {
+			continue
+		}
+		if err := p.awaitInverse(ctx, i); err != nil {
+			p.results[i].Outcome, p.results[i].Err = graph.InversePending, err
+		}
+	}
+}
+
+// awaitInverse waits for the inverse edge of mutation i. If the destination shard splits, it waits
+// for the new owner instead.
+func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
+	e := &p.inverses[i]
+	routesVersion := uint64(0) // version of the routing table that chose e.to after a split
+	for r := p.writer.replicas.Get(e.from); r != nil; {
+		if stream := r.Outbox.Stream(e.to); stream != nil {
+			if err := stream.WaitAcked(ctx, e.pos, routesVersion); !errors.Is(err, outbox.ErrRerouted) {
+				return err
+			}
+			_, dst := p.slots(i)
+			routes := r.Views.Routes()
+			e.to, routesVersion = routes.OfSlot(dst).Shard, routes.Version
+			continue
+		}
+		if routesVersion == 0 || !r.Views.IsLeader() {
+			break
+		}
+		// A split has just created the destination shard, and its stream has not started yet.
+		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
+			return fmt.Errorf("%w: %w", graph.ErrInversePending, err)
+		}
+	}
+	return fmt.Errorf("this node no longer leads shard %d: %w", e.from, graph.ErrInversePending)
+}
