@@ -24,9 +24,8 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 		names = append(names, k)
 		size += len(k) + len(v) + 2
 	}
-	limit := fmt.Sprintf("at most %d bytes encoded", MaxProps)
 	if size > MaxProps {
-		return nil, Invalidf("properties", limit, "got %d bytes", size)
+		return nil, propsSizeError(size)
 	}
 	sort.Strings(names)
 	b := make([]byte, 0, size)
@@ -35,9 +34,13 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 		b = wire.AppendBytes(b, m[k])
 	}
 	if len(b) > MaxProps {
-		return nil, Invalidf("properties", limit, "got %d bytes", len(b))
+		return nil, propsSizeError(len(b))
 	}
 	return b, nil
+}
+
+func propsSizeError(size int) error {
+	return Invalidf("properties", fmt.Sprintf("at most %d bytes encoded", MaxProps), "got %d bytes", size)
 }
 
 // DecodeProps is the inverse of EncodeProps. It returns kv.ErrCorruption for malformed input.

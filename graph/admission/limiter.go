@@ -115,9 +115,12 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 // Shed returns ErrOverloaded and counts a rejection if Acquire would reject the request
 // immediately. Callers use it to fail early, before they spend time preparing the request.
 func (l *Limiter) Shed(ctx context.Context) error {
-	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.queued == 0 {
+		return nil
+	}
+	now := time.Now()
 	return l.shed(now, remaining(ctx, now))
 }
 

@@ -95,8 +95,10 @@ const (
 // be read from a shard leader. local holds the vertices that a local replica shows as hidden or
 // being deleted. remote holds the vertices whose shard has no up-to-date replica on this node.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
-	now := time.Now()
 	marked := r.cfg.Local.HasVertexMarks()
+	if !marked && len(ms) > maxSmallWrite && r.leadsAllShards() {
+		return nil, nil
+	}
 	seen, checking := map[graph.Vertex]bool{}, map[uint32]bool{}
 	for i := range ms {
 		if !ms[i].Op.MayAdd() {
@@ -112,7 +114,7 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 				local = append(local, v)
 			}
 			seen[v] = true
-		case checking[id] || r.shouldCheckShard(id, now):
+		case checking[id] || r.shouldCheckShard(id, time.Now()):
 			checking[id], seen[v] = true, true
 			remote = append(remote, v)
 		}

@@ -25,7 +25,55 @@ func (r *Router) Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wai
 	if err != nil {
 		return nil, "", err
 	}
+	if len(ms) == 1 && r.cfg.Local.IsLeader(r.sourceShard(s, &ms[0])) {
+		return r.mutateOneLocally(ctx, s, ms, wait)
+	}
 	return r.mutate(ctx, s, ms, wait)
+}
+
+func (r *Router) sourceShard(s *graph.Schema, m *graph.Mutation) uint32 {
+	def, _ := s.EdgeTypeByID(m.Type)
+	return r.meta.ShardOf(graph.SlotOf(def.ForwardList(m.Src).Vertex))
+}
+
+// mutateOneLocally is like mutate for a single mutation whose shard this node leads. It avoids the
+// cost of routing a batch unless the mutation must be retried.
+func (r *Router) mutateOneLocally(
+	ctx context.Context, s *graph.Schema, ms []graph.Mutation, wait graph.Wait,
+) ([]graph.MutationResult, string, error) {
+	permit, err := r.admit(ctx, kindWrite, 1)
+	if err != nil {
+		return nil, "", err
+	}
+	defer permit.Release()
+	inner, step := r.startSpan(ctx, r.cfg.Self)
+	first, token, err := r.cfg.Local.Mutate(inner, ms, wait)
+	step.End()
+	permit.Release() // A retry acquires its own permit.
+	switch {
+	case err != nil && !canRetry(err, kindWrite):
+		r.refreshTimeline(ctx, err)
+		return nil, "", err
+	case err != nil:
+		return r.mutate(ctx, s, ms, wait)
+	case !needsRetry(&ms[0], first[0]) || ctx.Err() != nil:
+		return first, token, nil
+	}
+	retried, retriedToken, err := r.mutate(ctx, s, ms, wait)
+	if first[0].Outcome == graph.Unknown && (err != nil || !resolvesUnknown(retried[0])) {
+		return first, token, nil
+	}
+	return retried, retriedToken, err
+}
+
+// needsRetry reports whether it is safe and useful to send m again after the given result.
+func needsRetry(m *graph.Mutation, res graph.MutationResult) bool {
+	return res.Outcome == graph.Failed && canRetry(res.Err, kindWrite) || res.Outcome == graph.Unknown && m.RequestID != ""
+}
+
+// resolvesUnknown reports whether the result of a retry may replace an earlier unknown outcome.
+func resolvesUnknown(res graph.MutationResult) bool {
+	return res.Outcome != graph.Failed || isFinalRejection(res.Err)
 }
 
 // mutate sends each mutation to the leader of the shard that stores its source vertex.
@@ -36,10 +84,7 @@ func (r *Router) mutate(
 	anyUnknown := func() bool {
 		return slices.ContainsFunc(results, func(r graph.MutationResult) bool { return r.Outcome == graph.Unknown })
 	}
-	shardOf := func(i int) uint32 {
-		def, _ := s.EdgeTypeByID(ms[i].Type)
-		return r.meta.ShardOf(graph.SlotOf(def.ForwardList(ms[i].Src).Vertex))
-	}
+	shardOf := func(i int) uint32 { return r.sourceShard(s, &ms[i]) }
 	token, remaining, err := r.routeBatch(ctx, len(ms), kindWrite, shardOf, func(ctx context.Context, svc Service, indexes []int) (string, []int, error) {
 		res, token, err := svc.Mutate(ctx, selectItems(ms, indexes), wait)
 		switch {
@@ -53,11 +98,10 @@ func (r *Router) mutate(
 		}
 		var retry []int
 		for j, i := range indexes {
-			failed := res[j].Outcome == graph.Failed
-			if !failed || results[i].Outcome != graph.Unknown || isFinalRejection(res[j].Err) {
+			if results[i].Outcome != graph.Unknown || resolvesUnknown(res[j]) {
 				results[i] = res[j]
 			}
-			if failed && canRetry(res[j].Err, kindWrite) || res[j].Outcome == graph.Unknown && ms[i].RequestID != "" {
+			if needsRetry(&ms[i], res[j]) {
 				retry = append(retry, i)
 			}
 		}

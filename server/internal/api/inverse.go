@@ -30,9 +30,9 @@ type edgeRequest interface {
 func (sc schemaCodec) decodeEdgeRead(req edgeRequest) (def *graph.EdgeTypeDef, src, dst uint64, err error) {
 	forward, ok := sc.EdgeTypeByInverse(req.GetType())
 	if !ok {
-		return sc.decodeEndpoints("", req.GetType(), req.GetSrc(), req.GetDst())
+		return sc.decodeEndpoints(req.GetType(), req.GetSrc(), req.GetDst())
 	}
-	def, src, dst, err = sc.decodeEndpoints("", forward.Name, req.GetDst(), req.GetSrc())
+	def, src, dst, err = sc.decodeEndpoints(forward.Name, req.GetDst(), req.GetSrc())
 	return def, src, dst, fieldMap{"src", "dst", "dst", "src"}.rename(err)
 }
 

@@ -63,22 +63,22 @@ func (sc schemaCodec) decodeVertexType(field, name string) (graph.VertexType, er
 
 // decodeEndpoints returns the edge type definition that matches name and dst's vertex type, along
 // with the IDs of src and dst.
-func (sc schemaCodec) decodeEndpoints(prefix, name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
-	if def, err = sc.decodeEdgeType(prefix+"type", name); err != nil {
+func (sc schemaCodec) decodeEndpoints(name string, src, dst *pb.Vertex) (def *graph.EdgeTypeDef, s, d uint64, err error) {
+	if def, err = sc.decodeEdgeType("type", name); err != nil {
 		return nil, 0, 0, err
 	}
 	if t, ok := sc.VertexType(src.GetType()); !ok || t != def.From {
-		return nil, 0, 0, endpointTypeError(prefix+"src.type", "source", def, src.GetType(), sc.VertexTypeName(def.From))
+		return nil, 0, 0, endpointTypeError("src.type", "source", def, src.GetType(), sc.VertexTypeName(def.From))
 	}
-	if s, err = sc.decodeVertexID(prefix+"src", def.From, src); err != nil {
+	if s, err = sc.decodeVertexID("src", def.From, src); err != nil {
 		return nil, 0, 0, err
 	}
 	to, _ := sc.VertexType(dst.GetType())
 	variant, ok := def.Variant(to)
 	if !ok {
-		return nil, 0, 0, endpointTypeError(prefix+"dst.type", "destination", def, dst.GetType(), sc.destinationNames(def))
+		return nil, 0, 0, endpointTypeError("dst.type", "destination", def, dst.GetType(), sc.destinationNames(def))
 	}
-	d, err = sc.decodeVertexID(prefix+"dst", to, dst)
+	d, err = sc.decodeVertexID("dst", to, dst)
 	return variant, s, d, err
 }
 

@@ -93,9 +93,9 @@ type edgeWriteResult struct {
 func (s *graphService) writeEdge(
 	ctx context.Context, op graph.Op, e *pb.Edge, quota *pb.Quota, opts edgeWriteOptions,
 ) (r edgeWriteResult, err error) {
-	prefix, fields := "edge.", edgeFields
+	fields := edgeFields
 	if op == graph.OpDelete {
-		prefix, fields = "", endpointFields
+		fields = endpointFields
 	}
 	wait, err := decodeWait(opts.GetWait())
 	if err != nil {
@@ -110,7 +110,10 @@ func (s *graphService) writeEdge(
 	}
 	var def *graph.EdgeTypeDef
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, m.RequestID)).decodeEndpoints(prefix, e.GetType(), e.GetSrc(), e.GetDst())
+		def, m.Src, m.Dst, err = sc.creating(needsStableIDs(op, m.RequestID)).decodeEndpoints(e.GetType(), e.GetSrc(), e.GetDst())
+		if err != nil && op != graph.OpDelete {
+			return prefixField("edge", err)
+		}
 		return err
 	}, func(md *graph.Metadata) error {
 		m.Type = def.ID
