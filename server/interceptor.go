@@ -20,6 +20,8 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/calltrace"
+	"github.com/lianadb/liana/graph/protocodec"
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/rpcerr"
@@ -45,6 +47,7 @@ type interceptor struct {
 	inFlight      atomic.Int64
 	streams       atomic.Int64 // open streams of Liana's services
 	publicStreams atomic.Int64 // open health and reflection streams
+	muxStreams    atomic.Int64 // open streams of the Multiplexer service
 	requestBytes  atomic.Int64 // encoded size of the requests in flight
 
 	// stopping is canceled when shutdown starts. The cancellation ends open streams, but unary
@@ -95,7 +98,18 @@ func (c *interceptor) checkCapacity(method string, n *atomic.Int64, limit int) e
 	return nil
 }
 
-func (c *interceptor) unary(
+func (c *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	var requested time.Duration
+	if deadline, ok := ctx.Deadline(); ok {
+		requested = max(time.Until(deadline), 1)
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.handlerTimeout(requested))
+	defer cancel()
+	return c.serveCall(ctx, req, info, handle)
+}
+
+// serveCall runs a plain or multiplexed unary call. ctx must already have the handler's deadline.
+func (c *interceptor) serveCall(
 	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
 ) (resp any, err error) {
 	start := time.Now()
@@ -103,19 +117,16 @@ func (c *interceptor) unary(
 	c.inFlight.Add(1)
 	size, overBudget := c.ReserveBytes(req)
 	ctx, trace := c.startTrace(ctx, start)
-	// Save ctx for the deferred function. The timeout context that replaces ctx below is already
-	// canceled when that function runs.
-	callCtx := ctx
 	defer func() {
 		c.inFlight.Add(-1)
 		c.ReleaseBytes(size)
 		if err != nil && c.methods.requiredRole(info.FullMethod) == auth.Write {
-			c.PaceRejection(callCtx, err, req, size)
+			c.PaceRejection(ctx, err, req, size)
 		}
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
-		if isLianaMethod(info.FullMethod) {
-			c.logSlow(info.FullMethod, func() string { return peerAddr(ctx) }, time.Since(start), trace,
-				"code", status.Code(err).String())
+		if elapsed := time.Since(start); c.isSlow(elapsed) && isLianaMethod(info.FullMethod) {
+			from := peerAddr(ctx)
+			c.logSlow(info.FullMethod, func() string { return from }, elapsed, trace, "code", status.Code(err).String())
 		}
 		c.auditCall(ctx, info.FullMethod, caller, req, start, err)
 	}()
@@ -134,23 +145,20 @@ func (c *interceptor) unary(
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithDeadline(ctx, handlerDeadline(ctx, start, c.limits.RequestTimeout))
-	defer cancel()
 	return c.services.Invoke(ctx, req, handle)
 }
 
 // maxResponseMargin limits the part of a client's timeout that is reserved for sending the response.
 const maxResponseMargin = 100 * time.Millisecond
 
-// handlerDeadline returns start plus limit or a time shortly before the client's deadline,
-// whichever is earlier. gRPC resets the stream at the client's deadline, so the handler must
-// respond before then to tell the client whether its write was applied.
-func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) time.Time {
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout := deadline.Sub(start)
-		limit = min(limit, timeout-min(timeout/10, maxResponseMargin))
+// handlerTimeout returns Limits.RequestTimeout or slightly less than the client's timeout, whichever is
+// shorter. requested is 0 if the client has no timeout. The client stops waiting at its deadline, so the
+// handler must respond before then to report whether a write was applied.
+func (c *interceptor) handlerTimeout(requested time.Duration) time.Duration {
+	if requested == 0 {
+		return c.limits.RequestTimeout
 	}
-	return start.Add(limit)
+	return min(c.limits.RequestTimeout, requested-min(requested/10, maxResponseMargin))
 }
 
 // ReserveBytes counts the size of req against the limit on request bytes in flight. The caller must
@@ -159,7 +167,7 @@ func handlerDeadline(ctx context.Context, start time.Time, limit time.Duration) 
 // for disks or other nodes.
 func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
 	if m, ok := req.(proto.Message); ok {
-		size = int64(proto.Size(m))
+		size = int64(protocodec.Size(m))
 	}
 	if c.requestBytes.Add(size) > int64(c.limits.MaxCallBytes) && size > smallRequestBytes {
 		err = fmt.Errorf("%w (allowed: %d bytes of requests)", rpcerr.ErrTooManyCalls, c.limits.MaxCallBytes)
@@ -181,6 +189,9 @@ func (c *interceptor) streamCounter(method string) (open *atomic.Int64, limit in
 }
 
 func (c *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) (err error) {
+	if info.FullMethod == pb.Multiplexer_Multiplex_FullMethodName {
+		return c.multiplexedStream(srv, ss, handle)
+	}
 	start := time.Now()
 	tracedCtx, _ := c.startTrace(ss.Context(), start)
 	ctx, cancel := context.WithCancelCause(tracedCtx)
@@ -299,9 +310,13 @@ func (c *interceptor) startTrace(ctx context.Context, start time.Time) (context.
 	return calltrace.New(ctx, start, c.tracer)
 }
 
+func (c *interceptor) isSlow(elapsed time.Duration) bool {
+	return c.slowThreshold > 0 && elapsed >= c.slowThreshold
+}
+
 // logSlow logs a call and the timing of its steps if it exceeded the threshold.
 func (c *interceptor) logSlow(method string, from func() string, elapsed time.Duration, trace *calltrace.Trace, attrs ...any) {
-	if c.slowThreshold == 0 || elapsed < c.slowThreshold {
+	if !c.isSlow(elapsed) {
 		return
 	}
 	c.log.Warn("slow call", append([]any{

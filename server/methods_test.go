@@ -21,7 +21,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Read, pb.MethodPolicy_QUERY}: `Graph/GetEdge Graph/HasEdge Graph/HasEdges Graph/ListEdges
 			Graph/CountEdges Graph/CountEdgesBatch Graph/Traverse Graph/Intersect Graph/Difference
 			Graph/Union Graph/IntersectMany Graph/GetVertices Counters/Get Counters/BatchGet`,
-		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch
+		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
 			Activity/GetActivity Activity/GetHeatMap Activity/ListLongest Activity/GetListShape`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge

@@ -157,6 +157,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	}
 	g := grpc.NewServer(options...)
 	s.services.Register(sheddingRegistrar{g, s.interceptor, &s.attached})
+	pb.RegisterMultiplexerServer(g, s.newMultiplexer())
 	healthpb.RegisterHealthServer(g, s.health)
 	reflection.Register(g)
 	for name, info := range g.GetServiceInfo() {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/lianadb/liana/graph/admission"
+	"github.com/lianadb/liana/graph/protocodec"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -66,7 +67,7 @@ func (r sheddingRegistrar) wrap(method string, next grpc.MethodHandler) grpc.Met
 			return nil, r.interceptor.finishCall(ctx, method, start, err)
 		}
 		return next(srv, ctx, func(req any) error {
-			if err := proto.Unmarshal(encoded, req.(proto.Message)); err != nil {
+			if err := protocodec.Unmarshal(encoded, req.(proto.Message)); err != nil {
 				return status.Errorf(codes.Internal, "cannot decode the request: %v", err) // gRPC also uses codes.Internal for a decoding error.
 			}
 			return nil

@@ -6,7 +6,7 @@ import "testing"
 func TestClientLinksNoServerCode(t *testing.T) {
 	allowed := []string{
 		module + "/proto/liana/v1", module + "/graph/consistency", module + "/kv/wire",
-		module + "/graph/protocodec", "github.com/planetscale/vtprotobuf/protohelpers",
+		module + "/graph/callmux", module + "/graph/protocodec", "github.com/planetscale/vtprotobuf/protohelpers",
 		"google.golang.org/grpc/...", "google.golang.org/protobuf/...", "google.golang.org/genproto/...",
 		"golang.org/x/net/...", "golang.org/x/sys/...", "golang.org/x/text/...", // dependencies of gRPC
 	}

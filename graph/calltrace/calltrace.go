@@ -41,12 +41,25 @@ type step struct {
 
 type contextKey struct{}
 
+// traceContext holds a context and its Trace in one allocation.
+type traceContext struct {
+	context.Context
+	trace Trace
+}
+
+func (c *traceContext) Value(key any) any {
+	if _, ok := key.(contextKey); ok {
+		return &c.trace
+	}
+	return c.Context.Value(key)
+}
+
 // New returns a context that carries a new Trace for a request with the given start time. t may be
 // nil.
 func New(ctx context.Context, start time.Time, t Tracer) (context.Context, *Trace) {
-	trace := &Trace{start: start, tracer: t}
-	trace.steps = trace.inline[:0]
-	return context.WithValue(ctx, contextKey{}, trace), trace
+	c := &traceContext{ctx, Trace{start: start, tracer: t}}
+	c.trace.steps = c.trace.inline[:0]
+	return c, &c.trace
 }
 
 // Step is a step in progress.

@@ -39,6 +39,12 @@ const (
 	idleAfterTicks  = 2 * closeAfterTicks
 )
 
+// These are the flow control windows for responses, in bytes.
+const (
+	streamWindow = 1 << 20
+	connWindow   = 8 << 20
+)
+
 // channel is a gRPC channel that can detect unresponsive nodes. It connects on first use.
 //
 // A paused or unplugged node leaves its sockets open. gRPC keepalive needs more than 10 seconds to notice
@@ -74,6 +80,10 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 			MinConnectTimeout: 5 * time.Second,
 		}),
 	}
+	if serviceConfig == readyNodes {
+		// Fixed windows disable gRPC's bandwidth estimation, which sends a ping for almost every response.
+		opts = append(opts, grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow))
+	}
 	if cfg.APIKey != "" {
 		opts = append(opts, grpc.WithPerRPCCredentials(apiKey(cfg.APIKey)))
 	}
@@ -106,6 +116,13 @@ func (ch *channel) dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, ErrInsecureAPIKey
 	}
 	return &socket{Conn: conn, channel: ch}, nil
+}
+
+// connectedNodes returns the number of nodes to which the channel has a socket.
+func (ch *channel) connectedNodes() int {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	return len(ch.sockets)
 }
 
 func (ch *channel) beginCall() {

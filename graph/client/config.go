@@ -35,11 +35,16 @@ type Config struct {
 	// bulk loads cheaper. However, a retried edge write may report no change even though its first attempt
 	// made one. Toggles and increments are not retried if they may already have been applied.
 	DisableRequestIDs bool
+	// DisableMultiplexing sends every call as a plain unary gRPC call. By default, a busy client sends small
+	// edge and counter calls on one stream per node, which needs much less CPU. Set it if a proxy must see
+	// each call.
+	DisableMultiplexing bool
 	// OnRetry, if non-nil, receives the cause of each retry. It runs in the goroutine that makes the
 	// call or reads the stream.
 	OnRetry func(error)
-	// DialOptions holds additional gRPC options, for example for tracing. Interceptors see every
-	// attempt. Replacing the dialer disables the detection of unresponsive nodes.
+	// DialOptions holds additional gRPC options, for example for tracing. Setting it disables
+	// multiplexing, so that interceptors and stats handlers see every attempt.
+	// Replacing the dialer disables the detection of unresponsive nodes.
 	DialOptions []grpc.DialOption
 }
 

@@ -12,11 +12,13 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/lianadb/liana/graph/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -33,7 +35,8 @@ type Conn struct {
 	cfg               Config
 	methods           map[string]method
 	ready, all, first *channel
-	reached           atomic.Bool // a call has reached a node
+	mux               *callmux.Client // uses ready
+	reached           atomic.Bool     // a call has reached a node
 	stop              context.CancelFunc
 	monitors          sync.WaitGroup
 }
@@ -47,6 +50,7 @@ func Dial(cfg Config) (*Conn, error) {
 		return nil, err
 	}
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, 30*time.Second)
+	cfg.DisableMultiplexing = cfg.DisableMultiplexing || len(cfg.DialOptions) > 0
 	c := &Conn{cfg: cfg, methods: loadMethods()}
 	var err error
 	if c.ready, err = newChannel(&cfg, readyNodes); err != nil {
@@ -58,6 +62,7 @@ func Dial(cfg Config) (*Conn, error) {
 	if c.first, err = newChannel(&cfg, firstNode); err != nil {
 		return nil, errors.Join(err, c.ready.Close(), c.all.Close())
 	}
+	c.mux = callmux.NewClient(c.ready, callmux.ClientConfig{Servers: c.ready.connectedNodes})
 	ctx, stop := context.WithCancel(context.Background())
 	c.stop = stop
 	c.monitors.Go(func() { c.ready.monitor(ctx) })
@@ -69,6 +74,7 @@ func Dial(cfg Config) (*Conn, error) {
 func (c *Conn) Close() error {
 	c.stop()
 	c.monitors.Wait()
+	defer c.mux.Close()
 	return errors.Join(c.ready.Close(), c.all.Close(), c.first.Close())
 }
 
@@ -125,7 +131,35 @@ func (c *call) send(try func(*channel) (sent bool)) (sent bool) {
 
 // attempt sends a unary request once and reports whether it may have reached a node.
 func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure *Error) {
-	var err error
+	sent, err := c.invokeMultiplexed(ctx, req, reply)
+	if !sent && err == nil {
+		sent, err = c.invokeUnary(ctx, req, reply)
+	}
+	if err != nil {
+		return sent, requestError(req, err)
+	}
+	return true, nil
+}
+
+// invokeMultiplexed sends a request on a shared stream, unless it needs a gRPC call of its own.
+func (c *call) invokeMultiplexed(ctx context.Context, req, reply any) (sent bool, err error) {
+	if !c.balanced || c.conn.cfg.DisableMultiplexing {
+		return false, nil
+	}
+	for _, opt := range c.opts {
+		if _, ok := opt.(grpc.StaticMethodCallOption); !ok { // Generated stubs always add this option.
+			return false, nil
+		}
+	}
+	if _, ok := metadata.FromOutgoingContext(ctx); ok {
+		return false, nil
+	}
+	c.conn.ready.beginCall()
+	defer c.conn.ready.endCall()
+	return c.conn.mux.TryInvoke(ctx, c.name, req.(proto.Message), reply.(proto.Message))
+}
+
+func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err error) {
 	sent = c.send(func(ch *channel) bool {
 		ch.beginCall()
 		defer ch.endCall()
@@ -133,10 +167,7 @@ func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure 
 		err = ch.Invoke(ctx, c.name, req, reply, append(c.opts, grpc.Peer(&p))...)
 		return err == nil || p.Addr != nil
 	})
-	if err != nil {
-		return sent, requestError(req, err)
-	}
-	return true, nil
+	return sent, err
 }
 
 // method describes how an RPC is routed and retried.

@@ -3,6 +3,12 @@
 // Create one [Client] per process with [New]. Use a [Session] per user, so that users always see
 // their own writes. [Conn] gives the generated gRPC stubs the same balancing and retries.
 //
+// # Multiplexing
+//
+// A busy client sends concurrent edge and counter calls together on one stream per node. This adds no
+// delay, and each call keeps its own deadline and error. Requests above 32 KiB and calls with gRPC
+// metadata or call options use plain unary gRPC. See Config.DisableMultiplexing.
+//
 // # Failover
 //
 // Calls are balanced over the nodes that are ready. If a node stops responding while another one

@@ -238,21 +238,13 @@ func TestClientSurvivesBadMessages(t *testing.T) {
 	if _, err := c.write(ctx, &peerv1.Request{}); !strings.Contains(fmt.Sprint(err), errUnsupportedRequest.Error()) {
 		t.Errorf("unknown request type: got %v, want %v", err, errUnsupportedRequest)
 	}
-	stream := c.batch.stream
 	if _, _, err := c.IncrPart(ctx, nil, nil, "\xff"); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("request that cannot be encoded: got %v, want an error for an unsent request", err)
 	}
 	if _, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, ""); !errors.Is(err, kv.ErrOutcomeUnknown) {
 		t.Errorf("response that cannot be encoded: got %v, want ErrOutcomeUnknown", err)
 	}
-	if _, err := c.Deliver(ctx, 1, []byte("d")); err != nil || c.batch.stream != stream {
-		t.Errorf("next call: got %v, want success on the same stream", err)
-	}
-	// Malformed bytes end the stream, and the next call opens a new one.
-	if _, _, err := c.batch.roundTrip(ctx, ctx, &pendingCall{encoded: []byte{0xff}, done: make(chan struct{})}); err == nil {
-		t.Error("a malformed request succeeded")
-	}
 	if _, err := c.Deliver(ctx, 1, []byte("d")); err != nil {
-		t.Errorf("call after a malformed request: %v", err)
+		t.Errorf("next call: got %v, want success", err)
 	}
 }

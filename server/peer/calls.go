@@ -38,7 +38,7 @@ type callsServer struct {
 	activeReads atomic.Int64
 }
 
-// Call serves one request. It is the unary handler, and Batch calls it for each batched request.
+// Call serves one request.
 func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv1.Response, err error) {
 	defer recoverPanic(s.log, req.GetClass() != peerv1.Request_READ, &err)
 	select {
@@ -46,6 +46,7 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 		return nil, fmt.Errorf("%w: the node is shutting down", graph.ErrUnreachable)
 	default:
 	}
+	ctx = calltrace.Resume(ctx, s.tracer, req.GetTraceparent())
 	switch req.GetClass() {
 	case peerv1.Request_READ:
 		defer s.activeReads.Add(-1)

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/callmux"
+	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/router"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -17,7 +19,7 @@ import (
 type Client struct {
 	node    string
 	conn    *grpc.ClientConn
-	batch   *batchClient
+	mux     *callmux.Client
 	calls   peerv1.CallsClient
 	cluster peerv1.ClusterClient
 	check   peerv1.CheckClient
@@ -33,8 +35,9 @@ var _ router.Service = (*Client)(nil)
 
 func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 	direct := failFastConn{conn, live}
+	mux := callmux.NewClient(conn, callmux.ClientConfig{StreamContext: func() context.Context { return live.responsive.Load().ctx }})
 	return &Client{
-		node: node, conn: conn, batch: newBatchClient(peerv1.NewCallsClient(conn)), liveness: live,
+		node: node, conn: conn, mux: mux, liveness: live,
 		calls: peerv1.NewCallsClient(direct), cluster: peerv1.NewClusterClient(direct),
 		cache: peerv1.NewCacheClient(direct), Activity: pb.NewActivityClient(direct),
 		// Consistency checks and backups are expensive to repeat, so their RPCs are not canceled when
@@ -43,24 +46,20 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 	}
 }
 
-// call sends a request, in a batch if it is small. If write is true, a failure after sending is reported
-// as kv.ErrOutcomeUnknown.
+// call sends a request, on a shared stream if possible. If write is true, a failure after sending is
+// reported as kv.ErrOutcomeUnknown.
 func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {
 	if write {
 		req.Timeline, req.SchemaVersion = graph.TimelineFrom(ctx), graph.SchemaVersionFrom(ctx)
 	}
-	pending, err := c.batch.prepare(ctx, req)
-	if err != nil {
-		return nil, fromStatus(c.node, err, write, false)
+	req.Traceparent = calltrace.Inject(ctx)
+	if !c.liveness.unresponsive() {
+		res := new(peerv1.Response)
+		if sent, err := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, req, res); sent || err != nil {
+			return res, fromStatus(c.node, err, write, sent)
+		}
 	}
-	if len(pending.encoded) > maxBatchedRequestBytes {
-		return c.callUnbatched(ctx, write, req)
-	}
-	res, sent, err := c.batch.roundTrip(ctx, c.liveness.responsive.Load().ctx, pending)
-	if err != nil {
-		return nil, fromStatus(c.node, err, write, sent)
-	}
-	return res, decodeError(c.node, res.GetError())
+	return c.callUnbatched(ctx, write, req)
 }
 
 func (c *Client) callUnbatched(ctx context.Context, write bool, req *peerv1.Request) (*peerv1.Response, error) {

@@ -5,7 +5,7 @@
 // it has full access.
 //
 // A Client forwards requests to one node, which serves them from its own replicas or returns a redirect.
-// Small requests share a batch stream, because gRPC's per-call overhead would otherwise dominate their
+// Small requests share a callmux stream, because gRPC's per-call overhead would otherwise dominate their
 // cost. reads.go, writes.go and control.go each contain both sides of one class of requests.
 //
 // # Errors

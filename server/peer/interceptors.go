@@ -67,6 +67,12 @@ func serverInterceptors(node string, log *slog.Logger) []grpc.ServerOption {
 	}
 }
 
+// convertErrors intercepts multiplexed calls. Their target node was checked when the stream opened.
+func convertErrors(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	res, err := handle(ctx, req)
+	return res, toStatus(err)
+}
+
 // recoverPanic, when deferred, converts a panic into an error. The error is not retryable, so that the
 // same request does not cause a panic on every replica.
 func recoverPanic(log *slog.Logger, mayHaveWritten bool, err *error) {

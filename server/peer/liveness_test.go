@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -43,7 +44,7 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	calls := map[string]func() error{
 		"write":          write,
 		"delivery":       func() error { _, err := c.Deliver(ctx, 1, []byte{1}); return err },
-		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*maxBatchedRequestBytes)); return err },
+		"large delivery": func() error { _, err := c.Deliver(ctx, 1, make([]byte, 2*callmux.MaxRequestBytes)); return err },
 		"read":           func() error { _, err := lookupOne(ctx, c); return err },
 		"cache poll": func() error {
 			_, err := c.LastChanges(ctx, graph.ReadOptions{}, 1, make([]graph.Slot, 2), make([]uint64, 2))

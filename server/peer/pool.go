@@ -103,7 +103,7 @@ func DialClient(addr string, dial DialFunc, tlsConfig TLSConfigFunc) (*Client, e
 
 // Close closes the client's connections.
 func (c *Client) Close() error {
-	c.batch.close()
+	c.mux.Close()
 	return errors.Join(c.conn.Close(), c.liveness.close())
 }
 

@@ -17,6 +17,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/protocodec"
 	"github.com/lianadb/liana/kv/shard"
@@ -105,9 +106,11 @@ func (p *Server) Serve(s Services) {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)...)
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
-	peerv1.RegisterCallsServer(p.grpc, &callsServer{
-		local: s.Local, tracer: s.Tracer, log: p.log, stopping: p.stop, maxReads: int64(s.MaxReads),
-	})
+	calls := &callsServer{local: s.Local, tracer: s.Tracer, log: p.log, stopping: p.stop, maxReads: int64(s.MaxReads)}
+	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.stop})
+	peerv1.RegisterCallsServer(p.grpc, calls)
+	peerv1.RegisterCallsServer(mux, calls)
+	pb.RegisterMultiplexerServer(p.grpc, mux)
 	peerv1.RegisterCheckServer(p.grpc, &checkServer{local: s.Local})
 	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
 	peerv1.RegisterCacheServer(p.grpc, &cacheServer{admin: s.Cache})

@@ -72,123 +72,12 @@ func (x Request_Class) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Request_Class.Descriptor instead.
 func (Request_Class) EnumDescriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{2, 0}
-}
-
-type BatchRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Requests []*Request             `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`
-	// The IDs of requests that the caller no longer waits for.
-	Canceled      []uint64 `protobuf:"varint,2,rep,packed,name=canceled,proto3" json:"canceled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BatchRequest) Reset() {
-	*x = BatchRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BatchRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BatchRequest) ProtoMessage() {}
-
-func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
-func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *BatchRequest) GetRequests() []*Request {
-	if x != nil {
-		return x.Requests
-	}
-	return nil
-}
-
-func (x *BatchRequest) GetCanceled() []uint64 {
-	if x != nil {
-		return x.Canceled
-	}
-	return nil
-}
-
-type BatchResponse struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Responses []*Response            `protobuf:"bytes,1,rep,name=responses,proto3" json:"responses,omitempty"`
-	// The node is shutting down. The caller must close its side of the stream. All requests sent
-	// until then get a response.
-	Closing       bool `protobuf:"varint,2,opt,name=closing,proto3" json:"closing,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BatchResponse) Reset() {
-	*x = BatchResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BatchResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BatchResponse) ProtoMessage() {}
-
-func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
-func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *BatchResponse) GetResponses() []*Response {
-	if x != nil {
-		return x.Responses
-	}
-	return nil
-}
-
-func (x *BatchResponse) GetClosing() bool {
-	if x != nil {
-		return x.Closing
-	}
-	return false
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{0, 0}
 }
 
 type Request struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Matches a batched request with its response.
-	Id    uint64        `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Class Request_Class `protobuf:"varint,2,opt,name=class,proto3,enum=peer.v1.Request_Class" json:"class,omitempty"`
-	// The time remaining for a batched request, or 0 for no deadline.
-	TimeoutMicros uint64 `protobuf:"varint,3,opt,name=timeout_micros,json=timeoutMicros,proto3" json:"timeout_micros,omitempty"`
+	Class Request_Class          `protobuf:"varint,2,opt,name=class,proto3,enum=peer.v1.Request_Class" json:"class,omitempty"`
 	// The W3C trace context, or empty if the request is not traced.
 	Traceparent string       `protobuf:"bytes,4,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	Options     *ReadOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
@@ -227,7 +116,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_peer_v1_calls_proto_msgTypes[2]
+	mi := &file_peer_v1_calls_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -239,7 +128,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[2]
+	mi := &file_peer_v1_calls_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -252,14 +141,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *Request) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Request) GetClass() Request_Class {
@@ -267,13 +149,6 @@ func (x *Request) GetClass() Request_Class {
 		return x.Class
 	}
 	return Request_UNSPECIFIED
-}
-
-func (x *Request) GetTimeoutMicros() uint64 {
-	if x != nil {
-		return x.TimeoutMicros
-	}
-	return 0
 }
 
 func (x *Request) GetTraceparent() string {
@@ -648,12 +523,10 @@ func (*Request_GetShardJobs) isRequest_Body() {}
 
 func (*Request_MayLoseData) isRequest_Body() {}
 
-// Response holds either an error or the result field for the request's type. Repeated results are
+// Response holds the result field for the request's type. Repeated results are
 // in the order of the request's items.
 type Response struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Error *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// The consistency token, for requests that return one.
 	Token         string                   `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	Exists        []bool                   `protobuf:"varint,4,rep,packed,name=exists,proto3" json:"exists,omitempty"` // HasEdges
@@ -681,7 +554,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	mi := &file_peer_v1_calls_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -693,7 +566,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[3]
+	mi := &file_peer_v1_calls_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -706,21 +579,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *Response) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *Response) GetError() *Error {
-	if x != nil {
-		return x.Error
-	}
-	return nil
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Response) GetToken() string {
@@ -884,7 +743,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	mi := &file_peer_v1_calls_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -896,7 +755,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[4]
+	mi := &file_peer_v1_calls_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -909,7 +768,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{4}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Error) GetKind() uint32 {
@@ -980,7 +839,7 @@ type ExceededLimit struct {
 
 func (x *ExceededLimit) Reset() {
 	*x = ExceededLimit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	mi := &file_peer_v1_calls_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +851,7 @@ func (x *ExceededLimit) String() string {
 func (*ExceededLimit) ProtoMessage() {}
 
 func (x *ExceededLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[5]
+	mi := &file_peer_v1_calls_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +864,7 @@ func (x *ExceededLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExceededLimit.ProtoReflect.Descriptor instead.
 func (*ExceededLimit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ExceededLimit) GetName() string {
@@ -1041,7 +900,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +912,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[6]
+	mi := &file_peer_v1_calls_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +925,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Quota) GetName() string {
@@ -1111,7 +970,7 @@ type ShardDescriptor struct {
 
 func (x *ShardDescriptor) Reset() {
 	*x = ShardDescriptor{}
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +982,7 @@ func (x *ShardDescriptor) String() string {
 func (*ShardDescriptor) ProtoMessage() {}
 
 func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +995,7 @@ func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardDescriptor.ProtoReflect.Descriptor instead.
 func (*ShardDescriptor) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ShardDescriptor) GetFirst() uint32 {
@@ -1178,7 +1037,7 @@ type StringID struct {
 
 func (x *StringID) Reset() {
 	*x = StringID{}
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1049,7 @@ func (x *StringID) String() string {
 func (*StringID) ProtoMessage() {}
 
 func (x *StringID) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1062,7 @@ func (x *StringID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StringID.ProtoReflect.Descriptor instead.
 func (*StringID) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StringID) GetVertexType() uint32 {
@@ -1237,7 +1096,7 @@ type InternalID struct {
 
 func (x *InternalID) Reset() {
 	*x = InternalID{}
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1249,7 +1108,7 @@ func (x *InternalID) String() string {
 func (*InternalID) ProtoMessage() {}
 
 func (x *InternalID) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1262,7 +1121,7 @@ func (x *InternalID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InternalID.ProtoReflect.Descriptor instead.
 func (*InternalID) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *InternalID) GetVertexType() uint32 {
@@ -1288,7 +1147,7 @@ type StringIDsRequest struct {
 
 func (x *StringIDsRequest) Reset() {
 	*x = StringIDsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1300,7 +1159,7 @@ func (x *StringIDsRequest) String() string {
 func (*StringIDsRequest) ProtoMessage() {}
 
 func (x *StringIDsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1313,7 +1172,7 @@ func (x *StringIDsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StringIDsRequest.ProtoReflect.Descriptor instead.
 func (*StringIDsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StringIDsRequest) GetIds() []*StringID {
@@ -1332,7 +1191,7 @@ type LookupStringsRequest struct {
 
 func (x *LookupStringsRequest) Reset() {
 	*x = LookupStringsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1203,7 @@ func (x *LookupStringsRequest) String() string {
 func (*LookupStringsRequest) ProtoMessage() {}
 
 func (x *LookupStringsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1216,7 @@ func (x *LookupStringsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupStringsRequest.ProtoReflect.Descriptor instead.
 func (*LookupStringsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LookupStringsRequest) GetIds() []*InternalID {
@@ -1379,7 +1238,7 @@ type DictionaryResponse struct {
 
 func (x *DictionaryResponse) Reset() {
 	*x = DictionaryResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1250,7 @@ func (x *DictionaryResponse) String() string {
 func (*DictionaryResponse) ProtoMessage() {}
 
 func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1263,7 @@ func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DictionaryResponse.ProtoReflect.Descriptor instead.
 func (*DictionaryResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DictionaryResponse) GetTimeline() uint64 {
@@ -1438,7 +1297,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1450,7 +1309,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1463,7 +1322,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReadOptions) GetLevel() uint32 {
@@ -1498,7 +1357,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1369,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1382,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Mutation) GetOp() uint32 {
@@ -1600,7 +1459,7 @@ type MutateRequest struct {
 
 func (x *MutateRequest) Reset() {
 	*x = MutateRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1471,7 @@ func (x *MutateRequest) String() string {
 func (*MutateRequest) ProtoMessage() {}
 
 func (x *MutateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1484,7 @@ func (x *MutateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateRequest.ProtoReflect.Descriptor instead.
 func (*MutateRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MutateRequest) GetMutations() []*Mutation {
@@ -1661,7 +1520,7 @@ type MutationResult struct {
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1532,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1545,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MutationResult) GetOutcome() uint32 {
@@ -1729,7 +1588,7 @@ type HasEdgesRequest struct {
 
 func (x *HasEdgesRequest) Reset() {
 	*x = HasEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +1600,7 @@ func (x *HasEdgesRequest) String() string {
 func (*HasEdgesRequest) ProtoMessage() {}
 
 func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +1613,7 @@ func (x *HasEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasEdgesRequest.ProtoReflect.Descriptor instead.
 func (*HasEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HasEdgesRequest) GetType() uint32 {
@@ -1789,7 +1648,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1660,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1673,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Edge) GetPeer() uint64 {
@@ -1850,7 +1709,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +1721,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +1734,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1916,7 +1775,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +1787,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +1800,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1974,7 +1833,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1986,7 +1845,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1999,7 +1858,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LookupRequest) GetSelectors() []uint64 {
@@ -2043,7 +1902,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +1914,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +1927,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LookupResponse) GetFound() []bool {
@@ -2114,7 +1973,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +1985,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +1998,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -2202,7 +2061,7 @@ type EdgePage struct {
 
 func (x *EdgePage) Reset() {
 	*x = EdgePage{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2214,7 +2073,7 @@ func (x *EdgePage) String() string {
 func (*EdgePage) ProtoMessage() {}
 
 func (x *EdgePage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2227,7 +2086,7 @@ func (x *EdgePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
 func (*EdgePage) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *EdgePage) GetEdges() []*Edge {
@@ -2262,7 +2121,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2133,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2146,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Key) GetTime() int64 {
@@ -2321,7 +2180,7 @@ type ListRead struct {
 
 func (x *ListRead) Reset() {
 	*x = ListRead{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2192,7 @@ func (x *ListRead) String() string {
 func (*ListRead) ProtoMessage() {}
 
 func (x *ListRead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2205,7 @@ func (x *ListRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRead.ProtoReflect.Descriptor instead.
 func (*ListRead) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListRead) GetList() *List {
@@ -2407,7 +2266,7 @@ type ReadListsRequest struct {
 
 func (x *ReadListsRequest) Reset() {
 	*x = ReadListsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2278,7 @@ func (x *ReadListsRequest) String() string {
 func (*ReadListsRequest) ProtoMessage() {}
 
 func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2291,7 @@ func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadListsRequest.ProtoReflect.Descriptor instead.
 func (*ReadListsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReadListsRequest) GetReads() []*ListRead {
@@ -2456,7 +2315,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2468,7 +2327,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2481,7 +2340,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListRun) GetPeers() []uint64 {
@@ -2530,7 +2389,7 @@ type FindPeersRequest struct {
 
 func (x *FindPeersRequest) Reset() {
 	*x = FindPeersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2401,7 @@ func (x *FindPeersRequest) String() string {
 func (*FindPeersRequest) ProtoMessage() {}
 
 func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2414,7 @@ func (x *FindPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPeersRequest.ProtoReflect.Descriptor instead.
 func (*FindPeersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FindPeersRequest) GetLists() []*List {
@@ -2583,7 +2442,7 @@ type FoundPeers struct {
 
 func (x *FoundPeers) Reset() {
 	*x = FoundPeers{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2454,7 @@ func (x *FoundPeers) String() string {
 func (*FoundPeers) ProtoMessage() {}
 
 func (x *FoundPeers) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2467,7 @@ func (x *FoundPeers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundPeers.ProtoReflect.Descriptor instead.
 func (*FoundPeers) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FoundPeers) GetAt() []uint32 {
@@ -2638,7 +2497,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2650,7 +2509,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2663,7 +2522,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2703,7 +2562,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2715,7 +2574,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2728,7 +2587,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -2783,7 +2642,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2654,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2667,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2839,7 +2698,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2710,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2723,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -2911,7 +2770,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2923,7 +2782,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2936,7 +2795,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Increment) GetCounter() *Counter {
@@ -2998,7 +2857,7 @@ type IncrementRequest struct {
 
 func (x *IncrementRequest) Reset() {
 	*x = IncrementRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3010,7 +2869,7 @@ func (x *IncrementRequest) String() string {
 func (*IncrementRequest) ProtoMessage() {}
 
 func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3023,7 +2882,7 @@ func (x *IncrementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementRequest.ProtoReflect.Descriptor instead.
 func (*IncrementRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *IncrementRequest) GetIncrements() []*Increment {
@@ -3051,7 +2910,7 @@ type IncrementResult struct {
 
 func (x *IncrementResult) Reset() {
 	*x = IncrementResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3063,7 +2922,7 @@ func (x *IncrementResult) String() string {
 func (*IncrementResult) ProtoMessage() {}
 
 func (x *IncrementResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3076,7 +2935,7 @@ func (x *IncrementResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementResult.ProtoReflect.Descriptor instead.
 func (*IncrementResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *IncrementResult) GetValue() int64 {
@@ -3109,7 +2968,7 @@ type GetCountersRequest struct {
 
 func (x *GetCountersRequest) Reset() {
 	*x = GetCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3121,7 +2980,7 @@ func (x *GetCountersRequest) String() string {
 func (*GetCountersRequest) ProtoMessage() {}
 
 func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3134,7 +2993,7 @@ func (x *GetCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCountersRequest.ProtoReflect.Descriptor instead.
 func (*GetCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetCountersRequest) GetCounters() []*Counter {
@@ -3155,7 +3014,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3026,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3039,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -3216,7 +3075,7 @@ type SetCounterRequest struct {
 
 func (x *SetCounterRequest) Reset() {
 	*x = SetCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3228,7 +3087,7 @@ func (x *SetCounterRequest) String() string {
 func (*SetCounterRequest) ProtoMessage() {}
 
 func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3241,7 +3100,7 @@ func (x *SetCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCounterRequest.ProtoReflect.Descriptor instead.
 func (*SetCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SetCounterRequest) GetCounter() *Counter {
@@ -3282,7 +3141,7 @@ type DeleteCounterRequest struct {
 
 func (x *DeleteCounterRequest) Reset() {
 	*x = DeleteCounterRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3294,7 +3153,7 @@ func (x *DeleteCounterRequest) String() string {
 func (*DeleteCounterRequest) ProtoMessage() {}
 
 func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3307,7 +3166,7 @@ func (x *DeleteCounterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCounterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCounterRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeleteCounterRequest) GetCounter() *Counter {
@@ -3333,7 +3192,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3204,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3217,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -3382,7 +3241,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3253,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3266,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3468,7 +3327,7 @@ type EditResult struct {
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3480,7 +3339,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3493,7 +3352,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3556,7 +3415,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3568,7 +3427,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3581,7 +3440,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3609,7 +3468,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3480,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3493,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3672,7 +3531,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3543,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3556,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3753,7 +3612,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3624,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3637,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3807,7 +3666,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3819,7 +3678,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3832,7 +3691,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3858,7 +3717,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3870,7 +3729,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3883,7 +3742,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3906,7 +3765,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +3777,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +3790,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3973,7 +3832,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +3844,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +3857,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -4026,7 +3885,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +3897,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +3910,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -4086,7 +3945,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +3957,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +3970,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -4140,7 +3999,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4152,7 +4011,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4165,7 +4024,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -4198,7 +4057,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4069,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4223,7 +4082,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4252,7 +4111,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4264,7 +4123,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4277,7 +4136,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4371,7 +4230,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4383,7 +4242,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4396,7 +4255,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4474,7 +4333,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[59]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4486,7 +4345,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[59]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4499,7 +4358,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{59}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4541,7 +4400,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[60]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4553,7 +4412,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[60]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4566,7 +4425,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{60}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4594,17 +4453,9 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"X\n" +
-	"\fBatchRequest\x12,\n" +
-	"\brequests\x18\x01 \x03(\v2\x10.peer.v1.RequestR\brequests\x12\x1a\n" +
-	"\bcanceled\x18\x02 \x03(\x04R\bcanceled\"Z\n" +
-	"\rBatchResponse\x12/\n" +
-	"\tresponses\x18\x01 \x03(\v2\x11.peer.v1.ResponseR\tresponses\x12\x18\n" +
-	"\aclosing\x18\x02 \x01(\bR\aclosing\"\xb0\r\n" +
-	"\aRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
-	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12%\n" +
-	"\x0etimeout_micros\x18\x03 \x01(\x04R\rtimeoutMicros\x12 \n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xf9\f\n" +
+	"\aRequest\x12,\n" +
+	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
 	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\x12.\n" +
 	"\aoptions\x18\x05 \x01(\v2\x14.peer.v1.ReadOptionsR\aoptions\x12\x1a\n" +
 	"\btimeline\x18+ \x01(\x06R\btimeline\x12%\n" +
@@ -4645,10 +4496,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xbe\a\n" +
-	"\bResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
-	"\x05error\x18\x02 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x14\n" +
+	"\x04body\"\x88\a\n" +
+	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06exists\x18\x04 \x03(\bR\x06exists\x12/\n" +
 	"\x06lookup\x18\x05 \x01(\v2\x17.peer.v1.LookupResponseR\x06lookup\x12%\n" +
@@ -4980,9 +4829,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06Length\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x1c\n" +
 	"\tdirection\x18\x02 \x01(\rR\tdirection\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count2p\n" +
-	"\x05Calls\x12:\n" +
-	"\x05Batch\x12\x15.peer.v1.BatchRequest\x1a\x16.peer.v1.BatchResponse(\x010\x01\x12+\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count24\n" +
+	"\x05Calls\x12+\n" +
 	"\x04Call\x12\x10.peer.v1.Request\x1a\x11.peer.v1.ResponseB/Z-github.com/lianadb/liana/proto/peer/v1;peerv1b\x06proto3"
 
 var (
@@ -4998,160 +4846,153 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
-	(*BatchRequest)(nil),            // 1: peer.v1.BatchRequest
-	(*BatchResponse)(nil),           // 2: peer.v1.BatchResponse
-	(*Request)(nil),                 // 3: peer.v1.Request
-	(*Response)(nil),                // 4: peer.v1.Response
-	(*Error)(nil),                   // 5: peer.v1.Error
-	(*ExceededLimit)(nil),           // 6: peer.v1.ExceededLimit
-	(*Quota)(nil),                   // 7: peer.v1.Quota
-	(*ShardDescriptor)(nil),         // 8: peer.v1.ShardDescriptor
-	(*StringID)(nil),                // 9: peer.v1.StringID
-	(*InternalID)(nil),              // 10: peer.v1.InternalID
-	(*StringIDsRequest)(nil),        // 11: peer.v1.StringIDsRequest
-	(*LookupStringsRequest)(nil),    // 12: peer.v1.LookupStringsRequest
-	(*DictionaryResponse)(nil),      // 13: peer.v1.DictionaryResponse
-	(*ReadOptions)(nil),             // 14: peer.v1.ReadOptions
-	(*Mutation)(nil),                // 15: peer.v1.Mutation
-	(*MutateRequest)(nil),           // 16: peer.v1.MutateRequest
-	(*MutationResult)(nil),          // 17: peer.v1.MutationResult
-	(*HasEdgesRequest)(nil),         // 18: peer.v1.HasEdgesRequest
-	(*Edge)(nil),                    // 19: peer.v1.Edge
-	(*List)(nil),                    // 20: peer.v1.List
-	(*Window)(nil),                  // 21: peer.v1.Window
-	(*LookupRequest)(nil),           // 22: peer.v1.LookupRequest
-	(*LookupResponse)(nil),          // 23: peer.v1.LookupResponse
-	(*ListEdgesRequest)(nil),        // 24: peer.v1.ListEdgesRequest
-	(*EdgePage)(nil),                // 25: peer.v1.EdgePage
-	(*Key)(nil),                     // 26: peer.v1.Key
-	(*ListRead)(nil),                // 27: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 28: peer.v1.ReadListsRequest
-	(*ListRun)(nil),                 // 29: peer.v1.ListRun
-	(*FindPeersRequest)(nil),        // 30: peer.v1.FindPeersRequest
-	(*FoundPeers)(nil),              // 31: peer.v1.FoundPeers
-	(*ChangeRowsRequest)(nil),       // 32: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 33: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 34: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 35: peer.v1.Counter
-	(*Increment)(nil),               // 36: peer.v1.Increment
-	(*IncrementRequest)(nil),        // 37: peer.v1.IncrementRequest
-	(*IncrementResult)(nil),         // 38: peer.v1.IncrementResult
-	(*GetCountersRequest)(nil),      // 39: peer.v1.GetCountersRequest
-	(*CounterValue)(nil),            // 40: peer.v1.CounterValue
-	(*SetCounterRequest)(nil),       // 41: peer.v1.SetCounterRequest
-	(*DeleteCounterRequest)(nil),    // 42: peer.v1.DeleteCounterRequest
-	(*EditCountersRequest)(nil),     // 43: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 44: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 45: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 46: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 47: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 48: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 49: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 50: peer.v1.GetVertexStatesResponse
-	(*GetShardJobsRequest)(nil),     // 51: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 52: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 53: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 54: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 55: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 56: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 57: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 58: peer.v1.FillRequest
-	(*Fill)(nil),                    // 59: peer.v1.Fill
-	(*Metric)(nil),                  // 60: peer.v1.Metric
-	(*Length)(nil),                  // 61: peer.v1.Length
-	nil,                             // 62: peer.v1.LookupResponse.PropertiesEntry
+	(*Request)(nil),                 // 1: peer.v1.Request
+	(*Response)(nil),                // 2: peer.v1.Response
+	(*Error)(nil),                   // 3: peer.v1.Error
+	(*ExceededLimit)(nil),           // 4: peer.v1.ExceededLimit
+	(*Quota)(nil),                   // 5: peer.v1.Quota
+	(*ShardDescriptor)(nil),         // 6: peer.v1.ShardDescriptor
+	(*StringID)(nil),                // 7: peer.v1.StringID
+	(*InternalID)(nil),              // 8: peer.v1.InternalID
+	(*StringIDsRequest)(nil),        // 9: peer.v1.StringIDsRequest
+	(*LookupStringsRequest)(nil),    // 10: peer.v1.LookupStringsRequest
+	(*DictionaryResponse)(nil),      // 11: peer.v1.DictionaryResponse
+	(*ReadOptions)(nil),             // 12: peer.v1.ReadOptions
+	(*Mutation)(nil),                // 13: peer.v1.Mutation
+	(*MutateRequest)(nil),           // 14: peer.v1.MutateRequest
+	(*MutationResult)(nil),          // 15: peer.v1.MutationResult
+	(*HasEdgesRequest)(nil),         // 16: peer.v1.HasEdgesRequest
+	(*Edge)(nil),                    // 17: peer.v1.Edge
+	(*List)(nil),                    // 18: peer.v1.List
+	(*Window)(nil),                  // 19: peer.v1.Window
+	(*LookupRequest)(nil),           // 20: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 21: peer.v1.LookupResponse
+	(*ListEdgesRequest)(nil),        // 22: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 23: peer.v1.EdgePage
+	(*Key)(nil),                     // 24: peer.v1.Key
+	(*ListRead)(nil),                // 25: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 26: peer.v1.ReadListsRequest
+	(*ListRun)(nil),                 // 27: peer.v1.ListRun
+	(*FindPeersRequest)(nil),        // 28: peer.v1.FindPeersRequest
+	(*FoundPeers)(nil),              // 29: peer.v1.FoundPeers
+	(*ChangeRowsRequest)(nil),       // 30: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 31: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 32: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 33: peer.v1.Counter
+	(*Increment)(nil),               // 34: peer.v1.Increment
+	(*IncrementRequest)(nil),        // 35: peer.v1.IncrementRequest
+	(*IncrementResult)(nil),         // 36: peer.v1.IncrementResult
+	(*GetCountersRequest)(nil),      // 37: peer.v1.GetCountersRequest
+	(*CounterValue)(nil),            // 38: peer.v1.CounterValue
+	(*SetCounterRequest)(nil),       // 39: peer.v1.SetCounterRequest
+	(*DeleteCounterRequest)(nil),    // 40: peer.v1.DeleteCounterRequest
+	(*EditCountersRequest)(nil),     // 41: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 42: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 43: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 44: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 45: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 46: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 47: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 48: peer.v1.GetVertexStatesResponse
+	(*GetShardJobsRequest)(nil),     // 49: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 50: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 51: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 52: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 53: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 54: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 55: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 56: peer.v1.FillRequest
+	(*Fill)(nil),                    // 57: peer.v1.Fill
+	(*Metric)(nil),                  // 58: peer.v1.Metric
+	(*Length)(nil),                  // 59: peer.v1.Length
+	nil,                             // 60: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
-	3,  // 0: peer.v1.BatchRequest.requests:type_name -> peer.v1.Request
-	4,  // 1: peer.v1.BatchResponse.responses:type_name -> peer.v1.Response
-	0,  // 2: peer.v1.Request.class:type_name -> peer.v1.Request.Class
-	14, // 3: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
-	18, // 4: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
-	22, // 5: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
-	24, // 6: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	28, // 7: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	30, // 8: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
-	39, // 9: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
-	57, // 10: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
-	11, // 11: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
-	12, // 12: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	16, // 13: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	46, // 14: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	37, // 15: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
-	41, // 16: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
-	42, // 17: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
-	43, // 18: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	47, // 19: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	11, // 20: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	32, // 21: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	55, // 22: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	49, // 23: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	51, // 24: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	53, // 25: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
-	5,  // 26: peer.v1.Response.error:type_name -> peer.v1.Error
-	23, // 27: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	25, // 28: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	29, // 29: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	31, // 30: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
-	40, // 31: peer.v1.Response.values:type_name -> peer.v1.CounterValue
-	59, // 32: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	17, // 33: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	38, // 34: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
-	45, // 35: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	48, // 36: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	33, // 37: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	56, // 38: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	50, // 39: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	52, // 40: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	13, // 41: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
-	8,  // 42: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
-	6,  // 43: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
-	9,  // 44: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	10, // 45: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
-	7,  // 46: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	15, // 47: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
-	5,  // 48: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	21, // 49: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	62, // 50: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	20, // 51: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	21, // 52: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	19, // 53: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	20, // 54: peer.v1.ListRead.list:type_name -> peer.v1.List
-	21, // 55: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	26, // 56: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	27, // 57: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	20, // 58: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
-	8,  // 59: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	34, // 60: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	35, // 61: peer.v1.Increment.counter:type_name -> peer.v1.Counter
-	7,  // 62: peer.v1.Increment.quota:type_name -> peer.v1.Quota
-	36, // 63: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
-	5,  // 64: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
-	35, // 65: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
-	35, // 66: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
-	35, // 67: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
-	44, // 68: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	35, // 69: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	40, // 70: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	5,  // 71: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	48, // 72: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	54, // 73: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	8,  // 74: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	58, // 75: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	60, // 76: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	61, // 77: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 78: peer.v1.Calls.Batch:input_type -> peer.v1.BatchRequest
-	3,  // 79: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 80: peer.v1.Calls.Batch:output_type -> peer.v1.BatchResponse
-	4,  // 81: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	80, // [80:82] is the sub-list for method output_type
-	78, // [78:80] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
+	12, // 1: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
+	16, // 2: peer.v1.Request.has_edges:type_name -> peer.v1.HasEdgesRequest
+	20, // 3: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	22, // 4: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	26, // 5: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	28, // 6: peer.v1.Request.find_peers:type_name -> peer.v1.FindPeersRequest
+	37, // 7: peer.v1.Request.get_counters:type_name -> peer.v1.GetCountersRequest
+	55, // 8: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	9,  // 9: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
+	10, // 10: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
+	14, // 11: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	44, // 12: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	35, // 13: peer.v1.Request.increment:type_name -> peer.v1.IncrementRequest
+	39, // 14: peer.v1.Request.set_counter:type_name -> peer.v1.SetCounterRequest
+	40, // 15: peer.v1.Request.delete_counter:type_name -> peer.v1.DeleteCounterRequest
+	41, // 16: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	45, // 17: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	9,  // 18: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	30, // 19: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	53, // 20: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	47, // 21: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	49, // 22: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	51, // 23: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	21, // 24: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	23, // 25: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	27, // 26: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	29, // 27: peer.v1.Response.found:type_name -> peer.v1.FoundPeers
+	38, // 28: peer.v1.Response.values:type_name -> peer.v1.CounterValue
+	57, // 29: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	15, // 30: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	36, // 31: peer.v1.Response.increments:type_name -> peer.v1.IncrementResult
+	43, // 32: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	46, // 33: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	31, // 34: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	54, // 35: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	48, // 36: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	50, // 37: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	11, // 38: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	6,  // 39: peer.v1.Error.owners:type_name -> peer.v1.ShardDescriptor
+	4,  // 40: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
+	7,  // 41: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	8,  // 42: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	5,  // 43: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
+	13, // 44: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	3,  // 45: peer.v1.MutationResult.error:type_name -> peer.v1.Error
+	19, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	60, // 47: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	18, // 48: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	19, // 49: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	17, // 50: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	18, // 51: peer.v1.ListRead.list:type_name -> peer.v1.List
+	19, // 52: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	24, // 53: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	25, // 54: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	18, // 55: peer.v1.FindPeersRequest.lists:type_name -> peer.v1.List
+	6,  // 56: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	32, // 57: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	33, // 58: peer.v1.Increment.counter:type_name -> peer.v1.Counter
+	5,  // 59: peer.v1.Increment.quota:type_name -> peer.v1.Quota
+	34, // 60: peer.v1.IncrementRequest.increments:type_name -> peer.v1.Increment
+	3,  // 61: peer.v1.IncrementResult.error:type_name -> peer.v1.Error
+	33, // 62: peer.v1.GetCountersRequest.counters:type_name -> peer.v1.Counter
+	33, // 63: peer.v1.SetCounterRequest.counter:type_name -> peer.v1.Counter
+	33, // 64: peer.v1.DeleteCounterRequest.counter:type_name -> peer.v1.Counter
+	42, // 65: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	33, // 66: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	38, // 67: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 68: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	46, // 69: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	52, // 70: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	6,  // 71: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	56, // 72: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	58, // 73: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	59, // 74: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 75: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 76: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	76, // [76:77] is the sub-list for method output_type
+	75, // [75:76] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5159,7 +5000,7 @@ func file_peer_v1_calls_proto_init() {
 	if File_peer_v1_calls_proto != nil {
 		return
 	}
-	file_peer_v1_calls_proto_msgTypes[2].OneofWrappers = []any{
+	file_peer_v1_calls_proto_msgTypes[0].OneofWrappers = []any{
 		(*Request_HasEdges)(nil),
 		(*Request_Lookup)(nil),
 		(*Request_ListEdges)(nil),
@@ -5183,14 +5024,14 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[35].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   62,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,8 +19,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Calls_Batch_FullMethodName = "/peer.v1.Calls/Batch"
-	Calls_Call_FullMethodName  = "/peer.v1.Calls/Call"
+	Calls_Call_FullMethodName = "/peer.v1.Calls/Call"
 )
 
 // CallsClient is the client API for Calls service.
@@ -31,9 +30,7 @@ const (
 // peer port. The receiving node uses its own replicas and never forwards a request again. Types and
 // metrics are identified by their numeric schema IDs.
 type CallsClient interface {
-	// Carries many small requests per message. Responses arrive in any order.
-	Batch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[BatchRequest, BatchResponse], error)
-	// Carries one request whose size would delay the others in a batch.
+	// Serves one request. A busy node sends small requests through liana.v1.Multiplexer.
 	Call(ctx context.Context, in *Request, opts ...grpc.CallOption) (*Response, error)
 }
 
@@ -44,19 +41,6 @@ type callsClient struct {
 func NewCallsClient(cc grpc.ClientConnInterface) CallsClient {
 	return &callsClient{cc}
 }
-
-func (c *callsClient) Batch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[BatchRequest, BatchResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Calls_ServiceDesc.Streams[0], Calls_Batch_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[BatchRequest, BatchResponse]{ClientStream: stream}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Calls_BatchClient = grpc.BidiStreamingClient[BatchRequest, BatchResponse]
 
 func (c *callsClient) Call(ctx context.Context, in *Request, opts ...grpc.CallOption) (*Response, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -76,9 +60,7 @@ func (c *callsClient) Call(ctx context.Context, in *Request, opts ...grpc.CallOp
 // peer port. The receiving node uses its own replicas and never forwards a request again. Types and
 // metrics are identified by their numeric schema IDs.
 type CallsServer interface {
-	// Carries many small requests per message. Responses arrive in any order.
-	Batch(grpc.BidiStreamingServer[BatchRequest, BatchResponse]) error
-	// Carries one request whose size would delay the others in a batch.
+	// Serves one request. A busy node sends small requests through liana.v1.Multiplexer.
 	Call(context.Context, *Request) (*Response, error)
 	mustEmbedUnimplementedCallsServer()
 }
@@ -90,9 +72,6 @@ type CallsServer interface {
 // pointer dereference when methods are called.
 type UnimplementedCallsServer struct{}
 
-func (UnimplementedCallsServer) Batch(grpc.BidiStreamingServer[BatchRequest, BatchResponse]) error {
-	return status.Error(codes.Unimplemented, "method Batch not implemented")
-}
 func (UnimplementedCallsServer) Call(context.Context, *Request) (*Response, error) {
 	return nil, status.Error(codes.Unimplemented, "method Call not implemented")
 }
@@ -116,13 +95,6 @@ func RegisterCallsServer(s grpc.ServiceRegistrar, srv CallsServer) {
 	}
 	s.RegisterService(&Calls_ServiceDesc, srv)
 }
-
-func _Calls_Batch_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(CallsServer).Batch(&grpc.GenericServerStream[BatchRequest, BatchResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Calls_BatchServer = grpc.BidiStreamingServer[BatchRequest, BatchResponse]
 
 func _Calls_Call_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(Request)
@@ -154,13 +126,6 @@ var Calls_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Calls_Call_Handler,
 		},
 	},
-	Streams: []grpc.StreamDesc{
-		{
-			StreamName:    "Batch",
-			Handler:       _Calls_Batch_Handler,
-			ServerStreams: true,
-			ClientStreams: true,
-		},
-	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "peer/v1/calls.proto",
 }

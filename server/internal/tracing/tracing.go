@@ -89,12 +89,30 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	return t, nil
 }
 
-// ServerOption returns an option that creates a span for each RPC except health checks.
-func (t *Tracer) ServerOption() grpc.ServerOption {
-	return grpc.StatsHandler(otelgrpc.NewServerHandler(
+// ServerOption returns an option that creates a span for each RPC except health checks and the
+// streams that carry multiplexed calls.
+func (t *Tracer) ServerOption() grpc.ServerOption { return grpc.StatsHandler(t.statsHandler()) }
+
+func (t *Tracer) statsHandler() stats.Handler {
+	return otelgrpc.NewServerHandler(
 		otelgrpc.WithTracerProvider(t.provider), otelgrpc.WithPropagators(t.propagator),
-		otelgrpc.WithFilter(func(info *stats.RPCTagInfo) bool { return info.FullMethodName != "/grpc.health.v1.Health/Check" }),
-	))
+		otelgrpc.WithFilter(func(info *stats.RPCTagInfo) bool {
+			return info.FullMethodName != "/grpc.health.v1.Health/Check" && info.FullMethodName != "/liana.v1.Multiplexer/Multiplex"
+		}),
+	)
+}
+
+// WithSpans wraps an interceptor of multiplexed calls, which gRPC does not see. Each call gets the span
+// that ServerOption creates for a plain call.
+func (t *Tracer) WithSpans(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
+	spans := t.statsHandler()
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		start := time.Now()
+		ctx = spans.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: info.FullMethod})
+		resp, err := next(ctx, req, info, handle)
+		spans.HandleRPC(ctx, &stats.End{BeginTime: start, EndTime: time.Now(), Error: err})
+		return resp, err
+	}
 }
 
 // Start implements calltrace.Tracer.

@@ -1,0 +1,37 @@
+// Package callmux carries concurrent unary gRPC calls on one bidirectional stream. Calls that are
+// ready at the same time share a message, so they also share the cost of headers, goroutines and
+// system calls. No call waits for a timer or for another call's handler.
+//
+// Multiplexing is only an optimization. Either side may decline a call before it starts, for example
+// because no stream is open, a limit is reached or the server is stopping. The caller then makes a
+// plain unary call. Connection errors, authentication errors and back pressure therefore come from
+// gRPC, as they do without this package.
+//
+// A busy [Client] keeps one stream per server and replaces it four times per second. gRPC's load
+// balancer places each new stream, so calls follow changes in the servers' addresses and health. An
+// idle Client has no streams.
+//
+// # Protocol
+//
+// Each message of liana.v1.Multiplexer/Multiplex holds whole records. Integers are little-endian,
+// sizes are in bytes, and unused fields are zero:
+//
+//	kind [1] | call ID [4] | timeout [4] | method size [1] | payload size [4] | method | payload
+//
+// The client sends these kinds:
+//
+//	1 call      Starts a method such as "/liana.v1.Graph/AddEdge". The payload is the request, of at
+//	            most 32 KiB. The timeout is in microseconds, or 0 for none. IDs must not be reused.
+//	2 cancel    Cancels the context of a call.
+//
+// The server starts with ready, sends one of the kinds 4 to 6 per call in any order, and finishes with end:
+//
+//	3 ready     The server has accepted the stream.
+//	4 response  The payload is the response.
+//	5 error     The payload is a google.rpc.Status.
+//	6 declined  The call was not started.
+//	7 end       All calls that have no result yet are declined.
+//
+// If a stream breaks before the end record, the outcome of its remaining calls is unknown. All calls
+// share the metadata of the stream, including its credentials.
+package callmux

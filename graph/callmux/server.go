@@ -1,0 +1,87 @@
+package callmux
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	// maxServerCalls limits the calls in flight on all streams, including those that wait for a client
+	// to read earlier responses.
+	maxServerCalls = 4096
+	// maxStreamAge is when the server drains a stream, so that a client cannot keep idle workers alive.
+	maxStreamAge = 10 * time.Second
+)
+
+// ServerConfig holds the optional settings of a Server.
+type ServerConfig struct {
+	// Accept runs before a request is decoded. If it returns false, the call is declined.
+	Accept func(ctx context.Context, method string) bool
+	// Interceptor wraps each call. The unary interceptors of the gRPC server do not see these calls.
+	Interceptor grpc.UnaryServerInterceptor
+	// Timeout converts the client's timeout to the handler's. For both, 0 means no timeout.
+	Timeout func(requested time.Duration) time.Duration
+	// Stopping is closed to decline new calls. Each stream then ends after its last response.
+	Stopping <-chan struct{}
+}
+
+// Server implements the Multiplexer service. A handler's context has the values of the stream's context.
+type Server struct {
+	pb.UnimplementedMultiplexerServer
+	cfg      ServerConfig
+	methods  map[string]*method
+	inFlight atomic.Int64
+}
+
+type method struct {
+	name    string
+	service any
+	handler grpc.MethodHandler
+}
+
+// NewServer returns a server without methods.
+func NewServer(cfg ServerConfig) *Server { return &Server{cfg: cfg, methods: map[string]*method{}} }
+
+// RegisterService adds the unary methods of a service. It must be called before the first stream opens.
+func (s *Server) RegisterService(desc *grpc.ServiceDesc, service any) {
+	for _, m := range desc.Methods {
+		name := "/" + desc.ServiceName + "/" + m.MethodName
+		s.methods[name] = &method{name, service, m.Handler}
+	}
+}
+
+// Multiplex serves one stream. It returns after the handlers of all its calls have returned.
+func (s *Server) Multiplex(rpc pb.Multiplexer_MultiplexServer) error {
+	if err := rpc.Send(&pb.CallFrame{Records: record{kind: kindReady}.appendTo(nil)}); err != nil {
+		return err
+	}
+	stream := newServerStream(s, rpc)
+	stream.goroutines.Go(stream.sendLoop)
+	// Only returning from this function interrupts Recv, so nothing can wait for this goroutine.
+	go stream.receiveLoop()
+	defer context.AfterFunc(rpc.Context(), func() { stream.drain(rpc.Context().Err()) })()
+	select {
+	case <-stream.ended:
+	case <-s.cfg.Stopping:
+	case <-time.After(maxStreamAge):
+	}
+	stream.drain(nil)
+	stream.goroutines.Wait()
+	stream.mu.Lock()
+	defer stream.mu.Unlock()
+	return stream.err
+}
+
+// reserve counts a new call, unless the server is at its limit.
+func (s *Server) reserve() bool {
+	if s.inFlight.Add(1) > maxServerCalls {
+		s.inFlight.Add(-1)
+		return false
+	}
+	return true
+}

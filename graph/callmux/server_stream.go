@@ -1,0 +1,282 @@
+package callmux
+
+import (
+	"context"
+	"errors"
+	"io"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/graph/protocodec"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	// maxUnsentBytes is the size of the unsent responses at which a stream waits for its client to read.
+	maxUnsentBytes = 256 << 10
+	// maxIdleWorkers limits the goroutines that a stream keeps so that later calls can reuse their stacks.
+	maxIdleWorkers = 128
+)
+
+type serverCall struct {
+	ctx     lazyContext
+	id      uint32
+	method  *method
+	request []byte
+	next    *serverCall // in the queue
+}
+
+// serverStream is the server's side of a stream.
+//
+// Workers take calls from a queue, so calls that do not block run one after another without a goroutine
+// switch. While the queue is not empty, one spare worker is always runnable. It takes over if a handler
+// blocks or another core is free. This is required for progress, because a write can wait for a
+// cross-shard update that arrives later on the same stream.
+type serverStream struct {
+	server     *Server
+	rpc        pb.Multiplexer_MultiplexServer
+	values     context.Context
+	goroutines sync.WaitGroup // sendLoop and the workers
+	ended      chan struct{}  // closed when sendLoop returns
+
+	mu         sync.Mutex
+	calls      map[uint32]*serverCall // queued or running
+	head, tail *serverCall            // the queue
+	runnable   sync.Cond              // wakes idle workers
+	idle       int                    // workers that wait for runnable
+	spare      bool                   // a worker was woken and has not checked the queue yet
+	unsent     []byte                 // encoded records
+	sendable   sync.Cond              // wakes sendLoop
+	writable   sync.Cond              // signals that unsent has room
+	draining   bool                   // new calls are declined
+	finished   bool                   // the end record is encoded
+	err        error                  // why the stream broke
+}
+
+func newServerStream(server *Server, rpc pb.Multiplexer_MultiplexServer) *serverStream {
+	s := &serverStream{
+		server: server, rpc: rpc, values: context.WithoutCancel(rpc.Context()),
+		ended: make(chan struct{}), calls: map[uint32]*serverCall{},
+	}
+	s.runnable.L, s.sendable.L, s.writable.L = &s.mu, &s.mu, &s.mu
+	return s
+}
+
+// drain declines new calls and ends the stream after the remaining ones. If err is not nil, it also
+// cancels those calls.
+func (s *serverStream) drain(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil && s.err == nil {
+		s.err = err
+		for _, call := range s.calls { // any order: the calls are independent
+			call.ctx.cancel()
+		}
+	}
+	s.draining, s.idle = true, 0
+	s.runnable.Broadcast()
+	s.sendable.Signal()
+}
+
+func (s *serverStream) receiveLoop() {
+	var err error
+	for err == nil {
+		var frame *pb.CallFrame
+		if frame, err = s.rpc.Recv(); err == nil {
+			err = s.dispatch(frame.Records)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	s.drain(err)
+}
+
+func (s *serverStream) dispatch(records []byte) (err error) {
+	now := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.wakeSpareLocked()
+	for len(records) > 0 {
+		var r record
+		if r, records, err = cutRecord(records); err != nil {
+			return err
+		}
+		switch call := s.calls[r.id]; {
+		case r.kind == kindCall && call == nil:
+			s.enqueueLocked(r, now)
+		case r.kind != kindCancel:
+			return errMalformed
+		case call != nil:
+			call.ctx.cancel()
+		}
+	}
+	return nil
+}
+
+func (s *serverStream) enqueueLocked(r record, now time.Time) {
+	m := s.server.methods[string(r.method)]
+	if m == nil || s.draining || len(r.payload) > MaxRequestBytes || len(s.calls) >= maxStreamCalls || !s.server.reserve() {
+		s.wakeSpareLocked() // respondLocked may block.
+		s.respondLocked(record{kind: kindDeclined, id: r.id})
+		return
+	}
+	call := &serverCall{ctx: lazyContext{values: s.values}, id: r.id, method: m, request: r.payload}
+	if convert := s.server.cfg.Timeout; convert != nil {
+		r.timeout = convert(r.timeout)
+	}
+	if r.timeout != 0 {
+		call.ctx.deadline = now.Add(r.timeout)
+	}
+	if s.head == nil {
+		s.head = call
+	} else {
+		s.tail.next = call
+	}
+	s.tail, s.calls[r.id] = call, call
+}
+
+// wakeSpareLocked ensures that a worker is about to check the queue, unless the queue is empty.
+func (s *serverStream) wakeSpareLocked() {
+	if s.head == nil || s.spare {
+		return
+	}
+	s.spare = true
+	if s.idle == 0 {
+		s.goroutines.Go(s.work)
+		return
+	}
+	s.idle--
+	s.runnable.Signal()
+}
+
+func (s *serverStream) work() {
+	w := newWorker(&s.server.cfg)
+	s.mu.Lock()
+	for {
+		s.spare = false
+		for s.head != nil {
+			call := s.head
+			s.head, call.next = call.next, nil
+			s.wakeSpareLocked()
+			s.mu.Unlock()
+			response := w.run(call)
+			s.mu.Lock()
+			s.respondLocked(response)
+			delete(s.calls, call.id)
+			s.server.inFlight.Add(-1)
+		}
+		if s.draining || s.idle >= maxIdleWorkers {
+			break
+		}
+		s.idle++
+		s.runnable.Wait()
+	}
+	s.mu.Unlock()
+}
+
+// respondLocked queues a record for sending. It releases the lock while it waits for room.
+func (s *serverStream) respondLocked(r record) {
+	for len(s.unsent) >= maxUnsentBytes {
+		s.writable.Wait()
+	}
+	if !s.finished {
+		s.unsent = r.appendTo(s.unsent)
+		s.sendable.Signal()
+	}
+}
+
+// sendLoop sends frames until the stream is drained. After an error it discards them instead, because an
+// end record that follows a lost response would report a finished call as declined.
+func (s *serverStream) sendLoop() {
+	defer close(s.ended)
+	var frame pb.CallFrame
+	var err error
+	for last := false; !last; {
+		if frame.Records, last = s.nextFrame(frame.Records[:0]); err != nil {
+			continue
+		}
+		if err = s.rpc.Send(&frame); err != nil {
+			s.drain(err)
+		}
+	}
+}
+
+// nextFrame waits for records to send. It takes ownership of the empty buffer.
+func (s *serverStream) nextFrame(empty []byte) (records []byte, last bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(s.unsent) == 0 && (!s.draining || len(s.calls) > 0) {
+		s.sendable.Wait()
+	}
+	if len(s.calls) > 0 {
+		s.mu.Unlock()
+		runtime.Gosched() // Let the runnable workers add their responses to this frame.
+		s.mu.Lock()
+	}
+	records, s.unsent = s.unsent, empty
+	s.writable.Broadcast()
+	if s.finished = s.draining && len(s.calls) == 0; s.finished {
+		records = record{kind: kindEnd}.appendTo(records)
+	}
+	return records, s.finished
+}
+
+// worker holds what one goroutine reuses from call to call.
+type worker struct {
+	cfg               *ServerConfig
+	request, response []byte
+	decode            func(any) error // decodes request
+}
+
+func newWorker(cfg *ServerConfig) *worker {
+	w := &worker{cfg: cfg}
+	w.decode = func(req any) error {
+		err := protocodec.Unmarshal(w.request, req.(proto.Message))
+		w.request = nil // A slow call must not keep its whole frame in memory.
+		if err != nil {
+			return status.Errorf(codes.Internal, "cannot decode the request: %v", err)
+		}
+		return nil
+	}
+	return w
+}
+
+// run calls the handler. The result is valid until the next call of run.
+func (w *worker) run(call *serverCall) record {
+	defer call.ctx.cancel()
+	if w.cfg.Accept != nil && !w.cfg.Accept(&call.ctx, call.method.name) {
+		return record{kind: kindDeclined, id: call.id}
+	}
+	w.request, call.request = call.request, nil
+	response, err := call.method.handler(call.method.service, &call.ctx, w.decode, w.cfg.Interceptor)
+	if err != nil {
+		return errorRecord(call.id, err)
+	}
+	payload, err := protocodec.Append(w.response[:0], response.(proto.Message))
+	if err != nil {
+		return errorRecord(call.id, status.Errorf(codes.Internal, "cannot encode the response: %v", err))
+	}
+	if cap(payload) <= maxReusedBytes {
+		w.response = payload
+	}
+	return record{kind: kindResponse, id: call.id, payload: payload}
+}
+
+// errorRecord converts a handler's error in the same way as gRPC.
+func errorRecord(id uint32, err error) record {
+	st, ok := status.FromError(err)
+	if !ok {
+		st = status.FromContextError(err)
+	}
+	message := st.Proto()
+	message.Message = strings.ToValidUTF8(message.Message, "\uFFFD")
+	payload, _ := proto.Marshal(message) // The client reports a malformed status as an internal error.
+	return record{kind: kindError, id: id, payload: payload}
+}

@@ -1,0 +1,54 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/graph/callmux"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+)
+
+// newMultiplexer returns the service that carries unary calls on streams. These calls use the same
+// handlers, limits and metrics as plain unary calls.
+func (s *Server) newMultiplexer() *callmux.Server {
+	c := s.interceptor
+	cfg := callmux.ServerConfig{
+		Accept: c.acceptMultiplexed, Interceptor: c.serveCall, Timeout: c.handlerTimeout, Stopping: c.stopping.Done(),
+	}
+	if s.tracer != nil {
+		cfg.Interceptor = s.tracer.WithSpans(cfg.Interceptor)
+	}
+	mux := callmux.NewServer(cfg)
+	s.services.Register(sheddingRegistrar{mux, c, &s.attached})
+	return mux
+}
+
+// acceptMultiplexed reports whether the caller that opened a stream may still call method. If not, the
+// client repeats the call without the stream. checkHeaders then authenticates it with the current keys,
+// and reports and audits any denial.
+func (c *interceptor) acceptMultiplexed(ctx context.Context, method string) bool {
+	caller, _ := ctx.Value(callerKey{}).(*auth.Caller)
+	return caller != nil && caller.CheckActive() == nil && caller.Role() >= c.methods.requiredRole(method)
+}
+
+// multiplexedStream intercepts a stream of the Multiplexer service. Unless it is rejected, the stream
+// appears neither in the metrics nor in a key's rate limit, because each of its calls does.
+func (c *interceptor) multiplexedStream(srv any, ss grpc.ServerStream, handle grpc.StreamHandler) error {
+	const method = pb.Multiplexer_Multiplex_FullMethodName
+	ctx, start := ss.Context(), time.Now()
+	c.muxStreams.Add(1)
+	defer c.muxStreams.Add(-1)
+	caller, err := c.authorize(ctx, method)
+	if err == nil {
+		err = c.checkCapacity(method, &c.muxStreams, c.limits.MaxConnections)
+	}
+	if err != nil {
+		err = c.finishCall(ctx, method, start, err)
+		c.auditCall(ctx, method, caller, nil, start, err)
+		return err
+	}
+	return handle(srv, ss)
+}
