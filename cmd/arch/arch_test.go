@@ -203,6 +203,7 @@ var owners = []owner{
 	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
 	{"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},
+	{"github.com/redis/rueidis", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},
 	{"github.com/prometheus/client_golang", []string{"server/..."}, []string{"cmd/lianad/..."}},

@@ -19,6 +19,9 @@ type Comparison struct {
 	Rounds                  int
 	Load                    measure.Load
 	Entries                 []*Entry
+	// Timeline reports each round separately. If there is only one system, its rounds also run
+	// without pauses in between.
+	Timeline bool
 }
 
 // Entry is one system and its workload in a Comparison.
@@ -33,6 +36,7 @@ type Entry struct {
 	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
 	total     measure.Result
+	timeline  []report.Interval
 	serverCPU []float64
 	clientCPU []float64
 }
@@ -91,7 +95,13 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	e.total.Merge(r)
 	h.Progress.Logf("%s · %s · round %d/%d: %s %s/s, p99 %s", c.Name, e.Label, round+1, c.Rounds,
 		report.Number(r.Rate()), c.Unit, report.Micros(measure.Micros(r.All(), 99)))
-	measure.WaitIdle(e.System.PIDs(), IdleTimeout)
+	if c.Timeline {
+		e.timeline = append(e.timeline, report.Interval{End: e.total.Elapsed.Seconds(), Rate: r.Rate(),
+			P99: measure.Micros(r.All(), 99), Resident: measure.UsageOf(e.System.PIDs()...).Resident})
+	}
+	if !c.Timeline || len(c.Entries) > 1 {
+		measure.WaitIdle(e.System.PIDs(), IdleTimeout)
+	}
 	return nil
 }
 
@@ -103,7 +113,7 @@ func (c *Comparison) result() report.Comparison {
 			Ratio:     measure.RatioOf(c.Entries[0].rates, e.rates),
 			ServerCPU: measure.SpreadOf(e.serverCPU).Median, ClientCPU: measure.SpreadOf(e.clientCPU).Median,
 			PositiveShare: e.Pool.positiveShare(), PeakResident: e.System.PeakMemory(),
-			Calls: e.total.Calls, Errors: e.total.Errors, Missed: e.total.Missed,
+			Calls: e.total.Calls, Errors: e.total.Errors, Missed: e.total.Missed, Timeline: e.timeline,
 		}
 		if e.total.FirstError != nil {
 			cell.FirstError = e.total.FirstError.Error()

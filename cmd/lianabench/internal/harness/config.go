@@ -42,7 +42,8 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the lianad binary to start")
 	f.StringVar(&c.Liana.Addr, "liana-addr", "", "measure the running server at this gRPC address instead of starting one")
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default, or 4 in a cluster)")
-	f.IntVar(&c.Liana.Conns, "conns", 4, "number of gRPC connections to each Liana node, shared by all callers")
+	f.IntVar(&c.Liana.Conns, "conns", 0, "number of Go clients per Liana node, shared by all callers (default 1, or 4 for liana-unary)")
+	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", 1024, "memory limit of each Liana node, and size of PostgreSQL's shared_buffers, in MiB")
 	f.StringVar(&c.Liana.API, "api", target.APIMutate, "RPC for batch writes: mutate (MutateEdges) or stream (StreamMutations)")
 	f.BoolVar(&c.Liana.WaitForward, "wait-forward", false,
 		"acknowledge a like once the user's copy is durable, without waiting for the note's copy")

@@ -66,6 +66,15 @@ func Inspect(dir string) (Machine, error) {
 	return m, nil
 }
 
+// FreeDisk returns the number of bytes that are available on the file system that contains dir.
+func FreeDisk(dir string) (uint64, error) {
+	var st syscall.Statfs_t
+	if err := syscall.Statfs(dir, &st); err != nil {
+		return 0, fmt.Errorf("cannot determine the free disk space in %s: %w", dir, err)
+	}
+	return st.Bavail * uint64(st.Bsize), nil
+}
+
 // fileSystem returns the type of the file system that contains dir.
 func fileSystem(dir string) string {
 	var st syscall.Statfs_t

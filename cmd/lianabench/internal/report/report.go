@@ -76,6 +76,16 @@ type Cell struct {
 	Errors        int64   `json:"errors,omitempty"`
 	FirstError    string  `json:"first_error,omitempty"`
 	Missed        int64   `json:"missed,omitempty"`
+	// Timeline shows how a long run developed over time. Short runs omit it.
+	Timeline []Interval `json:"timeline,omitempty"`
+}
+
+// Interval holds the throughput, latency and memory usage during one part of a long run.
+type Interval struct {
+	End      float64 `json:"end_seconds"`
+	Rate     float64 `json:"rate"`
+	P99      float64 `json:"p99_us"`
+	Resident uint64  `json:"resident_bytes"`
 }
 
 // KindLatency is the latency of one kind of operation in a mixed workload.

@@ -105,6 +105,13 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 		}
 	}
 	t.writeTable("  by operation", "  system\toperation\tcalls\tp50\tp99", rows)
+	rows = nil
+	for i := range c.Cells {
+		for _, p := range c.Cells[i].Timeline {
+			rows = append(rows, fmt.Sprintf("  %s\t%.0f s\t%s\t%s\t%s", c.Cells[i].Label, p.End, Number(p.Rate), Micros(p.P99), Bytes(p.Resident)))
+		}
+	}
+	t.writeTable("  over time", "  system\tuntil\t"+c.Unit+"/s\tp99\tmemory", rows)
 }
 
 // errorSummary describes the calls that failed or were scheduled but never started. It returns ""

@@ -22,6 +22,8 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench run --mix feed --rate 5000
   lianabench celebrity --edges 2000000
   lianabench suite --quick
+  lianabench import
+  lianabench scale
   lianabench cluster
   lianabench overload
   lianabench cache
@@ -32,7 +34,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newCelebrityCommand(), newCurveCommand(), newSizeCommand(), newRawCommand(),
-		newSuiteCommand(), newClusterCommand(),
+		newSuiteCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newVertexCommand(), newFriendsCommand(), newCountersCommand(), newCacheCommand(), newWatchCommand(), newOverloadCommand())
 	return root
 }

@@ -47,7 +47,18 @@ Mixes:
   linkbench  the link operations and degree distribution of LinkBench
   celebrity  see "lianabench celebrity --help"
 
-The target liana-uuid is Liana with UUIDs as vertex IDs ("ids: string").
+Targets:
+  liana            Liana through the Go client
+  liana-unary      Liana through plain unary gRPC, as other languages call it
+  liana-stream     Liana with batches sent by the StreamMutations RPC
+  liana-uuid       Liana with UUIDs as vertex IDs
+  liana-64-shards  Liana with 64 shards
+  postgres         PostgreSQL with synchronous commits
+  redis-fsync      Redis with appendfsync always, one connection per caller
+  redis-pipelined  the same through one auto-pipelining client (rueidis)
+  redis            Redis without persistence
+  redis-bitmap     the same with one bitmap per note (requires --ids dense)
+  kvrocks          Apache Kvrocks with synced writes (must be in PATH)
 
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured

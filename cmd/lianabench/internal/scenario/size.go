@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
+	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
@@ -86,7 +87,7 @@ func measureSize(ctx context.Context, h *harness.Harness, name string, c *sizeCo
 				return err
 			}
 		}
-		if err := measureRestart(ctx, h, s, likes, stored+delta); err != nil {
+		if err := measureRestart(ctx, h, s, likes.Next, stored+delta); err != nil {
 			return err
 		}
 	}
@@ -125,6 +126,14 @@ func measureDiskUsage(
 	ctx context.Context, h *harness.Harness, s *harness.System, ids workload.IDs, likes int, rate float64,
 ) error {
 	size := report.Size{Name: ids.String(), Target: s.Name(), Likes: likes, LoadRate: rate, PeakResident: h.RecordPeakMemory(s)}
+	if w, ok := s.Server.(target.WriteMeter); ok {
+		measure.WaitIdle(s.PIDs(), time.Minute) // Include the compactions that the load caused.
+		written, err := w.StopAndCountWrites()
+		if err != nil {
+			return err
+		}
+		h.Record(fmt.Sprintf("%s, %s IDs: written to the device", s.Name(), ids), "bytes per like", float64(written)/float64(max(likes, 1)))
+	}
 	parts, err := s.DiskUsage(ctx)
 	s.StartSampling()
 	if err != nil {
@@ -149,8 +158,8 @@ const restartTimeout = 10 * time.Minute
 
 // measureRestart kills s after an acknowledged write, and measures the time until that write is
 // readable again.
-func measureRestart(ctx context.Context, h *harness.Harness, s *harness.System, likes *workload.Likes, stored int) error {
-	last, err := addNewLike(ctx, h, s, likes)
+func measureRestart(ctx context.Context, h *harness.Harness, s *harness.System, nextLike func() workload.Edge, stored int) error {
+	last, err := addNewLike(ctx, s, nextLike)
 	if err != nil {
 		return err
 	}
@@ -185,14 +194,14 @@ func measureRestart(ctx context.Context, h *harness.Harness, s *harness.System, 
 }
 
 // addNewLike writes a like that did not exist before, and returns it.
-func addNewLike(ctx context.Context, h *harness.Harness, s *harness.System, likes *workload.Likes) (workload.Edge, error) {
+func addNewLike(ctx context.Context, s *harness.System, nextLike func() workload.Edge) (workload.Edge, error) {
 	session, err := s.Session(ctx)
 	if err != nil {
 		return workload.Edge{}, err
 	}
 	defer func() { _ = session.Close() }()
 	for {
-		e := likes.Next()
+		e := nextLike()
 		changed, err := session.AddEdge(ctx, e)
 		if err != nil || changed {
 			return e, err

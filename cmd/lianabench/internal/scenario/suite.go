@@ -64,10 +64,10 @@ func newSuiteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "suite",
 		Short: "Run the main single-node benchmarks",
-		Long: `Measure single and batched writes, a hot note, membership, the feed and
-LinkBench mixes, latency at a fixed rate, lists of up to ten million edges, disk
-usage, memory and restart time. The run takes up to 25 minutes, or about three
-with --quick.`,
+		Long: `Measure single and batched writes, contention on one popular vertex, edge
+existence checks, the feed and LinkBench workloads, latency at a fixed rate,
+lists of up to ten million edges, disk usage, memory and restart time. The run
+takes up to 25 minutes, or about three with --quick.`,
 		Example: `  lianabench suite --quick
   lianabench suite -o json > suite.json`,
 		Args: cobra.NoArgs,

@@ -26,7 +26,7 @@ type capabilities struct {
 func TestRedisConforms(t *testing.T) {
 	testenv.Program(t, "redis-server")
 	for name, f := range map[string]capabilities{"redis-fsync": {lists: true, out: true},
-		"redis": {lists: true, out: true}, "redis-bitmap": {}} {
+		"redis": {lists: true, out: true}, "redis-pipelined": {lists: true, out: true}, "redis-bitmap": {}} {
 		t.Run(name, func(t *testing.T) {
 			s := startServer(t, name, Options{Lists: f.lists})
 			testConformance(t, s, f)
@@ -35,6 +35,13 @@ func TestRedisConforms(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestKvrocksConforms(t *testing.T) {
+	testenv.Program(t, "kvrocks")
+	s := startServer(t, "kvrocks", Options{Lists: true})
+	testConformance(t, s, capabilities{lists: true, out: true})
+	testCrashRecovery(t, s)
 }
 
 func TestPostgresConforms(t *testing.T) {
@@ -292,11 +299,11 @@ func TestDirBytesCountsFilesOnly(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "f"), make([]byte, 100_000), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n, err := dirBytes(dir)
+	n, err := DirBytes(dir)
 	if err != nil || n < 100_000 || n > 200_000 {
-		t.Errorf("dirBytes = %d, %v; want about 100000", n, err)
+		t.Errorf("DirBytes = %d, %v; want about 100000", n, err)
 	}
-	if n, err := dirBytes(filepath.Join(dir, "absent")); n != 0 || err != nil {
-		t.Errorf("dirBytes of a missing directory = %d, %v; want 0, nil", n, err)
+	if n, err := DirBytes(filepath.Join(dir, "absent")); n != 0 || err != nil {
+		t.Errorf("DirBytes of a missing directory = %d, %v; want 0, nil", n, err)
 	}
 }

@@ -32,6 +32,10 @@ type LianaOptions struct {
 	Conns       int    // gRPC connections, shared by all callers
 	API         string // APIMutate or APIStream
 	WaitForward bool   // do not wait for inverse edges
+	// MemoryMiB is the memory limit of a node. Zero selects the lianad default.
+	MemoryMiB int
+	// Unary sends each call as a separate gRPC request instead of multiplexing calls on a stream.
+	Unary bool
 	// Linearizable selects linearizable reads.
 	Linearizable bool
 	// UUIDs makes sessions use UUIDs as vertex IDs. An external server needs a schema with string IDs.
@@ -102,6 +106,9 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		}
 		args = append(args, "--schema", path)
 	}
+	if s.opts.MemoryMiB != 0 {
+		args = append(args, "--memory", fmt.Sprintf("%dMiB", s.opts.MemoryMiB))
+	}
 	args = append(args, s.opts.Args...)
 	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+).*\bpeer=([0-9.:\[\]a-f]+|off).*\bshards=(\d+)`))
 	proc, err := startProcess(s.opts.Binary, args, nil, line)
@@ -134,6 +141,7 @@ func (s *lianaServer) connect() error {
 	for range max(s.opts.Conns, 1) {
 		conn, err := client.Dial(client.Config{
 			Addrs: []string{s.addr}, FailFast: true, DisableRetries: s.opts.DisableRetries, DisableRequestIDs: !s.opts.RequestIDs,
+			DisableMultiplexing: s.opts.Unary,
 		})
 		if err != nil {
 			return fmt.Errorf("connect to %s: %w", s.addr, err)
@@ -163,6 +171,9 @@ func (s *lianaServer) Settings() []string {
 	}
 	settings := []string{topology, fmt.Sprintf("%s; gRPC over %d connections; batches by %s", wait, max(s.opts.Conns, 1),
 		s.opts.API)}
+	if s.opts.Unary {
+		settings = append(settings, "plain unary gRPC")
+	}
 	if s.opts.Linearizable {
 		settings = append(settings, "linearizable reads")
 	}

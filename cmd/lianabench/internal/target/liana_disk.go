@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"syscall"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
@@ -18,6 +19,25 @@ const (
 	localRows = 0xFFF0 // start of the shard-local keys; user data sorts before it
 	changeLog = 'c'
 )
+
+// WriteMeter is implemented by servers that can report how much they wrote to the storage device.
+type WriteMeter interface {
+	// StopAndCountWrites stops the server and returns the number of bytes that it wrote since it
+	// started. Stopping it first ensures that data buffered in memory is counted too.
+	StopAndCountWrites() (uint64, error)
+}
+
+// StopAndCountWrites implements WriteMeter.
+func (s *lianaServer) StopAndCountWrites() (uint64, error) {
+	if s.proc == nil {
+		return 0, errors.New("cannot measure the disk writes of an external server")
+	}
+	if err := s.Stop(); err != nil {
+		return 0, err
+	}
+	const blockBytes = 512
+	return uint64(s.proc.cmd.ProcessState.SysUsage().(*syscall.Rusage).Oublock) * blockBytes, nil
+}
 
 // DiskUsage stops the server, compacts and measures its state store, and restarts the server.
 func (s *lianaServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
@@ -44,7 +64,7 @@ func (s *lianaServer) measureDisk() (parts []DiskPart, err error) {
 	if err != nil {
 		return nil, err
 	}
-	log, err := dirBytes(dir.LogPath())
+	log, err := DirBytes(dir.LogPath())
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +80,7 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	tables := uint64(0)
 	defer func() {
 		err = errors.Join(err, store.Close())
-		if files, sizeErr := dirBytes(path); err == nil {
+		if files, sizeErr := DirBytes(path); err == nil {
 			// Recycled WAL files and metadata do not grow with the data.
 			parts = append(parts, DiskPart{Name: "other Pebble files", Bytes: files - min(tables, files), Excluded: true})
 			err = sizeErr

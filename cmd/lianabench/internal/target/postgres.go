@@ -20,19 +20,20 @@ import (
 )
 
 type postgresServer struct {
-	dir     string // parent of the PostgreSQL data directory
-	lists   bool
-	bin     string // directory of the PostgreSQL binaries
-	version string
-	account *syscall.Credential
-	port    int
-	proc    *process
+	dir      string // parent of the PostgreSQL data directory
+	lists    bool
+	cacheMiB int
+	bin      string // directory of the PostgreSQL binaries
+	version  string
+	account  *syscall.Credential
+	port     int
+	proc     *process
 }
 
-// postgresSettings returns server settings that allow a connection for every benchmark client, keep
-// the working set in memory and sync every commit.
-func postgresSettings() []string {
-	return []string{"fsync=on", "synchronous_commit=on", "shared_buffers=512MB", "max_connections=300",
+// parameters returns server settings that allow a connection for every benchmark client, size the
+// cache and sync every commit.
+func (p *postgresServer) parameters() []string {
+	return []string{"fsync=on", "synchronous_commit=on", fmt.Sprintf("shared_buffers=%dMB", p.cacheMiB), "max_connections=300",
 		"max_wal_size=4GB", "listen_addresses=127.0.0.1", "unix_socket_directories="}
 }
 
@@ -49,7 +50,7 @@ const postgresLists = `
 CREATE INDEX likes_by_user ON likes (user_id, created_at DESC, note_id);
 CREATE INDEX likes_by_note ON likes (note_id, created_at DESC, user_id);`
 
-func startPostgres(ctx context.Context, dir string, lists bool) (Server, error) {
+func startPostgres(ctx context.Context, dir string, lists bool, cacheMiB int) (Server, error) {
 	bin, err := postgresBin()
 	if err != nil {
 		return nil, err
@@ -62,7 +63,7 @@ func startPostgres(ctx context.Context, dir string, lists bool) (Server, error) 
 	if err != nil {
 		return nil, err
 	}
-	p := &postgresServer{dir: dir, lists: lists, bin: bin, account: account, version: strings.TrimSpace(string(version))}
+	p := &postgresServer{dir: dir, lists: lists, cacheMiB: cacheMiB, bin: bin, account: account, version: strings.TrimSpace(string(version))}
 	if err := p.initDataDir(ctx); err != nil {
 		return nil, err
 	}
@@ -127,7 +128,7 @@ func (p *postgresServer) initDataDir(ctx context.Context) error {
 func (p *postgresServer) Restart(ctx context.Context) error {
 	p.port = freeport.Port()
 	args := []string{"-D", p.dataDir(), "-p", strconv.Itoa(p.port)}
-	for _, s := range postgresSettings() {
+	for _, s := range p.parameters() {
 		args = append(args, "-c", s)
 	}
 	var err error
@@ -165,7 +166,7 @@ func (p *postgresServer) Settings() []string {
 	if p.lists {
 		layout += "; time-ordered indexes in both directions"
 	}
-	return []string{p.version, strings.Join(postgresSettings()[:5], ", "), layout}
+	return []string{p.version, strings.Join(p.parameters()[:5], ", "), layout}
 }
 
 func (p *postgresServer) PIDs() []int { return []int{p.proc.pid()} }

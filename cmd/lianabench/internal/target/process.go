@@ -126,8 +126,8 @@ func unprivilegedAccount(names ...string) (*syscall.Credential, error) {
 	return nil, fmt.Errorf("the server cannot run as root, and none of the unprivileged accounts %v exists", names)
 }
 
-// dirBytes returns the disk space allocated to the files under dir.
-func dirBytes(dir string) (uint64, error) {
+// DirBytes returns the disk space allocated to the files under dir.
+func DirBytes(dir string) (uint64, error) {
 	total := uint64(0)
 	err := filepath.Walk(dir, func(_ string, info os.FileInfo, err error) error {
 		if errors.Is(err, os.ErrNotExist) {

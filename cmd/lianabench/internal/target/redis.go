@@ -2,16 +2,20 @@ package target
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+	"github.com/redis/rueidis"
+
 	"github.com/lianadb/liana/server/freeport"
 )
 
@@ -23,6 +27,9 @@ type redisMode struct {
 	fsync  bool // appendfsync always; otherwise no persistence
 	bitmap bool // one bitmap per note (dense IDs only) instead of one set per user
 	lists  bool // also maintain time-ordered sorted sets in both directions
+
+	sharedClient bool // use one auto-pipelining client instead of one connection per session
+	kvrocks      bool // run Apache Kvrocks instead of Redis
 }
 
 type redisServer struct {
@@ -34,6 +41,8 @@ type redisServer struct {
 	addr    string
 	proc    *process
 	script  redisScripts
+	shared  rueidis.Client // opened by the first session if mode.sharedClient is set
+	mu      sync.Mutex     // guards shared
 }
 
 // redisScripts holds the SHA-1 hashes of the loaded scripts.
@@ -42,13 +51,17 @@ type redisScripts struct {
 }
 
 func startRedis(ctx context.Context, name, dir string, mode redisMode) (Server, error) {
-	binary, err := exec.LookPath("redis-server")
+	program := "redis-server"
+	if mode.kvrocks {
+		program = "kvrocks"
+	}
+	binary, err := exec.LookPath(program)
 	if err != nil {
-		return nil, fmt.Errorf("redis-server is not installed: %w", err)
+		return nil, fmt.Errorf("%s is not installed: %w", program, err)
 	}
 	version, err := exec.CommandContext(ctx, binary, "--version").Output()
 	if err != nil {
-		return nil, fmt.Errorf("get the redis-server version: %w", err)
+		return nil, fmt.Errorf("cannot get the version of %s: %w", program, err)
 	}
 	r := &redisServer{name: name, dir: dir, mode: mode, binary: binary, version: firstWords(string(version), 3)}
 	if err := r.Restart(ctx); err != nil {
@@ -64,6 +77,11 @@ func startRedis(ctx context.Context, name, dir string, mode redisMode) (Server, 
 // args returns the server's arguments. Snapshots and AOF rewrites are disabled, because they would
 // disturb measurements.
 func (r *redisServer) args(port int) []string {
+	if r.mode.kvrocks {
+		// With these settings, a script locks only its own keys and commits as one synced batch.
+		return []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir, "--rocksdb.write_options.sync", "yes",
+			"--rocksdb.block_cache_size", "1024", "--lua-strict-key-accessing", "yes", "--txn-context-enabled", "yes"}
+	}
 	args := []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--dir", r.dir,
 		"--save", "", "--auto-aof-rewrite-percentage", "0", "--loglevel", "warning", "--daemonize", "no"}
 	if r.mode.fsync {
@@ -86,7 +104,7 @@ func (r *redisServer) Restart(ctx context.Context) error {
 func (r *redisServer) waitForListener(ctx context.Context) error {
 	return Poll(ctx, 5*time.Millisecond, startTimeout, func(ctx context.Context) error {
 		if r.proc.hasExited() {
-			return backoff.Permanent(fmt.Errorf("redis-server exited: %s", r.proc.out))
+			return backoff.Permanent(fmt.Errorf("%s exited: %s", r.binary, r.proc.out))
 		}
 		c, err := dialRESP(ctx, r.addr)
 		if err != nil {
@@ -118,6 +136,9 @@ func (r *redisServer) Settings() []string {
 	if r.mode.fsync {
 		durability = "appendonly yes, appendfsync always"
 	}
+	if r.mode.kvrocks {
+		durability = "rocksdb.write_options.sync yes"
+	}
 	layout := "per like: one script with SISMEMBER, SADD (user's set) and INCR (note's count)"
 	if r.mode.bitmap {
 		layout = "per like: one script with SETBIT (note's bitmap) and INCR (note's count)"
@@ -125,19 +146,51 @@ func (r *redisServer) Settings() []string {
 	if r.mode.lists {
 		layout += ", plus ZADD in both directions"
 	}
+	if r.mode.sharedClient {
+		layout += "; one auto-pipelining client; lookups by SMISMEMBER"
+	}
 	return []string{r.version, durability, layout}
 }
 
 func (r *redisServer) PIDs() []int { return []int{r.proc.pid()} }
 
 func (r *redisServer) Crash() error {
+	r.closeSharedClient()
 	r.proc.kill()
 	return nil
 }
 
-func (r *redisServer) Stop() error { return r.proc.stop(syscall.SIGTERM, 20*time.Second) }
+func (r *redisServer) Stop() error {
+	r.closeSharedClient()
+	return r.proc.stop(syscall.SIGTERM, 20*time.Second)
+}
+
+func (r *redisServer) closeSharedClient() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.shared != nil {
+		r.shared.Close()
+		r.shared = nil
+	}
+}
+
+func (r *redisServer) sharedSession() (Session, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.shared == nil {
+		client, err := newSharedRedisClient(r.addr)
+		if err != nil {
+			return nil, err
+		}
+		r.shared = client
+	}
+	return &sharedRedisSession{client: r.shared, lists: r.mode.lists, script: r.script}, nil
+}
 
 func (r *redisServer) Session(ctx context.Context) (Session, error) {
+	if r.mode.sharedClient {
+		return r.sharedSession()
+	}
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {
 		return nil, err
@@ -147,6 +200,9 @@ func (r *redisServer) Session(ctx context.Context) (Session, error) {
 
 // DiskUsage rewrites the append-only file and returns its size, or 0 if persistence is disabled.
 func (r *redisServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
+	if r.mode.kvrocks {
+		return nil, errors.New("measuring the disk usage of Kvrocks is not supported")
+	}
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {
 		return nil, err
@@ -157,7 +213,7 @@ func (r *redisServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 			return nil, err
 		}
 	}
-	size, err := dirBytes(filepath.Join(r.dir, "appendonlydir"))
+	size, err := DirBytes(filepath.Join(r.dir, "appendonlydir"))
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,7 +94,10 @@ type Options struct {
 
 // Names returns the system names that Start accepts.
 func Names() []string {
-	return []string{"liana", "liana-stream", "liana-uuid", "redis-fsync", "redis", "redis-bitmap", "postgres"}
+	return []string{
+		"liana", "liana-unary", "liana-stream", "liana-uuid", "liana-64-shards",
+		"postgres", "redis-fsync", "redis-pipelined", "redis", "redis-bitmap", "kvrocks",
+	}
 }
 
 // Start starts the named system with its data in dir, which must exist.
@@ -109,6 +113,16 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 	case "liana-uuid":
 		o.Liana.UUIDs = true
 		s, err = startLiana(ctx, name, dir, o.Liana)
+	case "liana-unary":
+		o.Liana.Unary, o.Liana.Conns = true, cmp.Or(o.Liana.Conns, 4)
+		s, err = startLiana(ctx, name, dir, o.Liana)
+	case "liana-64-shards":
+		o.Liana.Shards = 64
+		s, err = startLiana(ctx, name, dir, o.Liana)
+	case "redis-pipelined":
+		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists, sharedClient: true})
+	case "kvrocks":
+		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists, kvrocks: true})
 	case "redis-fsync":
 		s, err = startRedis(ctx, name, dir, redisMode{fsync: true, lists: o.Lists})
 	case "redis":
@@ -116,7 +130,7 @@ func Start(ctx context.Context, name, dir string, o Options) (Server, error) {
 	case "redis-bitmap":
 		s, err = startRedis(ctx, name, dir, redisMode{bitmap: true})
 	case "postgres":
-		s, err = startPostgres(ctx, dir, o.Lists)
+		s, err = startPostgres(ctx, dir, o.Lists, cmp.Or(o.Liana.MemoryMiB, 512))
 	default:
 		return nil, fmt.Errorf("unknown system %q (allowed: %v)", name, Names())
 	}

@@ -25,25 +25,42 @@ func NewUniformGraph(seed uint64, users, notes, degree int) *Graph {
 }
 
 func newGraph(seed uint64, users, notes int, degree func(*rand.Rand) int) *Graph {
-	rng := rand.New(rand.NewPCG(seed, 0x67726170))
-	popular := NewZipf(notes, storePopularity)
-	g := &Graph{notes: notes, offsets: make([]uint32, 1, users+1)}
-	seen := map[uint32]bool{}
+	b := newGraphBuilder(seed, notes)
 	for range users {
-		// Limit a user's likes to a quarter of all notes. Otherwise, in a small graph, picking distinct
-		// notes at random would take many retries.
-		want := min(degree(rng), max(notes/4, 1))
-		clear(seen)
-		for len(seen) < want {
-			note := uint32(popular.Draw(rng))
-			if !seen[note] {
-				seen[note] = true
-				g.likes = append(g.likes, note)
-			}
-		}
-		g.offsets = append(g.offsets, uint32(len(g.likes)))
+		b.addUser(degree(b.rng))
 	}
-	return g
+	return b.graph
+}
+
+// graphBuilder generates a Graph one user at a time.
+type graphBuilder struct {
+	graph         *Graph
+	rng           *rand.Rand
+	popular       *Zipf
+	lastLiker     []uint32 // for each note, the last user who liked it, counted from 1
+	skipFirstNote bool     // generate no likes of the most popular note
+}
+
+func newGraphBuilder(seed uint64, notes int) *graphBuilder {
+	return &graphBuilder{
+		graph: &Graph{notes: notes, offsets: []uint32{0}}, rng: rand.New(rand.NewPCG(seed, 0x67726170)),
+		popular: NewZipf(notes, storePopularity), lastLiker: make([]uint32, notes),
+	}
+}
+
+// addUser adds a user who likes the given number of distinct notes.
+func (b *graphBuilder) addUser(likes int) {
+	g := b.graph
+	user := uint32(g.Users() + 1)
+	// Limit a user's likes to a quarter of all notes. Otherwise, in a small graph, picking distinct
+	// notes at random would take many retries.
+	for end := len(g.likes) + min(likes, max(g.notes/4, 1)); len(g.likes) < end; {
+		if note := b.popular.Draw(b.rng); b.lastLiker[note] != user && (note > 0 || !b.skipFirstNote) {
+			b.lastLiker[note] = user
+			g.likes = append(g.likes, uint32(note))
+		}
+	}
+	g.offsets = append(g.offsets, uint32(len(g.likes)))
 }
 
 // Users returns the number of users.

@@ -42,9 +42,9 @@ type Star struct {
 	base   int
 }
 
-// starStep is the time between consecutive edges in microseconds. Ten million edges span four
-// months.
-const starStep = 1_000_000
+// starStep is the average time between consecutive edges in microseconds. A list of 100 million
+// edges spans about eight months.
+const starStep = 200_000
 
 // NewStar returns a generator for the edges of one vertex. center is that vertex's zero-based
 // index. Generators for different vertices share no neighbors in their first 2^28 edges.
@@ -63,5 +63,8 @@ func (s Star) Edge(i int) Edge {
 	return e
 }
 
-// Time returns the time of edge i in Unix microseconds.
-func (s Star) Time(i int) int64 { return yearEnd - 365*86400*1_000_000 + int64(i)*starStep }
+// Time returns the time of edge i in Unix microseconds. Times increase with i. They include jitter,
+// because evenly spaced times would compress unrealistically well.
+func (s Star) Time(i int) int64 {
+	return yearEnd - 365*86400*1_000_000 + int64(i)*starStep + int64(scatter62(uint64(i))%starStep)
+}

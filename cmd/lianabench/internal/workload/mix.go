@@ -56,8 +56,7 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	if users < 1 || notes < 2 || users > math.MaxInt32 || notes > math.MaxInt32 {
 		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 2 notes, and fewer than 2^31 of each", name, users, notes)
 	}
-	m := &Mix{Name: name, Users: users, Notes: notes, IDs: ids, Seed: seed,
-		userIDs: ids.Space(users), noteIDs: ids.Space(notes)}
+	m := newMix(name, seed, users, notes, ids)
 	switch name {
 	case "write":
 		m.popular = NewZipf(notes, notePopularity)
@@ -66,17 +65,13 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		m.next = (*Stream).nextHot
 	case "has":
 		m.Graph = NewUniformGraph(seed, users, notes, hasDegree)
-		m.readers = NewZipf(users, linkReadShape)
 		m.next = (*Stream).nextHas
 	case "count":
 		m.Graph = NewUniformGraph(seed, users, notes, hasDegree)
 		m.popular = NewZipf(notes, notePopularity)
 		m.next = (*Stream).nextCount
 	case "feed":
-		m.Graph = NewLinkBenchGraph(seed, users, notes)
-		m.Lists, m.shares, m.batch = true, feedShares(), GeometricCDF(feedBatch())
-		m.popular = NewZipf(notes, notePopularity)
-		m.next = (*Stream).nextFeed
+		m.setFeed(NewLinkBenchGraph(seed, users, notes))
 	case "linkbench":
 		m.Graph = NewLinkBenchGraph(seed, users, notes)
 		m.Lists, m.shares = true, linkBenchShares()
@@ -85,10 +80,21 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 	default:
 		return nil, fmt.Errorf("unknown mix %q (allowed: %v)", name, Names())
 	}
-	if m.shares != nil {
-		m.readers, m.writers = NewZipf(users, linkReadShape), NewZipf(users, linkWriteShape)
-	}
 	return m, nil
+}
+
+func newMix(name string, seed uint64, users, notes int, ids IDs) *Mix {
+	return &Mix{
+		Name: name, Users: users, Notes: notes, IDs: ids, Seed: seed, userIDs: ids.Space(users), noteIDs: ids.Space(notes),
+		readers: NewZipf(users, linkReadShape), writers: NewZipf(users, linkWriteShape),
+	}
+}
+
+// setFeed configures m to generate the "feed" workload on the graph g.
+func (m *Mix) setFeed(g *Graph) {
+	m.Graph, m.Lists, m.shares, m.batch = g, true, feedShares(), GeometricCDF(feedBatch())
+	m.popular = NewZipf(m.Notes, notePopularity)
+	m.next = (*Stream).nextFeed
 }
 
 // Stream generates the operations of one benchmark client. It is not safe for concurrent use.

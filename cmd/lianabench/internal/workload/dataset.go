@@ -1,0 +1,88 @@
+package workload
+
+import (
+	"bufio"
+	"io"
+	"math/rand/v2"
+	"strconv"
+	"time"
+)
+
+// Source generates likes by calling emit for each one. It stops at the first error of emit.
+type Source func(emit func(Edge) error) error
+
+// WriteCSV writes one line per like with the user ID, the note ID and the time in RFC 3339 format.
+func (s Source) WriteCSV(w io.Writer) error {
+	out := bufio.NewWriterSize(w, 1<<16)
+	var line []byte
+	err := s(func(e Edge) error {
+		line = append(strconv.AppendUint(line[:0], e.Src, 10), ',')
+		line = append(strconv.AppendUint(line, e.Dst, 10), ',')
+		line = append(time.UnixMicro(e.Time).UTC().AppendFormat(line, time.RFC3339Nano), '\n')
+		_, err := out.Write(line)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return out.Flush()
+}
+
+// DistinctLikes generates n different likes in time order. It chooses uniformly among n/5 users, and
+// among n/5 notes with a Zipf distribution (exponent 0.9). n must be at least 100.
+func DistinctLikes(seed uint64, n int, ids IDs) Source {
+	return func(emit func(Edge) error) error {
+		rng := rand.New(rand.NewPCG(seed, 0x696d706f))
+		space, popular, clock := ids.Space(n/5), NewZipf(n/5, storePopularity), NewClock(n)
+		seen := make(map[[2]uint32]bool, n)
+		for len(seen) < n {
+			user, note := rng.IntN(n/5), popular.Draw(rng)
+			pair := [2]uint32{uint32(user), uint32(note)}
+			if seen[pair] {
+				continue
+			}
+			seen[pair] = true
+			if err := emit(Edge{Src: space.ID(user), Dst: space.ID(note), Time: clock.Next()}); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// ScaledFeed is the "feed" workload on a data set of a chosen size.
+type ScaledFeed struct {
+	Mix *Mix
+	// Celebrity generates the likes of the note that the workload requests most often. It has
+	// CelebrityLikes likes, each from a user who likes nothing else. If CelebrityLikes is 0, that
+	// note is an ordinary part of Mix.Graph instead.
+	Celebrity      Star
+	CelebrityLikes int
+}
+
+// NewScaledFeed generates a data set with the given total number of likes, of which celebrityLikes
+// are on one note. The others follow the distributions of NewLinkBenchGraph.
+func NewScaledFeed(seed uint64, likes, celebrityLikes int, ids IDs) *ScaledFeed {
+	ordinary := likes - celebrityLikes
+	b := newGraphBuilder(seed, max(ordinary/5, 1_000_000))
+	b.skipFirstNote = celebrityLikes > 0
+	g, degree := b.graph, LinearCDF(linkBenchOutDegree())
+	for g.Edges() < ordinary {
+		b.addUser(min(degree.Draw(b.rng), ordinary-g.Edges()))
+	}
+	m := newMix("feed", seed, g.Users(), g.notes, ids)
+	m.setFeed(g)
+	star := NewStar(true, 0, ids)
+	star.Center = m.noteIDs.ID(0)
+	return &ScaledFeed{Mix: m, Celebrity: star, CelebrityLikes: celebrityLikes}
+}
+
+// Likes calls emit for every like of the data set.
+func (f *ScaledFeed) Likes(emit func(Edge) error) error {
+	for i := range f.CelebrityLikes {
+		if err := emit(f.Celebrity.Edge(i)); err != nil {
+			return err
+		}
+	}
+	return f.Mix.Graph.Load(f.Mix.IDs, emit)
+}
