@@ -73,7 +73,7 @@ func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 		return err
 	}
 	if err := s.truncateForJoin(ctx, replica); err != nil {
-		return fmt.Errorf("shard %v: truncate the log before adding %s: %w", ids.Shard(s.id), replica, err)
+		return fmt.Errorf("shard %v: cannot add replica %s: log truncation failed: %w", ids.Shard(s.id), replica, err)
 	}
 	return s.reconfigure(ctx, "add", replica, func(t time.Duration) raft.Future {
 		return s.raft().AddNonvoter(raft.ServerID(replica), raft.ServerAddress(replica), 0, t)

@@ -2,7 +2,6 @@ package target
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os/exec"
@@ -199,9 +198,11 @@ func (r *redisServer) Session(ctx context.Context) (Session, error) {
 }
 
 // DiskUsage rewrites the append-only file and returns its size, or 0 if persistence is disabled.
+// For Kvrocks, it returns the size of the database directory.
 func (r *redisServer) DiskUsage(ctx context.Context) ([]DiskPart, error) {
 	if r.mode.kvrocks {
-		return nil, errors.New("measuring the disk usage of Kvrocks is not supported")
+		size, err := DirBytes(filepath.Join(r.dir, "db"))
+		return []DiskPart{{Name: "RocksDB files, not compacted", Bytes: size}}, err
 	}
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {
