@@ -195,20 +195,33 @@ func (b *block) propsLen() int {
 	return int(b.read(&b.propEnds, b.n-1))
 }
 
+// searchID returns the index of the first row whose ID is at least id, or b.n if there is none.
+// The rows must be sorted by ID.
+func (b *block) searchID(id uint64) int {
+	col, buf := &b.cols[colID], b.buf
+	width := int(col.width)
+	mask := uint64(1)<<(8*width) - 1
+	lo := 0
+	for n := b.n; n > 0; n /= 2 {
+		var v uint64
+		if off := int(col.off) + (lo+n/2)*width; off+8 <= len(buf) {
+			v = binary.LittleEndian.Uint64(buf[off:off+8]) & mask
+		} else {
+			v = readUint(buf[off : off+width])
+		}
+		// The processor cannot predict this comparison, so it uses arithmetic instead of a branch.
+		_, less := bits.Sub64(col.min+v, id, 0)
+		lo += (n - n/2) & -int(less)
+	}
+	return lo
+}
+
 // lowerBound returns the index of the first row with key >= k, or b.n if there is none.
 func (b *block) lowerBound(o Order, k Key) int {
-	lo, hi := 0, b.n
 	if o == ByID {
-		for lo < hi {
-			mid := int(uint(lo+hi) >> 1)
-			if b.at(colID, mid) < k.ID {
-				lo = mid + 1
-			} else {
-				hi = mid
-			}
-		}
-		return lo
+		return b.searchID(k.ID)
 	}
+	lo, hi := 0, b.n
 	for lo < hi {
 		mid := int(uint(lo+hi) >> 1)
 		if t := int64(b.at(colTime, mid)); t < k.Time || t == k.Time && b.at(colID, mid) < k.ID {

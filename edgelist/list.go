@@ -53,6 +53,20 @@ func CountFromHead(head *Page) (n uint64, ok bool) {
 	return (&List{head: head}).Count(), head.kind == kindPacked || head.kind == kindTree
 }
 
+// DecodeCount returns the edge count in the header of an encoded head page. It does not decode the
+// edges or retain head. It returns ErrCorrupt if head is not a valid head page.
+func DecodeCount(head []byte) (uint64, error) {
+	var p Page
+	if err := p.decode(head); err != nil {
+		return 0, err
+	}
+	n, ok := CountFromHead(&p)
+	if !ok {
+		return 0, corruptf("head page has invalid kind %d", p.kind)
+	}
+	return n, nil
+}
+
 // Version returns the value last passed to Writer.SetVersion.
 func (l *List) Version() uint64 {
 	if t := l.head.tree; t != nil {
@@ -63,8 +77,19 @@ func (l *List) Version() uint64 {
 
 // Has reports whether the list contains an edge to peer.
 func (l *List) Has(peer uint64) (bool, error) {
-	_, ok, err := l.lookup(peer)
-	return ok, err
+	leaf, err := l.findLeaf(ByID, Key{ID: peer})
+	return err == nil && leaf.hasPeer(peer), err
+}
+
+// hasPeer reports whether p, which must be sorted by peer, contains an edge to peer.
+func (p *Page) hasPeer(peer uint64) bool {
+	if len(p.deltas) > 0 {
+		if i := p.deltaBound(ByID, Key{ID: peer}); i < len(p.deltas) && p.deltas[i].id == peer {
+			return !p.deltas[i].has(flagDrop)
+		}
+	}
+	i := p.searchID(peer)
+	return i < p.n && p.block.at(colID, i) == peer
 }
 
 // Get returns the edge to peer and whether it exists. The caller must not modify its properties.

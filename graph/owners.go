@@ -43,9 +43,10 @@ func InitialOwners(shards int) Owners {
 
 // OfSlot returns the descriptor that contains a slot.
 func (o Owners) OfSlot(s Slot) *ShardDescriptor {
-	i, found := slices.BinarySearchFunc(o, s, func(d ShardDescriptor, s Slot) int { return int(d.First) - int(s) })
-	if !found {
-		i--
+	// Slots are random, so this binary search uses a sign mask instead of an unpredictable branch.
+	i := 0
+	for n := len(o); n > 1; n -= n / 2 {
+		i += n / 2 &^ ((int(s) - int(o[i+n/2].First)) >> 31)
 	}
 	return &o[i]
 }

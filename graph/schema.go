@@ -186,6 +186,10 @@ func (s *Schema) EdgeType(name string) (*EdgeTypeDef, bool) {
 
 // EdgeTypeByID finds an edge type by ID.
 func (s *Schema) EdgeTypeByID(id EdgeType) (*EdgeTypeDef, bool) {
+	// IDs are consecutive unless a type was dropped, and indexing is much cheaper than a map lookup.
+	if i := int(id) - 1; i >= 0 && i < len(s.edges) && s.edges[i].ID == id {
+		return s.edges[i], true
+	}
 	d, ok := s.edgeByID[id]
 	return d, ok
 }

@@ -162,7 +162,7 @@ var layers = []layer{
 		"server/internal/backend", "server/internal/diskspace", "server/peer",
 	}},
 	{"server/internal/api", []string{
-		"edgelist", "graph", "graph/dictionary", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
+		"edgelist", "graph", "graph/consistency", "graph/dictionary", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
 		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
 		"server/internal/backend", "server/internal/rpcerr",
 	}},

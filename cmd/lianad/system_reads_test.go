@@ -136,8 +136,21 @@ func (c *systemClient) listEdges() error {
 		if !v.stable(l) {
 			size = onePage
 		}
-		return v.checkList(ctx, d, l, &pb.ListEdgesRequest{Order: order, Window: w, PageSize: size})
+		return v.checkList(ctx, d, l, &pb.ListEdgesRequest{Order: order, Window: w, PageSize: size, AllowPacked: size != 10})
 	})
+}
+
+// unpackEdges moves the packed edges of a response, which may be nil, to resp.Edges.
+func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResponse {
+	p := resp.GetPacked()
+	for i, id := range p.GetPeerIds() {
+		e := &pb.Edge{Src: owner, Type: p.Type, Dst: &pb.Vertex{Type: p.PeerType, Id: pb.FormatID(id)}, Time: p.Times[i]}
+		if p.Incoming {
+			e.Src, e.Dst = e.Dst, e.Src
+		}
+		resp.Edges = append(resp.Edges, e)
+	}
+	return resp
 }
 
 // checkList reads all pages of a list with the options in req, and compares the edges with the model.
@@ -146,7 +159,8 @@ func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *p
 	req.Vertex, req.Type, req.Direction, req.PeerType, req.Consistency = l.vertex().ref(), k.Type, k.Direction, k.PeerType, v.consistency
 	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
 		req.PageToken = page
-		return d.graph.ListEdges(ctx, req)
+		resp, err := d.graph.ListEdges(ctx, req)
+		return unpackEdges(req.Vertex, resp), err
 	})
 	if err != nil {
 		return err

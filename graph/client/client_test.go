@@ -188,3 +188,27 @@ func testMutateChecksSourceType(t *testing.T, s *client.Session) {
 	e.Src.Type = "user"
 	want(t, "false", must(s.HasEdge(t.Context(), e)))
 }
+
+// The server chooses the encoding of each page. The caller must get the same edges either way.
+func TestListEdgesInBothEncodings(t *testing.T) {
+	t.Parallel()
+	srv := lianatest.Start(t, lianatest.WithSchema(`
+vertices: [{name: user}, {name: note}, {name: comment}, {name: tag, ids: string}]
+edges: [{name: like, from: user, to: [note, comment, tag], inverse: liked_by}]`))
+	c, user := newClient(t, client.Config{Addrs: []string{srv.Addr}}), client.V("user", "9")
+	var edges []client.Edge
+	for i, dstType := range []string{"note", "comment", "comment", "tag", "note"} {
+		edges = append(edges, client.Edge{Src: user, Type: "like", Dst: client.V(dstType, fmt.Sprint(i)), Time: time.Unix(int64(i+1), 0).UTC()})
+	}
+	edges[4].Properties = map[string]string{"emoji": "heart"}
+	for _, e := range edges {
+		must(c.AddEdge(t.Context(), e))
+	}
+	for i := range edges {
+		for j := i + 1; j <= len(edges); j++ {
+			page, _, err := c.ListEdges(t.Context(), user.Out("like"), client.Page{Order: client.OldestFirst, Skip: uint64(i), Size: j - i})
+			want(t, fmt.Sprint(edges[i:j]), must(page, err))
+		}
+		want(t, fmt.Sprint(edges[i:i+1]), collect(c.Edges(t.Context(), edges[i].Dst.Out("liked_by"), client.NewestFirst)))
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -34,7 +35,10 @@ func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
 		if e.Type != req.Type || e.Dst.Type != req.DstType || e.Src.Type != edges[0].Src.Type {
 			return nil, fmt.Errorf("liana: %w: edges[%d] must have the same types as edges[0]; use GetVertices to mix types", ErrInvalid, i)
 		}
-		req.SrcIds, req.DstIds = append(req.SrcIds, e.Src.ID), append(req.DstIds, e.Dst.ID)
+	}
+	req.SrcIds, req.DstIds = []string{edges[0].Src.ID}, convert(edges, func(e Edge) string { return e.Dst.ID })
+	if slices.ContainsFunc(edges, func(e Edge) bool { return e.Src != edges[0].Src }) {
+		req.SrcIds = convert(edges, func(e Edge) string { return e.Src.ID })
 	}
 	resp, err := read(ctx, c, c.graph.HasEdges, req, &req.Consistency)
 	return resp.GetExists(), err
@@ -55,8 +59,13 @@ func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([
 		return nil, nil
 	}
 	req := &pb.CountEdgesBatchRequest{
-		Vertices: convert(vertices, Vertex.proto), Window: window(list.Since, list.Until),
-		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.PeerType}.proto()},
+		Window: window(list.Since, list.Until),
+		Lists:  []*pb.ListKind{ListKind{list.Type, list.Incoming, list.PeerType}.proto()},
+	}
+	if slices.ContainsFunc(vertices, func(v Vertex) bool { return v.Type != vertices[0].Type }) {
+		req.Vertices = convert(vertices, Vertex.proto)
+	} else {
+		req.VertexType, req.VertexIds = vertices[0].Type, convert(vertices, func(v Vertex) string { return v.ID })
 	}
 	resp, err := read(ctx, c, c.graph.CountEdgesBatch, req, &req.Consistency)
 	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
@@ -80,10 +89,29 @@ func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []E
 	l := list.proto()
 	req := &pb.ListEdgesRequest{
 		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, PeerType: l.PeerType,
-		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip,
+		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip, AllowPacked: true,
 	}
 	resp, err := read(ctx, c, c.graph.ListEdges, req, &req.Consistency)
-	return convert(resp.GetEdges(), fromEdge), resp.GetNextPageToken(), err
+	packed := resp.GetPacked()
+	if packed == nil {
+		return convert(resp.GetEdges(), fromEdge), resp.GetNextPageToken(), err
+	}
+	if len(packed.Times) != len(packed.PeerIds) {
+		return nil, "", errMalformed
+	}
+	return fromPacked(list.Vertex, packed), resp.GetNextPageToken(), err
+}
+
+func fromPacked(owner Vertex, packed *pb.PackedEdges) []Edge {
+	edges := make([]Edge, len(packed.PeerIds))
+	for i, id := range packed.PeerIds {
+		e := &edges[i]
+		*e = Edge{Src: owner, Type: packed.Type, Dst: Vertex{packed.PeerType, pb.FormatID(id)}, Time: fromMicros(packed.Times[i])}
+		if packed.Incoming {
+			e.Src, e.Dst = e.Dst, e.Src
+		}
+	}
+	return edges
 }
 
 // Edges iterates over a list and fetches pages as needed. An error ends the iteration.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 
 	"github.com/lianadb/liana/kv/wire"
 )
@@ -35,8 +36,8 @@ func (t *Token) Encode() string {
 }
 
 func (t *Token) encode() string {
-	var stack [128]byte
-	b := append(stack[:0], tokenVersion, 0)
+	usualSize := 20 + 6*(len(t.Seen)+len(t.Floors)) + 8*len(t.Pending)
+	b := append(make([]byte, 0, usualSize), tokenVersion, 0)
 	if t.Overflow {
 		b[1] |= tokenOverflow
 	}
@@ -68,7 +69,16 @@ func (t *Token) encode() string {
 // EncodeText appends a CRC-32C to a token's body and returns the result as unpadded base64url.
 func EncodeText(b []byte) string {
 	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
-	return base64.RawURLEncoding.EncodeToString(b)
+	var text [320]byte
+	return string(base64.RawURLEncoding.AppendEncode(text[:0], b))
+}
+
+// Overflowed reports whether text, a result of Token.Encode, has Token.Overflow set. It decodes only
+// the flags and does not validate the token.
+func Overflowed(text string) bool {
+	var head [3]byte
+	_, err := base64.RawURLEncoding.Decode(head[:], []byte(text[:min(len(text), 4)]))
+	return err == nil && head[1]&tokenOverflow != 0
 }
 
 // DecodeText is the inverse of EncodeText. It checks the length of the text, the checksum
@@ -104,7 +114,7 @@ func Parse(text string) (*Token, error) {
 	flags := d.Byte()
 	t := &Token{Timeline: d.Fixed64(), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
-		t.Seen = append(t.Seen, SlotPosition{DecodeSlot(&d), d.Uvarint()})
+		t.Seen = append(slices.Grow(t.Seen, min(n, MaxSlots)), SlotPosition{DecodeSlot(&d), d.Uvarint()})
 	}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), d.Uvarint(), DecodeSlot(&d)})

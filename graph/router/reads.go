@@ -136,6 +136,14 @@ func (r *Router) CountEdges(
 	if err := graph.ValidateWindow(w); err != nil {
 		return "", err
 	}
+	if w.IsAll() && r.leadsAllShards() {
+		inner, step := r.startSpan(ctx, r.cfg.Self)
+		token, err := r.cfg.Local.CountLists(inner, ro, lists, counts)
+		step.End()
+		if !canRetry(err, kindLeaderRead) {
+			return token, err
+		}
+	}
 	schema := r.meta.Schema()
 	qs, results := make([]graph.Lookup, len(lists)), make([]graph.LookupResult, len(lists))
 	for i, l := range lists {

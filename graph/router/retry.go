@@ -53,8 +53,8 @@ func runAttempt(ctx context.Context, kind requestKind, call func(context.Context
 	if kind == kindWrite {
 		return call(ctx)
 	}
-	limited, cancel := context.WithTimeoutCause(ctx, readAttemptTimeout, errSlowRead)
-	defer cancel()
+	limited := &attemptContext{ctx: ctx}
+	defer limited.stop()
 	err := call(limited)
 	if err != nil && ctx.Err() == nil && limited.Err() != nil {
 		return errSlowRead

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/lianadb/liana/edgelist"
@@ -24,6 +25,7 @@ type Reader struct {
 	transport        *replica.Transport
 	tokenWaitTimeout time.Duration
 	maxStaleness     time.Duration
+	txns             sync.Pool // of closed *readTxn
 }
 
 func (r *Reader) errTooStale(id uint32) error {
@@ -79,17 +81,33 @@ type readTxn struct {
 	// shard being read must then first apply all updates that other shards have queued for it.
 	awaitAllInverses bool
 
-	views       []*view.View
-	confirmed   []uint32 // shards whose leadership reachFloor has confirmed
-	releasedErr error    // validation errors of views that were released early
+	views       []heldView
+	viewIndex   *[graph.MaxShards]uint16 // for each shard, 1 + its index in views, or 0
+	confirmed   []uint32                 // shards whose leadership reachFloor has confirmed
+	releasedErr error                    // validation errors of views that were released early
 	observed    graph.Token
+}
+
+// heldView is a view that a readTxn has acquired.
+type heldView struct {
+	*view.View
+	reads uint64 // reads that have not been added to the replica's statistics yet
+}
+
+func (h heldView) release() {
+	h.Publisher().Reads.Add(h.reads)
+	h.Release()
 }
 
 // newReadTxn starts a read that satisfies opts. When continuing a paginated listing, firstPage is
 // the consistency token from its first page; otherwise it is "". The caller must close the result.
 func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage string) (*readTxn, error) {
 	timeline := r.meta.Timeline()
-	tx := &readTxn{reader: r, level: opts.Level, observed: graph.Token{Timeline: timeline}}
+	tx, ok := r.txns.Get().(*readTxn)
+	if !ok {
+		tx = &readTxn{viewIndex: new([graph.MaxShards]uint16)}
+	}
+	tx.reader, tx.level, tx.observed.Timeline = r, opts.Level, timeline
 	for _, text := range [...]string{opts.Token, firstPage} {
 		t, err := graph.ParseToken(text)
 		if err != nil {
@@ -111,10 +129,16 @@ func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage string) (*readTxn,
 	return tx, nil
 }
 
+// close releases the views of tx and recycles it. It must be called only once.
 func (tx *readTxn) close() {
 	for _, v := range tx.views {
-		v.Release()
+		tx.viewIndex[v.Shard] = 0
+		v.release()
 	}
+	clear(tx.views)
+	r := tx.reader
+	*tx = readTxn{views: tx.views[:0], viewIndex: tx.viewIndex, observed: graph.Token{Seen: tx.observed.Seen[:0]}}
+	r.txns.Put(tx)
 }
 
 // finish returns the consistency token of the read. It fails if a replica's state was replaced
@@ -126,6 +150,9 @@ func (tx *readTxn) finish() (string, error) {
 	}
 	if err != nil {
 		return "", err
+	}
+	if tx.observed.Overflow { // The flag is stricter than any position.
+		tx.observed.Seen = tx.observed.Seen[:0]
 	}
 	return tx.observed.Encode(), nil
 }
@@ -144,8 +171,10 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot) (*view.View, e
 				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, graph.ErrNotFresh)
 			}
 			r.replicas.Activity().AddRead(slot)
-			v.Publisher().Reads.Add(1)
-			tx.observed.Observe(slot, r.replicas.LastChange(id, slot))
+			tx.views[tx.viewIndex[id]-1].reads++
+			if !tx.observed.Overflow {
+				tx.observed.Observe(slot, v.Publisher().LastChange(slot))
+			}
 			return v, nil
 		}
 		// The shard may know of a split that this node's metadata lacks. Update the metadata and look
@@ -159,6 +188,10 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot) (*view.View, e
 
 // shardView returns a view of a shard that is fresh enough to read slot. It reuses a view held by tx if possible.
 func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*view.View, error) {
+	// Without a token, a view that was fresh enough for one slot is fresh enough for all of them.
+	if v := tx.heldView(id); v != nil && len(tx.tokens) == 0 && v.Position >= tx.minPos && v.Publisher().Readable(slot) {
+		return v, nil
+	}
 	r := tx.reader
 	rep, err := r.replicas.Lookup(id)
 	if err != nil {
@@ -191,13 +224,14 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	if v == nil || v.Position < required.Pos || len(required.Incoming) > 0 {
 		tx.releaseView(id)
 		timeout := r.tokenWaitTimeout
-		if group != nil && !group.HasLeader() {
+		if mayWait := required.Pos > 0 || len(required.Incoming) > 0; mayWait && group != nil && !group.HasLeader() {
 			timeout = 0 // The replica cannot catch up, so the router should try another one.
 		}
 		if v, err = rep.Views.AcquireAt(ctx, timeout, required); err != nil {
 			return nil, err
 		}
-		tx.views = append(tx.views, v)
+		tx.views = append(tx.views, heldView{View: v})
+		tx.viewIndex[id] = uint16(len(tx.views))
 	}
 	return v, nil
 }
@@ -225,23 +259,22 @@ func (tx *readTxn) reachFloor(ctx context.Context, rep *replica.Replica, slot gr
 }
 
 func (tx *readTxn) heldView(id uint32) *view.View {
-	for _, v := range tx.views {
-		if v.Shard == id {
-			return v
-		}
+	if id >= graph.MaxShards || tx.viewIndex[id] == 0 {
+		return nil
 	}
-	return nil
+	return tx.views[tx.viewIndex[id]-1].View
 }
 
 func (tx *readTxn) releaseView(id uint32) {
-	tx.views = slices.DeleteFunc(tx.views, func(v *view.View) bool {
-		if v.Shard != id {
-			return false
-		}
-		tx.releasedErr = errors.Join(tx.releasedErr, v.Validate())
-		v.Release()
-		return true
-	})
+	at := tx.viewIndex[id]
+	if at == 0 {
+		return
+	}
+	v, last := tx.views[at-1], len(tx.views)-1
+	tx.views[at-1], tx.viewIndex[tx.views[last].Shard] = tx.views[last], at
+	tx.views, tx.viewIndex[id] = slices.Delete(tx.views, last, last+1), 0
+	tx.releasedErr = errors.Join(tx.releasedErr, v.Validate())
+	v.release()
 }
 
 // requiredFreshness returns what the shard must have applied before a read of slot satisfies the tokens of

@@ -13,7 +13,10 @@ func (r *Reader) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 	if err := graph.ValidateFills(requests); err != nil {
 		return err
 	}
-	tx := &readTxn{reader: r, level: graph.AtLeastAsFresh, observed: graph.Token{Timeline: r.meta.Timeline()}}
+	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, "")
+	if err != nil {
+		return err
+	}
 	defer tx.close()
 	return tx.readFills(ctx, requests, fills)
 }

@@ -30,6 +30,29 @@ func (r *Reader) Lookup(
 	return tx.finish()
 }
 
+// CountLists sets counts[i] to the length of lists[i].
+func (r *Reader) CountLists(ctx context.Context, opts graph.ReadOptions, lists []graph.ListKey, counts []uint64) (string, error) {
+	tx, err := r.newReadTxn(opts, "")
+	if err != nil {
+		return "", err
+	}
+	defer tx.close()
+	schema := r.meta.Schema()
+	for i, key := range lists {
+		if key, err = resolveList(schema, key); err != nil {
+			return "", err
+		}
+		v, err := tx.slotView(ctx, graph.SlotOf(key.Vertex))
+		if err != nil {
+			return "", err
+		}
+		if counts[i], err = v.Count(key); err != nil {
+			return "", err
+		}
+	}
+	return tx.finish()
+}
+
 // lookupBatch holds the state of one Lookup call.
 type lookupBatch struct {
 	tx     *readTxn

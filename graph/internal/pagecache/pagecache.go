@@ -1,4 +1,4 @@
-// Package pagecache caches decoded edge list pages for the shards of a node.
+// Package pagecache caches the pages and the lengths of edge lists for the shards of a node.
 //
 // A reader must not see a page that is newer than its snapshot. Each shard therefore gives every batch that
 // it writes a number, called a generation, and each cache entry records the generation at which its page
@@ -7,38 +7,47 @@
 //
 // When a replica opens or its state is replaced, it switches to an unused range of generations,
 // called an epoch. That invalidates its entries without affecting other shards.
+//
+// # Pages
+//
+// Most lists have only a few edges, and a decoded page would be ten times their size. The cache
+// therefore stores small lists in encoded form, in memory that has no pointers.
+//
+// # Counts
+//
+// The lengths of lists are cached separately, at about 17 bytes each. They may use up to half of
+// the memory, and pages use the remainder.
+//
+// Scanning a row is much cheaper than looking it up. Each miss therefore also scans the next few
+// rows of its slot, until all counts of that slot, edge type and direction are cached. Writes keep
+// them current. From then on no count misses, not even that of a list that does not exist. If a
+// slot's counts outgrow its share of memory, scanning stops and the slot keeps recently read counts.
 package pagecache
 
 import (
-	"sync"
+	"math/rand/v2"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
-// Cache holds decoded pages for all shards of a node. It is safe for concurrent use.
+// Cache holds pages and counts for all shards of a node. It is safe for concurrent use.
 type Cache struct {
-	parts  [numPartitions]partition
-	epochs atomic.Uint64
-	hits   atomic.Uint64
-	misses atomic.Uint64
+	limit      int    // bytes of pages and counts
+	slotLimit  int    // bytes of counts per slot
+	seed       uint64 // keeps clients from choosing IDs with equal hashes
+	epochs     atomic.Uint64
+	countBytes atomic.Int64
+	// A partition's lock is acquired before a slot's lock.
+	parts *[numPartitions]partition
+	slots *[graph.NumSlots]slotCounts
 }
 
 const (
 	numPartitions = 64
-	epochShift    = 40  // the low bits of a generation count batches, and the high bits are the epoch
-	entryOverhead = 112 // bytes of map slot, key and entry
+	epochShift    = 40 // the low bits of a generation count batches, and the high bits are the epoch
 )
-
-// partition approximates an LRU cache with two maps, young and old. A hit in the old map moves the entry to
-// the young map. When the young map reaches half of the partition's memory budget, it replaces the old map.
-type partition struct {
-	mu         sync.RWMutex
-	young, old map[Key]cacheEntry
-	size       int // bytes in young
-	limit      int // maximum size
-}
 
 // Key identifies a page. It is packed into three words because they hash faster than a padded
 // struct.
@@ -46,20 +55,18 @@ type Key struct {
 	id, kind, page uint64
 }
 
-type cacheEntry struct {
-	page       *edgelist.Page // nil if the page is known not to exist
-	generation uint64
+func (k Key) isHead() bool { return k.page == 0 }
+
+func (k Key) vertex() graph.Vertex {
+	return graph.Vertex{Type: graph.VertexType(k.kind >> 32), ID: k.id}
 }
 
 // New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
-	c := &Cache{}
-	for i := range c.parts {
-		p := &c.parts[i]
-		p.limit = max(bytes/numPartitions/2, 1)
-		p.young, p.old = map[Key]cacheEntry{}, map[Key]cacheEntry{}
+	return &Cache{
+		limit: bytes, slotLimit: max(bytes/2/graph.NumSlots, minSlotBytes), seed: rand.Uint64(),
+		parts: new([numPartitions]partition), slots: new([graph.NumSlots]slotCounts),
 	}
-	return c
 }
 
 // NewEpoch reserves an unused range of generation numbers, called an epoch, and returns its first number.
@@ -77,120 +84,86 @@ func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 	}
 }
 
-func (c *Cache) part(k Key) *partition {
-	return &c.parts[graph.Mix64(k.id+k.kind*0x9E3779B97F4A7C15+k.page)%numPartitions]
+// visible reports whether a reader may use an entry, given the generations of both.
+func visible(entry, reader uint64) bool { return entry <= reader && SameEpoch(entry, reader) }
+
+func (c *Cache) lockPartition(k Key) (p *partition, hash uint32) {
+	h := graph.Mix64(graph.Mix64(k.id^c.seed) + k.kind*0x9E3779B97F4A7C15 + k.page)
+	p = &c.parts[h%numPartitions]
+	p.mu.Lock()
+	return p, uint32(h >> 32)
+}
+
+func (c *Cache) partitionLimit() int {
+	return max(c.limit-int(c.countBytes.Load()), c.limit/2) / numPartitions
 }
 
 // Get returns a page for a reader whose snapshot has the given generation number. It returns (nil,
 // false) on a miss and (nil, true) if the page is known not to exist.
 func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) {
-	p := c.part(k)
-	p.mu.RLock()
-	e, ok := p.young[k]
-	if !ok {
-		if e, ok = p.old[k]; ok {
-			p.mu.RUnlock()
-			e, ok = p.promote(k)
-			p.mu.RLock()
-		}
+	// Allocating can block on the garbage collector, so the page is decoded after unlocking.
+	var buf [maxEncoded]byte
+	n := 0
+	p, hash := c.lockPartition(k)
+	if e, ok := p.get(k, hash, c.partitionLimit()); ok && visible(e.generation, generation) {
+		page, n, known = e.page, copy(buf[:], e.encoded), true
+	} else {
+		known = k.isHead() && c.isAbsent(k, generation)
 	}
-	p.mu.RUnlock()
-	if !ok || e.generation > generation || !SameEpoch(e.generation, generation) {
-		c.misses.Add(1)
-		return nil, false
+	if known {
+		p.hits++
+	} else {
+		p.misses++
 	}
-	c.hits.Add(1)
-	return e.page, true
-}
-
-func (p *partition) promote(k Key) (cacheEntry, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	e, ok := p.old[k]
-	if !ok {
-		e, ok = p.young[k]
-		return e, ok
+	p.mu.Unlock()
+	if n == 0 {
+		return page, known
 	}
-	p.put(k, e)
-	return e, true
-}
-
-// put stores e; p.mu is held.
-func (p *partition) put(k Key, e cacheEntry) {
-	if previous, ok := p.young[k]; ok {
-		p.size -= entrySize(previous)
-	}
-	delete(p.old, k)
-	p.young[k] = e
-	p.size += entrySize(e)
-	if p.size > p.limit {
-		p.old, p.young, p.size = p.young, make(map[Key]cacheEntry, len(p.young)), 0
-	}
-}
-
-func entrySize(e cacheEntry) int {
-	if e.page == nil {
-		return entryOverhead
-	}
-	return entryOverhead + e.page.MemSize()
+	page, err := edgelist.DecodePage(append(make([]byte, 0, n), buf[:n]...))
+	return page, err == nil
 }
 
 // Fill caches a page that was read from the snapshot with the given generation number. It does
 // nothing if the shard has written a newer generation since, because the page may then be stale.
 func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
-	p := c.part(k)
-	p.mu.Lock()
+	p, hash := c.lockPartition(k)
 	defer p.mu.Unlock()
-	if latest.Load() != generation {
-		return
+	if latest.Load() == generation {
+		p.putPage(k, hash, page, generation, c.partitionLimit())
 	}
-	p.put(k, cacheEntry{page: page, generation: generation})
 }
 
 // Replace caches a page that was written at the given generation. Only the shard's state machine calls it.
 func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
-	p := c.part(k)
-	p.mu.Lock()
-	p.put(k, cacheEntry{page: page, generation: generation})
+	p, hash := c.lockPartition(k)
+	p.putPage(k, hash, page, generation, c.partitionLimit())
 	p.mu.Unlock()
+	if k.isHead() {
+		c.replaceCount(k, page, generation)
+	}
 }
 
 // Drop evicts a page. It is used when a page was changed without being read, so its new content is unknown.
 func (c *Cache) Drop(k Key) {
-	p := c.part(k)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if previous, ok := p.young[k]; ok {
-		p.size -= entrySize(previous)
-		delete(p.young, k)
+	p, hash := c.lockPartition(k)
+	p.young.remove(hash)
+	p.old.remove(hash)
+	p.mu.Unlock()
+	if k.isHead() {
+		c.dropCount(k)
 	}
-	delete(p.old, k)
 }
 
 // Contains reports whether the page has a cache entry whose generation is in the same epoch as the
 // given one. See SameEpoch.
 func (c *Cache) Contains(k Key, generation uint64) bool {
-	p := c.part(k)
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	e, ok := p.young[k]
+	p, hash := c.lockPartition(k)
+	defer p.mu.Unlock()
+	e, ok := p.young.get(k, hash)
 	if !ok {
-		e, ok = p.old[k]
+		e, ok = p.old.get(k, hash)
 	}
 	return ok && SameEpoch(e.generation, generation)
-}
-
-func (c *Cache) bytes() (n int) {
-	for i := range c.parts {
-		p := &c.parts[i]
-		p.mu.RLock()
-		n += p.size
-		for _, e := range p.old {
-			n += entrySize(e)
-		}
-		p.mu.RUnlock()
-	}
-	return n
 }
 
 // CacheStats holds the size and hit counts of a Cache.
@@ -199,7 +172,23 @@ type CacheStats struct {
 	Hits, Misses uint64
 }
 
-// Stats returns the size and the hit counts of the cache.
+// Stats returns the size and the hit counts of the cache. Misses of Count are not included,
+// because its caller then looks up the head page.
 func (c *Cache) Stats() CacheStats {
-	return CacheStats{Bytes: c.bytes(), Hits: c.hits.Load(), Misses: c.misses.Load()}
+	stats := CacheStats{Bytes: int(c.countBytes.Load())}
+	for i := range c.parts {
+		p := &c.parts[i]
+		p.mu.Lock()
+		stats.Bytes += p.young.size + p.old.size
+		stats.Hits += p.hits
+		stats.Misses += p.misses
+		p.mu.Unlock()
+	}
+	for i := range c.slots {
+		s := &c.slots[i]
+		s.mu.Lock()
+		stats.Hits += s.hits
+		s.mu.Unlock()
+	}
+	return stats
 }

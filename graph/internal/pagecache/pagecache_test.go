@@ -1,6 +1,9 @@
 package pagecache
 
-import "testing"
+import (
+	"sync/atomic"
+	"testing"
+)
 
 // A new epoch hides the cached pages of one shard and does not affect other shards.
 func TestEpochsIsolatePages(t *testing.T) {
@@ -28,5 +31,41 @@ func TestEpochsIsolatePages(t *testing.T) {
 	}
 	if c.Contains(k, next) || !c.Contains(l, other) {
 		t.Error("Contains must be true only in the page's own epoch")
+	}
+}
+
+// A write that starts during a scan may have added a list that the scan did not see.
+func TestOutdatedScanIsIgnored(t *testing.T) {
+	c, added := New(1<<30), Key{id: 1}
+	var latest atomic.Uint64
+	from, _ := c.FillCount(added, 0, 0, &latest)
+	latest.Add(1)
+	c.Drop(added)
+	c.FillScan(added, from, 100, []VertexCount{{ID: 1}}, 0, &latest)
+	if n, known := c.Count(added, 1); known {
+		t.Errorf("Count returned the outdated count %d", n)
+	}
+	c.FillCount(added, 1<<32+5, 1, &latest)
+	if n, known := c.Count(added, 1); known {
+		t.Errorf("Count returned the truncated count %d", n)
+	}
+}
+
+func TestPagesAndCountsShareTheMemoryLimit(t *testing.T) {
+	const limit = 4 << 20
+	c, hot := New(limit), Key{id: 1 << 40}
+	var latest atomic.Uint64
+	c.Fill(hot, nil, 0, &latest)
+	for id := range uint64(90_000) {
+		c.Fill(Key{id: id}, nil, 0, &latest)
+		if _, known := c.Get(hot, 0); !known {
+			t.Fatal("a page that is in use was evicted")
+		}
+	}
+	for id := range uint64(200_000) {
+		c.FillCount(Key{id: id}, 1, 0, &latest)
+	}
+	if n := c.Stats().Bytes; n > limit*101/100 || n < limit/4 {
+		t.Errorf("the cache holds %d bytes, limit is %d", n, limit)
 	}
 }

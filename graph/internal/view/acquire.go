@@ -90,11 +90,14 @@ func (p *Publisher) BlockReadsFrom(at graph.Slot) {
 	}
 }
 
+// Readable reports whether reads of a slot are not blocked.
+func (p *Publisher) Readable(slot graph.Slot) bool { return uint32(slot) < p.blockedFrom.Load() }
+
 // WaitReadable waits until reads of a slot are not blocked.
 func (p *Publisher) WaitReadable(ctx context.Context, slot graph.Slot) error {
-	for uint32(slot) >= p.blockedFrom.Load() {
+	for !p.Readable(slot) {
 		changed := p.changed.Changed()
-		if uint32(slot) < p.blockedFrom.Load() {
+		if p.Readable(slot) {
 			break
 		}
 		select {

@@ -68,11 +68,11 @@ func (v *View) Counts(x graph.Vertex) (out []graph.ListCount, err error) {
 			if l.Vertex != x || d.Symmetric && i > 0 {
 				continue
 			}
-			list, err := v.List(l)
+			n, err := v.Count(l)
 			if err != nil {
 				return nil, err
 			}
-			out = append(out, graph.ListCount{List: l, Count: list.Count()})
+			out = append(out, graph.ListCount{List: l, Count: n})
 		}
 	}
 	return out, nil

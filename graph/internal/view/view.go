@@ -91,7 +91,7 @@ func (v *View) Validate() error {
 // List opens an edge list. It is valid until the view is released.
 func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	if v.Schema.EdgeTypeDropped(l.Type) {
-		return nil, graph.Invalidf("type", "an edge type declared in the schema", "the edge type has been dropped")
+		return nil, errTypeDropped()
 	}
 	p := v.publisher
 	list, err := edgelist.Open(&pageSource{key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})
@@ -102,19 +102,18 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	return list, nil
 }
 
-// Count returns the length of a list. Unlike List, it does not allocate if the head page is cached.
+// Count returns the length of a list. Unlike List, it does not load the list into the page cache.
 func (v *View) Count(l graph.ListKey) (uint64, error) {
-	if head, known := v.publisher.cache.Get(pagecache.MakeKey(&l, edgelist.PageID{}), v.generation); known {
-		if n, ok := edgelist.CountFromHead(head); ok {
-			v.publisher.activity.longest.observe(l, n)
-			return n, nil
-		}
+	if v.Schema.EdgeTypeDropped(l.Type) {
+		return 0, errTypeDropped()
 	}
-	list, err := v.List(l)
-	if err != nil {
-		return 0, err
-	}
-	return list.Count(), nil
+	n, err := v.storedCount(l)
+	v.publisher.activity.longest.observe(l, n)
+	return n, err
+}
+
+func errTypeDropped() error {
+	return graph.Invalidf("type", "an edge type declared in the schema", "the edge type has been dropped")
 }
 
 // ListError annotates an error from reading list l and reports corruption to Publisher.Fail. If the

@@ -2085,7 +2085,10 @@ type ListEdgesRequest struct {
 	Window      *Window      `protobuf:"bytes,8,opt,name=window,proto3" json:"window,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,9,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	PeerType      string `protobuf:"bytes,10,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	PeerType string `protobuf:"bytes,10,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	// Allows the server to return the page in `packed` instead of `edges`, which is faster. The server
+	// does so if the edges have no properties and their other vertices have one type with integer IDs.
+	AllowPacked   bool `protobuf:"varint,11,opt,name=allow_packed,json=allowPacked,proto3" json:"allow_packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2190,13 +2193,22 @@ func (x *ListEdgesRequest) GetPeerType() string {
 	return ""
 }
 
+func (x *ListEdgesRequest) GetAllowPacked() bool {
+	if x != nil {
+		return x.AllowPacked
+	}
+	return false
+}
+
 type ListEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Edges []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
-	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	// If present, it holds the page and `edges` is empty. See allow_packed in the request.
+	Packed        *PackedEdges `protobuf:"bytes,4,opt,name=packed,proto3,oneof" json:"packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2252,6 +2264,95 @@ func (x *ListEdgesResponse) GetToken() string {
 	return ""
 }
 
+func (x *ListEdgesResponse) GetPacked() *PackedEdges {
+	if x != nil {
+		return x.Packed
+	}
+	return nil
+}
+
+// Edges without properties between the requested vertex and other vertices, called peers.
+type PackedEdges struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the edge type. It is never an inverse name.
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// Whether the peers are the sources of the edges instead of their destinations.
+	Incoming bool `protobuf:"varint,2,opt,name=incoming,proto3" json:"incoming,omitempty"`
+	// The vertex type of the peers.
+	PeerType string `protobuf:"bytes,3,opt,name=peer_type,json=peerType,proto3" json:"peer_type,omitempty"`
+	// The ID of each edge's peer.
+	PeerIds []uint64 `protobuf:"fixed64,4,rep,packed,name=peer_ids,json=peerIds,proto3" json:"peer_ids,omitempty"`
+	// The time of each edge in Unix microseconds.
+	Times         []int64 `protobuf:"fixed64,5,rep,packed,name=times,proto3" json:"times,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackedEdges) Reset() {
+	*x = PackedEdges{}
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackedEdges) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackedEdges) ProtoMessage() {}
+
+func (x *PackedEdges) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackedEdges.ProtoReflect.Descriptor instead.
+func (*PackedEdges) Descriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *PackedEdges) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *PackedEdges) GetIncoming() bool {
+	if x != nil {
+		return x.Incoming
+	}
+	return false
+}
+
+func (x *PackedEdges) GetPeerType() string {
+	if x != nil {
+		return x.PeerType
+	}
+	return ""
+}
+
+func (x *PackedEdges) GetPeerIds() []uint64 {
+	if x != nil {
+		return x.PeerIds
+	}
+	return nil
+}
+
+func (x *PackedEdges) GetTimes() []int64 {
+	if x != nil {
+		return x.Times
+	}
+	return nil
+}
+
 // The vertices may have different types. A count, metric or viewer edge that does not apply to the
 // type of a vertex is zero for that vertex. It is an error to omit the direction of a count if the
 // vertices can have only incoming edges of that type.
@@ -2280,7 +2381,7 @@ type GetVerticesRequest struct {
 
 func (x *GetVerticesRequest) Reset() {
 	*x = GetVerticesRequest{}
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2292,7 +2393,7 @@ func (x *GetVerticesRequest) String() string {
 func (*GetVerticesRequest) ProtoMessage() {}
 
 func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[27]
+	mi := &file_liana_v1_graph_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2406,7 @@ func (x *GetVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesRequest.ProtoReflect.Descriptor instead.
 func (*GetVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{27}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetVerticesRequest) GetVertices() []*Vertex {
@@ -2369,7 +2470,7 @@ type GetVerticesResponse struct {
 
 func (x *GetVerticesResponse) Reset() {
 	*x = GetVerticesResponse{}
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2381,7 +2482,7 @@ func (x *GetVerticesResponse) String() string {
 func (*GetVerticesResponse) ProtoMessage() {}
 
 func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[28]
+	mi := &file_liana_v1_graph_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2394,7 +2495,7 @@ func (x *GetVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerticesResponse.ProtoReflect.Descriptor instead.
 func (*GetVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{28}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetVerticesResponse) GetResults() []*VertexResult {
@@ -2424,7 +2525,7 @@ type VertexResult struct {
 
 func (x *VertexResult) Reset() {
 	*x = VertexResult{}
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2436,7 +2537,7 @@ func (x *VertexResult) String() string {
 func (*VertexResult) ProtoMessage() {}
 
 func (x *VertexResult) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[29]
+	mi := &file_liana_v1_graph_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2449,7 +2550,7 @@ func (x *VertexResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexResult.ProtoReflect.Descriptor instead.
 func (*VertexResult) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *VertexResult) GetCounts() []uint64 {
@@ -2486,7 +2587,7 @@ type ViewerEdge struct {
 
 func (x *ViewerEdge) Reset() {
 	*x = ViewerEdge{}
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2599,7 @@ func (x *ViewerEdge) String() string {
 func (*ViewerEdge) ProtoMessage() {}
 
 func (x *ViewerEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_graph_proto_msgTypes[30]
+	mi := &file_liana_v1_graph_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2612,7 @@ func (x *ViewerEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewerEdge.ProtoReflect.Descriptor instead.
 func (*ViewerEdge) Descriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{30}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ViewerEdge) GetExists() bool {
@@ -2690,7 +2791,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x11packed_vertex_ids\x18\a \x03(\x06R\x0fpackedVertexIds\"G\n" +
 	"\x17CountEdgesBatchResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xfa\x02\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x9d\x03\n" +
 	"\x10ListEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -2703,11 +2804,20 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06window\x18\b \x01(\v2\x10.liana.v1.WindowR\x06window\x127\n" +
 	"\vconsistency\x18\t \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\x12\x1b\n" +
 	"\tpeer_type\x18\n" +
-	" \x01(\tR\bpeerType\"w\n" +
+	" \x01(\tR\bpeerType\x12!\n" +
+	"\fallow_packed\x18\v \x01(\bR\vallowPacked\"\xb6\x01\n" +
 	"\x11ListEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\xb1\x02\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x122\n" +
+	"\x06packed\x18\x04 \x01(\v2\x15.liana.v1.PackedEdgesH\x00R\x06packed\x88\x01\x01B\t\n" +
+	"\a_packed\"\x8b\x01\n" +
+	"\vPackedEdges\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1a\n" +
+	"\bincoming\x18\x02 \x01(\bR\bincoming\x12\x1b\n" +
+	"\tpeer_type\x18\x03 \x01(\tR\bpeerType\x12\x19\n" +
+	"\bpeer_ids\x18\x04 \x03(\x06R\apeerIds\x12\x14\n" +
+	"\x05times\x18\x05 \x03(\x10R\x05times\"\xb1\x02\n" +
 	"\x12GetVerticesRequest\x12,\n" +
 	"\bvertices\x18\x01 \x03(\v2\x10.liana.v1.VertexR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +
@@ -2802,7 +2912,7 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
 	(MutationOp)(0),                 // 1: liana.v1.MutationOp
@@ -2834,52 +2944,53 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*CountEdgesBatchResponse)(nil), // 27: liana.v1.CountEdgesBatchResponse
 	(*ListEdgesRequest)(nil),        // 28: liana.v1.ListEdgesRequest
 	(*ListEdgesResponse)(nil),       // 29: liana.v1.ListEdgesResponse
-	(*GetVerticesRequest)(nil),      // 30: liana.v1.GetVerticesRequest
-	(*GetVerticesResponse)(nil),     // 31: liana.v1.GetVerticesResponse
-	(*VertexResult)(nil),            // 32: liana.v1.VertexResult
-	(*ViewerEdge)(nil),              // 33: liana.v1.ViewerEdge
-	nil,                             // 34: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 35: liana.v1.ViewerEdge.PropertiesEntry
-	(*Edge)(nil),                    // 36: liana.v1.Edge
-	(*Quota)(nil),                   // 37: liana.v1.Quota
-	(*Vertex)(nil),                  // 38: liana.v1.Vertex
-	(*Consistency)(nil),             // 39: liana.v1.Consistency
-	(Direction)(0),                  // 40: liana.v1.Direction
-	(*Window)(nil),                  // 41: liana.v1.Window
-	(Order)(0),                      // 42: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 43: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 44: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 45: liana.v1.RestoreVertexRequest
-	(*GetVertexJobRequest)(nil),     // 46: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 47: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 48: liana.v1.TraverseRequest
-	(*IntersectRequest)(nil),        // 49: liana.v1.IntersectRequest
-	(*DifferenceRequest)(nil),       // 50: liana.v1.DifferenceRequest
-	(*UnionRequest)(nil),            // 51: liana.v1.UnionRequest
-	(*IntersectManyRequest)(nil),    // 52: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 53: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 54: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 55: liana.v1.TraverseResponse
-	(*IntersectResponse)(nil),       // 56: liana.v1.IntersectResponse
-	(*DifferenceResponse)(nil),      // 57: liana.v1.DifferenceResponse
-	(*UnionResponse)(nil),           // 58: liana.v1.UnionResponse
-	(*IntersectManyResponse)(nil),   // 59: liana.v1.IntersectManyResponse
+	(*PackedEdges)(nil),             // 30: liana.v1.PackedEdges
+	(*GetVerticesRequest)(nil),      // 31: liana.v1.GetVerticesRequest
+	(*GetVerticesResponse)(nil),     // 32: liana.v1.GetVerticesResponse
+	(*VertexResult)(nil),            // 33: liana.v1.VertexResult
+	(*ViewerEdge)(nil),              // 34: liana.v1.ViewerEdge
+	nil,                             // 35: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 36: liana.v1.ViewerEdge.PropertiesEntry
+	(*Edge)(nil),                    // 37: liana.v1.Edge
+	(*Quota)(nil),                   // 38: liana.v1.Quota
+	(*Vertex)(nil),                  // 39: liana.v1.Vertex
+	(*Consistency)(nil),             // 40: liana.v1.Consistency
+	(Direction)(0),                  // 41: liana.v1.Direction
+	(*Window)(nil),                  // 42: liana.v1.Window
+	(Order)(0),                      // 43: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 44: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 45: liana.v1.HideVertexRequest
+	(*RestoreVertexRequest)(nil),    // 46: liana.v1.RestoreVertexRequest
+	(*GetVertexJobRequest)(nil),     // 47: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 48: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 49: liana.v1.TraverseRequest
+	(*IntersectRequest)(nil),        // 50: liana.v1.IntersectRequest
+	(*DifferenceRequest)(nil),       // 51: liana.v1.DifferenceRequest
+	(*UnionRequest)(nil),            // 52: liana.v1.UnionRequest
+	(*IntersectManyRequest)(nil),    // 53: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 54: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 55: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 56: liana.v1.TraverseResponse
+	(*IntersectResponse)(nil),       // 57: liana.v1.IntersectResponse
+	(*DifferenceResponse)(nil),      // 58: liana.v1.DifferenceResponse
+	(*UnionResponse)(nil),           // 59: liana.v1.UnionResponse
+	(*IntersectManyResponse)(nil),   // 60: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	36, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	37, // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	37, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	38, // 3: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	38, // 4: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	38, // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	39, // 3: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	39, // 4: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
 	0,  // 5: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	36, // 6: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	37, // 6: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 7: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	36, // 8: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	37, // 8: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,  // 9: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	37, // 10: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	38, // 10: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
 	1,  // 11: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	34, // 12: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	37, // 13: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	35, // 12: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	38, // 13: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
 	11, // 14: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,  // 15: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
 	2,  // 16: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
@@ -2888,87 +2999,88 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	0,  // 19: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
 	2,  // 20: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
 	12, // 21: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	38, // 22: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	38, // 23: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	39, // 24: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	39, // 25: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 26: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	38, // 27: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	39, // 28: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	36, // 29: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	38, // 30: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	40, // 31: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	41, // 32: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	39, // 33: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	40, // 34: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	38, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.Vertex
+	39, // 22: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	39, // 23: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	40, // 24: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	40, // 25: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	39, // 26: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	39, // 27: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	40, // 28: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	37, // 29: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	39, // 30: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	41, // 31: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	42, // 32: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	40, // 33: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	41, // 34: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	39, // 35: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.Vertex
 	25, // 36: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	41, // 37: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	39, // 38: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	38, // 39: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	40, // 40: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	42, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	41, // 42: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	39, // 43: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	36, // 44: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	38, // 45: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.Vertex
-	25, // 46: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	38, // 47: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	39, // 48: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	32, // 49: liana.v1.GetVerticesResponse.results:type_name -> liana.v1.VertexResult
-	33, // 50: liana.v1.VertexResult.viewer_edges:type_name -> liana.v1.ViewerEdge
-	35, // 51: liana.v1.ViewerEdge.properties:type_name -> liana.v1.ViewerEdge.PropertiesEntry
-	3,  // 52: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,  // 53: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,  // 54: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,  // 55: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13, // 56: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15, // 57: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21, // 58: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17, // 59: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19, // 60: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28, // 61: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23, // 62: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26, // 63: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	30, // 64: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	43, // 65: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	44, // 66: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	45, // 67: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
-	46, // 68: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	47, // 69: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	48, // 70: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	49, // 71: liana.v1.Graph.Intersect:input_type -> liana.v1.IntersectRequest
-	50, // 72: liana.v1.Graph.Difference:input_type -> liana.v1.DifferenceRequest
-	51, // 73: liana.v1.Graph.Union:input_type -> liana.v1.UnionRequest
-	52, // 74: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,  // 75: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,  // 76: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,  // 77: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10, // 78: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14, // 79: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16, // 80: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22, // 81: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18, // 82: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20, // 83: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29, // 84: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24, // 85: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27, // 86: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	31, // 87: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	53, // 88: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	53, // 89: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	53, // 90: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
-	53, // 91: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	54, // 92: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	55, // 93: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	56, // 94: liana.v1.Graph.Intersect:output_type -> liana.v1.IntersectResponse
-	57, // 95: liana.v1.Graph.Difference:output_type -> liana.v1.DifferenceResponse
-	58, // 96: liana.v1.Graph.Union:output_type -> liana.v1.UnionResponse
-	59, // 97: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	75, // [75:98] is the sub-list for method output_type
-	52, // [52:75] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	42, // 37: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	40, // 38: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	39, // 39: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	41, // 40: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	43, // 41: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	42, // 42: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	40, // 43: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	37, // 44: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	30, // 45: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	39, // 46: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.Vertex
+	25, // 47: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	39, // 48: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	40, // 49: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	33, // 50: liana.v1.GetVerticesResponse.results:type_name -> liana.v1.VertexResult
+	34, // 51: liana.v1.VertexResult.viewer_edges:type_name -> liana.v1.ViewerEdge
+	36, // 52: liana.v1.ViewerEdge.properties:type_name -> liana.v1.ViewerEdge.PropertiesEntry
+	3,  // 53: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,  // 54: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,  // 55: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,  // 56: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13, // 57: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15, // 58: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21, // 59: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17, // 60: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19, // 61: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28, // 62: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23, // 63: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26, // 64: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	31, // 65: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	44, // 66: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	45, // 67: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	46, // 68: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	47, // 69: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	48, // 70: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	49, // 71: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	50, // 72: liana.v1.Graph.Intersect:input_type -> liana.v1.IntersectRequest
+	51, // 73: liana.v1.Graph.Difference:input_type -> liana.v1.DifferenceRequest
+	52, // 74: liana.v1.Graph.Union:input_type -> liana.v1.UnionRequest
+	53, // 75: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,  // 76: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,  // 77: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,  // 78: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10, // 79: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14, // 80: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16, // 81: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22, // 82: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18, // 83: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20, // 84: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29, // 85: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24, // 86: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27, // 87: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	32, // 88: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	54, // 89: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	54, // 90: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	54, // 91: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	54, // 92: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	55, // 93: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	56, // 94: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	57, // 95: liana.v1.Graph.Intersect:output_type -> liana.v1.IntersectResponse
+	58, // 96: liana.v1.Graph.Difference:output_type -> liana.v1.DifferenceResponse
+	59, // 97: liana.v1.Graph.Union:output_type -> liana.v1.UnionResponse
+	60, // 98: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	76, // [76:99] is the sub-list for method output_type
+	53, // [53:76] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -2985,13 +3097,14 @@ func file_liana_v1_graph_proto_init() {
 	file_liana_v1_graph_proto_msgTypes[3].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[5].OneofWrappers = []any{}
 	file_liana_v1_graph_proto_msgTypes[7].OneofWrappers = []any{}
+	file_liana_v1_graph_proto_msgTypes[26].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

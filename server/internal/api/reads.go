@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -136,7 +137,7 @@ func (s *graphService) CountEdges(ctx context.Context, req *pb.CountEdgesRequest
 	if err != nil {
 		return nil, err
 	}
-	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), list)
+	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), newCountBatch(list))
 	if err != nil {
 		return nil, err
 	}
@@ -166,23 +167,25 @@ func (s *graphService) CountEdgesBatch(ctx context.Context, req *pb.CountEdgesBa
 	if err != nil {
 		return nil, err
 	}
-	var lists []edgeList
+	var batch countBatch
 	_, err = s.ids.read(ctx, opts, func(sc schemaCodec) (err error) {
 		switch byID := req.GetVertexType() != "" || len(req.GetVertexIds())+len(req.GetPackedVertexIds()) > 0; {
 		case byID && len(req.GetVertices()) > 0:
 			err = graph.Invalidf("vertices", "vertices, or vertex_type and vertex_ids",
 				"cannot be combined with vertex_type or vertex_ids")
 		case byID:
-			lists, err = decodeListsByID(sc, req)
+			batch, err = decodeListsByID(sc, req)
 		default:
+			var lists []edgeList
 			lists, err = decodeLists(sc, req.GetVertices(), req.GetLists())
+			batch = newCountBatch(lists...)
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), lists...)
+	counts, token, err := s.countLists(ctx, opts, decodeWindow(req.GetWindow()), batch)
 	if err != nil {
 		return nil, err
 	}
@@ -235,11 +238,11 @@ func decodeKinds(
 }
 
 // decodeListsByID is like decodeLists for vertices of a single type.
-func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) ([]edgeList, error) {
+func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) (countBatch, error) {
 	kinds := req.GetLists()
 	decoded, err := decodeKinds(sc, "vertex_ids", max(len(req.GetVertexIds()), len(req.GetPackedVertexIds())), kinds)
 	if err != nil {
-		return nil, err
+		return countBatch{}, err
 	}
 	t, err := sc.decodeVertexType("vertex_type", req.GetVertexType())
 	templates := make([]edgeList, len(kinds))
@@ -247,20 +250,13 @@ func decodeListsByID(sc schemaCodec, req *pb.CountEdgesBatchRequest) ([]edgeList
 		templates[j], err = sc.selectList(graph.Vertex{Type: t}, decoded[j])
 	}
 	if err != nil {
-		return nil, fieldMap{"vertex.type", "vertex_type"}.rename(err)
+		return countBatch{}, fieldMap{"vertex.type", "vertex_type"}.rename(err)
 	}
 	ids, err := sc.decodeIDs("vertex_ids", t, req.GetVertexIds(), req.GetPackedVertexIds())
 	if err != nil {
-		return nil, err
+		return countBatch{}, err
 	}
-	lists := make([]edgeList, 0, len(ids)*len(kinds))
-	for _, id := range ids {
-		for _, l := range templates {
-			l.Vertex.ID = id
-			lists = append(lists, l)
-		}
-	}
-	return lists, nil
+	return newCountBatch(templates...).forVertices(ids), nil
 }
 
 func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) (*pb.ListEdgesResponse, error) {
@@ -291,12 +287,42 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
+	resp := &pb.ListEdgesResponse{NextPageToken: page.Next, Token: page.Token}
+	if len(page.Edges) == 0 {
+		return resp, nil
+	}
+	if req.GetAllowPacked() {
+		if resp.Packed = sc.packPage(list.variants[0], list.Dir, &page); resp.Packed != nil {
+			return resp, nil
+		}
+	}
 	enc := s.ids.encoder(sc, len(page.Edges))
-	edges, err := enc.encodePage(req.GetVertex(), list.variants[0], list.Dir, page)
+	resp.Edges, err = enc.encodePage(req.GetVertex(), list.variants[0], list.Dir, page)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ListEdgesResponse{Edges: edges, NextPageToken: page.Next, Token: page.Token}, enc.flush(ctx)
+	return resp, enc.flush(ctx)
+}
+
+// packPage converts a page to the packed form. It returns nil if that form cannot represent the page.
+func (sc schemaCodec) packPage(def *graph.EdgeTypeDef, dir graph.Direction, page *graph.ListPage) *pb.PackedEdges {
+	peerType := def.PeerType(dir)
+	if len(page.PeerTypes) > 0 {
+		peerType = page.PeerTypes[0]
+	}
+	if sc.StringIDs(peerType) ||
+		slices.ContainsFunc(page.PeerTypes, func(t graph.VertexType) bool { return t != peerType }) ||
+		slices.ContainsFunc(page.Edges, func(e edgelist.Edge) bool { return len(e.Props) > 0 }) {
+		return nil
+	}
+	packed := &pb.PackedEdges{
+		Type: def.Name, Incoming: dir == graph.In, PeerType: sc.VertexTypeName(peerType),
+		PeerIds: make([]uint64, len(page.Edges)), Times: make([]int64, len(page.Edges)),
+	}
+	for i := range page.Edges {
+		packed.PeerIds[i], packed.Times[i] = page.Edges[i].Peer, page.Edges[i].Time
+	}
+	return packed
 }
 
 // maxPageOverhead is how many bytes a page of edges may use for everything except edge properties.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/consistency"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -70,10 +71,9 @@ func parseSession(req any) (s session, err error) {
 func (s session) extend(ctx context.Context, backend tokenExtender, result string) string {
 	if s.token == nil {
 		// A token overflows if a read touches more hash slots than the token can track. That would force the
-		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does. The
-		// length check avoids parsing tokens that are too short to have overflowed.
-		if !s.write && len(result) > 4*graph.MaxTokenSlots {
-			if t, err := graph.ParseToken(result); err == nil && t.Overflow {
+		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does.
+		if !s.write && consistency.Overflowed(result) {
+			if t, err := graph.ParseToken(result); err == nil {
 				return (&graph.Token{Timeline: t.Timeline}).Encode()
 			}
 		}

@@ -58,8 +58,8 @@ func (sc schemaCodec) decodeListKind(req listKindRequest) (k listKind, err error
 		return k, err
 	}
 	if name := req.GetPeerType(); name != "" {
-		allowed := slices.Compact(graph.PeerTypes(k.def.Variants(), k.dir))
-		if k.peer, _ = sc.VertexType(name); !slices.Contains(allowed, k.peer) {
+		if k.peer, _ = sc.VertexType(name); k.peer == 0 || len(k.def.Select(0, k.dir, k.peer)) == 0 {
+			allowed := slices.Compact(graph.PeerTypes(k.def.Variants(), k.dir))
 			return k, endpointTypeError("peer_type", "peer", k.def, name, sc.VertexTypeNames(allowed))
 		}
 	}
@@ -109,13 +109,52 @@ func (l *edgeList) mergedTypes() []graph.VertexType {
 	return graph.PeerTypes(l.variants, l.Dir)
 }
 
+// countBatch holds the stored lists that a request counts.
+type countBatch struct {
+	keys []graph.ListKey
+	// Result i is the sum of the counts of the next widths[i%len(widths)] keys.
+	widths []int
+}
+
+func newCountBatch(lists ...edgeList) countBatch {
+	b := countBatch{keys: make([]graph.ListKey, 0, len(lists)), widths: make([]int, len(lists))}
+	for i := range lists {
+		b.keys, b.widths[i] = lists[i].appendKeys(b.keys), len(lists[i].variants)
+	}
+	return b
+}
+
+// forVertices returns a batch that repeats b for each of the vertex IDs.
+func (b countBatch) forVertices(ids []uint64) countBatch {
+	keys := make([]graph.ListKey, 0, len(ids)*len(b.keys))
+	for _, id := range ids {
+		for _, key := range b.keys {
+			key.Vertex.ID = id
+			keys = append(keys, key)
+		}
+	}
+	return countBatch{keys, b.widths}
+}
+
+// sum converts the counts of b.keys to the results of the request. It overwrites counts.
+func (b countBatch) sum(counts []uint64) []uint64 {
+	results := counts[:0]
+	for len(counts) > 0 {
+		for _, width := range b.widths {
+			var sum uint64
+			for _, n := range counts[:width] {
+				sum += n
+			}
+			results, counts = append(results, sum), counts[width:]
+		}
+	}
+	return results
+}
+
 // countLists returns the number of edges that each list has in the time window w, along with a
 // consistency token.
-func (s *graphService) countLists(ctx context.Context, opts graph.ReadOptions, w graph.Window, lists ...edgeList) ([]uint64, string, error) {
-	keys := make([]graph.ListKey, 0, len(lists)*len(lists[0].variants))
-	for i := range lists {
-		keys = lists[i].appendKeys(keys)
-	}
+func (s *graphService) countLists(ctx context.Context, opts graph.ReadOptions, w graph.Window, batch countBatch) ([]uint64, string, error) {
+	keys := batch.keys
 	counts, tokens := make([]uint64, len(keys)), make([]string, 0, 1)
 	for start := 0; start < len(keys); start += graph.MaxBatch {
 		end := min(len(keys), start+graph.MaxBatch)
@@ -125,14 +164,6 @@ func (s *graphService) countLists(ctx context.Context, opts graph.ReadOptions, w
 		}
 		tokens = append(tokens, token)
 	}
-	rest := counts
-	for i := range lists {
-		var sum uint64
-		for range lists[i].variants {
-			sum, rest = sum+rest[0], rest[1:]
-		}
-		counts[i] = sum
-	}
 	token, err := graph.MergeTokens(0, tokens) // The token of a read always names its timeline.
-	return counts[:len(lists)], token, err
+	return batch.sum(counts), token, err
 }

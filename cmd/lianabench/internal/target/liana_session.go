@@ -213,10 +213,13 @@ func direction(in bool) lianav1.Direction {
 func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Peer) ([]Peer, error) {
 	r, err := s.graph.ListEdges(ctx, &lianav1.ListEdgesRequest{
 		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), PeerType: peerType(l.In), Order: lianav1.Order_NEWEST_FIRST,
-		PageSize: int32(limit), Skip: uint64(skip), Consistency: s.consistency,
+		PageSize: int32(limit), Skip: uint64(skip), AllowPacked: true, Consistency: s.consistency,
 	})
 	if err != nil {
 		return page, err
+	}
+	for i, id := range r.GetPacked().GetPeerIds() {
+		page = append(page, Peer{ID: id, Time: r.GetPacked().GetTimes()[i]})
 	}
 	for _, e := range r.GetEdges() {
 		peer := e.GetDst()

@@ -1,0 +1,52 @@
+package pagecache
+
+import (
+	"sync"
+
+	"github.com/lianadb/liana/edgelist"
+)
+
+// partition approximates an LRU cache with two segments. A hit in the old segment moves the entry
+// to the young one. When the young segment reaches half of the partition's memory limit, it
+// replaces the old one. All methods require mu to be held.
+type partition struct {
+	mu           sync.Mutex
+	hits, misses uint64
+	young, old   segment
+	encoder      edgelist.Encoder
+}
+
+// get returns the entry for k and marks it as recently used. limit is the partition's memory limit.
+func (p *partition) get(k Key, hash uint32, limit int) (entry, bool) {
+	e, ok := p.young.get(k, hash)
+	if !ok {
+		if e, ok = p.old.get(k, hash); ok {
+			p.put(hash, &e, limit)
+		}
+	}
+	return e, ok
+}
+
+// putPage caches a page, which is nil if it does not exist.
+func (p *partition) putPage(k Key, hash uint32, page *edgelist.Page, generation uint64, limit int) {
+	e := entry{key: k, generation: generation}
+	if page != nil {
+		if e.encoded = p.encoder.EncodeSmall(page, maxEncoded); e.encoded == nil {
+			e.page = page
+		}
+	}
+	p.put(hash, &e, limit)
+}
+
+func (p *partition) put(hash uint32, e *entry, limit int) {
+	p.young.put(hash, e)
+	p.old.remove(hash)
+	p.trim(limit)
+}
+
+// trim evicts the old segment if the partition is too large.
+func (p *partition) trim(limit int) {
+	if p.young.size > min(limit/2, maxSegmentBytes) || p.young.size+p.old.size > limit {
+		p.old, p.young = p.young, segment{}
+	}
+}

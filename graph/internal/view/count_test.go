@@ -1,0 +1,180 @@
+package view
+
+import (
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/kv"
+)
+
+// countFixture writes lists in the way that the state machine does. All its lists are in one slot,
+// so that they need several scans and compete for memory.
+type countFixture struct {
+	t     *testing.T
+	store kv.Store
+	cache *pagecache.Cache
+	views *Publisher
+	lists []graph.ListKey
+	model map[graph.ListKey]uint64 // a list of length n has the peers 0 to n-1
+}
+
+func newCountFixture(t *testing.T, cacheBytes int) *countFixture {
+	f := &countFixture{t: t, store: kv.NewMem(graph.Merger()), cache: pagecache.New(cacheBytes), model: map[graph.ListKey]uint64{}}
+	f.views = NewPublisher(0, f.cache, new(Activity), nil)
+	t.Cleanup(f.views.Close)
+	for x := (graph.Vertex{Type: 1}); len(f.lists) < 600; x.ID++ {
+		if graph.SlotOf(x) == 7 {
+			f.lists = append(f.lists, graph.ListKey{Vertex: x, Type: 1}, graph.ListKey{Vertex: x, Type: 2},
+				graph.ListKey{Vertex: x, Type: 1, Dir: graph.In})
+		}
+	}
+	for i, l := range f.lists {
+		if i%4 != 0 {
+			f.resize(l, uint64(i%11), true)
+		}
+	}
+	f.publish()
+	return f
+}
+
+func (f *countFixture) must(err error) {
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+type countSink struct {
+	kv.Batch
+	list  graph.ListKey
+	pages map[pagecache.Key]*edgelist.Page
+}
+
+func (s countSink) key(id edgelist.PageID, p *edgelist.Page) []byte {
+	s.pages[pagecache.MakeKey(&s.list, id)] = p
+	return codec.AppendPageKey(nil, s.list, id)
+}
+
+func (s countSink) Put(id edgelist.PageID, p *edgelist.Page, b []byte) error {
+	return s.Set(s.key(id, p), b)
+}
+func (s countSink) Merge(id edgelist.PageID, p *edgelist.Page, b []byte) error {
+	return s.Batch.Merge(s.key(id, p), b)
+}
+func (s countSink) Remove(id edgelist.PageID) error { return s.Delete(s.key(id, nil)) }
+
+// resize sets the length of a list. If drop is set, the cache does not get the new pages.
+func (f *countFixture) resize(l graph.ListKey, n uint64, drop bool) {
+	opts := edgelist.DefaultOptions()
+	opts.SplitEntries = 8
+	w, err := edgelist.OpenWriter(&codec.UncachedSource{Key: l, Rows: f.store}, &opts)
+	for err == nil && w.Count() < n {
+		_, err = w.Insert(edgelist.Edge{Peer: w.Count()})
+	}
+	for err == nil && w.Count() > n {
+		_, _, err = w.Delete(w.Count() - 1)
+	}
+	f.must(err)
+	w.SetVersion(n + 1)
+	sink := countSink{f.store.NewBatch(), l, map[pagecache.Key]*edgelist.Page{}}
+	f.views.BeginWrite()
+	f.must(errors.Join(w.Flush(sink), sink.Commit(kv.NoSync), sink.Close()))
+	for k, p := range sink.pages {
+		if drop {
+			f.cache.Drop(k)
+		} else {
+			f.cache.Replace(k, p, f.views.Generation())
+		}
+	}
+	f.model[l] = n
+}
+
+func (f *countFixture) publish() {
+	snap, err := f.store.NewSnapshot()
+	f.must(err)
+	f.views.Publish(&View{Schema: new(graph.Schema)}, snap, 0)
+}
+
+func (f *countFixture) checkCount(v *View, l graph.ListKey, want uint64) {
+	if n, err := v.Count(l); err != nil || n != want {
+		f.t.Fatalf("Count(%v) = %d, %v; want %d", l, n, err, want)
+	}
+}
+
+func (f *countFixture) checkList(v *View, l graph.ListKey, model map[graph.ListKey]uint64) {
+	list, err := v.List(l)
+	f.must(err)
+	n, stored := model[l]
+	if has, err := list.Has(n - 1); err != nil || has != (n > 0) || list.Count() != n || stored && list.Version() != n+1 {
+		f.t.Fatalf("list %v has %d edges, version %d, last edge %v, %v; want %d edges", l, list.Count(), list.Version(), has, err, n)
+	}
+}
+
+func TestCachedReadsMatchTheirSnapshot(t *testing.T) {
+	for _, cacheBytes := range []int{32 << 10, 56 << 20, 1 << 30} {
+		f, rng := newCountFixture(t, cacheBytes), rand.New(rand.NewPCG(1, 2))
+		pick := func() graph.ListKey { return f.lists[rng.IntN(len(f.lists))] }
+		for round := range 60 {
+			if round%10 == 9 { // Replace the state without updating the cache.
+				cache := f.cache
+				f.cache = pagecache.New(0)
+				for range 30 {
+					f.resize(pick(), rng.Uint64N(12), true)
+				}
+				f.cache = cache
+				f.views.Invalidate()
+				f.publish()
+			}
+			old, err := f.views.Acquire()
+			f.must(err)
+			oldModel := maps.Clone(f.model)
+			for range 10 {
+				written := pick()
+				f.resize(written, rng.Uint64N(12), rng.IntN(2) == 0)
+				f.publish()
+				for _, l := range []graph.ListKey{written, written, pick(), pick(), pick()} {
+					f.checkCount(old, l, oldModel[l])
+					f.checkCount(f.views.Peek(), l, f.model[l])
+					f.checkList(old, l, oldModel)
+					f.checkList(f.views.Peek(), l, f.model)
+				}
+			}
+			old.Release()
+		}
+	}
+}
+
+func TestCountsNeedFewLookupsAndNoPages(t *testing.T) {
+	f := newCountFixture(t, 1<<30)
+	v := f.views.Peek()
+	for _, l := range f.lists {
+		f.checkCount(v, l, f.model[l])
+		if f.cache.Contains(pagecache.MakeKey(&l, edgelist.PageID{}), v.generation) {
+			t.Fatalf("counting list %v cached its page", l)
+		}
+	}
+	if s := f.cache.Stats(); s.Misses > 20 || s.Bytes > 20*len(f.model) {
+		t.Errorf("counting %d lists took %d lookups and %d bytes", len(f.lists), s.Misses, s.Bytes)
+	}
+}
+
+func TestCorruptListDoesNotAffectNeighboringCounts(t *testing.T) {
+	f := newCountFixture(t, 1<<30)
+	b, corrupt := f.store.NewBatch(), f.lists[30]
+	f.must(errors.Join(b.Set(codec.AppendHeadKey(nil, corrupt), []byte{1, 1, 9}), b.Commit(kv.NoSync), b.Close()))
+	f.publish()
+	for _, l := range f.lists {
+		if l != corrupt {
+			f.checkCount(f.views.Peek(), l, f.model[l])
+		}
+	}
+	f.must(f.views.Fault())
+	if n, err := f.views.Peek().Count(corrupt); !errors.Is(err, kv.ErrCorruption) {
+		t.Errorf("Count of a corrupt list = %d, %v; want ErrCorruption", n, err)
+	}
+}
