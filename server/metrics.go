@@ -135,7 +135,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.inFlight.Load()))
 	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the requests in flight.",
 		float64(s.interceptor.requestBytes.Load()))
-	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health and reflection.", float64(s.interceptor.streams.Load()))
+	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health, reflection and multiplexing.", float64(s.interceptor.streams.Load()))
 	emit.resp(s.resp.Stats())
 	a := s.attached.Load()
 	if a == nil {

@@ -4,7 +4,7 @@ import (
 	"context"
 	cryptorand "crypto/rand"
 	"encoding/binary"
-	"fmt"
+	"encoding/hex"
 	"math/rand/v2"
 	"time"
 
@@ -73,18 +73,18 @@ func sleep(ctx context.Context, d time.Duration) bool {
 func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	w := writeCall{call: c, req: req}
 	if c.requestID != nil {
-		w.req = shallowCopy(req)
 		w.hasID = req.ProtoReflect().Has(c.requestID)
 		if !w.hasID && !c.conn.cfg.DisableRequestIDs {
+			w.req = shallowCopy(req)
 			w.req.ProtoReflect().Set(c.requestID, protoreflect.ValueOfString(newRequestID()))
 			w.hasID = true
 		}
 	}
 	switch req := w.req.(type) {
 	case *pb.MutateEdgesRequest:
-		return w.mutateEdges(ctx, req, reply.(*pb.MutateEdgesResponse))
+		return w.mutateEdges(ctx, shallowCopy(req), reply.(*pb.MutateEdgesResponse))
 	case *pb.IncrByBatchRequest:
-		return w.incrByBatch(ctx, req, reply.(*pb.IncrByBatchResponse))
+		return w.incrByBatch(ctx, shallowCopy(req), reply.(*pb.IncrByBatchResponse))
 	}
 	var state writeState
 	for {
@@ -166,15 +166,19 @@ func newRequestID() string {
 	binary.BigEndian.PutUint64(b[:], uint64(time.Now().UnixMilli())<<16)
 	_, _ = cryptorand.Read(b[6:]) // It never fails.
 	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+	text := hex.AppendEncode(make([]byte, 0, 36), b[:4])
+	for _, group := range [][]byte{b[4:6], b[6:8], b[8:10], b[10:]} {
+		text = hex.AppendEncode(append(text, '-'), group)
+	}
+	return string(text)
 }
 
 // shallowCopy returns a message that shares the field values of m.
-func shallowCopy(m proto.Message) proto.Message {
+func shallowCopy[M proto.Message](m M) M {
 	out := m.ProtoReflect().New()
 	m.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		out.Set(field, v)
 		return true
 	})
-	return out.Interface()
+	return out.Interface().(M)
 }

@@ -39,15 +39,15 @@ func (t *Tracker) Token() (string, Version) {
 // Update records a token received in a response. sent is the Version that Token returned for the request,
 // or 0 if the new token came from elsewhere, such as a cookie. An empty or malformed token changes nothing.
 func (t *Tracker) Update(sent Version, received string) error {
+	if current, _ := t.Token(); received == current {
+		return nil // Reads often return the token that they were sent.
+	}
 	token, err := Parse(received)
 	if token == nil {
 		return err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if received == t.text {
-		return nil
-	}
 	t.version++
 	t.parts = append(t.parts, part{t.version, token})
 	t.dropThrough(min(sent, t.version-1))

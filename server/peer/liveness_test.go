@@ -64,6 +64,7 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 		}
 	}
 	awaitWrite()
+	openStream(t, c)
 
 	paused.Lock()
 	resume := sync.OnceFunc(paused.Unlock)

@@ -434,6 +434,7 @@ func TestCallsRoundTrip(t *testing.T) {
 func TestErrorsRoundTrip(t *testing.T) {
 	e := &fakeNode{}
 	_, c := serve(t, e, nil)
+	openStream(t, c)
 	ctx := testCtx(t)
 	for _, k := range errorKinds() {
 		e.err = fmt.Errorf("shard 7: %w", k.err)
@@ -502,6 +503,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
 	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 1)}
 	p, c := serve(t, e, nil)
+	openStream(t, c)
 	ctx := testCtx(t)
 
 	done := make(chan error, 1)
@@ -526,6 +528,7 @@ func TestUnsentIsDistinctFromUnknownOutcome(t *testing.T) {
 func TestADeadlineLeavesAWriteUnknown(t *testing.T) {
 	e := &fakeNode{block: make(chan struct{})}
 	_, c := serve(t, e, nil)
+	openStream(t, c)
 	for timeout := 50 * time.Millisecond; ; timeout *= 2 {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		_, err := c.SetCounter(ctx, graph.CounterRef{Key: "k"}, 1, 0, "")
@@ -703,6 +706,7 @@ func (*panickingNode) Lookup(context.Context, graph.ReadOptions, []graph.Lookup,
 // A call that panics must not be retried on another replica.
 func TestPanicFailsOnlyItsCall(t *testing.T) {
 	_, c := serve(t, &panickingNode{}, nil)
+	openStream(t, c)
 	if _, err := lookupOne(testCtx(t), c); err == nil || errors.Is(err, graph.ErrConnectionLost) {
 		t.Errorf("got %v, want a non-retryable error", err)
 	}

@@ -14,6 +14,17 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
+// openStream keeps c busy until it multiplexes its calls.
+func openStream(t *testing.T, c *Client) {
+	t.Helper()
+	for ctx := testCtx(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
+		if sent, _ := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, &peerv1.Request{}, &peerv1.Response{}); sent {
+			return
+		}
+	}
+	t.Fatal("no call was multiplexed")
+}
+
 // sourceEcho derives its HasEdges response from the request, which exposes misrouted responses.
 type sourceEcho struct{ fakeNode }
 
@@ -27,6 +38,7 @@ func (*sourceEcho) HasEdges(_ context.Context, _ graph.ReadOptions, _ graph.Edge
 
 func TestBatchedResponsesReachTheirCallers(t *testing.T) {
 	_, c := serve(t, &sourceEcho{}, nil)
+	openStream(t, c)
 	ctx := testCtx(t)
 	var wg sync.WaitGroup
 	for caller := range uint64(32) {
@@ -51,6 +63,7 @@ func TestBatchedCallsRunConcurrently(t *testing.T) {
 	const calls = 500
 	e := &blockingWrites{arrived: make(chan struct{}, calls), open: make(chan struct{})}
 	_, c := serve(t, e, nil)
+	openStream(t, c)
 	ctx := testCtx(t)
 	var wg sync.WaitGroup
 	for range calls {
@@ -87,6 +100,7 @@ func (g *blockingWrites) SetCounter(context.Context, graph.CounterRef, int64, in
 func TestLargeRequest(t *testing.T) {
 	e := &fakeNode{}
 	_, c := serve(t, e, nil)
+	openStream(t, c)
 	ms := make([]graph.Mutation, 1000)
 	for i := range ms {
 		ms[i] = graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: uint64(i + 1), Props: make([]byte, 200)}
@@ -101,6 +115,7 @@ func TestLargeRequest(t *testing.T) {
 func TestCancellationReachesServer(t *testing.T) {
 	w := &blockingReads{ended: make(chan error, 1), started: make(chan struct{}, 1)}
 	_, c := serve(t, w, nil)
+	openStream(t, c)
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	many := make([]graph.ListRead, graph.MaxBatch) // too large to batch
 	for i := range many {
@@ -143,6 +158,7 @@ func TestCancellationReachesServer(t *testing.T) {
 func TestDeadlineReachesServer(t *testing.T) {
 	w := &blockingReads{ended: make(chan error, 1), started: make(chan struct{}, 1)}
 	_, c := serve(t, w, nil)
+	openStream(t, c)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	go func() {
@@ -194,6 +210,7 @@ func (w *blockingReads) FindPeers(ctx context.Context, _ graph.ReadOptions, _ []
 func TestGracefulStopLeavesNoUnknownOutcome(t *testing.T) {
 	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 1)}
 	p, c := serve(t, e, nil)
+	openStream(t, c)
 	p.stopTimeout = time.Minute
 	ctx := testCtx(t)
 	set := func() error {
@@ -234,6 +251,7 @@ func (*invalidToken) SetCounter(context.Context, graph.CounterRef, int64, int64,
 
 func TestClientSurvivesBadMessages(t *testing.T) {
 	_, c := serve(t, &invalidToken{}, nil)
+	openStream(t, c)
 	ctx := testCtx(t)
 	if _, err := c.write(ctx, &peerv1.Request{}); !strings.Contains(fmt.Sprint(err), errUnsupportedRequest.Error()) {
 		t.Errorf("unknown request type: got %v, want %v", err, errUnsupportedRequest)

@@ -1,0 +1,269 @@
+package callmux
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const testMethod = pb.Graph_HasEdge_FullMethodName
+
+// env is a connected client and server that run on the fake clock of package synctest.
+type env struct {
+	pb.UnimplementedGraphServer
+	handle   func(ctx context.Context, text string) (string, error)
+	started  atomic.Int64 // calls of handle
+	streams  atomic.Int64 // open streams
+	stopping chan struct{}
+	grpc     *grpc.Server
+	client   *Client
+}
+
+func (e *env) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
+	e.started.Add(1)
+	text, err := e.handle(ctx, req.Type)
+	return &pb.HasEdgeResponse{Token: text}, err
+}
+
+// echo returns its request. If that is a duration, it first waits for so long.
+func echo(ctx context.Context, text string) (string, error) {
+	if d, err := time.ParseDuration(text); err == nil {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
+	}
+	return text, ctx.Err()
+}
+
+func run(t *testing.T, test func(*testing.T, *env)) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &env{handle: echo, stopping: make(chan struct{})}
+		e.grpc = grpc.NewServer(grpc.MaxRecvMsgSize(64<<10), grpc.WaitForHandlers(true),
+			grpc.StreamInterceptor(func(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+				e.streams.Add(1)
+				defer e.streams.Add(-1)
+				return handle(srv, ss)
+			}))
+		mux, listener := NewServer(ServerConfig{Stopping: e.stopping}), bufconn.Listen(1<<20)
+		pb.RegisterGraphServer(mux, e)
+		pb.RegisterMultiplexerServer(e.grpc, mux)
+		go func() { _ = e.grpc.Serve(listener) }()
+		conn, err := grpc.NewClient("passthrough:///test", grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithInitialWindowSize(64<<10),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
+		if err != nil {
+			t.Fatal(err)
+		}
+		e.client = NewClient(conn, ClientConfig{})
+		e.openStream()
+		test(t, e)
+		e.client.Close()
+		_ = conn.Close()
+		e.grpc.Stop()
+		want(t, "calls in flight at the end", mux.inFlight.Load(), 0)
+		time.Sleep(time.Minute) // gRPC closes connections in the background.
+	})
+}
+
+func (e *env) openStream() {
+	for range minCallsPerStream {
+		e.client.pick()
+	}
+	synctest.Wait()
+}
+
+// call returns the response, the name of a status code, or "declined".
+func (e *env) call(ctx context.Context, text string) string {
+	var reply pb.HasEdgeResponse
+	switch sent, err := e.client.TryInvoke(ctx, testMethod, &pb.HasEdgeRequest{Type: text}, &reply); {
+	case err != nil:
+		return status.Code(err).String()
+	case !sent:
+		return "declined"
+	}
+	return reply.Token
+}
+
+// start makes a call in the background and waits until the call blocks.
+func (e *env) start(ctx context.Context, text string) <-chan string {
+	result := make(chan string, 1)
+	go func() { result <- e.call(ctx, text) }()
+	synctest.Wait()
+	return result
+}
+
+func want[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func TestRecordFormat(t *testing.T) {
+	b := record{kindCall, 2, 3 * time.Microsecond, []byte("m"), []byte("pp")}.appendTo(nil)
+	want(t, "encoding", fmt.Sprintf("%x", b), "01"+"02000000"+"03000000"+"01"+"02000000"+"6d7070")
+	for n := range b {
+		_, _, err := cutRecord(b[:n])
+		want(t, "truncated record", err, errMalformed)
+	}
+}
+
+func TestResponsesReachTheirCallersWithoutDelay(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		slow, start := e.start(t.Context(), "1h"), time.Now()
+		var callers sync.WaitGroup
+		for caller := range 32 {
+			callers.Go(func() {
+				for i := range 15 {
+					text := fmt.Sprint(caller, strings.Repeat("x", 1<<i))
+					want(t, "response matches", e.call(t.Context(), text) == text, true)
+				}
+			})
+		}
+		callers.Wait()
+		want(t, "elapsed time", time.Since(start), 0)
+		want(t, "call that outlives its stream's lifetime", <-slow, "1h")
+	})
+}
+
+func TestErrorsAffectOnlyTheirCall(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		other := e.start(t.Context(), "1s")
+		st, _ := status.New(codes.NotFound, "missing").WithDetails(&pb.Vertex{Id: "7"})
+		e.handle = func(context.Context, string) (string, error) { return "", st.Err() }
+		_, err := e.client.TryInvoke(t.Context(), testMethod, &pb.HasEdgeRequest{}, &pb.HasEdgeResponse{})
+		want(t, "status has its details", proto.Equal(status.Convert(err).Proto(), st.Proto()), true)
+		want(t, "invalid request", e.call(t.Context(), "\xff"), "Internal")
+		want(t, "large request", e.call(t.Context(), strings.Repeat("x", MaxRequestBytes)), "declined")
+		e.handle = func(context.Context, string) (string, error) { return "\xff", nil }
+		want(t, "invalid response", e.call(t.Context(), ""), "Internal")
+		sent, err := e.client.TryInvoke(t.Context(), "/unknown", &pb.HasEdgeRequest{}, &pb.HasEdgeResponse{})
+		want(t, "unknown method is declined", !sent && err == nil, true)
+		want(t, "other call", <-other, "1s")
+	})
+}
+
+func TestDeadlineAndCancellationReachTheHandler(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		contexts := make(chan context.Context, 1)
+		e.handle = func(ctx context.Context, text string) (string, error) {
+			contexts <- ctx
+			return echo(ctx, text)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		result, remote := e.start(ctx, "1h"), <-contexts
+		deadline, _ := remote.Deadline()
+		want(t, "handler's timeout", time.Until(deadline), time.Minute)
+		time.Sleep(2 * maxStreamAge) // A draining stream must still carry cancellations.
+		cancel()
+		synctest.Wait()
+		want(t, "result", <-result, "Canceled")
+		want(t, "handler's error", remote.Err(), context.Canceled)
+		e.openStream()
+		want(t, "call that was canceled in advance", e.call(ctx, ""), "declined")
+	})
+}
+
+func TestLazyContextExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		polled := &lazyContext{values: context.Background(), deadline: time.Now().Add(time.Second)}
+		child, cancel := context.WithCancel(&lazyContext{values: polled.values, deadline: polled.deadline})
+		defer cancel()
+		want(t, "before the deadline", errors.Join(polled.Err(), child.Err()), nil)
+		<-child.Done()
+		want(t, "derived context", child.Err(), context.DeadlineExceeded)
+		want(t, "polled context", polled.Err(), context.DeadlineExceeded)
+	})
+}
+
+func TestStreamsAreRenewedAndClosedWhenIdle(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		for range 200 {
+			want(t, "result", e.call(t.Context(), "7ms"), "7ms")
+			synctest.Wait()
+			want(t, "streams of a busy client", e.streams.Load(), 1)
+		}
+		time.Sleep(2 * streamLifetime)
+		want(t, "streams of an idle client", e.streams.Load(), 0)
+	})
+}
+
+func TestStoppingServerLeavesNoUnknownOutcome(t *testing.T) {
+	for _, slow := range []string{"0s", "1s"} {
+		run(t, func(t *testing.T, e *env) {
+			first := e.start(t.Context(), slow)
+			var callers sync.WaitGroup
+			var succeeded atomic.Int64
+			for range 32 {
+				callers.Go(func() {
+					got := e.call(t.Context(), "x")
+					for ; got == "x"; got = e.call(t.Context(), "x") {
+						if succeeded.Add(1) == 100 {
+							close(e.stopping)
+						}
+					}
+					want(t, "last call", got, "declined")
+				})
+			}
+			callers.Wait()
+			want(t, "first call", <-first, slow)
+			want(t, "started calls", e.started.Load(), succeeded.Load()+1)
+		})
+	}
+}
+
+func TestBrokenStreamFailsSentCalls(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		result := e.start(t.Context(), "1h")
+		e.grpc.Stop()
+		want(t, "sent call", <-result, "Unavailable")
+		want(t, "later call", e.call(t.Context(), ""), "declined")
+	})
+}
+
+func TestMalformedFrameEndsOnlyItsStream(t *testing.T) {
+	call := record{kind: kindCall, method: []byte(testMethod)}
+	run(t, func(t *testing.T, e *env) {
+		for _, records := range [][]byte{{0xff}, record{kind: kindEnd}.appendTo(nil), call.appendTo(call.appendTo(nil))} {
+			raw, _ := e.client.rpc.Multiplex(t.Context())
+			err := raw.Send(&pb.CallFrame{Records: records})
+			for err == nil {
+				_, err = raw.Recv()
+			}
+			want(t, "status", status.Code(err), codes.InvalidArgument)
+		}
+		want(t, "call on another stream", e.call(t.Context(), "x"), "x")
+	})
+}
+
+func TestClientThatDoesNotReadIsLimited(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		e.handle = func(context.Context, string) (string, error) { return strings.Repeat("x", 8<<10), nil }
+		raw, _ := e.client.rpc.Multiplex(t.Context())
+		for id := range uint32(2 * maxStreamCalls) {
+			_ = raw.Send(&pb.CallFrame{Records: record{kind: kindCall, id: id, method: []byte(testMethod)}.appendTo(nil)})
+			synctest.Wait()
+		}
+		if n := e.started.Load(); n < maxStreamCalls || n > maxStreamCalls+100 {
+			t.Errorf("%d calls started, want %d plus those whose responses fit in buffers", n, maxStreamCalls)
+		}
+		want(t, "response size on another stream", len(e.call(t.Context(), "")), 8<<10)
+	})
+}
