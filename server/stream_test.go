@@ -3,7 +3,9 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +15,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
@@ -41,11 +44,13 @@ func TestStreamAppliesBatchesInOrder(t *testing.T) {
 			if running.Add(1) != 1 {
 				t.Error("two batches of a stream ran concurrently")
 			}
-			if before := last.Swap(ms[0].Dst); ms[0].Dst != before+1 {
-				t.Errorf("batch %d after %d", ms[0].Dst, before)
+			for _, m := range ms {
+				if before := last.Swap(m.Dst); m.Dst != before+1 {
+					t.Errorf("batch %d after %d", m.Dst, before)
+				}
 			}
 			running.Add(-1)
-			return []graph.MutationResult{{Outcome: graph.Changed, Changed: true}}, nil
+			return slices.Repeat([]graph.MutationResult{{Outcome: graph.Changed, Changed: true}}, len(ms)), nil
 		}
 	})
 	stream, err := r.graph.StreamMutations(ctx)
@@ -74,7 +79,79 @@ func TestStreamAppliesBatchesInOrder(t *testing.T) {
 	wg.Wait()
 }
 
-// Flow control blocks a fast client. The server holds the current batch, the next one, and the
+// Batches 1 to 4 arrive while batch 0 is being written. Batch n has n+1 mutations, and the backend
+// fails the last of them.
+func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit       func(third *pb.StreamMutationsRequest)
+		wantWrites []int
+		wantAcks   uint64
+	}{
+		"valid":           {func(*pb.StreamMutationsRequest) {}, []int{1, 14}, 5},
+		"other wait mode": {func(r *pb.StreamMutationsRequest) { r.Wait = pb.Wait_FORWARD }, []int{1, 5, 4, 5}, 5},
+		"invalid":         {func(r *pb.StreamMutationsRequest) { r.Mutations[1].DstId = "x" }, []int{1, 2, 3}, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTestEnv(t, nil)
+			release, writes := make(chan struct{}), make(chan int, 10)
+			r.fake.hook(func(f *fakeBackend) {
+				f.onMutate = func(_ context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
+					writes <- len(ms)
+					<-release
+					results := slices.Repeat([]graph.MutationResult{{Outcome: graph.Changed}}, len(ms))
+					for i, m := range ms {
+						if m.Src == m.Dst {
+							results[i] = graph.MutationResult{Outcome: graph.Failed, Err: graph.ErrHidden}
+						}
+					}
+					return results, nil
+				}
+			})
+			stream, err := r.graph.StreamMutations(testCtx(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+			var sent int64
+			for n := range uint64(6) { // Batch 5 is empty. Once it has arrived, the others are queued.
+				req := &pb.StreamMutationsRequest{Sequence: n}
+				for i := range (n + 1) % 6 {
+					req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: fmt.Sprint(n), DstId: fmt.Sprint(i)})
+				}
+				if n == 3 {
+					c.edit(req)
+				}
+				if err := stream.Send(req); err != nil {
+					t.Fatal(err)
+				}
+				sent += int64(proto.Size(req))
+				waitFor(t, "the batch", func() bool { return len(writes) == 1 && r.interceptor.requestBytes.Load() == sent })
+			}
+			close(release)
+			for n := range c.wantAcks {
+				resp, err := stream.Recv()
+				if err != nil || resp.Sequence != n || len(resp.Outcomes) != int(n+1) || resp.Outcomes[n] != pb.Outcome_FAILED ||
+					len(resp.Errors) != 1 || resp.Errors[0].Index != uint32(n) {
+					t.Fatalf("response %d: %v, %v", n, resp, err)
+				}
+			}
+			_, err = stream.Recv()
+			field := map[uint64]string{3: "mutations[1].dst_id", 5: "mutations"}[c.wantAcks]
+			if got := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD", field).Metadata["sequence"]; got != fmt.Sprint(c.wantAcks) {
+				t.Errorf("batch %s was rejected, want %d", got, c.wantAcks)
+			}
+			var got []int
+			for len(writes) > 0 {
+				got = append(got, <-writes)
+			}
+			if !slices.Equal(got, c.wantWrites) {
+				t.Errorf("got writes of %v mutations, want %v", got, c.wantWrites)
+			}
+			waitFor(t, "the release of all memory", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+		})
+	}
+}
+
+// Flow control blocks a fast client. The server holds the current group of batches, the next one, and the
 // contents of the flow control window.
 func TestStreamAppliesBackpressure(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
@@ -168,7 +245,6 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	sendBatch(t, busy, 1, like(1, 1))
-	sendBatch(t, busy, 2, like(1, 2)) // This batch is read ahead but never applied.
 	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -195,6 +271,7 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 	for range 22 {
 		<-entered
 	}
+	sendBatch(t, busy, 2, like(1, 2)) // This batch is read ahead but never applied.
 	waitFor(t, "all streams", func() bool { return r.interceptor.streams.Load() == 52 && r.interceptor.publicStreams.Load() == 2 })
 
 	stopped := make(chan error, 1)

@@ -2,11 +2,11 @@ package api
 
 import (
 	"context"
-	"errors"
 	"io"
 	"strconv"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/graph"
@@ -36,96 +36,197 @@ type Limiter interface {
 	PaceRejection(ctx context.Context, err error, req any, size int64)
 }
 
-type (
-	mutationStream = grpc.BidiStreamingServer[pb.StreamMutationsRequest, pb.StreamMutationsResponse]
-	// receivedBatch is the result of one Recv.
-	receivedBatch struct {
-		req  *pb.StreamMutationsRequest
-		err  error
-		size int64 // bytes reserved with the Limiter
-	}
+// These constants limit the batches that wait in a stream's queue, and therefore the size of a group.
+// A batch that exceeds a limit by itself is queued alone.
+const (
+	maxQueuedMutations = 8192 // must not exceed graph.MaxBatch
+	maxQueuedBytes     = 512 << 10
+	maxQueuedBatches   = 128
 )
 
-// StreamMutations applies one batch at a time, so that the mutations of a source vertex stay in
-// order across batches. It reads one batch ahead and relies on HTTP/2 flow control for
-// backpressure. A rejected batch ends the stream, because later batches must not overtake it. The
-// client resumes on a new stream after the last acknowledged sequence number.
-func (s *graphService) StreamMutations(stream mutationStream) error {
-	next, done := make(chan receivedBatch), make(chan struct{})
-	defer close(done)
-	s.streams.Go(func() {
-		for {
-			r := s.receive(stream)
-			select {
-			case next <- r:
-			case <-done:
-				s.streams.Limiter.ReleaseBytes(r.size)
-				return
-			}
-			if r.err != nil {
-				return
-			}
-		}
-	})
+type mutationStream = grpc.BidiStreamingServer[pb.StreamMutationsRequest, pb.StreamMutationsResponse]
+
+// receivedBatch is the result of one Recv.
+type receivedBatch struct {
+	req   *pb.StreamMutationsRequest
+	token *graph.Token // the request's consistency token, or nil
+	err   error
+	size  int64 // bytes reserved with the Limiter
+}
+
+// weight returns the batch's share of the queue, on a scale where maxQueuedMutations fills it.
+func (b receivedBatch) weight() int64 {
+	bySize := b.size * maxQueuedMutations / maxQueuedBytes
+	return min(max(int64(len(b.req.GetMutations())), bySize, maxQueuedMutations/maxQueuedBatches), maxQueuedMutations)
+}
+
+// batchPipeline is the state of one StreamMutations call.
+type batchPipeline struct {
+	service *graphService
+	stream  mutationStream
+	queue   chan receivedBatch
+	room    *semaphore.Weighted // free space in queue; see receivedBatch.weight
 	// token is the merged consistency token of all batches so far. The server merges the tokens
 	// because the client sends batches without waiting for responses, and so cannot pass one batch's
 	// token to the next. Shrinking the merged token may require waiting for other shards, so it is
 	// deferred until the client uses the token in a unary call.
-	var token graph.Token
+	token graph.Token
+}
+
+// StreamMutations uses group commit: the batches that arrive during one write are combined into the
+// next. Writes never overlap, so the mutations of a source vertex stay in order even if the router
+// retries some of them. HTTP/2 flow control provides backpressure. A rejected batch ends the stream,
+// because later batches must not overtake it. The client resumes on a new stream after the last
+// acknowledged sequence number.
+func (s *graphService) StreamMutations(stream mutationStream) error {
+	p := &batchPipeline{
+		service: s, stream: stream,
+		queue: make(chan receivedBatch, maxQueuedBatches), room: semaphore.NewWeighted(maxQueuedMutations),
+	}
+	// This context ends only when the handler returns, so that the handler receives the stream's error.
+	running, stop := context.WithCancel(context.Background())
+	defer stop()
+	s.streams.Go(func() { p.fillQueue(running) })
 	for {
-		select {
-		case <-s.streams.Stopping:
-			return rpcerr.ErrStopping
-		default:
-		}
-		r := <-next // This cannot block shutdown, which interrupts Recv.
-		if errors.Is(r.err, io.EOF) {
+		batches := p.takeQueued() // This cannot block shutdown, which interrupts Recv.
+		err := p.applyAll(batches)
+		if last := batches[len(batches)-1]; err == io.EOF && last.err == io.EOF {
 			return nil
-		}
-		if err := s.handleReceived(stream, r, &token); err != nil {
-			s.streams.Limiter.PaceRejection(stream.Context(), err, nil, r.size)
+		} else if err != nil {
+			s.streams.Limiter.PaceRejection(stream.Context(), err, nil, last.size)
 			return err
 		}
 	}
 }
 
-func (s *graphService) handleReceived(stream mutationStream, r receivedBatch, token *graph.Token) error {
-	defer s.streams.Limiter.ReleaseBytes(r.size)
-	if r.err != nil {
-		return r.err
+// fillQueue receives batches up to the first error. When running ends, it discards the queue.
+func (p *batchPipeline) fillQueue(running context.Context) {
+	limiter := p.service.streams.Limiter
+	for {
+		b := p.receive()
+		if p.room.Acquire(running, b.weight()) != nil {
+			limiter.ReleaseBytes(b.size)
+			break
+		}
+		if p.queue <- b; b.err != nil {
+			break
+		}
 	}
-	req := r.req
-	session, err := parseSession(req)
-	if err != nil {
-		return withSequence(req, err)
+	<-running.Done()
+	for len(p.queue) > 0 {
+		limiter.ReleaseBytes((<-p.queue).size)
 	}
-	ctx, cancel := context.WithTimeout(stream.Context(), s.streams.BatchTimeout)
-	defer cancel()
-	start := time.Now()
-	a, err := s.mutateBatch(ctx, req.GetMutations(), req.GetWait(), "")
-	s.metrics.ObserveStreamBatch(time.Since(start))
-	if err != nil {
-		return withSequence(req, err)
-	}
-	if session.token != nil {
-		session.token.Merge(token) // In this order, a token from another cluster cannot replace the stream's.
-		*token = *session.token
-	}
-	token.Merge(resultToken(token, a.token))
-	return stream.Send(&pb.StreamMutationsResponse{
-		Sequence: req.GetSequence(), Outcomes: a.outcomes, Errors: a.errors, Token: token.Encode(),
-	})
 }
 
-// receive reads the next batch and reserves memory for it.
-func (s *graphService) receive(stream mutationStream) (r receivedBatch) {
-	if r.req, r.err = stream.Recv(); r.err != nil {
-		return r
+// receive reads the next batch, reserves memory for it, and performs the checks that are impossible
+// once it has been combined with others.
+func (p *batchPipeline) receive() (b receivedBatch) {
+	if b.req, b.err = p.stream.Recv(); b.err != nil {
+		return b
 	}
-	if r.size, r.err = s.streams.Limiter.ReserveBytes(r.req); r.err != nil {
-		r.err = withSequence(r.req, r.err)
+	if b.size, b.err = p.service.streams.Limiter.ReserveBytes(b.req); b.err == nil {
+		session, err := parseSession(b.req)
+		b.token, b.err = session.token, err
 	}
-	return r
+	if b.err == nil && len(b.req.GetMutations()) == 0 {
+		b.err = batchSizeError("mutations", 0)
+	}
+	if b.err != nil {
+		b.err = withSequence(b.req, b.err)
+	}
+	return b
+}
+
+// takeQueued waits for a batch and returns all that are queued.
+func (p *batchPipeline) takeQueued() (batches []receivedBatch) {
+	var weight int64
+	for len(batches) == 0 || len(p.queue) > 0 {
+		b := <-p.queue
+		batches, weight = append(batches, b), weight+b.weight()
+	}
+	p.room.Release(weight)
+	return batches
+}
+
+// applyAll applies batches in order up to the first error, and releases their memory. Consecutive
+// batches with the same wait mode form a group.
+func (p *batchPipeline) applyAll(batches []receivedBatch) error {
+	var size int64
+	for _, b := range batches {
+		size += b.size
+	}
+	defer p.service.streams.Limiter.ReleaseBytes(size)
+	for len(batches) > 0 {
+		if err := batches[0].err; err != nil {
+			return err
+		}
+		n := 1
+		for n < len(batches) && batches[n].err == nil && batches[n].req.GetWait() == batches[0].req.GetWait() {
+			n++
+		}
+		if err := p.applyGroup(batches[:n]); err != nil {
+			return err
+		}
+		batches = batches[n:]
+	}
+	return nil
+}
+
+// applyGroup applies a group of batches with one write and responds to each.
+func (p *batchPipeline) applyGroup(group []receivedBatch) error {
+	s := p.service
+	select {
+	case <-s.streams.Stopping:
+		return rpcerr.ErrStopping
+	default:
+	}
+	var mutations []*pb.Mutation
+	for _, b := range group {
+		mutations = append(mutations, b.req.GetMutations()...)
+	}
+	ctx, cancel := context.WithTimeout(p.stream.Context(), s.streams.BatchTimeout)
+	defer cancel()
+	start := time.Now()
+	result, err := s.mutateBatch(ctx, mutations, group[0].req.GetWait(), "")
+	if err != nil && len(group) > 1 && ctx.Err() == nil && !graph.IsOutcomeUnknown(err) {
+		// Nothing was applied. Apply the batches separately to find the one that is rejected.
+		for i := range group {
+			if err := p.applyGroup(group[i : i+1]); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for range group {
+		s.metrics.ObserveStreamBatch(time.Since(start))
+	}
+	if err != nil {
+		return withSequence(group[0].req, err)
+	}
+	return p.respond(group, result)
+}
+
+// respond divides the result of a group among its batches.
+func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error {
+	var start uint32
+	for _, b := range group {
+		if b.token != nil {
+			b.token.Merge(&p.token) // In this order, a token from another cluster cannot replace the stream's.
+			p.token = *b.token
+		}
+		p.token.Merge(resultToken(&p.token, result.token))
+		end := start + uint32(len(b.req.GetMutations()))
+		resp := &pb.StreamMutationsResponse{Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode()}
+		for ; len(result.errors) > 0 && result.errors[0].Index < end; result.errors = result.errors[1:] {
+			result.errors[0].Index -= start
+			resp.Errors = append(resp.Errors, result.errors[0])
+		}
+		if err := p.stream.Send(resp); err != nil {
+			return err
+		}
+		start = end
+	}
+	return nil
 }
 
 // withSequence adds the sequence number of the rejected batch to err.

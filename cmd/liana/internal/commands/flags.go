@@ -70,7 +70,7 @@ func addWindowFlags(cmd *cobra.Command, since, until *string) {
 
 func addBatchFlags(f *load.BatchOptions, cmd *cobra.Command) {
 	cmd.Flags().IntVar(&f.BatchSize, "batch", 1000, "edges per request, 1 to 10000")
-	cmd.Flags().IntVar(&f.InFlight, "in-flight", 8, "maximum number of unacknowledged requests, 1 to 256")
+	cmd.Flags().IntVar(&f.InFlight, "in-flight", 16, "maximum number of unacknowledged requests, 1 to 256; the server commits waiting requests together")
 }
 
 func addTLSFlags(f *cli.TLSOptions, flags *pflag.FlagSet) {

@@ -2,6 +2,7 @@ package load
 
 import (
 	"context"
+	"io"
 	"net"
 	"slices"
 	"testing"
@@ -49,23 +50,26 @@ func (endlessSource) Next(context.Context) (*Batch, error) {
 	return &Batch{Mutations: slices.Repeat([]*lianav1.Mutation{{Type: "like"}}, 10)}, nil
 }
 
-func TestRunGivesUpWithServerError(t *testing.T) {
+func serve(t *testing.T, service lianav1.GraphServer) lianav1.GraphClient {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
-	lianav1.RegisterGraphServer(server, busyServer{})
+	lianav1.RegisterGraphServer(server, service)
 	go func() { _ = server.Serve(listener) }()
-	defer server.Stop()
+	t.Cleanup(server.Stop)
 	conn, err := client.Dial(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: 50 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer conn.Close()
+	t.Cleanup(func() { _ = conn.Close() })
+	return lianav1.NewGraphClient(conn)
+}
 
-	err = Run(t.Context(), Options{
-		Client: lianav1.NewGraphClient(conn), Source: endlessSource{}, InFlight: 2, RetryTimeout: 200 * time.Millisecond,
+func TestRunGivesUpWithServerError(t *testing.T) {
+	err := Run(t.Context(), Options{
+		Client: serve(t, busyServer{}), Source: endlessSource{}, InFlight: 2, RetryTimeout: 200 * time.Millisecond,
 		OnBatch: func(*Batch, Result) error { t.Error("OnBatch was called for a failed batch"); return nil },
 	})
 	const want = "gave up after retrying for 200ms: the server could not apply 10 mutations: BUSY overloaded"
@@ -115,5 +119,56 @@ func TestDuplicateCounterIsAddedOnce(t *testing.T) {
 	}
 	if got := client.values[ref.Key]; got != 7 || total.Created != 2 || total.Existing != 1 {
 		t.Errorf("got value %d and %+v, want 7, with 2 created and 1 existing", got, total.Result)
+	}
+}
+
+// flakyServer fails the first batch of a stream. It records the times of the mutations that it applies.
+type flakyServer struct {
+	lianav1.UnimplementedGraphServer
+	applied chan int64
+}
+
+func (s flakyServer) MutateEdges(_ context.Context, req *lianav1.MutateEdgesRequest) (*lianav1.MutateEdgesResponse, error) {
+	s.applied <- req.Mutations[0].Time
+	return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}}, nil
+}
+
+func (s flakyServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer) error {
+	for {
+		req, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		if req.Sequence == 0 {
+			continue // Respond only after the next batch, which must not wait for this one.
+		}
+		s.applied <- req.Mutations[0].Time
+		if req.Sequence == 1 {
+			_ = stream.Send(&lianav1.StreamMutationsResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_FAILED}})
+		}
+		_ = stream.Send(&lianav1.StreamMutationsResponse{Sequence: req.Sequence, Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}})
+	}
+}
+
+// mutationSource returns one batch for each mutation.
+type mutationSource []*lianav1.Mutation
+
+func (s *mutationSource) Next(context.Context) (b *Batch, err error) {
+	if len(*s) == 0 {
+		return nil, io.EOF
+	}
+	b, *s = &Batch{Mutations: (*s)[:1]}, (*s)[1:]
+	return b, nil
+}
+
+func TestRetryIsNotOvertakenByWriteOfSameEdge(t *testing.T) {
+	server := flakyServer{applied: make(chan int64, 3)}
+	source := mutationSource{{SrcId: "1", DstId: "7", Time: 1}, {SrcId: "2", DstId: "7", Time: 2}, {SrcId: "1", DstId: "7", Time: 3}}
+	err := Run(t.Context(), Options{Client: serve(t, server), Source: &source, InFlight: 8, OnBatch: func(*Batch, Result) error { return nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := [3]int64{<-server.applied, <-server.applied, <-server.applied}, [3]int64{2, 1, 3}; got != want {
+		t.Errorf("the rows were applied in the order %v, want %v", got, want)
 	}
 }

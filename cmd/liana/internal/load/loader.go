@@ -62,6 +62,10 @@ type loader struct {
 	pending []*Batch // unacknowledged batches, oldest first; at most InFlight
 	// sequence is the sequence number of pending[0].
 	sequence uint64
+	// unsent, if non-nil, is the batch after the pending ones. It is sent once sequence reaches sendAt.
+	unsent *Batch
+	sendAt uint64
+	order  edgeOrder
 	// sourceDone is set once the source has ended. sourceErr is its error, or nil for io.EOF.
 	sourceDone bool
 	sourceErr  error
@@ -73,7 +77,7 @@ type loader struct {
 func Run(ctx context.Context, opts Options) error {
 	opts.StallTimeout = cmp.Or(opts.StallTimeout, defaultStallTimeout)
 	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
-	l := &loader{opts: opts, lastProgress: time.Now()}
+	l := &loader{opts: opts, order: newEdgeOrder(), lastProgress: time.Now()}
 	delays := retry.NewBackOff()
 	for {
 		before := l.sequence
@@ -154,24 +158,33 @@ func (l *loader) runStream(loadCtx context.Context) error {
 	}
 }
 
-// fillWindow reads and sends batches until InFlight of them are pending.
+// fillWindow reads and sends batches until InFlight of them are pending, or until a batch must wait
+// for an earlier one that writes the same edge.
 func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
 	for !l.sourceDone && !s.broken && len(l.pending) < l.opts.InFlight {
-		b, err := l.opts.Source.Next(ctx)
-		if err != nil {
-			l.sourceDone = true
-			if !errors.Is(err, io.EOF) {
-				l.sourceErr = err
+		sequence := l.sequence + uint64(len(l.pending))
+		if l.unsent == nil {
+			b, err := l.opts.Source.Next(ctx)
+			if err != nil {
+				l.sourceDone = true
+				if !errors.Is(err, io.EOF) {
+					l.sourceErr = err
+				}
+				return
 			}
+			l.unsent, l.sendAt = b, l.order.add(sequence, b)
+		}
+		if l.sequence < l.sendAt {
 			return
 		}
-		s.send(l.sequence+uint64(len(l.pending)), b, l.opts.Wait)
-		l.pending = append(l.pending, b)
+		s.send(sequence, l.unsent, l.opts.Wait)
+		l.pending, l.unsent = append(l.pending, l.unsent), nil
 	}
 }
 
 // reportBatch removes b, the oldest pending batch, and passes its result to OnBatch.
 func (l *loader) reportBatch(b *Batch, s Result) error {
+	l.order.remove(l.sequence, b)
 	l.pending[0] = nil
 	l.pending = l.pending[1:]
 	l.sequence++
