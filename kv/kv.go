@@ -145,7 +145,7 @@ type Batch interface {
 	// Commit applies the batch atomically and may be called once. With Sync, it returns when this
 	// batch and all earlier ones would survive a power loss. With NoSync, a crash may lose a suffix of
 	// the committed batches, but never part of one. Even a process crash (kill -9) can lose batches,
-	// because Pebble buffers up to 32 KiB of its write-ahead log.
+	// up to all of those since the last Flush. On the state store, Sync is as slow as Flush.
 	Commit(sync Durability) error
 	// Close releases the batch. It must be called even after Commit.
 	Close() error
@@ -180,7 +180,7 @@ type Replacement interface {
 	// by SpanSet.Spans, with strictly ascending keys within each span.
 	Set(key, value []byte) error
 	// Commit atomically and durably replaces the content of the spans and also writes the given rows, whose
-	// keys must be outside the spans. GetDurable may not see the new content until the next Flush. Replaced
+	// keys must be outside the spans. Batches that were committed earlier also become durable. Replaced
 	// keys may disappear from open snapshots, but not from open iterators. Commit may be called only once.
 	Commit(rows []Row) error
 	// Close releases the replacement and discards uncommitted content.
@@ -211,8 +211,8 @@ type Store interface {
 	EstimateDiskUsage(span Span) (uint64, error)
 	// Stats returns the engine's current statistics, or the zero value after Close.
 	Stats() Stats
-	// Close invalidates iterators and snapshots and unlocks the directory. It does not flush. A
-	// second call returns ErrClosed.
+	// Close saves all committed batches, invalidates iterators and snapshots, and unlocks the
+	// directory. A second call returns ErrClosed.
 	Close() error
 }
 

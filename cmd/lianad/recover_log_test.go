@@ -57,7 +57,6 @@ func TestSingleNodeWithCorruptLogRefusesToStartUntilRecovered(t *testing.T) {
 	}{
 		{"Raft log", "log/*.log", 1500, syscall.SIGKILL, likes - 20},
 		{"Raft log behind the state", "log/*.log", 1500, syscall.SIGTERM, likes},
-		{"state WAL", "state/*.log", 1500, syscall.SIGTERM, likes},
 		{"raft.db", "raft.db", 10, syscall.SIGKILL, likes},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -100,13 +100,24 @@ func (b *batch) Commit(sync kv.Durability) error {
 	defer b.s.gate.leave()
 	b.committed = true
 	opts := pebble.NoSync
-	if sync {
+	hasWAL := !b.s.options.DisableWAL
+	if sync == kv.Sync && hasWAL {
 		opts = pebble.Sync
 	}
+	b.s.bytesIn.Add(uint64(b.b.Len()))
 	if err := b.b.Commit(opts); err != nil {
 		return fmt.Errorf("pebblekv: commit to %s: %w", b.s.dir, markCorruption(err))
 	}
-	return nil
+	if sync == kv.NoSync || hasWAL {
+		return nil
+	}
+	err := b.s.flush()
+	if err != nil {
+		// The batch is already visible, so a reader would wrongly assume that it is durable.
+		err = fmt.Errorf("%w: %w", ErrFatal, err)
+		b.s.events.reportFatal(err)
+	}
+	return err
 }
 
 func (b *batch) Close() error {

@@ -1,13 +1,16 @@
 // Package pebblekv implements kv.Store on Pebble. No other package imports Pebble. A node opens one
 // store with the [State] profile for its shards and one with the [Log] profile for its Raft logs.
 //
+// A State store has no write-ahead log, because the Raft logs serve that purpose. Its batches become
+// durable when a memtable is flushed. A synced commit, an ingestion and Close each force a flush.
+//
 // # Failures
 //
 //   - A failed read returns an error, which wraps kv.ErrCorruption if a table is corrupt.
 //   - Pebble retries a failed flush or compaction. Commits block once the memtables are full.
-//   - A failed write to the write-ahead log (WAL) or MANIFEST, or a failed directory sync, is
-//     fatal; see [ErrFatal]. A full disk eventually causes this, so callers must reject writes
-//     while kv.Stats.DiskFreeBytes is low.
+//   - A failed write to the write-ahead log (WAL) or MANIFEST, a failed synced commit or a failed
+//     directory sync is fatal; see [ErrFatal]. A full disk eventually causes this, so callers must
+//     reject writes while kv.Stats.DiskFreeBytes is low.
 //
 // # Corruption and torn writes
 //

@@ -105,7 +105,7 @@ func TestFailedFlushIsReportedAndRetried(t *testing.T) {
 		t.Errorf("Flush: got %v, want the injected error", err)
 	}
 	waitFor(t, "fault", func() bool { return f.contains(errorfs.ErrInjected) })
-	if err := setOne(s, "b", kv.Sync); err != nil {
+	if err := setOne(s, "b", kv.NoSync); err != nil {
 		t.Errorf("commit after a failed flush: %v", err)
 	}
 	if n := s.Stats().BackgroundErrors; n == 0 {
@@ -163,7 +163,7 @@ func TestFailedLogWriteIsFatal(t *testing.T) {
 	}
 	var on atomic.Bool
 	var f faultRecorder
-	s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".log")), OnFault: f.add})
+	s := mustOpen(t, Options{Profile: Log, FS: failingFS(NewCrashFS(), &on, writesTo(".log")), OnFault: f.add})
 	on.Store(true)
 	func() {
 		defer func() {
@@ -205,7 +205,9 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 			}
 			return nil
 		}))
-		l := &faultRun{script: script{uint64(i)}, opts: Options{Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: FS{injected}, OnFault: f.add}}
+		l := &faultRun{script: script{uint64(i)}, opts: Options{
+			Profile: Profile((i/4 + first) % 2), Merger: kvtest.Merger(), MemTableBytes: minMemTable, FS: FS{injected}, OnFault: f.add,
+		}}
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -298,5 +300,34 @@ func (l *faultRun) check(t *testing.T, i int64, fs *CrashFS, f *faultRecorder) {
 	}
 	if want := l.model(t, got); fmt.Sprint(want) != fmt.Sprint(readContent(t, s)) {
 		t.Errorf("write %d: content differs after batch %d", i, got)
+	}
+}
+
+func TestFailedSyncWithoutWALIsFatal(t *testing.T) {
+	if !inSubprocess(t) {
+		return
+	}
+	var on atomic.Bool
+	s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".sst"))})
+	on.Store(true)
+	commitErr := setOne(s, "a", kv.Sync)
+	if _, err := s.Get(nil, []byte("a")); !errors.Is(commitErr, ErrFatal) || !errors.Is(err, ErrFatal) {
+		t.Errorf("Commit returned %v and Get returned %v, want ErrFatal", commitErr, err)
+	}
+}
+
+func TestCloseReportsUnsavedBatches(t *testing.T) {
+	for _, full := range []bool{false, true} {
+		var on atomic.Bool
+		s := mustOpen(t, Options{FS: failingFS(NewCrashFS(), &on, writesTo(".sst")), MemTableBytes: minMemTable})
+		on.Store(true)
+		for i := 0; i == 0 || full && !s.isFull(); i++ {
+			if err := setOne(s, fmt.Sprintf("%1000d", i), kv.NoSync); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if s.Close() == nil {
+			t.Errorf("Close succeeded although flushes fail (memtables full: %t)", full)
+		}
 	}
 }

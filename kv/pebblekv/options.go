@@ -19,7 +19,8 @@ import (
 type Profile uint8
 
 const (
-	// State is for the shards' data: unsynced batches, point reads, scans, merges.
+	// State is for the shards' data: unsynced batches, point reads, scans, merges. It has no
+	// write-ahead log, so a synced commit flushes the memtable and should be rare.
 	State Profile = iota
 	// Log is for Raft logs: synced appends that are rarely read and are deleted by range.
 	Log
@@ -136,7 +137,13 @@ func (o Options) pebble() *pebble.Options {
 
 // stateProfile tunes p for point reads.
 func (o Options) stateProfile(p *pebble.Options) {
-	p.LBaseMaxBytes = 64 << 20
+	p.DisableWAL = true
+	// Pebble would otherwise queue an ingestion behind the memtables and rely on the WAL to record it.
+	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
+	// Keys are hashed, so every flush overlaps the whole base level, and every compaction out of L0
+	// rewrites that level. Pebble starts one when the number of sublevels is half of this threshold.
+	p.L0CompactionThreshold = 6
+	p.LBaseMaxBytes = max(64<<20, 4*int64(o.MemTableBytes))
 	p.TargetFileSizes[0] = 4 << 20
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = stateBlockSize

@@ -70,7 +70,7 @@ func TestReclaimOnASmallDisk(t *testing.T) {
 
 func TestShrinkWALFreesRecycledLogs(t *testing.T) {
 	dir := t.TempDir()
-	s, err := Open(dir, Options{MemTableBytes: 1 << 20})
+	s, err := Open(dir, Options{Profile: Log, MemTableBytes: 1 << 20, FS: FS{vfs.Default}}) // Setting FS disables zero filling.
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -160,6 +160,10 @@ func (r *replacement) Commit(rows []kv.Row) error {
 			return err
 		}
 	}
+	// An ingestion is durable at once. Flush first, so that a crash cannot keep it but lose earlier batches.
+	if err := r.s.flush(); err != nil {
+		return err
+	}
 	_, err := r.s.db.IngestAndExcise(context.Background(), r.files, nil, nil, excise)
 	return r.wrapError(err)
 }

@@ -328,3 +328,17 @@ func TestReplacementEscapesMagicPrefix(t *testing.T) {
 		t.Errorf("got %q, want %q for both keys", got, value)
 	}
 }
+
+func TestReplacementMakesEarlierBatchesDurable(t *testing.T) {
+	fs := NewCrashFS()
+	s := mustOpen(t, Options{FS: fs.FS()})
+	r := startReplacement(t, s)
+	if err := errors.Join(setOne(s, "unrelated", kv.NoSync), r.Commit(testRows), r.Close()); err != nil {
+		t.Fatal(err)
+	}
+	crashed := mustOpen(t, Options{FS: fs.PowerLoss(0, 0).FS()})
+	_, err := crashed.Get(nil, []byte("unrelated"))
+	if err := errors.Join(err, crashed.Close(), s.Close()); err != nil {
+		t.Error(err)
+	}
+}

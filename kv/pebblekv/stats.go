@@ -26,14 +26,16 @@ func (s *Store) Stats() kv.Stats {
 		L0Files:           m.Levels[0].TablesCount,
 		ReadAmplification: m.ReadAmp(),
 		WriteStalls:       s.events.stalls.Load(),
-		WALBytesWritten:   m.WAL.BytesWritten,
-		BytesIn:           m.WAL.BytesIn,
+		BytesIn:           s.bytesIn.Load(),
 		BytesCompacted:    total.TableBytesCompacted,
 		BytesFlushed:      total.TableBytesFlushed,
 		TombstoneCount:    m.Keys.TombstoneCount,
 		OpenIterators:     s.iters.Load(),
 		BackgroundErrors:  s.events.backgroundErrors.Load(),
 		DiskFreeBytes:     s.diskFree(),
+	}
+	if !s.options.DisableWAL { // Without a WAL, Pebble reports the flushed bytes here.
+		st.WALBytesWritten = m.WAL.BytesWritten
 	}
 	s.snapMu.Lock()
 	defer s.snapMu.Unlock()

@@ -36,6 +36,7 @@ type Store struct {
 	replacements atomic.Int64 // counter used to name the staging directories of Replace
 
 	events    *events
+	bytesIn   atomic.Uint64 // total size of the committed batches
 	iters     atomic.Int64
 	closeWait time.Duration
 	closeMu   sync.Mutex // serializes Close
@@ -211,6 +212,10 @@ func (s *Store) Flush() error {
 		return err
 	}
 	defer s.gate.leave()
+	return s.flush()
+}
+
+func (s *Store) flush() error {
 	failed := s.events.nextFlushError()
 	flushed, err := s.db.AsyncFlush()
 	if err != nil {
@@ -308,7 +313,7 @@ func (s *Store) Close() error {
 		n.release()
 	}
 	s.events.running.Store(false)
-	err := s.db.Close()
+	err := errors.Join(s.flushBeforeClose(), s.db.Close())
 	s.marks.close()
 	err = errors.Join(err, s.fsCloser.Close())
 	s.events.close()
@@ -316,4 +321,24 @@ func (s *Store) Close() error {
 		return fmt.Errorf("pebblekv: close %s: %w", s.dir, markCorruption(err))
 	}
 	return nil
+}
+
+// flushBeforeClose saves the memtables of a store that has no write-ahead log.
+func (s *Store) flushBeforeClose() error {
+	if !s.options.DisableWAL || s.bytesIn.Load() == 0 || s.options.ReadOnly {
+		return nil
+	}
+	// Starting a flush blocks while the memtables or L0 are full, which lasts forever on a full disk.
+	for before := s.events.backgroundErrors.Load(); s.isFull(); time.Sleep(10 * time.Millisecond) {
+		if s.events.backgroundErrors.Load() > before {
+			return errors.New("unsynced batches were not saved because flushes or compactions are failing")
+		}
+	}
+	return s.flush()
+}
+
+// isFull reports whether Pebble would stall a write that needs a new memtable.
+func (s *Store) isFull() bool {
+	m := s.db.Metrics()
+	return m.MemTable.Size >= maxMemTables*s.options.MemTableSize || int(m.Levels[0].Sublevels) >= s.options.L0StopWritesThreshold
 }

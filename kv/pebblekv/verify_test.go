@@ -65,7 +65,7 @@ func TestOpenRejectsCorruptSyncedRecords(t *testing.T) {
 		profile   Profile
 		valueSize int
 		pattern   string
-	}{{Log, 100, "*.log"}, {Log, 40_000, "*.log"}, {State, 100, "*.log"}, {State, 100, "MANIFEST-*"}} {
+	}{{Log, 100, "*.log"}, {Log, 40_000, "*.log"}, {State, 100, "MANIFEST-*"}} {
 		image := killedStore(t, c.profile, c.valueSize)
 		for name, edit := range edits {
 			t.Run(fmt.Sprint(c, name), func(t *testing.T) {

@@ -35,7 +35,7 @@ type Node struct {
 	logBytes       atomic.Int64  // size of all logs
 	wake           chan struct{} // wakes truncateLoop
 	flushNeeded    atomic.Bool   // whether the logs have exceeded flushThreshold
-	flushThreshold atomic.Int64  // log size that forces a flush; at least Limits.LogBytes
+	flushThreshold atomic.Int64  // log size that forces a flush
 	stop           chan struct{}
 	wg             sync.WaitGroup
 
@@ -75,7 +75,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 		OnNodeDown: n.notifyAll((*override.Raft).NodeDown), OnNodeSilent: n.notifyAll((*override.Raft).NodeSilent),
 	})
 	n.pauses = newPauseDetector(cfg.PeerHeartbeat / 2)
-	n.flushThreshold.Store(cfg.Limits.LogBytes)
+	n.flushThreshold.Store(min(cfg.Limits.LogBytes, maxReplayBytes))
 	n.wg.Go(n.truncateLoop)
 	n.wg.Go(n.watchDisk)
 	n.wg.Go(func() { n.pauses.run(n.stop) })

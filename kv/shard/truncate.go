@@ -10,6 +10,10 @@ import (
 // Raft logs grow too large. Frequent flushes would create many small SSTables.
 const minFlushInterval = time.Second
 
+// maxReplayBytes is the growth of the Raft logs that forces a flush of the state store. That store has
+// no write-ahead log, so a node that crashes must replay the entries since the last flush.
+const maxReplayBytes = 32 << 20
+
 // StateFlushed notifies the node that the state store has flushed, so that the logs can be
 // truncated. It never blocks.
 func (n *Node) StateFlushed() {
@@ -36,8 +40,10 @@ func (n *Node) truncateLoop() {
 	ticker := time.NewTicker(maintenanceInterval)
 	defer ticker.Stop()
 	for {
+		flushed := false
 		select {
 		case <-n.wake:
+			flushed = true
 		case <-ticker.C:
 			n.closeUnusedConns()
 		case <-n.stop:
@@ -49,10 +55,12 @@ func (n *Node) truncateLoop() {
 		}
 		left, bound := n.logBytes.Load(), n.cfg.Limits.LogBytes
 		switch {
+		case left <= bound && !flushed: // The entries to replay have not become fewer.
+			n.flushThreshold.Store(min(bound, n.flushThreshold.Load()))
 		case left <= bound:
-			n.flushThreshold.Store(bound)
+			n.flushThreshold.Store(min(bound, left+maxReplayBytes))
 		case forced: // Snapshot recipients need the remaining entries, so another flush would not help.
-			n.flushThreshold.Store(left + bound/2)
+			n.flushThreshold.Store(left + min(bound/2, maxReplayBytes))
 		}
 		if !forced {
 			continue

@@ -30,6 +30,7 @@ type Store interface {
 	Stats() kv.Stats
 	EstimateDiskUsage(kv.Span) (uint64, error)
 	Reclaim(context.Context) error
+	Flush() error
 	ShrinkWAL() error
 }
 
@@ -178,7 +179,7 @@ func (r *Reclaimer) shrinkLogs(ctx context.Context) error {
 		return nil
 	}
 	// Flush the state store first, because a Raft log entry must be kept until its changes are on disk.
-	err := errors.Join(r.cfg.State.ShrinkWAL(), r.cfg.TruncateRaftLogs(), r.cfg.RaftLog.ShrinkWAL(), r.cfg.RaftLog.Reclaim(ctx))
+	err := errors.Join(r.cfg.State.Flush(), r.cfg.TruncateRaftLogs(), r.cfg.RaftLog.ShrinkWAL(), r.cfg.RaftLog.Reclaim(ctx))
 	if err == nil {
 		r.shrinkAt = written + minGarbageBytes
 	}

@@ -22,6 +22,7 @@ type fakeStore struct {
 func (s *fakeStore) Stats() kv.Stats                           { return s.stats }
 func (s *fakeStore) EstimateDiskUsage(kv.Span) (uint64, error) { return storeBytes, nil }
 func (s *fakeStore) Reclaim(context.Context) error             { s.reclaims++; return s.err }
+func (s *fakeStore) Flush() error                              { s.shrinks++; return nil }
 func (s *fakeStore) ShrinkWAL() error                          { s.shrinks++; return nil }
 
 type fakeNode struct {

@@ -62,7 +62,8 @@ func NewBudget(s Settings) Budget {
 	b.Log.BlockCache = b.Log.Memtable
 	b.WriteBuffer = min(rest/6, maxWriteBufferBytes)
 	rest -= b.State.bytes() + b.Log.bytes() + b.WriteBuffer
-	b.State.BlockCache, b.PageCache, b.Dictionary = rest*45/100, rest*45/100, rest*10/100
+	// A cached block mostly holds lists that nobody requested, so the page cache uses memory better.
+	b.State.BlockCache, b.PageCache, b.Dictionary = rest*24/100, rest*68/100, rest*8/100
 
 	b.GoLimit = usable
 	if pebblekv.OffHeap {

@@ -23,7 +23,7 @@ func (d *Dir) RecoverLog(apply bool) error {
 		action string
 	}{
 		{pebblekv.Verify(d.dir.LogPath()), "truncate the write-ahead log at the corrupt record; acknowledged writes after that offset may be lost"},
-		{pebblekv.Verify(d.dir.StatePath()), "truncate the write-ahead log at the corrupt record; the writes after that offset are replayed from the Raft log"},
+		{pebblekv.Verify(d.dir.StatePath()), "reset the state store's write-ahead log, which holds no data"},
 		{shard.VerifyStable(d.dir.StablePath()), "rebuild raft.db from the Raft log; raft.db holds no user data"},
 		{storage.CheckRecoveryFinished(d.dir), "finish the interrupted recovery"},
 	} {
