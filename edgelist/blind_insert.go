@@ -9,24 +9,42 @@ import (
 // without reading the list. The caller must ensure that the list is absent or stored in a single page. The
 // list must not already contain any of the edges, because they would be overwritten. The page may grow
 // beyond Options.SplitEntries; it is not split until a Writer next modifies it.
-func AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
-	var puts, drops table
-	puts.reserve(kindPacked, len(edges))
-	drops.reset(kindPacked)
+//
+// AppendInsert sorts edges in place.
+func (s *Scratch) AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte, error) {
+	s.puts.reset(kindPacked)
+	s.drops.reset(kindPacked)
 	for i := range edges {
 		if len(edges[i].Props) > MaxProps {
 			return nil, ErrPropsTooLarge
 		}
 	}
-	sorted := slices.Clone(edges)
-	slices.SortFunc(sorted, func(a, b Edge) int { return cmp.Compare(a.Peer, b.Peer) })
-	for i := range sorted {
-		if i > 0 && sorted[i-1].Peer == sorted[i].Peer {
-			return nil, corruptf("the edge to vertex %d appears twice in one batch of inserts", sorted[i].Peer)
+	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(a.Peer, b.Peer) })
+	for i, e := range edges {
+		if i > 0 && edges[i-1].Peer == e.Peer {
+			return nil, corruptf("the edge to vertex %d appears twice in one batch of inserts", e.Peer)
 		}
-		puts.append(&row{id: sorted[i].Peer, time: sorted[i].Time, props: sorted[i].Props})
+		s.puts.append(&row{id: e.Peer, time: e.Time, props: e.Props})
 	}
-	return appendOperand(dst, kindPacked, max(1, len(edges)), version, &puts, &drops), nil
+	return appendOperand(dst, kindPacked, max(1, len(edges)), version, &s.puts, &s.drops), nil
+}
+
+// WithInserts returns a head page with the content that head will have after the operand from
+// Scratch.AppendInsert is applied. head is nil for an absent list and is not modified.
+func WithInserts(head *Page, version uint64, edges []Edge) (*Page, error) {
+	switch {
+	case head == nil:
+		head = &Page{kind: kindPacked}
+	case head.kind != kindPacked:
+		return nil, corruptf("cannot insert edges directly into a head page of kind %d", head.kind)
+	default:
+		head = head.clone()
+	}
+	head.version = version
+	for _, e := range edges {
+		head.put(head.find(Key{ID: e.Peer}), row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)})
+	}
+	return head, nil
 }
 
 // IsTree reports whether the list is stored as B+ trees rather than in a single page.

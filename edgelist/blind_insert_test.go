@@ -19,7 +19,7 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 			{Peer: uint64(i + 1), Time: -int64(i), Props: bytes.Repeat([]byte{'p'}, i%3)},
 		}
 		want = append(want, batch...)
-		op, err := AppendInsert(nil, uint64(i+1), batch)
+		op, err := new(Scratch).AppendInsert(nil, uint64(i+1), batch)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,7 +54,7 @@ func TestAppendInsertAddsWithoutReading(t *testing.T) {
 	if _, err := Check(kv, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := AppendInsert(nil, 1, []Edge{{Peer: 1}, {Peer: 1}}); err == nil {
+	if _, err := new(Scratch).AppendInsert(nil, 1, []Edge{{Peer: 1}, {Peer: 1}}); err == nil {
 		t.Fatal("AppendInsert accepted a duplicate peer")
 	}
 }

@@ -18,6 +18,7 @@ type Writer struct {
 	base       Source
 	opt        Options
 	pages      map[uint64]*pageState // modified tree pages, keyed by PageID.pack
+	changed    []PageID              // tree pages modified since the last Publish or Flush; may contain duplicates
 	headState  pageState
 	headStored bool
 	err        error  // first error; later modifications return it
@@ -230,6 +231,7 @@ func (w *Writer) mutablePage(id PageID, p *Page) *Page {
 	}
 	if !s.mutable {
 		s.page, s.mutable = s.page.clone(), true
+		w.changed = append(w.changed, id)
 	}
 	s.dirty = true
 	return s.page
@@ -254,6 +256,7 @@ func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 		w.track(id, s)
 	}
 	s.page, s.mutable, s.dirty, s.needsPut, s.removed = p, true, true, true, false
+	w.changed = append(w.changed, id)
 	return p, nil
 }
 
@@ -275,6 +278,56 @@ func (w *Writer) remove(id PageID) {
 		w.track(id, s)
 	}
 	*s = pageState{removed: true, dirty: !s.unstored, unstored: s.unstored}
+	w.changed = append(w.changed, id)
+}
+
+// Publish calls fn for each page that was modified since the last Publish or Flush, with nil for a
+// deleted page. Those pages become immutable, so readers can use them before they are stored. The
+// next Flush still writes them.
+func (w *Writer) Publish(fn func(PageID, *Page)) error {
+	if w.err != nil {
+		return w.err
+	}
+	if s := &w.headState; s.mutable && s.dirty {
+		if err := w.freeze(s); err != nil {
+			return err
+		}
+		w.head = s.page
+		fn(PageID{}, s.page)
+	}
+	for _, id := range w.changed {
+		if s := w.pages[id.pack()]; s.removed {
+			fn(id, nil)
+		} else if s.mutable {
+			if err := w.freeze(s); err != nil {
+				return err
+			}
+			fn(id, s.page)
+		}
+	}
+	w.changed = w.changed[:0]
+	return nil
+}
+
+// freeze makes a page immutable. The next modification copies the page's deltas, so freeze first
+// encodes the page again if it has many.
+func (w *Writer) freeze(s *pageState) (err error) {
+	s.mutable = false
+	if p := s.page; len(p.deltas) >= w.opt.MaxDeltas {
+		s.needsPut = true
+		s.page, err = w.encode(p.version, w.loadRows(p))
+	} else if len(p.props) > len(p.deltas) {
+		p.compactProps(len(p.deltas))
+	}
+	return w.fail(err)
+}
+
+// private returns the page, or a copy of it if readers may be using it.
+func (s *pageState) private() *Page {
+	if s.mutable {
+		return s.page
+	}
+	return s.page.clone()
 }
 
 // Flush passes every modified page to sink once, in PageID order. Those pages become immutable, and later
@@ -289,6 +342,7 @@ func (w *Writer) Flush(sink Sink) error {
 			return w.fail(fmt.Errorf("edgelist: head page: %w", err))
 		}
 	}
+	w.changed = w.changed[:0]
 	var dirty []uint64
 	for v, s := range w.pages {
 		if s.dirty {
@@ -309,7 +363,9 @@ func (w *Writer) flushHead(sink Sink) error {
 	switch p := s.page; {
 	case p.tree != nil:
 		value := p.tree.append(nil)
+		p = s.private()
 		p.block.buf = value
+		s.page, w.head = p, p
 		s.mutable, s.dirty, s.needsPut = false, false, false
 		w.headStored = true
 		return sink.Put(PageID{}, p, value)
@@ -335,6 +391,7 @@ func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
 		return sink.Remove(id)
 	}
 	if !s.needsPut && s.page.countUnflushed() == 0 {
+		s.page = s.private()
 		s.page.markFlushed()
 		s.mutable, s.dirty = false, false
 		return nil
@@ -344,13 +401,14 @@ func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
 
 // flushChanged writes a modified page, either as a merge operand or in full.
 func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
-	p := s.page
-	needsPut := s.needsPut
+	before, p, needsPut := *s, s.page, s.needsPut
 	*s = pageState{page: p}
 	if !needsPut && p.sizeBound() > smallPage && p.weight+p.countUnflushed() < w.opt.MaxDeltas {
 		weight := w.collectChanges(p)
 		w.buf = appendOperand(w.buf[:0], p.kind, weight, p.version, &w.puts, &w.drops)
 		if putRatio*len(w.buf) < p.sizeBound() {
+			p = before.private()
+			s.page = p
 			p.weight += weight
 			p.markFlushed()
 			return sink.Merge(id, p, bytes.Clone(w.buf))

@@ -144,6 +144,10 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	if err != nil {
 		return nil, err
 	}
+	v.Release()
+	if v, err = r.Acquire(); err != nil { // The following reads need all changes to be in the store.
+		return nil, err
+	}
 	defer v.Release()
 	streams, err := codec.ReadStreams(v.Snapshot, shard)
 	if err != nil {

@@ -58,12 +58,19 @@ func (s *Set) InitializedGroup(id uint32) (*shard.Shard, error) {
 }
 
 // View returns a view for scanning a shard. The caller must release it.
-func (s *Set) View(id uint32) (*view.View, error) {
+func (s *Set) View(id uint32) (*view.View, error) { return s.acquire(id, (*Replica).AcquireFlushed) }
+
+// CurrentView is like View, but does not write to the store, so the view's Snapshot may lack recent changes.
+func (s *Set) CurrentView(id uint32) (*view.View, error) {
+	return s.acquire(id, func(r *Replica) (*view.View, error) { return r.Views.Acquire() })
+}
+
+func (s *Set) acquire(id uint32, acquire func(*Replica) (*view.View, error)) (*view.View, error) {
 	r, err := s.Lookup(id)
 	if err != nil {
 		return nil, err
 	}
-	v, err := r.AcquireForScan()
+	v, err := r.unlessRestoring(acquire(r))
 	if err != nil {
 		return nil, fmt.Errorf("shard %d: %w", id, err)
 	}

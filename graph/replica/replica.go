@@ -68,8 +68,8 @@ func (r *Replica) Propose(cmd []byte) (*shard.Proposal, error) {
 	return group.ProposeAsync(cmd, shard.System)
 }
 
-// AcquireFlushed writes buffered counter updates to the store and returns a view. Use it to read
-// counters or the change log directly from the view's snapshot.
+// AcquireFlushed writes all applied changes to the store and returns a view. Use it to read
+// rows directly from the view's snapshot.
 func (r *Replica) AcquireFlushed() (v *view.View, err error) {
 	if v, err = r.Views.Acquire(); err != nil || v.Overlay == nil {
 		return v, err
@@ -86,8 +86,9 @@ func (r *Replica) AcquireFlushed() (v *view.View, err error) {
 }
 
 // AcquireForScan is like AcquireFlushed, but fails during a restore, when the data is incomplete.
-func (r *Replica) AcquireForScan() (*view.View, error) {
-	v, err := r.AcquireFlushed()
+func (r *Replica) AcquireForScan() (*view.View, error) { return r.unlessRestoring(r.AcquireFlushed()) }
+
+func (r *Replica) unlessRestoring(v *view.View, err error) (*view.View, error) {
 	if err == nil && v.Restoring {
 		v.Release()
 		return nil, fmt.Errorf("shard %d is being restored: %w", r.ID, kv.ErrNotLeader)

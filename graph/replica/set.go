@@ -29,6 +29,8 @@ type Config struct {
 	Meta       *graph.Metadata
 	Lists      edgelist.Options
 	CacheBytes int // size of the page cache that the replicas share
+	// WriteBufferBytes is the memory for writes that the replicas share. See state.Memory.
+	WriteBufferBytes int
 	// MaxStaleness is how long a follower may serve stale reads after it last heard from its leader.
 	// See CanServeStale.
 	MaxStaleness time.Duration
@@ -47,6 +49,7 @@ const (
 type Set struct {
 	cfg         Config
 	cache       *pagecache.Cache
+	memory      *state.Memory
 	activity    view.Activity
 	sender      *outbox.Sender // nil before Load
 	counterRows int
@@ -64,6 +67,7 @@ type Set struct {
 // NewSet returns an empty set.
 func NewSet(cfg Config) *Set {
 	s := &Set{cfg: cfg, cache: pagecache.New(cfg.CacheBytes), children: childQueue{added: make(chan struct{}, 1)}}
+	s.memory = state.NewMemory(cfg.WriteBufferBytes)
 	s.all.Store(new([]*Replica))
 	return s
 }
@@ -126,13 +130,14 @@ func (s *Set) put(id uint32, r *Replica) {
 		slices.SortFunc(all, func(a, b *Replica) int { return cmp.Compare(a.ID, b.ID) })
 	}
 	s.all.Store(&all)
+	s.memory.SetMachines(len(all))
 	s.byShard[id].Store(r)
 }
 
 func (s *Set) openMachine(id uint32, join bool) (err error) {
 	r := &Replica{ID: id, joined: join}
 	r.Machine, err = state.Open(state.Config{
-		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, Activity: &s.activity,
+		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, Memory: s.memory, Activity: &s.activity,
 		OnOwnersChanged:  s.cfg.Meta.ObserveOwners,
 		OnTimeline:       s.cfg.Meta.ObserveTimeline,
 		OnSchemaReplaced: s.cfg.Meta.ObserveSchema,

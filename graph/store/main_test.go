@@ -49,7 +49,10 @@ func waitForDeliveries(t *testing.T, node *storetest.Node) {
 	for range 2 { // An inverse edge can cause one more delivery, for a derived counter.
 		for _, r := range node.Store.Replicas.All() {
 			for _, stream := range r.Outbox.Streams() {
-				streams, err := codec.ReadStreams(node.State, r.ID)
+				v, err := r.AcquireFlushed()
+				graphtest.Must(t, err)
+				streams, err := codec.ReadStreams(v.Snapshot, r.ID)
+				v.Release()
 				graphtest.Must(t, err)
 				graphtest.Must(t, stream.WaitAcked(ctx, streams[stream.To()].Last, math.MaxUint64))
 			}

@@ -14,7 +14,7 @@ import (
 
 // ChangeBounds returns the range of committed changes in the local change log of a shard.
 func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
-	v, err := r.replicas.View(id)
+	v, err := r.replicas.CurrentView(id)
 	if err != nil {
 		return graph.ChangeBounds{}, err
 	}
@@ -27,7 +27,7 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 // finishes the current log entry and returns the sequence number from which to resume. It fails
 // with graph.ErrTrimmed if the log no longer holds the first requested change.
 func (r *Reader) ReadChanges(ctx context.Context, id uint32, after uint64, limit int, emit func(*graph.Change)) (uint64, error) {
-	v, err := r.replicas.View(id)
+	v, err := r.replicas.CurrentView(id)
 	if err != nil {
 		return after, err
 	}
@@ -90,7 +90,7 @@ func (r *Reader) waitForChanges(ctx context.Context, rep *replica.Replica, req g
 		if !r.replicas.IsLeader(req.Shard) && !r.replicas.CanServeStale(req.Shard) {
 			return nil, r.errTooStale(req.Shard)
 		}
-		v, err := rep.AcquireFlushed()
+		v, err := rep.Views.Acquire()
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", req.Shard, err)
 		}

@@ -19,6 +19,7 @@ import (
 const (
 	minReconcileInterval = 5 * time.Millisecond
 	maxReconcileInterval = 200 * time.Millisecond
+	idleInterval         = 500 * time.Millisecond
 	expiryInterval       = time.Second
 )
 
@@ -121,6 +122,24 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 			}
 		}
 		sweeps.Wait()
+	}
+}
+
+// runWriteBack writes the unwritten changes of idle replicas to the store. That frees their memory
+// and lets their Raft logs be truncated. A busy replica writes its changes while it applies entries.
+func (c *reconciler) runWriteBack(ctx context.Context) {
+	var seen [graph.MaxShards]uint64
+	for wait.Sleep(ctx, idleInterval) == nil {
+		for _, r := range c.replicas.All() {
+			v, group := r.Views.Peek(), r.Group()
+			if v == nil || v.Overlay == nil || group == nil || ctx.Err() != nil {
+				continue
+			}
+			if seen[r.ID] == v.OverlayVersion {
+				_ = group.Flush(func() {}) // A failure stops the replica, which reports it.
+			}
+			seen[r.ID] = v.OverlayVersion
+		}
 	}
 }
 

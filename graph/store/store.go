@@ -41,6 +41,9 @@ type Config struct {
 	PageKey []byte
 	// CacheBytes limits the cache of decoded pages. The default is 128 MiB.
 	CacheBytes int
+	// WriteBufferBytes limits the memory for changes that are not yet in Store and for the filters that
+	// detect new edges. The default is 64 MiB.
+	WriteBufferBytes int
 	// Lists sets the page sizes of edge lists. The default is edgelist.DefaultOptions.
 	Lists edgelist.Options
 	// Retention limits the change log of each shard that this node leads. The default is 1,048,576
@@ -138,7 +141,7 @@ func assemble(cfg *Config) *Store {
 	meta := graph.NewMetadata(cfg.Timeline, cfg.Owners, cfg.PageKey, cfg.Now)
 	replicas := replica.NewSet(replica.Config{
 		Node: cfg.Node, Store: cfg.Store, Meta: meta, Lists: cfg.Lists, CacheBytes: cfg.CacheBytes,
-		MaxStaleness: cfg.MaxStaleness, Logger: cfg.Logger,
+		WriteBufferBytes: cfg.WriteBufferBytes, MaxStaleness: cfg.MaxStaleness, Logger: cfg.Logger,
 	})
 	barrier := new(replica.Barrier)
 	transport := replica.NewTransport(replicas, barrier, cfg.Remote, cfg.Admit)
@@ -182,7 +185,9 @@ func (s *Store) start(cfg *Config) error {
 		return err
 	}
 	jobs := newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
-	for _, run := range []func(context.Context){s.reconciler.run, s.reconciler.runExpiry, jobs.run, s.Snapshots.Run, s.Restorer.run} {
+	for _, run := range []func(context.Context){
+		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Restorer.run,
+	} {
 		s.wg.Go(func() { run(s.ctx) })
 	}
 	return nil

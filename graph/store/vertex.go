@@ -114,7 +114,7 @@ func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, stat
 // ShardJobs returns the vertex jobs and backfills of a shard that this node leads.
 func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error) {
 	out := graph.ShardJobs{Shard: id}
-	v, err := r.replicas.View(id)
+	v, err := r.replicas.CurrentView(id)
 	if err != nil {
 		return out, err
 	}

@@ -54,6 +54,7 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 	}
 	want, rows := backlog(), g.Replicas.Status()[0].OutboxPending
 	m := g.Replicas.Get(from)
+	graphtest.Must(t, m.Group().Flush(func() {}))
 	streams, err := codec.ReadStreams(pair.Nodes[0].State, from)
 	graphtest.Must(t, err)
 	for what, do := range map[string]func(){

@@ -36,7 +36,7 @@ type Machine interface {
 type DeferredWriter interface {
 	Machine
 	// PublishUnwritten makes all applied entries visible without writing them. If it returns false,
-	// it must have changed nothing, and the shard calls WriteBatch and Publish instead.
+	// readers must see no change, and the shard calls WriteBatch and Publish instead.
 	PublishUnwritten(applied uint64) bool
 }
 

@@ -139,7 +139,8 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Schema: initialSchema,
 		Timeline: id.Timeline, PageKey: id.TokenKey,
 		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas, Remote: n.member.NewDeliverer(),
-		CacheBytes: int(n.memory.PageCache), Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
+		CacheBytes: int(n.memory.PageCache), WriteBufferBytes: int(n.memory.WriteBuffer),
+		Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
 		Retention: graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
 		Admit:     n.admitWrite, Logger: n.log, Now: n.cfg.Host.wallClock(),
 	})

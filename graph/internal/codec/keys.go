@@ -156,6 +156,9 @@ func AppendLocalKey(b []byte, shard uint32, family byte) []byte {
 	return append(b, family)
 }
 
+// ChangeKeySize is the key length of a change log row.
+const ChangeKeySize = 2 + 4 + 1 + 8
+
 // ChangeKey appends the key of the change log row whose last sequence number is pos.
 func ChangeKey(b []byte, shard uint32, pos uint64) []byte {
 	return binary.BigEndian.AppendUint64(AppendLocalKey(b, shard, LocalChange), pos)

@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// blindWrites decides which inverse edges are added without reading their list.
+// blindWrites decides which edges are added without reading their list.
 //
 // Outbox records are delivered exactly once and in order, so an inverse list cannot already contain
 // an edge that is being added. The shard can therefore skip the read and write the edge as a merge
@@ -19,6 +19,9 @@ import (
 //     row for each inverse list that is a tree.
 //   - The list must be read after maxBlindAdds adds, so that it is split when it grows. A restart
 //     resets the counts, which delays that read by at most maxBlindAdds more adds.
+//
+// A forward edge can be added in the same way if edgeFilter proves that the edge is new and that
+// its list is a single page.
 //
 // As a result, replicas may store a list in different pages. Its content is the same.
 type blindWrites struct {
@@ -30,7 +33,7 @@ type blindWrites struct {
 
 const (
 	maxBlindAdds   = 64
-	blindTableSize = 1 << 20
+	blindTableSize = 1 << 16
 )
 
 func newBlindWrites(rows shardRows) blindWrites {

@@ -23,7 +23,8 @@ type changeLog struct {
 	retention codec.LogRetention // Marks is nil until the leader has proposed limits
 
 	records        codec.RowWriter // records of the current entry
-	unwritten      []kv.Row
+	unwritten      []view.LogRow   // shared with views, so rows are only appended
+	unwrittenBytes int
 	unpublished    []graph.SlotPosition
 	storedFloor    uint64
 	retentionDirty bool
@@ -46,14 +47,21 @@ func (l *changeLog) load() (found bool, err error) {
 }
 
 func (l *changeLog) write(b kv.Batch) error {
-	defer reset(&l.unwritten)
+	var key []byte
+	for _, row := range l.unwritten {
+		key = codec.ChangeKey(key[:0], l.rows.shard, row.Last)
+		if err := b.Set(key, row.Value); err != nil {
+			return err
+		}
+	}
+	l.unwritten, l.unwrittenBytes = nil, 0
 	meta := codec.Meta{Timeline: l.timeline, Position: l.pos, ChangeFloor: l.floor, ChangeBytes: l.retention.Written}
-	l.unwritten = append(l.unwritten, l.rows.row(codec.LocalMeta, meta.Encode()))
+	rows := []kv.Row{l.rows.row(codec.LocalMeta, meta.Encode())}
 	if l.retentionDirty {
 		l.retentionDirty = false
-		l.unwritten = append(l.unwritten, l.rows.row(codec.LocalRetention, l.retention.Encode()))
+		rows = append(rows, l.rows.row(codec.LocalRetention, l.retention.Encode()))
 	}
-	if err := setRows(b, l.unwritten); err != nil || l.floor == l.storedFloor {
+	if err := setRows(b, rows); err != nil || l.floor == l.storedFloor {
 		return err
 	}
 	l.storedFloor = l.floor
@@ -111,9 +119,11 @@ func (l *changeLog) finishRow() {
 	if l.records.Empty() {
 		return
 	}
-	row := kv.Row{Key: l.key(l.records.Pos), Value: bytes.Clone(l.records.Buf)}
+	row := view.LogRow{Last: l.records.Pos, Value: bytes.Clone(l.records.Buf)}
+	size := codec.ChangeKeySize + len(row.Value)
+	l.unwrittenBytes += size
 	if l.retention.Marks != nil {
-		l.retention.Written += uint64(len(row.Key) + len(row.Value))
+		l.retention.Written += uint64(size)
 	}
 	l.unwritten = append(l.unwritten, row)
 	l.records.Reset()

@@ -219,7 +219,8 @@ func (dc *derivedCounters) ownedVertices(d *graph.Derived, from, to codec.Vertex
 			owned = append(owned, scanner.Vertex)
 		}
 	}
-	for l := range dc.lists.opened { // any order: sorted below
+	for _, ref := range dc.lists.sorted() {
+		l := ref.list()
 		if p := codec.PrefixOf(l.Vertex); l == inList(l.Vertex, d.Over) && p.Compare(from) > 0 && p.Compare(to) <= 0 {
 			owned = append(owned, l.Vertex)
 		}

@@ -9,18 +9,15 @@ import (
 // dictionary assigns internal IDs to the string IDs in the shard's slots. An assignment never
 // changes and is not visible as data, so it has no record in the change log.
 type dictionary struct {
-	store     kv.Store
-	meta      *metadata
-	unwritten map[graph.Vertex]string
+	store kv.Store
+	meta  *metadata
+	lists *listSet // owns the buffer that makes unwritten IDs visible to readers
 }
 
 func (d *dictionary) applyIntern(body []byte) (res codec.InternResult, err error) {
 	ids, err := codec.DecodeIntern(body)
 	if err != nil {
 		return res, err
-	}
-	if d.unwritten == nil {
-		d.unwritten = make(map[graph.Vertex]string, len(ids))
 	}
 	for _, id := range ids {
 		if !d.meta.serves(id.Slot()) || !d.meta.schema.StringIDs(id.Type) {
@@ -31,7 +28,7 @@ func (d *dictionary) applyIntern(body []byte) (res codec.InternResult, err error
 			return res, err
 		}
 		if !found && !v.IsPlaceholder() {
-			d.unwritten[v] = id.Text
+			d.lists.unwritten.SetStringID(v, id.Text)
 		}
 		res.IDs = append(res.IDs, v.ID)
 	}
@@ -39,18 +36,17 @@ func (d *dictionary) applyIntern(body []byte) (res codec.InternResult, err error
 }
 
 func (d *dictionary) stringID(v graph.Vertex) (string, error) {
-	if text, ok := d.unwritten[v]; ok {
+	if text, ok := d.lists.unwritten.StringIDs()[v]; ok {
 		return text, nil
 	}
 	return codec.ReadStringID(d.store, v)
 }
 
 func (d *dictionary) write(b kv.Batch) error {
-	for v, text := range d.unwritten { // any order: the keys are distinct
+	for v, text := range d.lists.unwritten.StringIDs() { // any order: the keys are distinct
 		if err := b.Set(codec.StringIDKey(v), []byte(text)); err != nil {
 			return err
 		}
 	}
-	d.unwritten = nil
 	return nil
 }

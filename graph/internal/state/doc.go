@@ -27,6 +27,13 @@
 // All components write to the batch that also holds the applied index. A restart therefore resumes
 // exactly after the last batch.
 //
+// # Deferred writes
+//
+// Changes of edges and counters become visible to readers from memory. The Machine writes them in
+// one sorted batch after about a second, when they reach its share of [Memory], or when it applies
+// any other kind of command. Replicas write at different times, so the result of a command must not
+// depend on which changes are already in the store.
+//
 // # Positions and streams
 //
 // Every change takes the next position from a counter in the shard's state. The position becomes

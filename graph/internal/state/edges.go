@@ -41,14 +41,20 @@ func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, b
 }
 
 func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
-	l, err := ew.lists.open(f.list())
+	rec := codec.Record{Kind: codec.RecAdd, List: f.list(), Peer: f.dst, Time: e.Time, Props: e.Props}
+	if ew.lists.canAddBlind(&rec) {
+		rec.Pos = ew.logRecord(&rec)
+		ew.lists.addBlind(&rec, rec.Pos)
+		return graph.Changed, ew.sendInverse(f, rec)
+	}
+	l, err := ew.lists.open(rec.List)
 	if err != nil {
 		return 0, err
 	}
 	if inserted, err := l.w.Insert(e); err != nil || !inserted {
 		return graph.Unchanged, l.wrap(err)
 	}
-	return graph.Changed, ew.logAndSend(f, l, codec.Record{Kind: codec.RecAdd, Time: e.Time, Props: e.Props})
+	return graph.Changed, ew.logAndSend(f, l, rec)
 }
 
 func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
@@ -89,9 +95,9 @@ func (ew *edgeWriter) logAndSend(f forwardEdge, l *openList, rec codec.Record) e
 
 // logChange logs a change to l and returns the change's sequence number, which becomes the list's version.
 func (ew *edgeWriter) logChange(l *openList, rec codec.Record) uint64 {
-	// Omit PrevVersion when an inverse edge is added. All replicas must log the same record, and a
+	// Omit PrevVersion when an edge is added. All replicas must log the same record, and a
 	// replica that adds the edge without reading the list does not know the previous version.
-	if rec.Kind != codec.RecAdd || l.key.Dir != graph.In {
+	if rec.Kind != codec.RecAdd {
 		rec.PrevVersion = l.w.Version()
 	}
 	rec.List = l.key

@@ -32,8 +32,8 @@ func (m *Machine) CountList(l graph.ListKey) (uint64, error)    { return m.lists
 
 // HasBlindAdds reports whether the current batch has added to a list without reading it.
 func (m *Machine) HasBlindAdds(key graph.ListKey) bool {
-	l := m.lists.opened[key]
-	return l != nil && l.w == nil
+	adds, _ := m.lists.blindAdds(&key)
+	return len(adds) > 0 && m.lists.opened[headKey(&key)] == nil
 }
 
 // RestoreLastActive decodes the time of the last client activity from a restore row.
@@ -53,3 +53,6 @@ func (m *Machine) IsHidden(def *graph.EdgeTypeDef, src, dst uint64) (bool, error
 	_, _, found, err := m.edges.getHidden(forwardEdge{def, src, dst})
 	return found, err
 }
+
+// EvictList removes a list's head page from the page cache.
+func (m *Machine) EvictList(key graph.ListKey) { m.cache.Drop(headKey(&key)) }

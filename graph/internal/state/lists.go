@@ -1,8 +1,10 @@
 package state
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -13,7 +15,7 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// listSet holds the edge lists opened by the current write batch, and the shard's total edge count
+// listSet holds the edge lists used since the last write to the store, and the shard's total edge count
 // for each edge type.
 type listSet struct {
 	rows  shardRows
@@ -21,10 +23,20 @@ type listSet struct {
 	cache *pagecache.Cache
 	views *view.Publisher
 
-	totals  codec.Totals
-	blind   blindWrites
+	totals codec.Totals
+	blind  blindWrites
+	filter edgeFilter
+
+	opened  map[pagecache.Key]*openList // by head page
+	touched []*openList                 // lists that were used since the last view was published
+	// unwritten holds the published pages of the open lists, and the blind adds. The blind adds of an
+	// open or discarded list remain there only for older views.
+	unwritten *view.Unwritten
+	discarded map[graph.ListKey]bool
+
 	scratch edgelist.Scratch
-	opened  map[graph.ListKey]*openList
+	edges   []edgelist.Edge
+	buf     []byte
 
 	// The page cache is updated with these pages after the batch has been committed.
 	writtenPages []writtenPage
@@ -39,13 +51,17 @@ type writtenPage struct {
 // openList is an edge list with the changes of the current batch.
 type openList struct {
 	key     graph.ListKey
-	w       *edgelist.Writer // nil if the list has not been read
-	wasTree bool             // the stored list is in tree form
-	cleared bool             // the batch deletes all stored pages first
-
-	blindAdds    []edgelist.Edge // edges that were added without reading the list
-	blindVersion uint64          // position of the last edge in blindAdds
+	w       *edgelist.Writer
+	wasTree bool   // the stored list is in tree form
+	cleared bool   // the batch deletes all stored pages first
+	touched bool   // the list is in listSet.touched
+	deleted uint64 // part of w.DeletedBytes that has been reported
 }
+
+// openListBytes estimates the memory of an open list without its published pages.
+const openListBytes = 640
+
+func headKey(l *graph.ListKey) pagecache.Key { return pagecache.MakeKey(l, edgelist.PageID{}) }
 
 // wrap adds the list's key to a non-nil error.
 func (l *openList) wrap(err error) error {
@@ -58,7 +74,8 @@ func (l *openList) wrap(err error) error {
 func newListSet(rows shardRows, cfg *Config, cache *pagecache.Cache, views *view.Publisher) *listSet {
 	return &listSet{
 		rows: rows, cfg: cfg, cache: cache, views: views,
-		blind: newBlindWrites(rows), opened: map[graph.ListKey]*openList{},
+		blind: newBlindWrites(rows), filter: edgeFilter{words: cfg.Memory.filterWords()},
+		opened: map[pagecache.Key]*openList{}, unwritten: new(view.Unwritten), discarded: map[graph.ListKey]bool{},
 	}
 }
 
@@ -81,31 +98,57 @@ func (ls *listSet) mayHave(t graph.EdgeType, dir graph.Direction) bool {
 // open returns an edge list that is ready to be modified. It reads the list unless the current
 // batch has already done so.
 func (ls *listSet) open(key graph.ListKey) (*openList, error) {
-	l, ok := ls.opened[key]
-	if !ok {
-		l = &openList{key: key}
-	} else if l.w != nil {
+	l, ok := ls.opened[headKey(&key)]
+	if ok {
+		ls.touch(l)
 		return l, nil
 	}
+	l = &openList{key: key}
 	w, err := ls.scratch.OpenWriter(ls.views.Pages(ls.rows.store, key), &ls.cfg.Lists)
 	if err != nil {
 		return nil, l.wrap(err)
 	}
 	l.wasTree = w.IsTree()
-	for _, e := range l.blindAdds {
+	adds, version := ls.blindAdds(&key)
+	for _, e := range adds {
 		inserted, err := w.Insert(e)
 		if err == nil && !inserted {
-			ls.reportMismatch(&codec.Record{Kind: codec.RecAdd, List: key, Peer: e.Peer, Pos: l.blindVersion})
+			ls.reportMismatch(&codec.Record{Kind: codec.RecAdd, List: key, Peer: e.Peer, Pos: version})
 			_, _, err = w.Update(e)
 		}
 		if err != nil {
 			return nil, l.wrap(err)
 		}
-		w.SetVersion(l.blindVersion)
+		w.SetVersion(version)
 	}
-	l.w, l.blindAdds = w, nil
-	ls.opened[key] = l
+	l.w = w
+	ls.opened[headKey(&key)] = l
+	ls.touch(l)
 	return l, nil
+}
+
+func (ls *listSet) touch(l *openList) {
+	if !l.touched {
+		l.touched = true
+		ls.touched = append(ls.touched, l)
+	}
+}
+
+// blindAdds returns the unwritten edges of a list that is not open, and the list's version. The
+// edges are valid until the next call.
+func (ls *listSet) blindAdds(key *graph.ListKey) (edges []edgelist.Edge, version uint64) {
+	if ls.discarded[*key] {
+		return nil, 0
+	}
+	ls.edges, version = ls.unwritten.AppendAdds(ls.edges[:0], key, math.MaxUint64)
+	return ls.edges, version
+}
+
+// discard drops the unwritten changes of a list. The batch must be written before the next view is
+// published.
+func (ls *listSet) discard(key graph.ListKey) {
+	delete(ls.opened, headKey(&key))
+	ls.discarded[key] = true
 }
 
 // get opens a list and looks up the edge to peer.
@@ -135,7 +178,7 @@ func (ls *listSet) openEmpty(key graph.ListKey) (l *openList, err error) {
 	if l.w, err = ls.scratch.OpenWriter(noPages{}, &ls.cfg.Lists); err != nil {
 		return nil, err
 	}
-	ls.opened[key] = l
+	ls.opened[headKey(&key)] = l
 	return l, ls.rows.scan(codec.ListSpan(key), func(it kv.Iterator) error {
 		var id edgelist.PageID
 		if suffix := it.Key()[codec.HeadSize:]; len(suffix) == codec.PageSuffix {
@@ -155,28 +198,26 @@ func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 	// An edge with properties can be large. Adding it without reading the list would skip the size
 	// check and could grow the page far beyond its limit.
-	if rec.Kind != codec.RecAdd || rec.List.Dir != graph.In || len(rec.Props) > 0 {
+	if rec.Kind != codec.RecAdd || len(rec.Props) > 0 {
 		return false
 	}
-	if l, ok := ls.opened[rec.List]; ok {
-		// A shard that was recovered after losing quorum may send the same edge twice. One merge
-		// operand cannot hold duplicates, so the second add must read the list.
-		duplicate := slices.ContainsFunc(l.blindAdds, func(e edgelist.Edge) bool { return e.Peer == rec.Peer })
-		return l.w == nil && !duplicate && ls.blind.allow(&rec.List)
+	key := headKey(&rec.List)
+	if ls.opened[key] != nil || ls.discarded[rec.List] || ls.cache.Contains(key, ls.views.Generation()) {
+		return false
 	}
-	cached := ls.cache.Contains(pagecache.MakeKey(&rec.List, edgelist.PageID{}), ls.views.Generation())
-	return !cached && ls.blind.allow(&rec.List)
+	if rec.List.Dir == graph.Out {
+		return ls.filter.addIfAbsent(&rec.List, rec.Peer) && ls.blind.allow(&rec.List)
+	}
+	// A shard that was recovered after losing quorum may send the same edge twice. One merge
+	// operand cannot hold duplicates, so the second add must read the list.
+	adds, _ := ls.blindAdds(&rec.List)
+	return !slices.ContainsFunc(adds, func(e edgelist.Edge) bool { return e.Peer == rec.Peer }) && ls.blind.allow(&rec.List)
 }
 
 // addBlind adds rec's edge to its list without reading the list, and sets the list's version to
 // pos. Call it only if canAddBlind returned true.
 func (ls *listSet) addBlind(rec *codec.Record, pos uint64) {
-	l, ok := ls.opened[rec.List]
-	if !ok {
-		l = &openList{key: rec.List}
-		ls.opened[rec.List] = l
-	}
-	l.blindAdds, l.blindVersion = append(l.blindAdds, edgelist.Edge{Peer: rec.Peer, Time: rec.Time}), pos
+	ls.unwritten.Add(view.BlindAdd{List: rec.List, Peer: rec.Peer, Time: rec.Time, Pos: pos})
 }
 
 func (ls *listSet) reportMismatch(rec *codec.Record) {
@@ -195,35 +236,112 @@ func (ls *listSet) tolerate(key graph.ListKey, err error) error {
 		return err
 	}
 	// Discard the open lists, because the failed change may be partly applied.
-	delete(ls.opened, key)
-	delete(ls.opened, key.WithDir(graph.HiddenIn))
+	ls.discard(key)
+	ls.discard(key.WithDir(graph.HiddenIn))
 	ls.reportMismatch(&codec.Record{Kind: codec.RecSync, List: key})
 	return nil
 }
 
-func (ls *listSet) write(b kv.Batch) error {
-	lists := make([]*openList, 0, len(ls.opened))
-	for _, l := range ls.opened { // any order: sorted below
-		lists = append(lists, l)
-	}
-	slices.SortFunc(lists, func(a, b *openList) int { return codec.CompareLists(&a.key, &b.key) })
-	for _, l := range lists {
-		if err := ls.writeList(b, l); err != nil {
+// unwrittenBytes estimates the memory that the next write to the store will release.
+func (ls *listSet) unwrittenBytes() int { return len(ls.opened)*openListBytes + ls.unwritten.Bytes() }
+
+// publish makes the modified pages visible to the view with the given OverlayVersion and to later ones.
+func (ls *listSet) publish(version uint64) error {
+	oldest := ls.views.OldestOverlay()
+	for _, l := range ls.touched {
+		l.touched = false
+		err := l.w.Publish(func(id edgelist.PageID, p *edgelist.Page) { ls.unwritten.SetPage(&l.key, id, p, version, oldest) })
+		if err != nil {
 			return l.wrap(err)
 		}
+		ls.reportActivity(l)
+	}
+	reset(&ls.touched)
+	return nil
+}
+
+func (ls *listSet) reportActivity(l *openList) {
+	ls.cfg.Activity.ListWritten(l.key, l.w.Count(), l.w.DeletedBytes()-l.deleted)
+	l.deleted = l.w.DeletedBytes()
+}
+
+// listRef refers to an open list or to one blind add.
+type listRef struct {
+	high, low uint64 // the two halves of the head page's storage key
+	add       int    // index in Unwritten.Adds, or -1 for an open list
+}
+
+func makeListRef(l graph.ListKey, add int) listRef {
+	key := codec.AppendHeadKey(make([]byte, 0, codec.HeadSize), l)
+	return listRef{binary.BigEndian.Uint64(key), binary.BigEndian.Uint64(key[8:]), add}
+}
+
+func (r listRef) appendKey(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, r.high), r.low)
+}
+
+func (r listRef) list() graph.ListKey {
+	l, _, _ := codec.ParseListKey(r.appendKey(make([]byte, 0, codec.HeadSize)))
+	return l
+}
+
+// sorted returns the open lists and the blind adds in key order. An open list precedes its adds.
+func (ls *listSet) sorted() []listRef {
+	adds := ls.unwritten.Adds()
+	refs := make([]listRef, 0, len(ls.opened)+len(adds))
+	for _, l := range ls.opened { // any order: sorted below
+		refs = append(refs, makeListRef(l.key, -1))
+	}
+	for i := range adds {
+		if !ls.discarded[adds[i].List] {
+			refs = append(refs, makeListRef(adds[i].List, i))
+		}
+	}
+	slices.SortFunc(refs, func(a, b listRef) int {
+		if a.high != b.high {
+			return cmp.Compare(a.high, b.high)
+		}
+		return cmp.Or(cmp.Compare(a.low, b.low), a.add-b.add)
+	})
+	return refs
+}
+
+// write writes the lists in key order, which makes the store's inserts much cheaper.
+func (ls *listSet) write(b kv.Batch) (err error) {
+	for refs := ls.sorted(); len(refs) > 0; {
+		key, n := refs[0].list(), 1
+		for n < len(refs) && refs[n].high == refs[0].high && refs[n].low == refs[0].low {
+			n++
+		}
+		if refs[0].add < 0 {
+			err = ls.writeList(b, ls.opened[headKey(&key)])
+		} else {
+			ls.stalePages = append(ls.stalePages, headKey(&key))
+			err = ls.writeBlindAdds(b, refs[:n])
+		}
+		if err != nil {
+			return fmt.Errorf("list %v: %w", key, err)
+		}
+		refs = refs[n:]
 	}
 	return b.Set(ls.rows.key(codec.LocalTotals), ls.totals.Encode())
 }
 
-func (ls *listSet) writeList(b kv.Batch, l *openList) error {
-	if l.w == nil {
-		operand, err := edgelist.AppendInsert(nil, l.blindVersion, l.blindAdds)
-		if err != nil {
-			return err
-		}
-		ls.stalePages = append(ls.stalePages, pagecache.MakeKey(&l.key, edgelist.PageID{}))
-		return b.Merge(codec.AppendHeadKey(nil, l.key), operand)
+// writeBlindAdds writes the blind adds of one list, given oldest first, as a merge operand.
+func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
+	var version uint64
+	ls.edges = ls.edges[:0]
+	for _, ref := range refs {
+		a := &ls.unwritten.Adds()[ref.add]
+		ls.edges, version = append(ls.edges, edgelist.Edge{Peer: a.Peer, Time: a.Time}), a.Pos
 	}
+	if ls.buf, err = ls.scratch.AppendInsert(refs[0].appendKey(ls.buf[:0]), version, ls.edges); err != nil {
+		return err
+	}
+	return b.Merge(ls.buf[:codec.HeadSize], ls.buf[codec.HeadSize:])
+}
+
+func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 	if l.cleared {
 		if err := b.DeleteRange(codec.ListSpan(l.key)); err != nil {
 			return err
@@ -232,7 +350,8 @@ func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 	if err := l.w.Flush(&pageSink{batch: b, list: l.key, written: &ls.writtenPages}); err != nil {
 		return err
 	}
-	ls.cfg.Activity.ListWritten(l.key, l.w.Count(), l.w.DeletedBytes())
+	ls.reportActivity(l)
+	ls.filter.listWritten(&l.key, &l.w.List)
 	if l.key.Dir != graph.In || l.w.IsTree() == l.wasTree {
 		return nil
 	}
@@ -261,7 +380,11 @@ func (ls *listSet) finishBatch() {
 		}
 	}
 	clear(ls.opened)
+	clear(ls.discarded)
 	clear(ls.blind.changed)
+	reset(&ls.touched)
+	ls.unwritten = ls.unwritten.Next()
+	ls.filter.build(ls.rows.store)
 }
 
 // pageSink is an edgelist.Sink that writes the pages of one list to a batch.

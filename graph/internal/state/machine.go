@@ -21,6 +21,8 @@ type Config struct {
 	Lists edgelist.Options
 	// CounterRows limits the cache of decoded counter rows. Zero selects the default.
 	CounterRows int
+	// Memory, if non-nil, replaces the default memory limits.
+	Memory *Memory
 	// Activity, if non-nil, collects read and write statistics. All replicas on a node share it.
 	Activity *view.Activity
 
@@ -83,12 +85,12 @@ type entryState struct {
 
 // batchState describes the Raft entries that have been applied but not yet written to the store.
 type batchState struct {
-	startPos     uint64
-	startTime    int64
-	countersOnly bool
-	checkpoint   uint64      // checkpoint ID under which to keep the next view, or 0
-	child        *childShard // shard that was split off, or nil
-	lostSlots    bool
+	startPos   uint64
+	startTime  int64
+	deferrable bool        // all commands satisfy canDefer
+	checkpoint uint64      // checkpoint ID under which to keep the next view, or 0
+	child      *childShard // shard that was split off, or nil
+	lostSlots  bool
 }
 
 // Open loads a shard's state and makes it visible to readers. A shard with no stored state stays
@@ -96,6 +98,9 @@ type batchState struct {
 func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.Activity == nil {
 		cfg.Activity = new(view.Activity)
+	}
+	if cfg.Memory == nil {
+		cfg.Memory = NewMemory(0)
 	}
 	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}}
 	m.views = view.NewPublisher(cfg.ID, cache, cfg.Activity, cfg.OnCorrupt)
@@ -115,7 +120,7 @@ func (m *Machine) load(clock counter.Clock) error {
 	m.streams = &streamSet{rows: rows}
 	m.lists = newListSet(rows, &m.cfg, m.cache, m.views)
 	m.marks = newMarkSet()
-	m.ids = &dictionary{store: m.cfg.Store, meta: m.meta}
+	m.ids = &dictionary{store: m.cfg.Store, meta: m.meta, lists: m.lists}
 	m.counters = &counterSet{store: m.cfg.Store, cacheRows: m.cfg.CounterRows, meta: m.meta, log: m.log}
 	m.derived = &derivedCounters{
 		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
@@ -192,7 +197,7 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 		return nil, kv.Corruptionf("empty command")
 	}
 	kind := cmd[0]
-	m.batch.countersOnly = m.batch.countersOnly && changesOnlyCounters(kind)
+	m.batch.deferrable = m.batch.deferrable && canDefer(kind)
 	switch {
 	case m.restore.closed() && ignoredDuringRestore(kind):
 		return nil, nil

@@ -1,44 +1,91 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// Raft entries that change only counters are not written to the store immediately. Readers get the new
-// values from memory, and a restart replays the unwritten entries. A hot counter is therefore written only
-// occasionally. These limits bound the memory used and the time that the eventual write takes.
+// Most Raft entries are not written to the store immediately. Readers get their changes from memory,
+// and a restart replays them. A hot page or counter is therefore written only occasionally. These
+// limits bound the time that the eventual write and a replay take.
 const (
 	maxUnwrittenChanges = 1 << 15
 	maxUnwrittenTime    = time.Second
 )
 
-func changesOnlyCounters(kind byte) bool {
+const (
+	defaultMemoryBytes = 64 << 20
+	maxFilterBytes     = 64 << 20
+)
+
+// Memory divides a node's memory for writes among its state machines. Up to half of it is for the
+// filters that detect new edges, and the rest is for changes that are not yet in the store. It is
+// safe for concurrent use.
+type Memory struct {
+	filterBytes, bufferBytes int
+	machines                 atomic.Int64
+}
+
+// NewMemory returns a budget of the given size. Zero selects 64 MiB.
+func NewMemory(bytes int) *Memory {
+	bytes = cmp.Or(bytes, defaultMemoryBytes)
+	filters := min(bytes/2, maxFilterBytes)
+	return &Memory{filterBytes: filters, bufferBytes: bytes - filters}
+}
+
+// SetMachines sets the number of state machines that share the budget.
+func (mem *Memory) SetMachines(n int) { mem.machines.Store(int64(n)) }
+
+func (mem *Memory) filterWords() int { return mem.filterBytes / graph.NumSlots / 8 }
+
+func (mem *Memory) maxUnwrittenBytes() int { return mem.bufferBytes / max(1, int(mem.machines.Load())) }
+
+// canDefer reports whether views can show the effects of a command before they are in the store.
+func canDefer(kind byte) bool {
 	switch kind {
-	case codec.CmdIncrement, codec.CmdSetCounter, codec.CmdRemoveCounter, codec.CmdEdit, codec.CmdExpire:
+	case codec.CmdMutate, codec.CmdDeliver, codec.CmdTrim, codec.CmdStreamEnd, codec.CmdIntern,
+		codec.CmdIncrement, codec.CmdSetCounter, codec.CmdRemoveCounter, codec.CmdEdit, codec.CmdExpire:
 		return true
 	}
 	return false
 }
 
+// mustWrite reports whether the applied entries must be written before they become visible.
+func (m *Machine) mustWrite() bool {
+	counters := m.counters.state
+	if !m.batch.deferrable || counters == nil || m.views.Peek() == nil || len(m.marks.dirty) > 0 || len(m.lists.discarded) > 0 {
+		return true
+	}
+	// The change log counts twice, because outbox rows repeat its records.
+	const counterRowBytes = 128
+	bytes := m.lists.unwrittenBytes() + 2*m.log.unwrittenBytes + counters.PendingRows()*counterRowBytes
+	return bytes >= m.cfg.Memory.maxUnwrittenBytes() || counters.CacheFull() ||
+		max(m.log.pos-m.batch.startPos, uint64(counters.PendingRows())) >= maxUnwrittenChanges ||
+		m.meta.clock.Now-m.batch.startTime >= maxUnwrittenTime.Microseconds()
+}
+
 // PublishUnwritten implements statemachine.DeferredWriter.
 func (m *Machine) PublishUnwritten(uint64) bool {
-	counters := m.counters.state
-	if !m.batch.countersOnly || counters == nil || counters.CacheFull() || m.views.Peek() == nil ||
-		max(m.log.pos-m.batch.startPos, uint64(counters.PendingRows())) >= maxUnwrittenChanges ||
-		m.meta.clock.Now-m.batch.startTime >= maxUnwrittenTime.Microseconds() {
+	// If a list cannot be published, WriteBatch reports its error. Publishing can exceed the memory limit.
+	if m.mustWrite() || m.lists.publish(m.overlayVersion+1) != nil || m.mustWrite() {
 		return false
 	}
 	m.overlayVersion++
 	v := m.newView()
-	v.Overlay, v.OverlayVersion = counters.PublishOverlay(m.overlayVersion), m.overlayVersion
+	v.Overlay, v.OverlayVersion = m.counters.state.PublishOverlay(m.overlayVersion), m.overlayVersion
+	v.Unwritten, v.UnwrittenLog = m.lists.unwritten, m.log.unwritten
 	m.log.publishPositions(m.views)
 	m.views.PublishOverlay(v)
+	m.streams.publishCursors(m.views)
+	m.streams.notify(m.outbox, m.views.Routes())
 	m.views.Notify()
 	return true
 }
@@ -61,7 +108,7 @@ func (m *Machine) Publish(uint64) {
 	}
 	m.lists.finishBatch()
 	m.streams.notify(m.outbox, m.views.Routes())
-	m.batch = batchState{startPos: m.log.pos, startTime: m.meta.clock.Now, countersOnly: err == nil}
+	m.batch = batchState{startPos: m.log.pos, startTime: m.meta.clock.Now, deferrable: err == nil}
 	m.views.Notify()
 }
 

@@ -70,10 +70,10 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 	if published == 0 {
 		t.Error("test setup: no unwritten change was published")
 	}
-	_, err := graphtest.ApplyCommands(m, 3000, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+	_, err := graphtest.ApplyCommands(m, 3000, codec.EncodeSetRetention(graph.Retention{Entries: 10}))
 	graphtest.Must(t, err)
 	if m.PublishUnwritten(3000) {
-		t.Error("PublishUnwritten = true after an edge change, want false")
+		t.Error("PublishUnwritten = true after a change of the retention limits, want false")
 	}
 }
 

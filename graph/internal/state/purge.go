@@ -94,7 +94,7 @@ func (p *purger) purgeRow(v graph.Vertex, key []byte) error {
 			}
 		}
 	case isList && schema.EdgeTypeDropped(l.Type):
-		delete(p.lists.opened, l) // A replica that replays its log may have unwritten changes.
+		p.lists.discard(l) // A replica that replays its log may have unwritten changes.
 		p.deletes = append(p.deletes, bytes.Clone(key))
 	case !schema.VertexTypeDropped(v.Type):
 	case isMark:

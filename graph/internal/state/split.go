@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/statemachine"
 )
@@ -65,7 +66,7 @@ func (m *Machine) split(s codec.Split) {
 	totals := slices.Clone(m.lists.totals)
 	child := &childShard{rows: rows, firstSlot: s.At}
 	child.components = append(child.components,
-		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{rows: rows, totals: totals},
+		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{rows: rows, totals: totals, unwritten: new(view.Unwritten)},
 		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
 	m.batch.child, m.batch.lostSlots = child, true
 	m.entry.effects = statemachine.Effects{Write: true, Split: true, Child: s.Child}
@@ -90,6 +91,7 @@ func (m *Machine) finishSplit() error {
 	if !m.batch.lostSlots {
 		return nil
 	}
+	m.lists.filter.reset()
 	m.marks.retain(m.meta.own)
 	if err := m.counters.open(); err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -32,11 +33,16 @@ func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last uint64) (b
 	return it.Error() == nil, it.Error()
 }
 
+// LogRow is a change log row that has not been written to the store.
+type LogRow struct {
+	Last  uint64 // sequence number of the last record
+	Value []byte
+}
+
 // scanChanges calls fn with the change log rows that follow the given sequence number. It returns
 // the sequence number up to which it has read.
 func (v *View) scanChanges(ctx context.Context, after uint64, fn func(row []byte) (more bool, err error)) (uint64, error) {
-	lower, upper := codec.ChangeKey(nil, v.Shard, after+1), codec.ChangeKey(nil, v.Shard, v.Position+1)
-	complete, err := v.scanRows(lower, upper, func(row []byte, last uint64) (bool, error) {
+	visit := func(row []byte, last uint64) (bool, error) {
 		if err := ctx.Err(); err != nil {
 			return false, err
 		}
@@ -45,11 +51,20 @@ func (v *View) scanChanges(ctx context.Context, after uint64, fn func(row []byte
 			after = last
 		}
 		return more, err
-	})
-	if complete {
-		return v.Position, nil
 	}
-	return after, err
+	rows := v.UnwrittenLog
+	if after < v.Snapshot.position {
+		lower, upper := codec.ChangeKey(nil, v.Shard, after+1), codec.ChangeKey(nil, v.Shard, v.Position+1)
+		if complete, err := v.scanRows(lower, upper, visit); !complete {
+			return after, err
+		}
+	}
+	for _, row := range rows[sort.Search(len(rows), func(i int) bool { return rows[i].Last > after }):] {
+		if more, err := visit(row.Value, row.Last); !more || err != nil {
+			return after, err
+		}
+	}
+	return v.Position, nil
 }
 
 // ChangeRows returns the change log rows for sequence numbers in (after, through]. It chooses

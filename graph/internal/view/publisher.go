@@ -1,6 +1,7 @@
 package view
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
@@ -26,6 +27,8 @@ type Publisher struct {
 	cache     *pagecache.Cache
 	activity  *Activity
 	onCorrupt func(error) (stopped bool)
+
+	overlays []*View // views since the last write that may be in use, oldest first
 
 	view        atomic.Pointer[View]
 	routes      atomic.Pointer[Routes]
@@ -151,7 +154,7 @@ func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
 // Publish makes v the current view and takes ownership of snap. A nonzero checkpoint is an ID under
 // which the view is also saved in p.Checkpoint.
 func (p *Publisher) Publish(v *View, snap kv.Snapshot, checkpoint uint64) {
-	v.Snapshot = newSnapshot(snap)
+	v.Snapshot, p.overlays = newSnapshot(snap, v.Position), nil
 	p.install(v, checkpoint)
 }
 
@@ -161,7 +164,19 @@ func (p *Publisher) PublishOverlay(v *View) {
 	if last := p.view.Load(); last != nil && tryRef(&last.Snapshot.refs) {
 		v.Snapshot = last.Snapshot
 		p.install(v, 0)
+		p.overlays = append(slices.DeleteFunc(p.overlays, func(v *View) bool { return v.refs.Load() == 0 }), v)
 	}
+}
+
+// OldestOverlay returns a lower bound for the OverlayVersion of the views that were published since
+// the last write and are still in use. Only the state machine may call it.
+func (p *Publisher) OldestOverlay() uint64 {
+	for _, v := range p.overlays {
+		if v.refs.Load() > 0 {
+			return v.OverlayVersion
+		}
+	}
+	return 0
 }
 
 func (p *Publisher) install(v *View, checkpoint uint64) {

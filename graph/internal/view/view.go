@@ -18,12 +18,15 @@ type View struct {
 	publisher *Publisher
 	Shard     uint32
 	Snapshot  *snapshot
-	// Overlay, if non-nil, holds counter updates that are not yet in Snapshot or its change log. This
-	// view sees the updates up to OverlayVersion.
+	// These fields hold the changes that are not yet in Snapshot, and are nil if there are none. The
+	// view sees the counters in Overlay and the pages in Unwritten up to OverlayVersion.
 	Overlay        *counter.Overlay
+	Unwritten      *Unwritten
+	UnwrittenLog   []LogRow
 	OverlayVersion uint64
-	generation     uint64
-	Position       uint64 // position of the shard's last change
+
+	generation uint64
+	Position   uint64 // position of the shard's last change
 	// ChangeFloor is the sequence number up to which the change log is trimmed.
 	ChangeFloor uint64
 	Retention   codec.LogRetention
@@ -94,7 +97,7 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 		return nil, errTypeDropped()
 	}
 	p := v.publisher
-	list, err := edgelist.Open(&pageSource{key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})
+	list, err := edgelist.Open(&pageSource{view: v, key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})
 	if err != nil {
 		return nil, v.ListError(err, l)
 	}
@@ -102,10 +105,24 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	return list, nil
 }
 
-// Count returns the length of a list. Unlike List, it does not load the list into the page cache.
+// Count returns the length of a list. Unlike List, it rarely loads the list into the page cache.
 func (v *View) Count(l graph.ListKey) (uint64, error) {
 	if v.Schema.EdgeTypeDropped(l.Type) {
 		return 0, errTypeDropped()
+	}
+	if v.Unwritten.mayHave(&l) {
+		head, found, adds, _ := v.Unwritten.find(v, &l, edgelist.PageID{}, make([]edgelist.Edge, 0, 4))
+		if n, ok := edgelist.CountFromHead(head); found && ok {
+			return n, nil
+		}
+		// After a recovery, a blind add can repeat a stored edge, so only the list has the exact count.
+		if found || len(adds) > 0 {
+			list, err := v.List(l)
+			if err != nil {
+				return 0, err
+			}
+			return list.Count(), nil
+		}
 	}
 	n, err := v.storedCount(l)
 	v.publisher.activity.longest.observe(l, n)
@@ -162,7 +179,12 @@ func (v *View) counterRow(key []byte) ([]byte, error) {
 }
 
 // StringID returns the string ID of a vertex, or "" if it has none.
-func (v *View) StringID(x graph.Vertex) (string, error) { return codec.ReadStringID(v.Snapshot, x) }
+func (v *View) StringID(x graph.Vertex) (string, error) {
+	if text := v.Unwritten.stringID(x); text != "" {
+		return text, nil
+	}
+	return codec.ReadStringID(v.Snapshot, x)
+}
 
 // Mark returns a vertex's state and the progress of any job that is deleting, hiding or unhiding
 // it. It returns the zero Mark for a visible vertex with no such job.
@@ -187,11 +209,12 @@ func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 // snapshot is a storage snapshot that is shared by all views between two batch writes.
 type snapshot struct {
 	kv.Snapshot
-	refs atomic.Int64
+	position uint64 // position of the last stored change
+	refs     atomic.Int64
 }
 
-func newSnapshot(snap kv.Snapshot) *snapshot {
-	s := &snapshot{Snapshot: snap}
+func newSnapshot(snap kv.Snapshot, position uint64) *snapshot {
+	s := &snapshot{Snapshot: snap, position: position}
 	s.refs.Store(1)
 	return s
 }
@@ -216,6 +239,7 @@ func tryRef(refs *atomic.Int64) bool {
 
 // pageSource reads the pages of one list through the cache.
 type pageSource struct {
+	view       *View // nil if the state machine is the reader
 	key        graph.ListKey
 	cache      *pagecache.Cache
 	read       kv.Reader
@@ -226,6 +250,22 @@ type pageSource struct {
 
 // Page implements edgelist.Source.
 func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
+	v := s.view
+	if v == nil || !v.Unwritten.mayHave(&s.key) {
+		return s.storedPage(id)
+	}
+	page, found, adds, last := v.Unwritten.find(v, &s.key, id, make([]edgelist.Edge, 0, 4))
+	if found {
+		return page, nil
+	}
+	page, err := s.storedPage(id)
+	if err != nil || len(adds) == 0 {
+		return page, err
+	}
+	return edgelist.WithInserts(page, last, adds)
+}
+
+func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	k := pagecache.MakeKey(&s.key, id)
 	if page, known := s.cache.Get(k, s.generation); known {
 		return page, nil

@@ -43,7 +43,11 @@ func checkDirectoryOffline(ctx context.Context, dir string, progress func(*liana
 	} else if err != nil {
 		return nil, err
 	}
-	report, err := check.Offline(ctx, state, func(p check.Progress) {
+	run := check.Offline
+	if unapplied > 0 {
+		run = check.OfflineRows
+	}
+	report, err := run(ctx, state, func(p check.Progress) {
 		progress(&lianav1.CheckResponse{Lists: p.Lists, Edges: p.Edges, ListsTotal: p.ListsTotal})
 	})
 	if err != nil {

@@ -1,0 +1,181 @@
+package view
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/pagecache"
+)
+
+// Unwritten holds the list pages, edges and string IDs that a shard has applied since its last write
+// to the store. All views between two writes share one Unwritten, and each sees only the changes
+// that preceded it.
+//
+// Only the state machine may call the exported methods. It is the only writer, so it reads without
+// locking. The zero value is empty.
+type Unwritten struct {
+	// changed has a bit for the hash of each vertex with a changed list. It lets most reads skip the lock.
+	changed [1 << 10]atomic.Uint64
+
+	mu        sync.RWMutex
+	pages     map[pagecache.Key]*pageVersion
+	adds      []BlindAdd
+	lastAdd   map[pagecache.Key]int32 // by head page; 1 + the index in adds of the list's newest edge
+	stringIDs map[graph.Vertex]string
+	bytes     int
+}
+
+// pageVersion is one version of a page, in a list ordered from newest to oldest.
+type pageVersion struct {
+	version uint64
+	page    *edgelist.Page // nil if the page was deleted
+	prev    *pageVersion
+	bytes   int // size of this version alone
+}
+
+// BlindAdd is an edge that was added without reading its list. It has no pointers, so the garbage
+// collector does not scan it.
+type BlindAdd struct {
+	List graph.ListKey
+	Peer uint64
+	Time int64
+	Pos  uint64 // sequence number of the change
+	prev int32  // 1 + the index of the list's previous BlindAdd, or 0
+}
+
+// entryBytes estimates the memory of a map entry and the fixed-size value that it refers to.
+const entryBytes = 128
+
+// Next returns an empty Unwritten with room for as many edges as u holds.
+func (u *Unwritten) Next() *Unwritten {
+	if u.bytes == 0 && cap(u.adds) == 0 {
+		return u
+	}
+	return &Unwritten{adds: make([]BlindAdd, 0, len(u.adds)*9/8), lastAdd: make(map[pagecache.Key]int32, len(u.lastAdd))}
+}
+
+// Bytes returns the approximate memory use of u.
+func (u *Unwritten) Bytes() int { return u.bytes }
+
+func (u *Unwritten) changedBit(l *graph.ListKey) (*atomic.Uint64, uint64) {
+	h := graph.Mix64(l.Vertex.ID)
+	return &u.changed[h/64%uint64(len(u.changed))], 1 << (h % 64)
+}
+
+// mayHave reports whether u may hold a change to l. u may be nil.
+func (u *Unwritten) mayHave(l *graph.ListKey) bool {
+	if u == nil {
+		return false
+	}
+	word, bit := u.changedBit(l)
+	return word.Load()&bit != 0
+}
+
+func (u *Unwritten) markChanged(l *graph.ListKey) {
+	word, bit := u.changedBit(l)
+	word.Or(bit)
+}
+
+// SetPage makes a page visible to views whose OverlayVersion is at least version. A nil page is a
+// deletion. A head page must include all blind adds of its list. SetPage releases older versions of
+// the page if they are visible only to views before oldestInUse.
+func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist.Page, version, oldestInUse uint64) {
+	key := pagecache.MakeKey(l, id)
+	v := &pageVersion{version: version, page: page, prev: u.pages[key], bytes: entryBytes}
+	if page != nil {
+		v.bytes += page.MemSize()
+	}
+	u.bytes += v.bytes
+	u.markChanged(l)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.pages == nil {
+		u.pages = map[pagecache.Key]*pageVersion{}
+	}
+	u.pages[key] = v
+	if v.prev != nil && v.prev.version <= oldestInUse {
+		for unused := v.prev.prev; unused != nil; unused = unused.prev {
+			u.bytes -= unused.bytes
+		}
+		v.prev.prev = nil
+	}
+}
+
+// Add makes an edge visible to views whose Position is at least a.Pos.
+func (u *Unwritten) Add(a BlindAdd) {
+	key := pagecache.MakeKey(&a.List, edgelist.PageID{})
+	if u.mayHave(&a.List) {
+		a.prev = u.lastAdd[key]
+	}
+	u.bytes += entryBytes
+	u.markChanged(&a.List)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.lastAdd == nil {
+		u.lastAdd = map[pagecache.Key]int32{}
+	}
+	u.adds = append(u.adds, a)
+	u.lastAdd[key] = int32(len(u.adds))
+}
+
+// Adds returns all edges that were passed to Add, oldest first. The caller must not modify them.
+func (u *Unwritten) Adds() []BlindAdd { return u.adds }
+
+// AppendAdds appends to dst the edges that were added to l with sequence numbers up to pos. It also
+// returns the highest of those numbers.
+func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos uint64) (_ []edgelist.Edge, last uint64) {
+	if !u.mayHave(l) {
+		return dst, 0
+	}
+	for i := u.lastAdd[pagecache.MakeKey(l, edgelist.PageID{})]; i != 0; i = u.adds[i-1].prev {
+		if a := &u.adds[i-1]; a.Pos <= pos {
+			dst, last = append(dst, edgelist.Edge{Peer: a.Peer, Time: a.Time}), max(last, a.Pos)
+		}
+	}
+	return dst, last
+}
+
+// find returns the version of a page that v sees. If u has none, find returns the results of
+// AppendAdds instead, which the caller must apply to the stored page.
+func (u *Unwritten) find(
+	v *View, l *graph.ListKey, id edgelist.PageID, buf []edgelist.Edge,
+) (page *edgelist.Page, found bool, adds []edgelist.Edge, last uint64) {
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	for p := u.pages[pagecache.MakeKey(l, id)]; p != nil; p = p.prev {
+		if p.version <= v.OverlayVersion {
+			return p.page, true, nil, 0
+		}
+	}
+	if id == (edgelist.PageID{}) {
+		adds, last = u.AppendAdds(buf, l, v.Position)
+	}
+	return nil, false, adds, last
+}
+
+// SetStringID records the string ID of a vertex. All views see it at once, which is harmless because
+// the assignment is committed and never changes.
+func (u *Unwritten) SetStringID(x graph.Vertex, text string) {
+	u.bytes += entryBytes + len(text)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.stringIDs == nil {
+		u.stringIDs = map[graph.Vertex]string{}
+	}
+	u.stringIDs[x] = text
+}
+
+// StringIDs returns the IDs that were passed to SetStringID. The caller must not modify the map.
+func (u *Unwritten) StringIDs() map[graph.Vertex]string { return u.stringIDs }
+
+// stringID returns the string ID of a vertex, or "" if u does not have it. u may be nil.
+func (u *Unwritten) stringID(x graph.Vertex) string {
+	if u == nil {
+		return ""
+	}
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	return u.stringIDs[x]
+}
