@@ -3,6 +3,7 @@ package pebblekv
 import (
 	"errors"
 	"io"
+	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -140,12 +141,15 @@ func (f *zeroFilledFile) Write(p []byte) (int, error) {
 	end := f.end + int64(len(p))
 	if end > f.filled {
 		if f.zeros == nil {
-			f.zeros = make([]byte, fillBytes)
+			f.zeros = make([]byte, os.Getpagesize())
 		}
-		if _, err := f.File.WriteAt(f.zeros, end); err != nil {
-			return 0, err
+		// Write one page at a time. Linux caches a larger write as one unit (a folio), and marks
+		// all of it as dirty for each small record that is later written into it.
+		for ; f.filled < end+fillBytes; f.filled += int64(len(f.zeros)) {
+			if _, err := f.File.WriteAt(f.zeros, f.filled); err != nil {
+				return 0, err
+			}
 		}
-		f.filled = end + fillBytes
 	}
 	n, err := f.File.Write(p)
 	f.end += int64(n)
