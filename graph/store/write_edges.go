@@ -35,7 +35,8 @@ func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait gr
 	if err := w.meta.NormalizeMutations(schema, mutations); err != nil {
 		return nil, "", err
 	}
-	p := w.newPendingWrite(schema, w.withTimestamps(mutations), wait)
+	p := w.newPendingWrite(schema, mutations, wait)
+	w.assignTimestamps(p.mutations)
 	onlyDeletes := !slices.ContainsFunc(mutations, func(m graph.Mutation) bool { return m.Op != graph.OpDelete })
 	if err := w.admit(ctx, onlyDeletes); err != nil {
 		return nil, "", err
@@ -55,20 +56,14 @@ func (w *Writer) Mutate(ctx context.Context, mutations []graph.Mutation, wait gr
 	return p.results, p.token(), nil
 }
 
-// withTimestamps assigns a time to each edge that has none. This happens on the leader instead of
+// assignTimestamps assigns a time to each edge that has none. This happens on the leader instead of
 // the forwarding node, whose clock could be wrong enough for the leader to reject the time.
-func (w *Writer) withTimestamps(mutations []graph.Mutation) []graph.Mutation {
-	cloned := false
+func (w *Writer) assignTimestamps(mutations []graph.Mutation) {
 	for i := range mutations {
-		if mutations[i].Op == graph.OpDelete || mutations[i].Time != 0 {
-			continue
+		if m := &mutations[i]; m.Op != graph.OpDelete && m.Time == 0 {
+			m.Time, m.TimeAssigned = w.clock.next(w.meta.NowMicros()), true
 		}
-		if !cloned { // The caller may retry the original mutations on another node.
-			mutations, cloned = slices.Clone(mutations), true
-		}
-		mutations[i].Time, mutations[i].TimeAssigned = w.clock.next(w.meta.NowMicros()), true
 	}
-	return mutations
 }
 
 // edgeClock issues increasing timestamps, so that edges keep their order of arrival.
@@ -98,22 +93,37 @@ type pendingWrite struct {
 	results   []graph.MutationResult
 	inverses  []inverseEdge // one for each mutation
 	batches   []shardBatch
+
+	// single backs the slices above if there is only one mutation, which saves five allocations.
+	single struct {
+		mutation [1]graph.Mutation
+		result   [1]graph.MutationResult
+		inverse  [1]inverseEdge
+		batch    [1]shardBatch
+		index    [1]int
+	}
 }
 
+// newPendingWrite groups the mutations by shard. It copies them, because the caller may retry the
+// originals on another node.
 func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *pendingWrite {
-	p := &pendingWrite{
-		writer: w, schema: schema, mutations: mutations, wait: wait,
-		results: make([]graph.MutationResult, len(mutations)), inverses: make([]inverseEdge, len(mutations)),
+	p := &pendingWrite{writer: w, schema: schema, wait: wait}
+	if s := &p.single; len(mutations) == 1 {
+		p.mutations, p.results, p.inverses, p.batches = append(s.mutation[:0], mutations...), s.result[:], s.inverse[:], s.batch[:]
+		s.batch[0] = shardBatch{shard: p.route(0), indexes: s.index[:]}
+		return p
 	}
-	open := map[uint32]struct{ index, bytes int }{} // last batch of each shard
+	p.mutations = slices.Clone(mutations)
+	p.results, p.inverses = make([]graph.MutationResult, len(mutations)), make([]inverseEdge, len(mutations))
+	shards := min(len(w.meta.Owners()), len(mutations))
+	p.batches = make([]shardBatch, 0, shards)
+	open := make(map[uint32]struct{ index, bytes int }, shards) // last batch of each shard
 	for i := range mutations {
-		src, dst := p.slots(i)
-		from := w.meta.ShardOf(src)
-		p.inverses[i] = inverseEdge{from: from, to: w.meta.ShardOf(dst)}
+		from := p.route(i)
 		last, ok := open[from]
 		if !ok || last.bytes > maxCommandBytes {
 			last.index, last.bytes = len(p.batches), 0
-			p.batches = append(p.batches, shardBatch{shard: from})
+			p.batches = append(p.batches, shardBatch{shard: from, indexes: make([]int, 0, len(mutations)*3/2/max(shards, 1))})
 		}
 		b := &p.batches[last.index]
 		b.indexes = append(b.indexes, i)
@@ -124,6 +134,13 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 		open[from] = last
 	}
 	return p
+}
+
+// route records the shards of mutation i and returns the shard of its source vertex.
+func (p *pendingWrite) route(i int) uint32 {
+	src, dst := p.slots(i)
+	p.inverses[i] = inverseEdge{from: p.writer.meta.ShardOf(src), to: p.writer.meta.ShardOf(dst)}
+	return p.inverses[i].from
 }
 
 // slots returns the slots of the forward and the inverse edge of mutation i.
@@ -199,7 +216,7 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 // lists that edge as pending, so that a read waits for its delivery.
 func (p *pendingWrite) token() string {
 	replicas := p.writer.replicas
-	t := graph.Token{Timeline: p.writer.meta.Timeline()}
+	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
 	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses, func(e inverseEdge) bool { return e.pos > 0 }) ||
 		slices.ContainsFunc(p.results, func(r graph.MutationResult) bool { return r.Outcome == graph.InversePending })
 	for i := 0; i < len(p.mutations) && !t.Overflow; i++ {
