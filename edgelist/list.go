@@ -22,6 +22,9 @@ func Open(src Source) (*List, error) {
 	return &List{src: src, head: head}, nil
 }
 
+// Empty returns a list without edges.
+func Empty() *List { return &List{head: &Page{kind: kindPacked}} }
+
 // readHead returns the list's head page. If none is stored, it returns a page that represents an
 // empty list.
 func readHead(src Source) (head *Page, stored bool, err error) {

@@ -198,6 +198,10 @@ type Store interface {
 	NewSnapshot() (Snapshot, error)
 	// Replace starts a Replacement. The caller must prevent concurrent writes to the spans.
 	Replace(spans SpanSet) (Replacement, error)
+	// Ingest atomically sets rows, whose keys must be strictly ascending. For megabytes of rows, it is
+	// much cheaper than a batch. The rows survive a crash if any later batch does. They may also
+	// survive a crash that loses earlier batches, unless Flush was called in between.
+	Ingest(rows []Row) error
 	// GetDurable is like Get, but reads a past state that is guaranteed to survive a power loss.
 	// That state consists of whole batches and includes everything before the last Flush. It may
 	// omit later batches even if they were synced.

@@ -48,3 +48,18 @@ func (r *memReplacement) Commit(rows []Row) error {
 }
 
 func (r *memReplacement) Close() error { return r.b.Close() }
+
+// Ingest implements Store.
+func (m *Mem) Ingest(rows []Row) error {
+	if err := CheckAscending(rows); err != nil {
+		return err
+	}
+	b := m.NewBatch()
+	defer b.Close()
+	for _, row := range rows {
+		if err := b.Set(row.Key, row.Value); err != nil {
+			return err
+		}
+	}
+	return b.Commit(NoSync)
+}

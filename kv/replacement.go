@@ -68,3 +68,16 @@ func checkKey(key []byte) error {
 func (s Span) Contains(key []byte) bool {
 	return bytes.Compare(key, s.Lower) >= 0 && (s.Upper == nil || bytes.Compare(key, s.Upper) < 0)
 }
+
+// CheckAscending verifies that rows meet the requirements of Store.Ingest.
+func CheckAscending(rows []Row) error {
+	for i, r := range rows {
+		if err := checkKey(r.Key); err != nil {
+			return err
+		}
+		if i > 0 && bytes.Compare(rows[i-1].Key, r.Key) >= 0 {
+			return fmt.Errorf("kv: key %x is a duplicate or is out of order", r.Key)
+		}
+	}
+	return nil
+}

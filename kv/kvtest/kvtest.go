@@ -32,6 +32,7 @@ func Run(t *testing.T, open New) {
 		{"Close", testClose},
 		{"Concurrent", testConcurrent},
 		{"Replace", testReplace},
+		{"Ingest", testIngest},
 		{"Random", testRandom},
 	} {
 		t.Run(group.name, func(t *testing.T) { group.run(t, open) })

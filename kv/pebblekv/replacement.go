@@ -8,9 +8,7 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/lianadb/liana/kv"
 )
@@ -89,15 +87,11 @@ func (r *replacement) startTable(span int) error {
 		return err
 	}
 	path := r.s.fs.PathJoin(r.dir, fmt.Sprintf("%06d.sst", len(r.files)))
-	f, err := r.s.fs.Create(path, vfs.WriteCategoryUnspecified)
+	table, err := r.s.createTable(path)
 	if err != nil {
 		return r.wrapError(err)
 	}
-	r.files = append(r.files, path)
-	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: bytesPerSync})
-	r.table = sstable.NewWriter(objstorageprovider.NewFileWritable(f),
-		r.s.options.MakeWriterOptions(6, r.s.db.TableFormat()))
-	r.span = span
+	r.files, r.table, r.span = append(r.files, path), table, span
 	if span <= 0 {
 		return nil
 	}

@@ -1,0 +1,178 @@
+package edgelist
+
+import "fmt"
+
+// A Builder builds lists bottom-up from sorted edges. It holds one page per tree level in memory,
+// regardless of the length of a list.
+//
+// To build a list, call Add for each edge in ascending order of peer. If IsTree then reports true,
+// call AddByTime for the same edges in ByTime order. Finish completes the list and prepares the
+// Builder for the next one. After an error, the Builder must not be used.
+type Builder struct {
+	opt  Options
+	emit func(PageID, []byte) error
+
+	head   treeHead
+	order  Order // of the tree that is being built
+	added  uint64
+	last   Key
+	levels [maxHeight + 1]builderLevel
+	buf    []byte
+}
+
+// builderLevel holds the entries of one tree level that are not in a page yet.
+type builderLevel struct {
+	rows      table
+	propBytes int
+	hasPages  bool
+}
+
+// NewBuilder returns a Builder that passes each encoded page to emit, which must not retain it.
+// The tree pages of a list are emitted in ascending order of PageID, followed by the head page.
+func NewBuilder(opt Options, emit func(id PageID, value []byte) error) *Builder {
+	b := &Builder{opt: opt, emit: emit, head: treeHead{nextPage: 1}}
+	b.startTree(ByID)
+	return b
+}
+
+func (b *Builder) startTree(o Order) {
+	b.order, b.added = o, 0
+	b.startLevel(0)
+}
+
+func (b *Builder) startLevel(height uint8) {
+	l := &b.levels[height]
+	l.rows.reset(nodeKind(b.order, height))
+	l.propBytes, l.hasPages = 0, false
+}
+
+// Add adds the next edge in ByID order. It copies e.Props.
+func (b *Builder) Add(e Edge) error {
+	if len(e.Props) > MaxProps {
+		return fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrPropsTooLarge, len(e.Props), MaxProps)
+	}
+	b.head.count++
+	b.head.countProps(nil, e.Props)
+	return b.addEdge(&row{id: e.Peer, time: e.Time, props: cloneProps(e.Props)})
+}
+
+// IsTree reports whether the edges that were added so far need more than one page.
+func (b *Builder) IsTree() bool { return b.head.nextPage > 1 }
+
+// AddByTime adds the next edge in ByTime order.
+func (b *Builder) AddByTime(k Key) error {
+	if b.order == ByID {
+		if err := b.finishTree(); err != nil {
+			return err
+		}
+		b.startTree(ByTime)
+	}
+	return b.addEdge(&row{id: k.ID, time: k.Time})
+}
+
+func (b *Builder) addEdge(r *row) error {
+	k := r.key(b.order)
+	if b.added > 0 && b.order.compare(b.last, k) >= 0 {
+		return fmt.Errorf("edgelist: the edge to peer %d is a duplicate or is not in %s order", r.id, b.order)
+	}
+	b.last = k
+	b.added++
+	return b.addRow(0, r)
+}
+
+func (b *Builder) addRow(height uint8, r *row) error {
+	l := &b.levels[height]
+	l.rows.append(r)
+	l.propBytes += len(r.props)
+	limit := b.opt.SplitEntries
+	if height > 0 {
+		limit = b.opt.MaxChildren
+	}
+	for l.rows.n > limit || sizeBound(l.rows.kind, l.rows.n, l.propBytes) > b.opt.MaxPageBytes {
+		// Leave room in the page, so that the first insert does not split it. This also keeps at
+		// least two entries for the next page, which is the minimum for a branch.
+		if err := b.addPage(height, (l.rows.n-1)*7/8); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addPage turns the first n entries of a level into a page, and adds that page to the level above.
+func (b *Builder) addPage(height uint8, n int) error {
+	l := &b.levels[height]
+	page := l.rows.slice(0, n)
+	separator := page.keyAt(b.order, 0)
+	if !l.hasPages {
+		separator, l.hasPages = minKey(), true
+		b.startLevel(height + 1)
+	}
+	num, err := b.emitPage(&page)
+	if err != nil {
+		return err
+	}
+	parent := row{id: separator.ID, time: separator.Time, child: num, count: page.edgeCount()}
+	l.propBytes -= page.propsLen()
+	l.rows = l.rows.slice(n, l.rows.n)
+	return b.addRow(height+1, &parent)
+}
+
+func (b *Builder) emitPage(rows *table) (num uint32, err error) {
+	if b.head.nextPage >= 1<<32 {
+		return 0, ErrFull
+	}
+	num = uint32(b.head.nextPage)
+	b.head.nextPage++
+	b.buf = appendPage(b.buf[:0], 0, 0, rows)
+	return num, b.emit(PageID{Order: b.order, Num: num}, b.buf)
+}
+
+func (b *Builder) finishTree() error {
+	var height uint8
+	for ; b.levels[height].hasPages; height++ {
+		if err := b.addPage(height, b.levels[height].rows.n); err != nil {
+			return err
+		}
+	}
+	num, err := b.emitPage(&b.levels[height].rows)
+	b.head.roots[b.order] = root{num: num, height: height}
+	return err
+}
+
+// Finish emits the remaining pages of the list and gives the list a version (see Writer.SetVersion).
+func (b *Builder) Finish(version uint64) error {
+	if b.IsTree() {
+		if b.order != ByTime || b.added != b.head.count {
+			return fmt.Errorf("edgelist: AddByTime was not called once for each of the list's %d edges", b.head.count)
+		}
+		if err := b.finishTree(); err != nil {
+			return err
+		}
+		b.head.version = version
+		b.buf = b.head.append(b.buf[:0])
+	} else {
+		rows := &b.levels[0].rows
+		rows.kind = kindPacked
+		b.buf = appendPage(b.buf[:0], 0, version, rows)
+	}
+	b.head = treeHead{nextPage: 1}
+	b.startTree(ByID)
+	return b.emit(PageID{}, b.buf)
+}
+
+// InspectPage verifies that value is an encoded page, and that it is a head page if and only if
+// isHead is true. For a head page, it returns the list's length and whether the list is a tree.
+func InspectPage(value []byte, isHead bool) (count uint64, isTree bool, err error) {
+	var p Page
+	switch err := p.decode(value); {
+	case err != nil:
+		return 0, false, err
+	case isHead != (p.kind == kindPacked || p.kind == kindTree):
+		return 0, false, corruptf("page kind %d does not match the page's key", p.kind)
+	case p.kind == kindTree:
+		return p.tree.count, true, nil
+	case isHead:
+		return uint64(p.live), false, nil
+	}
+	return 0, false, nil
+}

@@ -1,0 +1,194 @@
+package extsort
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+)
+
+// A record in a run starts with a byte of flags. Bits 0 to 2 are set for the key words that differ
+// from the previous record, and only those words are stored. Integers are little-endian.
+//
+//	flags [1] | changed key words [8 each] | value [8], if flagged | length [2] and data, if flagged
+const (
+	flagValue = 1 << 3
+	flagData  = 1 << 4
+
+	maxRecordBytes = 1 + 4*8 + 2 + MaxData
+	maxIOBytes     = 128 << 10
+)
+
+var errCorrupt = errors.New("the temporary sort file is corrupt")
+
+// runFile is a temporary file of sorted runs. It is created when the first run is appended.
+type runFile struct {
+	dir  string
+	f    *os.File
+	runs []run
+}
+
+// run describes a part of the file that starts at the end of the previous run.
+type run struct {
+	end      int64
+	checksum uint32
+}
+
+func (rf *runFile) close() {
+	if rf.f != nil {
+		_ = rf.f.Close() // The content is no longer needed.
+		rf.f, rf.runs = nil, nil
+	}
+}
+
+func (rf *runFile) appendRun(b *buffer) (err error) {
+	if rf.f == nil {
+		if rf.f, err = os.CreateTemp(rf.dir, "liana-sort-"); err == nil {
+			err = os.Remove(rf.f.Name())
+		}
+		if err != nil {
+			return fmt.Errorf("creating a temporary sort file: %w", err)
+		}
+	}
+	sum := crc32.NewIEEE()
+	w := bufio.NewWriterSize(io.MultiWriter(rf.f, sum), maxIOBytes)
+	var previous Key
+	_ = b.each(func(r *Record) error { // Flush returns the same error.
+		_, err := w.Write(appendRecord(w.AvailableBuffer(), r, &previous))
+		return err
+	})
+	if err := w.Flush(); err != nil {
+		return fmt.Errorf("writing a temporary sort file: %w", err)
+	}
+	end, err := rf.f.Seek(0, io.SeekCurrent)
+	rf.runs = append(rf.runs, run{end, sum.Sum32()})
+	return err
+}
+
+// appendRecord encodes r into the empty slice b and updates the previous key.
+func appendRecord(b []byte, r *Record, previous *Key) []byte {
+	b = append(b, 0)
+	for i := range r.Key {
+		if word := r.Key[i]; word != previous[i] {
+			b[0] |= 1 << i
+			b, previous[i] = binary.LittleEndian.AppendUint64(b, word), word
+		}
+	}
+	if r.Value != 0 {
+		b[0] |= flagValue
+		b = binary.LittleEndian.AppendUint64(b, r.Value)
+	}
+	if len(r.Data) > 0 {
+		b[0] |= flagData
+		b = append(binary.LittleEndian.AppendUint16(b, uint16(len(r.Data))), r.Data...)
+	}
+	return b
+}
+
+// runReader iterates over the records of one run.
+type runReader struct {
+	record Record
+	done   bool
+	index  int // breaks ties between runs
+
+	f        *os.File
+	run      run
+	offset   int64
+	checksum uint32
+	buf      []byte
+	pos, end int
+}
+
+func (r *runReader) fill() error {
+	kept := copy(r.buf, r.buf[r.pos:r.end])
+	r.pos, r.end = 0, int(min(int64(len(r.buf)), int64(kept)+r.run.end-r.offset))
+	n, err := r.f.ReadAt(r.buf[kept:r.end], r.offset)
+	if err != nil {
+		return fmt.Errorf("reading a temporary sort file: %w", err)
+	}
+	r.offset += int64(n)
+	r.checksum = crc32.Update(r.checksum, crc32.IEEETable, r.buf[kept:r.end])
+	if r.offset == r.run.end && r.checksum != r.run.checksum {
+		return errCorrupt
+	}
+	return nil
+}
+
+func (r *runReader) next() error {
+	if r.end-r.pos < maxRecordBytes && r.offset < r.run.end {
+		if err := r.fill(); err != nil {
+			return err
+		}
+	}
+	if r.done = r.pos >= r.end; r.done {
+		return nil
+	}
+	flags, b := r.buf[r.pos], r.buf[r.pos+1:]
+	for i := range r.record.Key {
+		if flags&(1<<i) != 0 {
+			r.record.Key[i], b = binary.LittleEndian.Uint64(b), b[8:]
+		}
+	}
+	r.record.Value, r.record.Data = 0, nil
+	if flags&flagValue != 0 {
+		r.record.Value, b = binary.LittleEndian.Uint64(b), b[8:]
+	}
+	if flags&flagData != 0 {
+		n := binary.LittleEndian.Uint16(b)
+		if n > MaxData {
+			return errCorrupt
+		}
+		r.record.Data, b = b[2:2+n], b[2+n:]
+	}
+	r.pos = len(r.buf) - len(b)
+	return nil
+}
+
+func (r *runReader) before(other *runReader) bool {
+	switch {
+	case r.done || other.done:
+		return other.done
+	case r.index < other.index:
+		return !other.record.Key.less(&r.record.Key)
+	}
+	return r.record.Key.less(&other.record.Key)
+}
+
+// merge calls fn with the records of all runs in order. The runs share bufferBytes for reading.
+func (rf *runFile) merge(bufferBytes int, fn func(*Record) error) error {
+	// This is a tournament tree. The runs are its leaves, and node i is the winner of 2i and 2i+1.
+	n := len(rf.runs)
+	tree := make([]*runReader, 2*n)
+	size := min(max(bufferBytes/n, 3*maxRecordBytes), maxIOBytes)
+	var offset int64
+	for i, run := range rf.runs {
+		tree[n+i] = &runReader{index: i, f: rf.f, run: run, offset: offset, buf: make([]byte, size)}
+		if err := tree[n+i].next(); err != nil {
+			return err
+		}
+		offset = run.end
+	}
+	play := func(i int) {
+		if tree[i] = tree[2*i]; tree[2*i+1].before(tree[i]) {
+			tree[i] = tree[2*i+1]
+		}
+	}
+	for i := n - 1; i > 0; i-- {
+		play(i)
+	}
+	for r := tree[1]; !r.done; r = tree[1] {
+		if err := fn(&r.record); err != nil {
+			return err
+		}
+		if err := r.next(); err != nil {
+			return err
+		}
+		for i := (n + r.index) / 2; i > 0; i /= 2 {
+			play(i)
+		}
+	}
+	return nil
+}
