@@ -62,6 +62,10 @@ var (
 	ErrSnapshotUnavailable = errors.New("cannot take a consistent snapshot of the cluster right now")
 	// ErrRestore means that a restore cannot start or continue. The cluster keeps its data.
 	ErrRestore = errors.New("the restore was rejected; nothing was changed")
+	// ErrLoadRejected means that a bulk load cannot start or continue.
+	ErrLoadRejected = errors.New("the bulk load was rejected")
+	// ErrLoading means that a request must wait until a bulk load has ended. It changed nothing.
+	ErrLoading = errors.New("a bulk load is in progress; wait for `liana import` to finish or run `liana import abort`")
 )
 
 // These errors report connection failures between nodes.

@@ -97,6 +97,7 @@ const (
 	RejectedDegree   // reported to clients as a LimitError
 	RejectedIDReused // reported to clients as ErrRequestIDReused
 	RejectedIDTooOld // reported to clients as ErrIDTooOld
+	RejectedLoading  // reported to clients as ErrLoading
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or

@@ -56,6 +56,7 @@ type Attachment struct {
 	Cluster backend.Cluster
 	Cache   backend.Cache // may be nil
 	Backup  backend.Backup
+	Loader  api.Loader
 	// Dictionary maps string vertex IDs to internal integer IDs. It may be nil if the schema never
 	// uses string IDs.
 	Dictionary *dictionary.Dictionary

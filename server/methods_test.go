@@ -33,7 +33,8 @@ func TestMethodTable(t *testing.T) {
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
 			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup
-			Backup/BeginRestore Backup/StageRestore Backup/CommitRestore Backup/GetRestore Backup/DropRestore`,
+			Backup/BeginRestore Backup/StageRestore Backup/CommitRestore Backup/GetRestore Backup/DropRestore
+			BulkLoad/BeginLoad BulkLoad/InternLoadIds BulkLoad/IngestLoad BulkLoad/CommitLoad BulkLoad/AbortLoad BulkLoad/GetLoad`,
 	} {
 		for method := range strings.FieldsSeq(methods) {
 			want["/liana.v1."+method] = policy

@@ -32,6 +32,7 @@ var layers = []layer{
 	{"kv/wire", nil},
 	{"kv", []string{"kv/wire"}},
 	{"kv/localpath", nil},
+	{"kv/extsort", nil},
 	{"kv/shard/internal/golden", nil},
 	{"kv/counter", []string{"kv", "kv/wire"}},
 	{"kv/datadir", []string{"kv"}},
@@ -63,6 +64,7 @@ var layers = []layer{
 	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire"}},
 	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph"}},
+	{"graph/bulk", []string{"edgelist", "graph", "graph/internal/codec", "kv/extsort", "kv/wire"}},
 	{"graph/dictionary", []string{"graph"}},
 	{"graph/query", []string{"edgelist", "graph", "kv/wire"}},
 	{"graph/internal/view", []string{

@@ -128,12 +128,15 @@ func systemPlan(seed int64) (systemConfig, []systemRound) {
 // TestSystemTablesCoverEveryRPC fails if TestWholeSystem omits a public RPC that is not listed as exempt below.
 func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	const statistics, keys = "returns statistics that the model cannot predict", "does not touch graph data; see keys_test.go"
+	const bulk = "needs an empty edge type and no hidden vertices; see import_bulk_test.go in cmd/liana"
 	excused := map[string]string{
 		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics,
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Auth.CreateKey": keys, "Auth.ListKeys": keys, "Auth.RevokeKey": keys,
 		"Backup.DropRestore": "is called only if a fault happens to interrupt a restore",
+		"BulkLoad.BeginLoad": bulk, "BulkLoad.InternLoadIds": bulk, "BulkLoad.IngestLoad": bulk,
+		"BulkLoad.CommitLoad": bulk, "BulkLoad.AbortLoad": bulk, "BulkLoad.GetLoad": bulk,
 	}
 	var listed []string
 	for _, op := range slices.Concat(systemWrites(), systemReads()) {

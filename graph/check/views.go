@@ -28,6 +28,9 @@ func (s *viewSet) add(v *view.View, err error) error {
 	if v.Restoring {
 		return fmt.Errorf("shard %d is being restored: %w", v.Shard, kv.ErrNotLeader)
 	}
+	if v.Load.InProgress() {
+		return fmt.Errorf("shard %d: %w", v.Shard, graph.ErrLoading)
+	}
 	s.schema = newerSchema(s.schema, v.Schema)
 	if v.Descriptor == nil {
 		return nil

@@ -163,8 +163,9 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 	case err != nil:
 	case cmd[0] == codec.CmdDeliver:
 		err = checkSchemaVersion(r, cmd)
-	case cmd[0] == codec.CmdRestore && codec.RestoreOp(cmd[1]) == codec.RestoreOpStage:
-		err = t.admit(false) // A restore must not fill the disk that holds the live data.
+	case cmd[0] == codec.CmdRestore && codec.RestoreOp(cmd[1]) == codec.RestoreOpStage,
+		cmd[0] == codec.CmdLoad && codec.LoadOp(cmd[1]) == codec.LoadOpIngest:
+		err = t.admit(false) // A restore or bulk load must not fill the disk that holds the live data.
 	}
 	if err != nil {
 		return nil, err

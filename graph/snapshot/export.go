@@ -95,7 +95,7 @@ type exporter struct {
 func (x *exporter) full() bool { return x.size >= maxPageBytes }
 
 func (x *exporter) selects(t graph.EdgeType) bool {
-	if x.snapshot.schema.EdgeTypeDropped(t) {
+	if x.snapshot.schema.EdgeTypeDropped(t) || x.snapshot.load.Hides(t) {
 		return false
 	}
 	if x.q.Edges == 0 || x.q.Edges == t {

@@ -70,7 +70,8 @@ type Block struct {
 type pinnedSnapshot struct {
 	schema  *graph.Schema
 	logTime int64
-	expires time.Time // guarded by Manager.mu
+	load    *graph.Load // the rows of an uncommitted bulk load are skipped
+	expires time.Time   // guarded by Manager.mu
 
 	mu    sync.Mutex
 	iters []kv.Iterator // one per key span, data first; nil after close
@@ -148,6 +149,8 @@ func (m *Manager) PinSnapshot(ctx context.Context, id ID) (Info, error) {
 	switch {
 	case v.Schema == nil || v.Descriptor == nil || v.Restoring:
 		return Info{}, fmt.Errorf("shard %d is starting or being restored: %w", id.Shard, kv.ErrNotLeader)
+	case v.Load.InProgress() && v.Load.Phase == graph.LoadCommitted: // Other shards may not have committed yet.
+		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, graph.ErrLoading)
 	case !m.barrier.HeldBy(id.Backup):
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, ErrWritesNotPaused)
 	}
@@ -173,7 +176,7 @@ func (m *Manager) PinSnapshot(ctx context.Context, id ID) (Info, error) {
 
 // pinView opens iterators on a view. The caller must close the snapshot even after an error.
 func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
-	p := &pinnedSnapshot{schema: v.Schema, logTime: v.Now}
+	p := &pinnedSnapshot{schema: v.Schema, logTime: v.Now, load: v.Load}
 	for _, span := range codec.ShardParts(v.Shard, v.Descriptor).Spans() {
 		it, err := v.Snapshot.NewIter(span)
 		if err != nil {
@@ -251,7 +254,7 @@ func (p *pinnedSnapshot) readBlock(b *backup.Builder, after []byte) error {
 	from := append(bytes.Clone(after), 0)
 	for _, it := range p.iters {
 		for ok := it.SeekGE(from); ok; ok = it.Next() {
-			if !codec.InBackup(it.Key()) {
+			if !codec.InBackup(it.Key()) || codec.HiddenByLoad(p.load, it.Key()) {
 				continue
 			}
 			if b.EndsBefore(it.Key()) {

@@ -187,29 +187,37 @@ func (r *Restorer) broadcast(ctx context.Context, cmd *codec.RestoreCommand) ([]
 	}
 }
 
-// step sends a command to a shard and records the resulting phase in s. Restore commands are
-// idempotent, so it retries until it gets a response.
+// step sends a command to a shard and records the resulting phase in s.
 func (r *Restorer) step(ctx context.Context, s *graph.RestoreShard, cmd *codec.RestoreCommand) error {
+	res, err := executeIdempotent(ctx, r.transport, s.Shard, cmd.Encode())
+	if err != nil {
+		return err
+	}
+	r.meta.ObserveOwners(res.Owners)
+	s.Phase, s.Parts = graph.RestorePhase(res.Cursor), res.Cursor>>8
+	if res.Rejected != "" {
+		return fmt.Errorf("shard %d: %w: %s", s.Shard, graph.ErrRestore, res.Rejected)
+	}
+	return nil
+}
+
+// executeIdempotent sends a step of a restore or bulk load to a shard, and retries until it gets a response.
+func executeIdempotent(ctx context.Context, transport *replica.Transport, shard uint32, cmd []byte) (codec.DeliverResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, restoreStepTimeout)
 	defer cancel()
-	for encoded := cmd.Encode(); ; {
-		res, err := r.transport.Execute(ctx, s.Shard, encoded)
+	for {
+		res, err := transport.Execute(ctx, shard, cmd)
 		if err == nil {
-			r.meta.ObserveOwners(res.Owners)
-			s.Phase, s.Parts = graph.RestorePhase(res.Cursor), res.Cursor>>8
-			if res.Rejected != "" {
-				return fmt.Errorf("shard %d: %w: %s", s.Shard, graph.ErrRestore, res.Rejected)
-			}
-			return nil
+			return res, nil
 		}
 		if wait.Sleep(ctx, restoreRetryDelay) != nil {
-			return fmt.Errorf("shard %d: %w", s.Shard, err)
+			return res, fmt.Errorf("shard %d: %w", shard, err)
 		}
 	}
 }
 
 // forEachShard calls fn concurrently for all shards and joins the errors.
-func forEachShard(shards []graph.RestoreShard, fn func(*graph.RestoreShard) error) error {
+func forEachShard[S any](shards []S, fn func(*S) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(shards))
 	semaphore := make(chan struct{}, restoreConcurrency)

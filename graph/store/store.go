@@ -113,6 +113,7 @@ type Store struct {
 	Transport *replica.Transport
 	Snapshots *snapshot.Manager
 	Restorer  *Restorer
+	Loader    *Loader
 	Checker   *check.Checker
 
 	meta       *graph.Metadata
@@ -155,6 +156,7 @@ func assemble(cfg *Config) *Store {
 		maxBacklogBytes: cfg.MaxBacklogBytes, maxBacklogAge: cfg.MaxBacklogAge,
 	}
 	s.Restorer = &Restorer{meta: meta, replicas: replicas, transport: transport, maxStaleness: cfg.MaxStaleness, log: cfg.Logger}
+	s.Loader = &Loader{meta: meta, replicas: replicas, transport: transport, log: cfg.Logger}
 	s.Checker = check.New(checkHost{replicas, transport}, meta)
 	s.reconciler = &reconciler{
 		meta: meta, replicas: replicas, nodeID: cfg.Node.ID(), log: cfg.Logger,
@@ -186,7 +188,7 @@ func (s *Store) start(cfg *Config) error {
 	}
 	jobs := newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
 	for _, run := range []func(context.Context){
-		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Restorer.run,
+		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Restorer.run, s.Loader.run,
 	} {
 		s.wg.Go(func() { run(s.ctx) })
 	}

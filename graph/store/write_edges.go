@@ -195,6 +195,8 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 		return graph.ErrDeleting
 	case graph.RejectedHidden:
 		return graph.ErrHidden
+	case graph.RejectedLoading:
+		return graph.ErrLoading
 	case graph.RejectedIDReused:
 		return graph.ErrRequestIDReused
 	case graph.RejectedIDTooOld:

@@ -226,6 +226,7 @@ func (n *Node) attachment() server.Attachment {
 		Cluster:       n.member.Admin(),
 		ActivityPeers: peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
 		Backup:        n.member.Backup(),
+		Loader:        n.graph.Loader,
 		Dictionary:    n.router.Dictionary(),
 		Admission:     n.router,
 	}

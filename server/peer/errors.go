@@ -55,6 +55,7 @@ func errorKinds() []errorKind {
 		{44, graph.ErrSnapshotExpired},
 		{45, graph.ErrReplicaBehind},
 		{46, graph.ErrTooManyReads},
+		{50, graph.ErrLoading},
 		{20, graph.ErrBacklogged},
 		{21, graph.ErrNotFresh},
 		{22, edgelist.ErrPropsTooLarge},

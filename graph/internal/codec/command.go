@@ -37,6 +37,7 @@ const (
 	CmdStreamEnd     byte = 0x34 // slot
 	CmdPurge         byte = 0x35 // job | "from" | "to" | n | n × "key"
 	CmdRestore       byte = 0x38 // see RestoreCommand
+	CmdLoad          byte = 0x39 // see LoadCommand
 	CmdRepairInverse byte = 0x40 // n | n × (edge type | src | dst)
 	CmdAdjust        byte = 0x41 // "ID" | counter | ±delta | edge type | 4 × ±totals delta
 	CmdCheckpoint    byte = 0x42 // ID
@@ -73,6 +74,8 @@ func CheckDelivery(cmd []byte) error {
 		_, err = DecodeAdjustment(cmd[1:])
 	case CmdRestore:
 		_, err = DecodeRestoreCommand(cmd[1:])
+	case CmdLoad:
+		_, err = DecodeLoadCommand(cmd[1:])
 	default:
 		err = errors.New("this command kind cannot be sent between nodes")
 	}

@@ -31,6 +31,7 @@ const (
 	LocalRetention   = 'h' // LogRetention
 	LocalBackfills   = 'k' // BackfillCursors
 	LocalPurge       = 'g' // Purge
+	LocalLoad        = 'l' // LoadState
 	LocalRestore     = 'x' // state of the current or last restore
 	LocalStaged      = 'z' // + data key: a row staged for a restore
 	LocalTree        = 'b' // + list head key: marks an In list that is in tree form
@@ -42,7 +43,7 @@ const (
 // LocalFamilies lists the key family bytes of all rows that belong to a shard itself rather than to
 // a hash slot.
 var LocalFamilies = []byte{
-	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalPurge,
+	LocalMeta, LocalSchema, LocalOwners, LocalLineage, LocalSplitOrigin, LocalTotals, LocalRecoveries, LocalPurge, LocalLoad,
 	LocalRetention, LocalBackfills, LocalRestore, LocalStaged, LocalTree, LocalChange, LocalOutbox, LocalStreams,
 }
 
@@ -199,12 +200,12 @@ func IsKnownKey(k []byte) bool {
 	return k[12] == FamilyCounter || k[12] == FamilyStringID
 }
 
-// InBackup reports whether backups include a row. They omit the change log, staged restore rows and
-// request IDs.
+// InBackup reports whether backups include a row. They omit the change log, staged restore rows,
+// the state of bulk loads and request IDs.
 func InBackup(key []byte) bool {
 	switch {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
-		return key[6] != LocalChange && key[6] != LocalStaged
+		return key[6] != LocalChange && key[6] != LocalStaged && key[6] != LocalLoad
 	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe:
 		return !counter.IsDedupeKey(key[4:])
 	}

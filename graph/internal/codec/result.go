@@ -40,6 +40,7 @@ type DeliverResult struct {
 	Cursor   uint64
 	Rejected string
 	Owners   graph.Owners // set if the sender's slot owners are out of date
+	Detail   []byte       // for CmdLoad, see EncodeLoadStatus
 }
 
 // DeliverResults converts the state machine's result for a command from another shard or node. A
@@ -52,7 +53,7 @@ func DeliverResults(result any) []DeliverResult {
 	return results
 }
 
-// EncodeDeliverResults encodes each result as cursor | "rejected" | "owners".
+// EncodeDeliverResults encodes each result as cursor | "rejected" | "owners" | "detail".
 func EncodeDeliverResults(results ...DeliverResult) (b []byte) {
 	for _, r := range results {
 		var owners []byte
@@ -60,6 +61,7 @@ func EncodeDeliverResults(results ...DeliverResult) (b []byte) {
 			owners = EncodeOwners(r.Owners)
 		}
 		b = wire.AppendBytes(wire.AppendBytes(binary.AppendUvarint(b, r.Cursor), r.Rejected), owners)
+		b = wire.AppendBytes(b, r.Detail)
 	}
 	return b
 }
@@ -69,7 +71,8 @@ func DecodeDeliverResults(b []byte) (results []DeliverResult, err error) {
 	for d := (wire.Decoder{Rest: b}); len(d.Rest) > 0 || results == nil; {
 		r := DeliverResult{Cursor: d.Uvarint(), Rejected: string(d.Bytes())}
 		owners := d.Bytes()
-		if err = d.Err; len(owners) > 0 {
+		r.Detail = append(r.Detail, d.Bytes()...)
+		if err = d.Err; err == nil && len(owners) > 0 {
 			r.Owners, err = DecodeOwners(owners)
 		}
 		if err != nil {

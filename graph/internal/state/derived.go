@@ -142,7 +142,27 @@ func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 	next := slices.DeleteFunc(slices.Clone(dc.backfills), func(c codec.BackfillCursor) bool {
 		return dc.meta.schema.MetricDropped(c.Vertex, c.Metric)
 	})
-	for _, d := range dc.meta.schema.DerivedAddedSince(old) {
+	dc.addBackfills(next, dc.meta.schema.DerivedAddedSince(old))
+}
+
+// restartBackfills restarts the backfill of each counter that depends on one of the edge types. The
+// types must have been empty until now, so that the shard has contributed nothing to the counters.
+// If they are still empty, it only cancels the running backfills.
+func (dc *derivedCounters) restartBackfills(types []graph.EdgeType) {
+	var affected []*graph.Derived
+	next := slices.Clone(dc.backfills)
+	for _, d := range dc.meta.schema.DerivedCounters() {
+		if slices.Contains(types, d.Sum) || slices.Contains(types, d.Over) {
+			affected = append(affected, d)
+			next = slices.DeleteFunc(next, func(c codec.BackfillCursor) bool { return c.DerivedName == codec.DerivedNameOf(d) })
+		}
+	}
+	dc.addBackfills(next, affected)
+}
+
+// addBackfills sets the running backfills to next, plus one for each of the counters that needs it.
+func (dc *derivedCounters) addBackfills(next codec.BackfillCursors, counters []*graph.Derived) {
+	for _, d := range counters {
 		if dc.meta.own != nil && dc.lists.mayHave(d.Over, graph.In) && dc.lists.mayHave(d.Sum, graph.In) {
 			next = append(next, codec.BackfillCursor{DerivedName: codec.DerivedNameOf(d)})
 		}

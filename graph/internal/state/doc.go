@@ -22,6 +22,7 @@
 //	purger           deletion of the rows of dropped types
 //	edgeWriter       rules for forward, inverse and hidden edges
 //	jobRunner        rules for jobs that delete, hide or unhide a vertex
+//	bulkLoader       progress of a bulk load, and ingestion of its rows
 //
 // Splits, restores and recovery change most components at once, so the Machine coordinates them.
 // All components write to the batch that also holds the applied index. A restart therefore resumes

@@ -110,6 +110,10 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd adjust", sampleAdjustment().Encode())
 	line("cmd intern", codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "alice", Hash: 300}}, []int{0}))
 	line("key string ID", codec.StringIDKey(graph.Vertex{Type: 1, ID: 2}))
+	load := graph.Load{ID: 1, Phase: graph.LoadIngesting, Active: true, Types: []graph.EdgeType{3, 4}, Source: 5, Time: 6, Parts: 7, Digest: 8}
+	part := graph.LoadPart{Index: 7, Last: true, Digest: 8, Rows: []byte{9}}
+	line("cmd load", (&codec.LoadCommand{Op: codec.LoadOpIngest, ID: 1, Source: 5, Types: load.Types, Part: part}).Encode())
+	line("load", (&codec.LoadState{Load: load, FencePos: 9, NextSlot: 10, Totals: f.Base}).Encode())
 	line("cmd checkpoint", codec.EncodeCheckpoint(300))
 	w = codec.RowWriter{}
 	for _, r := range repairRecords() {

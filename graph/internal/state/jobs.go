@@ -45,6 +45,9 @@ func (jr *jobRunner) applyMark(body []byte) (res codec.MarkResult, err error) {
 	if next == old.State {
 		return codec.MarkResult{Job: old.Describe(v), Rejected: rejected}, nil
 	}
+	if jr.meta.loadConnects(v.Type) {
+		return codec.MarkResult{Rejected: graph.ErrLoading}, nil
+	}
 	if _, running := jr.marks.running[v]; !running && len(jr.marks.running) >= maxRunningJobs {
 		res.Rejected = fmt.Errorf("shard %d already runs %d jobs: %w", jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
 		return res, nil

@@ -69,6 +69,7 @@ type Machine struct {
 	edges    *edgeWriter
 	jobs     *jobRunner
 	purge    *purger
+	bulk     *bulkLoader
 
 	entry          entryState
 	batch          batchState
@@ -133,10 +134,11 @@ func (m *Machine) load(clock counter.Clock) error {
 		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters, edges: m.edges,
 	}
 	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
+	m.bulk = &bulkLoader{rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, derived: m.derived}
 	if found, err := m.log.load(); err != nil || !found {
 		return err
 	}
-	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load(), m.purge.load()); err != nil {
+	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load(), m.purge.load(), m.bulk.load()); err != nil {
 		return err
 	}
 	return m.openSlots()
@@ -259,6 +261,8 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 		return m.applySplit(body)
 	case codec.CmdRestore:
 		return m.applyRestore(body)
+	case codec.CmdLoad:
+		return m.bulk.apply(body)
 	case codec.CmdRecover:
 		m.applyRecover()
 		return nil, nil
@@ -314,10 +318,11 @@ func (m *Machine) finishEntry() error {
 	}
 	m.log.finishEntry(m.meta.clock.Now)
 	m.streams.finishEntry()
+	m.bulk.finishEntry()
 	// Write the batch now if this entry requested a checksum or advanced a restore. Both the checksum
 	// and the next restore step read from the store, so they would miss buffered changes.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
-	m.entry.effects.Write = m.entry.effects.Write || m.streams.needsWrite()
+	m.entry.effects.Write = m.entry.effects.Write || m.streams.needsWrite() || m.bulk.dirty
 	if m.entry.owners != nil {
 		if err := m.adoptOwners(m.entry.owners); err != nil {
 			return err
@@ -339,7 +344,7 @@ func (m *Machine) WriteBatch(b kv.Batch) error {
 	// the new shard of a split last, because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
 		m.restore.write, m.lists.write, m.counters.write, m.marks.write, m.ids.write, m.log.write, m.streams.write,
-		m.derived.write, m.purge.write, m.meta.write, m.writeChild,
+		m.derived.write, m.purge.write, m.bulk.write, m.meta.write, m.writeChild,
 	} {
 		if err := write(b); err != nil {
 			return m.views.Fail(fmt.Errorf("shard %d: write batch: %w", m.cfg.ID, err))

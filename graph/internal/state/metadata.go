@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -17,6 +18,7 @@ type metadata struct {
 	rows    shardRows
 	restore *restoreState
 	clock   counter.Clock // time of the last entry; the Raft layer stores it
+	bulk    *graph.Load   // bulk load in progress, or nil; bulkLoader stores it
 
 	// These fields are nil before the first init command.
 	schema *graph.Schema
@@ -74,6 +76,13 @@ func (md *metadata) write(b kv.Batch) error {
 // serves reports whether the shard accepts writes to slot s: it owns the slot, and no restore is
 // blocking writes.
 func (md *metadata) serves(s graph.Slot) bool { return md.own.Owns(s) && !md.restore.closed() }
+
+// loadConnects reports whether a bulk load in progress may add edges to vertices of type t.
+func (md *metadata) loadConnects(t graph.VertexType) bool {
+	return slices.ContainsFunc(md.schema.EdgeTypes(), func(def *graph.EdgeTypeDef) bool {
+		return md.bulk.Fences(def.ID) && (def.From == t || def.To == t)
+	})
+}
 
 // shardOf returns the shard that owns a vertex, and whether it is this shard.
 func (md *metadata) shardOf(v graph.Vertex) (shard uint32, local bool) {

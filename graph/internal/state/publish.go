@@ -95,6 +95,10 @@ func (m *Machine) Publish(uint64) {
 	m.lists.updateCache()
 	m.log.publishPositions(m.views)
 	m.counters.committed()
+	if m.bulk.staleCache {
+		m.bulk.staleCache = false
+		m.views.Invalidate()
+	}
 	err := m.finishSplit()
 	if err == nil && m.restore.needsReload {
 		err = m.reload()
@@ -135,7 +139,7 @@ func (m *Machine) RenewView() error {
 
 func (m *Machine) newView() *view.View {
 	v := &view.View{
-		Restoring: m.restore.closed(), RestoreID: m.restore.id,
+		Restoring: m.restore.closed(), RestoreID: m.restore.id, Load: m.meta.bulk,
 		Schema: m.meta.schema, Owners: m.meta.owners, Descriptor: m.meta.own,
 		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,

@@ -140,9 +140,14 @@ func (p *purger) deleteList(b kv.Batch, l graph.ListKey) error {
 	if isTree := it.First() && it.Next(); !isTree {
 		return cmp.Or(it.Error(), b.Delete(span.Lower))
 	}
-	marked, err := codec.HasTreeRow(p.rows.store, p.rows.shard, l)
+	return p.lists.deleteTree(b, l)
+}
+
+// deleteTree deletes a stored list that has several pages.
+func (ls *listSet) deleteTree(b kv.Batch, l graph.ListKey) error {
+	marked, err := codec.HasTreeRow(ls.rows.store, ls.rows.shard, l)
 	if marked {
-		err = p.lists.blind.setTree(b, l, false)
+		err = ls.blind.setTree(b, l, false)
 	}
-	return cmp.Or(err, b.DeleteRange(span))
+	return cmp.Or(err, b.DeleteRange(codec.ListSpan(l)))
 }

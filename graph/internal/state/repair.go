@@ -31,7 +31,7 @@ func (m *Machine) applyCheckpoint(body []byte) (res codec.DeliverResult, err err
 // shard's total edge counts for one edge type.
 func (m *Machine) applyAdjust(body []byte) error {
 	a, err := codec.DecodeAdjustment(body)
-	if err != nil || m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) {
+	if err != nil || m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
 		return err
 	}
 	if c := a.Counter; c != (graph.CounterRef{}) {
@@ -63,7 +63,7 @@ func (m *Machine) applyAdjust(body []byte) error {
 // edge totals or counters, because the repair adds the edges back without incrementing them.
 func (ew *edgeWriter) applyClearList(body []byte) error {
 	key, err := codec.DecodeClearList(body)
-	if err != nil || !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) {
+	if err != nil || !ew.meta.serves(graph.SlotOf(key.Vertex)) || ew.meta.schema.EdgeTypeDropped(key.Type) || ew.meta.bulk.Fences(key.Type) {
 		return err
 	}
 	l, err := ew.lists.openEmpty(key)
@@ -77,7 +77,7 @@ func (ew *edgeWriter) applyClearList(body []byte) error {
 func (ew *edgeWriter) applyRepairInverse(body []byte) error {
 	edges, err := codec.DecodeRepairInverse(body)
 	for i := 0; i < len(edges) && err == nil; i++ {
-		if f, ok := ew.resolve(edges[i].Type, edges[i].Src, edges[i].Dst); ok {
+		if f, ok := ew.resolve(edges[i].Type, edges[i].Src, edges[i].Dst); ok && !ew.meta.bulk.Fences(f.def.ID) {
 			err = ew.sendSync(f)
 		}
 	}

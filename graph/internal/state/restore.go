@@ -81,6 +81,7 @@ func (m *Machine) switchRows() error {
 		return err
 	}
 	defer it.Close()
+	var rows []kv.Row
 	more := it.SeekGE(append(slices.Concat(prefix, r.cursor), 0))
 	for size := 0; more && size < maxSwitchBytes; more = it.Next() {
 		value, err := it.Value()
@@ -88,12 +89,16 @@ func (m *Machine) switchRows() error {
 			return err
 		}
 		r.cursor = bytes.Clone(it.Key()[len(prefix):])
-		if err := m.installRow(r.cursor, bytes.Clone(value)); err != nil {
+		row := kv.Row{Key: r.cursor, Value: bytes.Clone(value)}
+		if err := m.adoptRow(&row); err != nil {
 			return fmt.Errorf("restored row %x: %w", r.cursor, err)
 		}
-		size += len(r.cursor) + len(value)
+		rows, size = append(rows, row), size+len(r.cursor)+len(value)
 	}
-	if err := it.Error(); err != nil || more {
+	if err := it.Error(); err != nil {
+		return err
+	}
+	if err := r.install(rows); err != nil || more {
 		return err
 	}
 	return m.startNewTimeline()
@@ -107,6 +112,7 @@ func (m *Machine) deleteOldData() {
 	m.lists.totals = nil
 	m.derived.setBackfills(nil)
 	m.purge.set(nil)
+	m.bulk.cancel()
 	// Continue numbering changes above the highest sequence number of both the old data and the
 	// backup. No number is then reused, and the versions of restored lists keep increasing.
 	m.log.restartAt(max(m.log.pos, r.position)+1, m.meta.clock.Now)
@@ -117,10 +123,10 @@ func (m *Machine) deleteOldData() {
 	}
 }
 
-// installRow writes one restored row. It also updates the shard's edge counts and its index of
+// adoptRow prepares one restored row. It also updates the shard's edge counts and its index of
 // lists that have been split into B+ tree pages.
-func (m *Machine) installRow(key, value []byte) error {
-	r := m.restore
+func (m *Machine) adoptRow(row *kv.Row) error {
+	r, key, value := m.restore, row.Key, row.Value
 	if _, isMark := codec.ParseMarkKey(key); isMark {
 		mark, err := codec.DecodeMark(value)
 		if err != nil {
@@ -128,7 +134,7 @@ func (m *Machine) installRow(key, value []byte) error {
 		}
 		if mark.Running() { // A job ID is a position in the job's shard, so assign a new one.
 			mark.Job, mark.LastRequest = m.log.reserve(), 0
-			value = mark.Encode()
+			row.Value = mark.Encode()
 		}
 	} else if l, page, isList := codec.ParseListKey(key); isList && len(page) == 0 {
 		list, err := codec.OpenHead(value)
@@ -140,7 +146,6 @@ func (m *Machine) installRow(key, value []byte) error {
 			r.unwritten = append(r.unwritten, kv.Row{Key: treeKey(r.rows, l)})
 		}
 	}
-	r.unwritten = append(r.unwritten, kv.Row{Key: key, Value: value})
 	return nil
 }
 

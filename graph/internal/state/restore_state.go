@@ -45,6 +45,7 @@ type restoreState struct {
 	dirty       bool
 	deletes     []kv.Span // written before all other changes of the batch
 	unwritten   []kv.Row
+	ingester    ingester
 	needsReload bool // the other components still describe the replaced data
 }
 
@@ -137,6 +138,16 @@ func (r *restoreState) abort() {
 	r.setPhase(graph.RestoreNone)
 	r.lastActive = 0
 	r.deleteStaged()
+}
+
+// install writes restored rows to their final keys. While the deletion of the old data is still
+// pending, they must follow it in the same batch.
+func (r *restoreState) install(rows []kv.Row) error {
+	if len(r.deletes) > 0 {
+		r.unwritten = append(r.unwritten, rows...)
+		return nil
+	}
+	return r.ingester.ingest(r.rows.store, rows)
 }
 
 // finishSwitch records that all of the backup's rows have been moved from staging to their final keys.

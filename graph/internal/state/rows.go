@@ -57,3 +57,21 @@ func reset[T any](s *[]T) {
 	clear(*s)
 	*s = (*s)[:0]
 }
+
+// An ingester writes the rows of one restore or bulk load as SSTables, which bypass the batch that
+// holds the applied index. The zero value is ready to use.
+//
+// After a crash, the store may contain rows from entries that are about to be replayed. Ingesting
+// them again is harmless, but no other replayed entry may see them. The caller must therefore have
+// written a state that hides the rows, which the ingester makes durable before the first SSTable.
+type ingester struct{ flushed bool }
+
+func (in *ingester) ingest(store kv.Store, rows []kv.Row) error {
+	if !in.flushed && len(rows) > 0 {
+		if err := store.Flush(); err != nil {
+			return err
+		}
+		in.flushed = true
+	}
+	return store.Ingest(rows)
+}

@@ -46,6 +46,8 @@ func (m *Machine) applySplit(body []byte) (res codec.SplitResult, err error) {
 		res.Rejected = fmt.Sprintf("a split at slot %d would leave one of the two shards without slots", s.At)
 	case m.entry.split != nil:
 		res.Rejected = "another split of the shard is in progress"
+	case m.meta.bulk.InProgress():
+		res.Rejected = graph.ErrLoading.Error()
 	case m.restore.blocksSplit(m.meta.clock.Now):
 		res.Rejected = fmt.Sprintf("a backup is being restored; retry when `liana restore` has finished, "+
 			"or %.0f minutes after it was interrupted", restoreIdleTimeout.Minutes())

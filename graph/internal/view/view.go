@@ -42,6 +42,7 @@ type View struct {
 	// Restoring is true while a restore keeps the shard from serving. RestoreID identifies that restore.
 	Restoring bool
 	RestoreID uint64
+	Load      *graph.Load // bulk load in progress, or nil
 	Lineage   *codec.Lineage
 	Origin    *graph.SplitOrigin
 	// Backfills lists the new counters that are still being computed from existing edges.
@@ -96,6 +97,9 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	if v.Schema.EdgeTypeDropped(l.Type) {
 		return nil, errTypeDropped()
 	}
+	if v.Load.Hides(l.Type) {
+		return edgelist.Empty(), nil
+	}
 	p := v.publisher
 	list, err := edgelist.Open(&pageSource{view: v, key: l, cache: p.cache, read: v.Snapshot, generation: v.generation, latest: &p.generation})
 	if err != nil {
@@ -109,6 +113,9 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 func (v *View) Count(l graph.ListKey) (uint64, error) {
 	if v.Schema.EdgeTypeDropped(l.Type) {
 		return 0, errTypeDropped()
+	}
+	if v.Load.Hides(l.Type) {
+		return 0, nil
 	}
 	if v.Unwritten.mayHave(&l) {
 		head, found, adds, _ := v.Unwritten.find(v, &l, edgelist.PageID{}, make([]edgelist.Edge, 0, 4))

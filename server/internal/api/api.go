@@ -75,6 +75,7 @@ type Dependencies struct {
 	Local         LocalBackend
 	Cluster       backend.Cluster
 	Backup        backend.Backup
+	Loader        Loader
 	Cache         backend.Cache
 	Dictionary    *dictionary.Dictionary // required only for string IDs
 	Node          Node
@@ -84,6 +85,8 @@ type Dependencies struct {
 	Keys          func() []auth.Key
 	Metrics       Metrics
 	Log           *slog.Logger
+
+	MaxMessageBytes int // size limit of a request
 }
 
 // Services holds the public gRPC services. Register may be called on the zero value, so a node can
@@ -98,6 +101,7 @@ type Services struct {
 	cache         cacheService
 	auth          authService
 	backup        backupService
+	load          loadService
 	activity      activityService
 	localActivity localActivity
 }
@@ -112,6 +116,7 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterCacheServer(r, &s.cache)
 	pb.RegisterAuthServer(r, &s.auth)
 	pb.RegisterBackupServer(r, &s.backup)
+	pb.RegisterBulkLoadServer(r, &s.load)
 	pb.RegisterActivityServer(r, &s.activity)
 }
 
@@ -130,6 +135,7 @@ func (s *Services) Attach(d Dependencies) {
 	s.cache = cacheService{ids: ids, cache: d.Cache}
 	s.auth = authService{schema: schema, cluster: d.Cluster, keys: d.Keys}
 	s.backup = backupService{backup: d.Backup}
+	s.load = loadService{schema: schema, ids: ids, loader: d.Loader, maxMessageBytes: d.MaxMessageBytes}
 	s.activity = activityService{local: &s.localActivity, peers: d.ActivityPeers}
 	s.localActivity.deps.Store(&activityDeps{ids: ids, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
 }

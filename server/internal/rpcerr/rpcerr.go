@@ -98,6 +98,8 @@ var rules = []rule{
 	{target: graph.ErrSnapshotUnavailable, Code: codes.Unavailable, Reason: "BACKUP_UNAVAILABLE", retryAfter: later,
 		fullText: true},
 	{target: graph.ErrRestore, Code: codes.FailedPrecondition, Reason: "RESTORE_REJECTED", fullText: true, longText: true},
+	{target: graph.ErrLoadRejected, Code: codes.FailedPrecondition, Reason: "BULK_LOAD_REJECTED", fullText: true},
+	{target: graph.ErrLoading, Code: codes.Unavailable, Reason: "BULK_LOAD_IN_PROGRESS", retryAfter: later},
 	{target: graph.ErrSnapshotExpired, Code: codes.FailedPrecondition, Reason: "BACKUP_SNAPSHOT_EXPIRED"},
 	{target: graph.ErrBacklogged, Code: codes.Unavailable, Reason: "BACKLOGGED", retryAfter: later, fullText: true},
 	{target: graph.ErrReplicaBehind, Code: codes.Unavailable, Reason: "REPLICA_BEHIND", retryAfter: later, fullText: true},

@@ -50,6 +50,8 @@ var expectedErrors = map[string]struct {
 	"graph.ErrSnapshotUnavailable": {graph.ErrSnapshotUnavailable, codes.Unavailable, "BACKUP_UNAVAILABLE", true},
 	"graph.ErrSnapshotExpired":     {graph.ErrSnapshotExpired, codes.FailedPrecondition, "BACKUP_SNAPSHOT_EXPIRED", false},
 	"graph.ErrRestore":             {graph.ErrRestore, codes.FailedPrecondition, "RESTORE_REJECTED", false},
+	"graph.ErrLoadRejected":        {graph.ErrLoadRejected, codes.FailedPrecondition, "BULK_LOAD_REJECTED", false},
+	"graph.ErrLoading":             {graph.ErrLoading, codes.Unavailable, "BULK_LOAD_IN_PROGRESS", true},
 	"graph.ErrSplitRejected":       {graph.ErrSplitRejected, codes.FailedPrecondition, "SPLIT_REJECTED", false},
 	"graph.ErrUnconfirmed":         {graph.ErrUnconfirmed, codes.FailedPrecondition, "CONFIRMATION_REQUIRED", false},
 	"graph.ErrSchemaOutdated":      {graph.ErrSchemaOutdated, codes.InvalidArgument, "INVALID_SCHEMA", false},

@@ -48,6 +48,9 @@ func (env *Env) Auth() lianav1.AuthClient { return lianav1.NewAuthClient(&env.Co
 // Backup returns a client for the Backup service.
 func (env *Env) Backup() lianav1.BackupClient { return lianav1.NewBackupClient(&env.Conn) }
 
+// BulkLoad returns a client for the BulkLoad service.
+func (env *Env) BulkLoad() lianav1.BulkLoadClient { return lianav1.NewBulkLoadClient(&env.Conn) }
+
 // Cache returns a client for the Cache service.
 func (env *Env) Cache() lianav1.CacheClient { return lianav1.NewCacheClient(&env.Conn) }
 

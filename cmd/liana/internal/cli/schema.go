@@ -51,7 +51,7 @@ func CanonicalID(id string, stringIDs bool) (string, error) {
 }
 
 func canonicalInteger(id string) (string, error) {
-	n, err := strconv.ParseUint(id, 10, 64)
+	n, err := ParseDecimal(id)
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
 		return "", fmt.Errorf("id %q is not an unsigned decimal number", id)
@@ -61,4 +61,21 @@ func canonicalInteger(id string) (string, error) {
 		return lianav1.FormatID(n), nil
 	}
 	return id, nil
+}
+
+// ParseDecimal is equivalent to strconv.ParseUint(text, 10, 64), but faster. Parsing IDs is a large
+// part of the cost of a bulk load.
+func ParseDecimal(text string) (n uint64, err error) {
+	const safeDigits = 19 // A number of this length cannot overflow.
+	if text == "" || len(text) > safeDigits {
+		return strconv.ParseUint(text, 10, 64)
+	}
+	for i := range len(text) {
+		digit := text[i] - '0'
+		if digit > 9 {
+			return strconv.ParseUint(text, 10, 64)
+		}
+		n = n*10 + uint64(digit)
+	}
+	return n, nil
 }

@@ -159,6 +159,12 @@ func startThreeNodes(t *testing.T) []*lianadProcess {
 	t.Helper()
 	first := startLianad(t, "--replication", "3")
 	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer), startLianad(t, "--join", first.peer)}
+	awaitThreeVoters(t, first)
+	return nodes
+}
+
+func awaitThreeVoters(t *testing.T, first *lianadProcess) {
+	t.Helper()
 	client := lianav1.NewClusterClient(first.dial())
 	eventually(t, "every shard has three voters", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -169,7 +175,6 @@ func startThreeNodes(t *testing.T) []*lianadProcess {
 				slices.ContainsFunc(s.GetReplicas(), func(r *lianav1.ClusterReplica) bool { return !r.GetVoter() })
 		})
 	})
-	return nodes
 }
 
 // crashAll kills all nodes and restarts them together, because none becomes ready without a quorum.

@@ -25,6 +25,9 @@ func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(
 	flags.StringVar(&f.RejectsFile, "rejects", "", "write rejected rows to this CSV file (default: standard error)")
 	flags.StringVar(&f.ProgressFile, "progress-file", "", "checkpoint file for resuming (default: "+source+".liana-progress)")
 	flags.IntVar(&f.Rate, "rate", 0, "maximum rows per second (default: unlimited)")
+	flags.StringVar(&f.Mode, "mode", "auto",
+		"online (ordinary writes), bulk (much faster; needs an empty edge type), or auto (bulk for files of 8 MiB or more, if possible)")
+	flags.StringVar(&f.TempDir, "temp-dir", "", "directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
 	resume := flags.Bool("resume", true, "resume an interrupted import of the same source")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 	cmd.MarkFlagsMutuallyExclusive("resume", "no-resume")
@@ -64,10 +67,11 @@ func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts mi
 func migrationTarget(env *cli.Env) migrate.Target {
 	env.UseBulkMode()
 	return migrate.Target{Graph: env.Graph(), Counters: env.Counters(), Admin: env.Admin(), Addr: env.Conn.Addr,
-		StallTimeout: env.StallTimeout}
+		BulkLoad: env.BulkLoad(), StallTimeout: env.StallTimeout}
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {
 	return newGroup("import", "Import data from a file, MySQL, PostgreSQL or Redis",
-		newImportFileCommand(env), newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env))
+		newImportFileCommand(env), newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
+		newImportStatusCommand(env), newImportAbortCommand(env))
 }

@@ -44,7 +44,12 @@ later rows that were already sent are imported too. With --policy skip, the impo
 exits with code 3.
 
 To resume an interrupted import, run the same command again. Rows that were written after the
-last checkpoint then count as existing. The progress file is deleted when the import completes.`,
+last checkpoint then count as existing. The progress file is deleted when the import completes.
+
+A file of 8 MiB or more is loaded in bulk if the edge type is empty (see --mode). A bulk load needs
+the admin role and about 70 bytes per edge in --temp-dir. Until it ends, the edge type reads as empty
+and rejects writes. It produces no change events, so watchers and sinks must resynchronize. A resumed
+bulk load sorts the input again and uploads what is missing. "liana import abort" cancels it.`,
 		Example: `  liana import edges ratings.dat --type like --from user --to note \
     --columns src,dst,-,time_s --delimiter '::'
   liana import edges likes.csv.gz --type like --from user --to note \

@@ -51,8 +51,9 @@ type batcher struct {
 	// allow that many rows before it reads the next batch. Waiting after the read would delay rows
 	// that are ready to be sent.
 	lastRows int
-	pos      any   // position after the last batched row
-	err      error // read error, deferred until the rows before it are returned
+	pos      any    // position after the last batched row
+	err      error  // read error, deferred until the rows before it are returned
+	texts    []byte // unused space for keepText
 }
 
 // badRowError stops an import that uses --policy stop.
@@ -68,7 +69,9 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 	if err := s.throttle.Wait(ctx, s.lastRows); err != nil {
 		return nil, err
 	}
-	b := new(load.Batch)
+	b := &load.Batch{
+		Mutations: make([]*lianav1.Mutation, 0, s.batchRows), RowNumbers: make([]uint64, 0, s.batchRows), RowTexts: make([][]byte, 0, s.batchRows),
+	}
 	buffer := make([]lianav1.Mutation, s.batchRows)
 	var size int
 	for len(b.Mutations) < s.batchRows && len(b.Counters) < s.batchRows && len(b.Rejected) < s.batchRows && size < load.MaxBatchBytes {
@@ -95,7 +98,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		case err == nil:
 			b.Mutations = append(b.Mutations, mutation)
 			b.RowNumbers = append(b.RowNumbers, row.number)
-			b.RowTexts = append(b.RowTexts, truncateRow(row.text))
+			b.RowTexts = append(b.RowTexts, s.keepText(row.text))
 			b.AddWarning(row.warning, 1)
 			b.AddWarning(row.mapping.vertices.warning(mutation), 1)
 			size += mutationBytes(mutation)
@@ -137,8 +140,19 @@ func (s *batcher) reject(b *load.Batch, r row, reason error) bool {
 
 // truncateRow returns a copy of the start of a row, for error reports.
 func truncateRow(text []byte) []byte {
-	const maxBytes = 200
-	return bytes.Clone(text[:min(len(text), maxBytes)])
+	return bytes.Clone(text[:min(len(text), maxRowTextBytes)])
+}
+
+const maxRowTextBytes = 200
+
+// keepText is like truncateRow, but stores many rows in one allocation.
+func (s *batcher) keepText(text []byte) (kept []byte) {
+	if len(s.texts) < maxRowTextBytes {
+		s.texts = make([]byte, 16<<10)
+	}
+	n := copy(s.texts[:maxRowTextBytes], text)
+	kept, s.texts = s.texts[:n:n], s.texts[n:]
+	return kept
 }
 
 // mutationBytes estimates the size of a mutation on the wire.

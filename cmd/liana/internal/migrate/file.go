@@ -36,7 +36,7 @@ func (s *fileSource) Close() error { return s.file.close() }
 
 func (s *fileSource) info() sourceInfo {
 	info := sourceInfo{identity: s.file.identity, settings: s.mapping, noun: "file", rowNoun: "line",
-		mappings: []*Mapping{s.mapping}}
+		size: s.file.size, mappings: []*Mapping{s.mapping}}
 	if name := s.file.name; name != "-" {
 		info.path, info.progressFile = name, name+".liana-progress"
 	}

@@ -27,6 +27,8 @@ type ImportOptions struct {
 	NoResume     bool
 	ProgressFile string
 	Rate         int
+	Mode         string
+	TempDir      string
 }
 
 // Validate returns a usage error for invalid options.
@@ -36,6 +38,12 @@ func (o *ImportOptions) Validate() error {
 	}
 	if o.Duplicates != "first" && o.Duplicates != "last" {
 		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
+	}
+	if o.Mode != "auto" && o.Mode != "bulk" && o.Mode != "online" {
+		return cli.Usagef("--mode: want auto, bulk or online, got %q", o.Mode)
+	}
+	if o.Mode == "bulk" && o.Rate > 0 {
+		return cli.Usagef("--rate: a bulk load has no rate limit; use --mode online")
 	}
 	if o.Rate < 0 {
 		return cli.Usagef("--rate: want rows per second, or 0 for no limit, got %d", o.Rate)
@@ -49,6 +57,7 @@ type Target struct {
 	Graph    lianav1.GraphClient
 	Counters lianav1.CountersClient
 	Admin    lianav1.AdminClient
+	BulkLoad lianav1.BulkLoadClient
 	// Addr is the server address. It appears in commands that are suggested to the user.
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
@@ -74,6 +83,8 @@ type sourceInfo struct {
 	noun, rowNoun string
 	// path is the input file, if there is one. The import must not overwrite it.
 	path string
+	// size is the size of the input file in bytes, or 0 if it is unknown.
+	size int64
 	// progressFile is the default checkpoint file. It is empty if an import of this source cannot resume.
 	progressFile string
 	// defaultTime is the timestamp for rows that have none, in Unix microseconds. Zero means no default.
@@ -97,7 +108,7 @@ type Summary struct {
 // the import failed during setup. Otherwise it is returned even if there is an error.
 func Import(ctx context.Context, source Source, target Target, opts ImportOptions, console cli.Console) (*Summary, error) {
 	info := source.info()
-	r := &importer{target: target, source: info, stderr: console.Stderr, stopAtBadRow: opts.Policy == "stop",
+	r := &importer{target: target, source: info, console: console, stopAtBadRow: opts.Policy == "stop",
 		bar: console.NewProgress("rows")}
 	if info.progressFile != "" {
 		r.progress.name = cmp.Or(opts.ProgressFile, info.progressFile)
@@ -132,10 +143,18 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 	if err != nil {
 		return err
 	}
+	batches := &batcher{rows: rows, stopAtBadRow: r.stopAtBadRow, batchRows: batchRows, throttle: load.NewThrottle(opts.Rate)}
+	session, err := r.beginBulk(ctx, opts)
+	if err != nil {
+		return err
+	}
+	if session != nil {
+		return r.loadBulk(ctx, session, batches)
+	}
 	var firstRetry sync.Once
 	err = load.Run(ctx, load.Options{
 		Client:       r.target.Graph,
-		Source:       &batcher{rows: rows, stopAtBadRow: r.stopAtBadRow, batchRows: batchRows, throttle: load.NewThrottle(opts.Rate)},
+		Source:       batches,
 		Counters:     &load.CounterSync{Client: r.target.Counters, ReadSource: r.source.readCounters},
 		Wait:         opts.Wait,
 		InFlight:     opts.InFlight,

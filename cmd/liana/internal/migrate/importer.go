@@ -21,7 +21,7 @@ import (
 type importer struct {
 	target       Target
 	source       sourceInfo
-	stderr       io.Writer
+	console      cli.Console
 	stopAtBadRow bool
 	bar          *cli.Progress
 	progress     progressFile
@@ -88,7 +88,7 @@ func (r *importer) checkNotRestored(ctx context.Context) error {
 
 func (r *importer) logf(format string, args ...any) {
 	r.bar.Clear()
-	fmt.Fprintf(r.stderr, format+"\n", args...)
+	fmt.Fprintf(r.console.Stderr, format+"\n", args...)
 }
 
 // openRejects opens the --rejects file and truncates it to the size recorded in the checkpoint,

@@ -1,0 +1,130 @@
+package bulkload
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// Add adds the edges of a batch. It returns the rows that the server would reject as writes.
+func (s *Session) Add(ctx context.Context, b *load.Batch) (rejected []load.RejectedRow, err error) {
+	c := s.rows
+	if err := c.resolve(ctx, b.Mutations); err != nil {
+		return nil, err
+	}
+	for i, in := range b.Mutations {
+		m := &c.mutations[i]
+		if m.Props, err = graph.EncodeProps(in.GetProperties()); err == nil {
+			err = c.meta.NormalizeMutations(c.schema, c.mutations[i:i+1])
+		}
+		if err != nil {
+			reason := strings.TrimPrefix(err.Error(), "mutations[0].")
+			rejected = append(rejected, load.RejectedRow{Number: b.RowNumbers[i], Reason: reason, Text: b.RowTexts[i]})
+		} else if err := s.builder.Add(c.defs[i], m); err != nil {
+			return nil, err
+		}
+	}
+	return rejected, nil
+}
+
+// converter replaces the names and IDs in mutations with the integers that storage uses.
+type converter struct {
+	client lianav1.BulkLoadClient
+	schema *graph.Schema
+	meta   *graph.Metadata
+	skew   time.Duration // the server's clock minus the local one
+	from   endpoint
+	to     []*endpoint
+
+	// These fields describe the current batch.
+	now       time.Time
+	mutations []graph.Mutation
+	defs      []*graph.EdgeTypeDef
+}
+
+// endpoint resolves the IDs of the source or of one destination type.
+type endpoint struct {
+	name      string
+	stringIDs bool
+	def       *graph.EdgeTypeDef // nil for the source
+
+	pending []string
+	targets []*uint64 // where to store the integer of each pending string ID
+}
+
+func newConverter(client lianav1.BulkLoadClient, edgeType string, res *lianav1.BeginLoadResponse) (*converter, error) {
+	schema, err := graph.DecodeSchema(res.GetSchema())
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
+	}
+	def, ok := schema.EdgeType(edgeType)
+	if !ok {
+		return nil, fmt.Errorf("edge type %q is not in the schema of the server", edgeType)
+	}
+	c := &converter{client: client, schema: schema, skew: time.Until(time.UnixMicro(res.GetNow()))}
+	c.meta = graph.NewMetadata(0, graph.InitialOwners(1), nil, func() time.Time { return c.now })
+	c.from = endpoint{name: schema.VertexTypeName(def.From), stringIDs: schema.StringIDs(def.From)}
+	for _, v := range def.Variants() {
+		c.to = append(c.to, &endpoint{name: schema.VertexTypeName(v.To), stringIDs: schema.StringIDs(v.To), def: v})
+	}
+	return c, nil
+}
+
+// resolve fills c.mutations, except for the properties, and c.defs.
+func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) error {
+	c.now = time.Now().Add(c.skew)
+	c.mutations, c.defs = slices.Grow(c.mutations[:0], len(batch))[:len(batch)], c.defs[:0]
+	for i, in := range batch {
+		at := slices.IndexFunc(c.to, func(e *endpoint) bool { return e.name == in.GetDstType() })
+		if at < 0 {
+			return fmt.Errorf("edge type %q no longer accepts destination type %q", in.GetType(), in.GetDstType())
+		}
+		to, m := c.to[at], &c.mutations[i]
+		*m, c.defs = graph.Mutation{Op: graph.OpAdd, Type: to.def.ID, Time: in.GetTime()}, append(c.defs, to.def)
+		if err := cmp.Or(c.from.add(in.GetSrcId(), &m.Src), to.add(in.GetDstId(), &m.Dst)); err != nil {
+			return err
+		}
+	}
+	for _, to := range c.to {
+		if err := to.intern(ctx, c.client); err != nil {
+			return err
+		}
+	}
+	return c.from.intern(ctx, c.client)
+}
+
+// add stores an integer ID in *target, or queues a string ID for intern.
+func (e *endpoint) add(id string, target *uint64) (err error) {
+	if e.stringIDs {
+		e.pending, e.targets = append(e.pending, id), append(e.targets, target)
+		return nil
+	}
+	*target, err = cli.ParseDecimal(id)
+	return err
+}
+
+func (e *endpoint) intern(ctx context.Context, client lianav1.BulkLoadClient) error {
+	if len(e.pending) == 0 {
+		return nil
+	}
+	res, err := client.InternLoadIds(ctx, &lianav1.InternLoadIdsRequest{VertexType: e.name, Ids: e.pending})
+	if err != nil {
+		return err
+	}
+	if len(res.GetIntegers()) != len(e.pending) {
+		return fmt.Errorf("the server returned %d integers for %d string IDs", len(res.GetIntegers()), len(e.pending))
+	}
+	for i, id := range res.GetIntegers() {
+		*e.targets[i] = id
+	}
+	e.pending, e.targets = nil, e.targets[:0]
+	return nil
+}

@@ -1,0 +1,171 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+func startBulkNode(t *testing.T) *schemaNode {
+	schema := clipSchemaFile(t, "edges:", `edges:
+- {name: friend, from: user, to: user, symmetric: true}
+- {name: pin, from: user, to: note, max_out_degree: 1}`)
+	return startSchemaNode(t, func(c *node.Config) { c.Schema = schema })
+}
+
+func TestBulkImportMatchesOnlineImport(t *testing.T) {
+	t.Parallel()
+	rng := rand.New(rand.NewPCG(1, 2))
+	rows := func(types ...string) string {
+		text := fmt.Sprintf("1,%[1]s,2,%d,\nbad\n", types[0], time.Now().Add(time.Hour).Unix())
+		for i := range 200 {
+			text += fmt.Sprintf("%d,%s,0%d,%d,%s\n", rng.IntN(12), types[i%len(types)], rng.IntN(12), 1e9+rng.IntN(50), "abc"[:i%3])
+		}
+		return writeTempFile(t, text) + " --to " + strings.Join(types, ",")
+	}
+	imports := []string{
+		rows("note", "clip") + " --type like", rows("note", "clip") + " --type wrote --duplicates last", rows("user") + " --type friend",
+	}
+	run := func(mode string) (results []string) {
+		n := startBulkNode(t)
+		for _, args := range imports {
+			args = "import edges " + args + " --from user --columns src,dst_type,dst,time_s,prop:p --policy skip --mode " + mode
+			results = append(results, fmt.Sprintln(importJSON(t, exitPartial, append(strings.Fields(args), "--addr", n.Info().GRPCAddr)...)))
+		}
+		n.want("check", "")
+		return append(results, slices.Sorted(strings.Lines(n.want("export edges", "")))...)
+	}
+	if got, want := run("bulk"), run("online"); !slices.Equal(got, want) {
+		t.Errorf("bulk:\n%s\nonline:\n%s", got, want)
+	}
+}
+
+func TestImportChoosesMode(t *testing.T) {
+	t.Parallel()
+	n := startBulkNode(t)
+	addr := n.Info().GRPCAddr
+	large := writeTempFile(t, strings.Repeat("1,2,"+strings.Repeat("x", 1<<19)+"\n", 16))
+	auto := func(edgeType string) result {
+		return liana(importArgs(addr, large, "--columns", "src,dst,-", "--type", edgeType)...)
+	}
+	watchError := n.startWatch(new(lianav1.WatchRequest))
+	auto("like").expect(t, 0, "loading in bulk")
+	if err := watchError(); err == nil || err.Reason != "CHANGES_TRIMMED" {
+		t.Errorf("the watch ended with %v, want CHANGES_TRIMMED", err)
+	}
+	auto("like").expect(t, 0, "ordinary writes", "is not empty")
+	auto("pin").expect(t, 0, "ordinary writes", "max_out_degree")
+	n.want("vertex hide note:5", "")
+	liana(importArgs(addr, large, "--type", "wrote", "--mode", "bulk")...).expect(t, 1, "is hidden")
+
+	friends := func(text string) result {
+		return lianaWith(Config{Stdin: strings.NewReader(text)}, importArgs(addr, "-", "--type", "friend", "--to", "user", "--mode", "bulk")...)
+	}
+	friends("1,2\n\"3").expect(t, 1, "aborted and imported nothing")
+	n.want("import status", "no bulk load")
+	friends("1,9\n1,3\n1,5\nbad\n1,4\n").expect(t, 1, "all earlier rows were imported")
+	n.want("edge list user:1 friend --oldest", `(?s)user:9.*user:3.*user:5`)
+	n.want("edge count user:1 friend", `\b3\n`)
+}
+
+// failingLoadClient fails after it has uploaded a number of parts.
+type failingLoadClient struct {
+	lianav1.BulkLoadClient
+	parts int
+}
+
+func (c *failingLoadClient) IngestLoad(ctx context.Context, req *lianav1.IngestLoadRequest, _ ...grpc.CallOption) (*lianav1.IngestLoadResponse, error) {
+	if c.parts--; c.parts < 0 {
+		return nil, errors.New("injected failure")
+	}
+	return c.BulkLoadClient.IngestLoad(ctx, req)
+}
+
+// loadParts imports n likes of note 7 from standard input, but uploads only the given number of parts.
+func loadParts(t *testing.T, addr string, n, parts int) error {
+	var text strings.Builder
+	for user := range n {
+		fmt.Fprintf(&text, "%d,7\n", user)
+	}
+	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr}}
+	defer env.Conn.Close()
+	mapping := migrate.Mapping{Type: "like", From: "user", To: "note", Columns: "src,dst", Delimiter: ","}
+	source, err := migrate.OpenFile("-", strings.NewReader(text.String()), migrate.FileOptions{Mapping: mapping})
+	if err != nil {
+		t.Fatal(err)
+	}
+	target := migrationTarget(env)
+	target.BulkLoad = &failingLoadClient{target.BulkLoad, parts}
+	_, err = migrate.Import(t.Context(), source, target, migrate.ImportOptions{Mode: "bulk", BatchOptions: load.BatchOptions{BatchSize: 100}}, env.Console)
+	return err
+}
+
+func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
+	t.Parallel()
+	n := startBulkNode(t)
+	interrupt := func() {
+		if err := loadParts(t, n.Info().GRPCAddr, 50, 1); err == nil || !strings.Contains(err.Error(), "unfinished") {
+			t.Fatalf("got error %v, want an unfinished load", err)
+		}
+		n.want("import status", `"like": ingesting, 1 part`)
+	}
+	interrupt()
+	n.want("import abort", "aborted")
+	n.want("check", "")
+	interrupt()
+	if err := loadParts(t, n.Info().GRPCAddr, 20, 2); err != nil {
+		t.Fatal(err)
+	}
+	n.want("edge count note:7 like --in", `\b20\n`)
+	n.want("check", "")
+}
+
+// A load is interrupted, new replicas receive its parts, a node is killed, and the load resumes
+// through another node. All nodes have cached the empty list.
+func TestBulkImportResumesInCachedCluster(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	redis := startRedis(t)
+	first := startLianad(t, "--redis", redis.addr)
+	first.awaitReady()
+	if loadParts(t, first.addr, 2000, 3) == nil {
+		t.Fatal("the load was not interrupted")
+	}
+	first.kill()
+	first.start()
+	nodes := []*lianadProcess{first}
+	for range 2 {
+		nodes = append(nodes, startLianad(t, "--join", first.peer, "--redis", redis.addr))
+	}
+	first.retry("cluster replication --replicas 3")
+	awaitThreeVoters(t, first)
+	hasCount := func(s *lianadProcess, want string) bool {
+		return slices.Contains(strings.Fields(s.retry("edge count note:7 like --in")), want)
+	}
+	for _, s := range slices.Repeat(nodes, 5) {
+		if !hasCount(s, "0") {
+			t.Fatal("the edges are visible before the commit")
+		}
+	}
+	if err := loadParts(t, nodes[2].addr, 2000, 1); err != nil { // Only one of the four shards lacks its part.
+		t.Fatal(err)
+	}
+	for _, s := range nodes {
+		eventually(t, "the node serves the loaded edges", func() bool { return hasCount(s, "2000") })
+	}
+	first.retry("check")
+}

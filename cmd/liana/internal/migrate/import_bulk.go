@@ -1,0 +1,142 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"maps"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/liana/internal/bulkload"
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+)
+
+const (
+	// minAutoBulkBytes is the smallest file for which --mode auto tries a bulk load. A smaller file
+	// takes only seconds to import online, which keeps the edge type writable and the watchers running.
+	minAutoBulkBytes = 8 << 20
+	// bulkAbortTimeout limits the attempt to abort a bulk load after an error.
+	bulkAbortTimeout = 10 * time.Second
+)
+
+// beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.
+func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*bulkload.Session, error) {
+	auto := opts.Mode != "bulk"
+	if opts.Mode == "online" || auto && (r.source.size < minAutoBulkBytes || opts.Rate > 0 || r.checkpoint.Position != nil) {
+		return nil, nil
+	}
+	if len(r.source.mappings) != 1 || r.source.readCounters != nil {
+		return nil, cli.Usagef("--mode: a bulk load can read only a file or an SQL table; use --mode online")
+	}
+	source := fnv.New64a()
+	fmt.Fprintf(source, "%q %q", r.checkpoint.Source, r.checkpoint.Mapping)
+	edgeType := r.source.mappings[0].Type
+	session, err := bulkload.Begin(ctx, bulkload.Options{
+		Client: r.target.BulkLoad, Type: edgeType, Source: source.Sum64(),
+		KeepLast: opts.Duplicates == "last", TempDir: opts.TempDir, Logf: r.logf,
+	})
+	switch code := status.Code(err); {
+	case auto && (code == codes.FailedPrecondition || code == codes.PermissionDenied || code == codes.Unimplemented):
+		r.logf("importing with ordinary writes instead of a bulk load: %s", status.Convert(err).Message())
+		return nil, nil
+	case err != nil:
+		return nil, cli.Annotate(err, "cannot start a bulk load (see `liana import status`, or use --mode online)")
+	case session.HasParts() && opts.NoResume:
+		if err := session.Restart(ctx); err != nil {
+			session.Close()
+			return nil, err
+		}
+	case session.HasParts():
+		r.logf("resuming an interrupted bulk load; the input must be sorted again")
+	}
+	r.logf("loading in bulk; edge type %q rejects writes until the load ends", edgeType)
+	return session, nil
+}
+
+// loadBulk imports all rows in one bulk load. If a bad row stops the import, the earlier rows are
+// still loaded, as they are by an online import.
+func (r *importer) loadBulk(ctx context.Context, session *bulkload.Session, batches load.BatchSource) error {
+	defer session.Close()
+	// No row is imported before the commit, so no checkpoint may be saved until then.
+	before, progress := r.checkpoint, r.progress
+	r.checkpoint.Warnings, r.progress = maps.Clone(before.Warnings), progressFile{}
+	defer func() { r.progress = progress }()
+
+	readErr := r.readBulk(ctx, session, batches)
+	err := readErr
+	if _, badRow := errors.AsType[*badRowError](readErr); badRow || readErr == nil {
+		err = r.commitBulk(ctx, session, r.counts.Created-before.Counts.Created)
+	}
+	if err != nil {
+		r.checkpoint, r.counts, r.stopped = before, before.Counts, true
+		return abandonBulk(ctx, session, err)
+	}
+	if err := session.Wait(ctx); err != nil {
+		return fmt.Errorf("the bulk load is committed and the cluster will complete it, but waiting for that failed: %v", err)
+	}
+	return cmp.Or(r.checkNotRestored(ctx), readErr)
+}
+
+// readBulk passes the rows to the session. It counts all valid rows as created.
+func (r *importer) readBulk(ctx context.Context, session *bulkload.Session, batches load.BatchSource) error {
+	for ctx.Err() == nil {
+		b, err := batches.Next(ctx)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		rejected, err := session.Add(ctx, b)
+		if err != nil {
+			return err
+		}
+		if err := r.recordBatch(b, load.Result{Created: uint64(len(b.Mutations) - len(rejected)), Rejected: rejected}); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// commitBulk uploads and commits the given number of valid rows, and counts the duplicates among
+// them as existing.
+func (r *importer) commitBulk(ctx context.Context, session *bulkload.Session, rows uint64) error {
+	if rows == 0 {
+		return session.Abort(ctx) // A commit would make the watchers resynchronize for nothing.
+	}
+	r.bar.Clear()
+	r.bar = r.console.NewProgress("rows uploaded")
+	edges, err := session.Upload(ctx, func(done float64) { r.bar.Update(uint64(done*float64(rows)), done) })
+	if err != nil {
+		return err
+	}
+	for _, c := range []*Counts{&r.counts, &r.checkpoint.Counts} {
+		duplicates := min(rows-edges, c.Created) // The checkpoint omits a batch that contains a bad row.
+		c.Created, c.Existing = c.Created-duplicates, c.Existing+duplicates
+	}
+	if err := r.checkNotRestored(ctx); err != nil { // A restore can change the IDs in the rows.
+		return err
+	}
+	return session.Commit(ctx)
+}
+
+// abandonBulk handles a failed bulk load and returns the error to show. It aborts a load that has
+// nothing worth resuming, so that the edge type does not reject writes needlessly.
+func abandonBulk(ctx context.Context, session *bulkload.Session, cause error) error {
+	if ctx.Err() != nil {
+		cause = errors.New("interrupted")
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), bulkAbortTimeout)
+	defer cancel()
+	if (!session.HasParts() || cli.ErrorInfo(cause).GetReason() == "BULK_LOAD_REJECTED") && session.Abort(ctx) == nil {
+		return fmt.Errorf("the bulk load was aborted and imported nothing: %w", cause)
+	}
+	return fmt.Errorf("the bulk load is unfinished (run the same command again to resume it, or `liana import abort`): %w", cause)
+}

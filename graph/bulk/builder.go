@@ -1,0 +1,188 @@
+// Package bulk turns unsorted edges into the stored rows of their edge lists, for a bulk load. See
+// graph.LoadPhase for the protocol that installs the rows.
+//
+// A [Builder] sorts the forward and the inverse copy of every edge on local disk, in the order of
+// the storage keys. One pass over the result removes duplicates, builds each list bottom-up and
+// divides the rows into parts. A list that needs several pages is sorted a second time, by time.
+//
+// The parts depend only on the input. An interrupted load can therefore resume by building them
+// again and skipping those that the shards already have.
+package bulk
+
+import (
+	"cmp"
+	"hash/crc32"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/extsort"
+)
+
+// listVersion is the version of every loaded list. All later changes have higher positions.
+const listVersion = 1
+
+// Config configures a Builder.
+type Config struct {
+	// PartBytes is the size at which a part ends. A part may exceed it by one page. It is required.
+	PartBytes int
+	// KeepLast keeps the last of several edges between the same vertices instead of the first.
+	KeepLast bool
+	// TempDir is the directory for sorting. The default is the system's temporary directory.
+	TempDir string
+	// RunBytes is the amount of data that is sorted in memory at once. The default is 32 MiB.
+	RunBytes int
+	// Lists sets the page sizes. The default is edgelist.DefaultOptions.
+	Lists edgelist.Options
+}
+
+// A Builder collects edges and builds their lists. It is not safe for concurrent use.
+type Builder struct {
+	cfg     Config
+	sorter  *extsort.Sorter
+	added   uint64
+	untimed int64 // number of edges without a time
+	digest  uint64
+}
+
+// NewBuilder returns an empty Builder. The caller must close it.
+func NewBuilder(cfg Config) *Builder {
+	cfg.RunBytes = cmp.Or(cfg.RunBytes, 32<<20)
+	cfg.Lists = cmp.Or(cfg.Lists, edgelist.DefaultOptions())
+	b := &Builder{cfg: cfg, sorter: extsort.New(cfg.TempDir, cfg.RunBytes)}
+	b.hash(uint64(cfg.PartBytes), uint64(cfg.Lists.SplitEntries), uint64(cfg.Lists.MaxChildren), uint64(cfg.Lists.MaxPageBytes))
+	if cfg.KeepLast {
+		b.hash(1)
+	}
+	return b
+}
+
+// Close frees the temporary disk space.
+func (b *Builder) Close() { b.sorter.Reset() }
+
+func (b *Builder) hash(words ...uint64) {
+	for _, w := range words {
+		b.digest = graph.Mix64(b.digest + w + 1)
+	}
+}
+
+// Digest returns a hash of the edges and of the settings that affect the parts.
+func (b *Builder) Digest() uint64 { return b.digest }
+
+// Add adds the edge that m describes, whose type is def. The mutation must have passed
+// graph.Metadata.NormalizeMutations.
+func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation) error {
+	b.added++
+	b.hash(uint64(def.ID), m.Src, m.Dst, uint64(m.Time))
+	if len(m.Props) > 0 {
+		b.hash(uint64(crc32.ChecksumIEEE(m.Props)))
+	}
+	time := m.Time
+	if time == 0 { // Valid times are positive, so a negative one can hold the order of arrival.
+		b.untimed++
+		time = -b.untimed
+	}
+	r := extsort.Record{Key: sortKey(def.ForwardList(m.Src), m.Dst), Value: uint64(time), Data: m.Props}
+	if err := b.sorter.Add(r); err != nil {
+		return err
+	}
+	r.Key = sortKey(def.InverseList(m.Dst), m.Src)
+	return b.sorter.Add(r)
+}
+
+// sortKey returns a key that orders edges by the storage key of their list, and then by peer. The
+// fields have these sizes in bits:
+//
+//	slot [12] | vertex type [16] | vertex ID [64] | edge type [28] | direction [8] | peer [64]
+func sortKey(l graph.ListKey, peer uint64) extsort.Key {
+	v := l.Vertex
+	return extsort.Key{uint64(graph.SlotOf(v))<<52 | uint64(v.Type)<<36 | v.ID>>28, v.ID<<36 | uint64(l.Type)<<8 | uint64(l.Dir), peer}
+}
+
+func listOf(k extsort.Key) graph.ListKey {
+	v := graph.Vertex{Type: graph.VertexType(k[0] >> 36), ID: k[0]<<28 | k[1]>>36}
+	return graph.ListKey{Vertex: v, Type: graph.EdgeType(k[1] >> 8), Dir: graph.Direction(k[1])}
+}
+
+// Build passes the parts of all shards to emit, in order, and returns the number of distinct edges.
+// emit owns the part, and also receives the completed fraction of the work. shards must cover all
+// slots in order. Edges without a time get consecutive microseconds that end at now.
+func (b *Builder) Build(shards []graph.ShardDescriptor, now int64, emit func(p graph.LoadPart, done float64) error) (uint64, error) {
+	var read uint64
+	parts := &partWriter{shards: shards, limit: b.cfg.PartBytes, emit: func(p graph.LoadPart) error {
+		p.Digest = b.digest
+		return emit(p, float64(read)/float64(max(1, 2*b.added)))
+	}}
+	w := &listWriter{
+		keepLast: b.cfg.KeepLast, timeBase: now - b.untimed, parts: parts,
+		pages: edgelist.NewBuilder(b.cfg.Lists, parts.addPage), byTime: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
+	}
+	defer w.byTime.Reset()
+	err := b.sorter.Each(func(r *extsort.Record) error {
+		read++
+		return w.add(r)
+	})
+	if err == nil && read > 0 {
+		err = w.finishList()
+	}
+	if err == nil {
+		err = parts.advanceTo(graph.NumSlots)
+	}
+	return w.written / 2, err
+}
+
+// listWriter builds lists from sorted records.
+type listWriter struct {
+	keepLast bool
+	timeBase int64
+	parts    *partWriter
+	pages    *edgelist.Builder
+	byTime   *extsort.Sorter // edges of the current list
+
+	// The latest edge is held back, because a duplicate may replace it.
+	started bool
+	key     extsort.Key
+	edge    edgelist.Edge
+	written uint64
+}
+
+func (w *listWriter) add(r *extsort.Record) (err error) {
+	switch {
+	case !w.started:
+		w.started, err = true, w.parts.startList(listOf(r.Key))
+	case r.Key[0] != w.key[0] || r.Key[1] != w.key[1]:
+		if err = w.finishList(); err == nil {
+			err = w.parts.startList(listOf(r.Key))
+		}
+	case r.Key[2] != w.key[2]:
+		err = w.writeEdge()
+	case !w.keepLast:
+		return nil
+	}
+	w.key, w.edge = r.Key, edgelist.Edge{Peer: r.Key[2], Time: int64(r.Value), Props: append(w.edge.Props[:0], r.Data...)}
+	if w.edge.Time < 0 {
+		w.edge.Time = w.timeBase - w.edge.Time
+	}
+	return err
+}
+
+func (w *listWriter) writeEdge() error {
+	w.written++
+	if err := w.pages.Add(w.edge); err != nil {
+		return err
+	}
+	return w.byTime.Add(extsort.Record{Key: extsort.Key{uint64(w.edge.Time), w.edge.Peer}})
+}
+
+func (w *listWriter) finishList() error {
+	err := w.writeEdge()
+	if err == nil && w.pages.IsTree() {
+		err = w.byTime.Each(func(r *extsort.Record) error {
+			return w.pages.AddByTime(edgelist.Key{Time: int64(r.Key[0]), ID: r.Key[1]})
+		})
+	}
+	if err != nil {
+		return err
+	}
+	w.byTime.Reset()
+	return w.pages.Finish(listVersion)
+}

@@ -1,0 +1,291 @@
+package state
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+)
+
+// abortStepSlots is the number of slots that one command clears when a bulk load is aborted. A limit
+// on rows would not be deterministic, because replicas may divide a list into different pages.
+const abortStepSlots = 4
+
+// bulkLoader applies the steps of a bulk load. See graph.LoadPhase for the protocol.
+//
+// An entry that changes the load is written to the store at once. Until the commit, the loaded
+// edges are not in the shard's totals, which keeps derived counters from reading their lists.
+type bulkLoader struct {
+	rows    shardRows
+	meta    *metadata
+	log     *changeLog
+	streams *streamSet
+	lists   *listSet
+	marks   *markSet
+	derived *derivedCounters
+
+	state    codec.LoadState
+	ingester ingester
+
+	// These fields describe the current entry.
+	dirty      bool
+	newTrees   []graph.ListKey // ingested inverse lists that have several pages
+	clearing   []kv.Span       // ranges from which to delete the ingested rows
+	staleCache bool            // cached pages of the edge type are out of date
+}
+
+func (bl *bulkLoader) load() error {
+	err := loadRow(bl.rows, codec.LocalLoad, &bl.state, codec.DecodeLoadState)
+	bl.share()
+	return err
+}
+
+// share passes a copy of the load to the other components and to future views.
+func (bl *bulkLoader) share() {
+	if bl.meta.bulk = nil; bl.state.Active {
+		bl.meta.bulk = new(bl.state.Load)
+	}
+}
+
+// finishEntry runs at the end of each entry. A commit and the end of the fence take effect only here,
+// so that no command reads a loaded list before the page cache has been invalidated.
+func (bl *bulkLoader) finishEntry() {
+	if !bl.dirty {
+		return
+	}
+	if bl.state.Phase == graph.LoadCommitted && bl.meta.bulk.Phase != graph.LoadCommitted {
+		bl.commit()
+	}
+	bl.share()
+}
+
+func (bl *bulkLoader) setPhase(p graph.LoadPhase) { bl.state.Phase, bl.dirty = p, true }
+
+// cancel ends the load without deleting its rows, because a restore is deleting all data.
+func (bl *bulkLoader) cancel() {
+	if bl.state.Active {
+		bl.state.Active, bl.newTrees, bl.clearing = false, nil, nil
+		bl.setPhase(graph.LoadAborted)
+	}
+}
+
+func (bl *bulkLoader) apply(body []byte) (res codec.DeliverResult, err error) {
+	cmd, err := codec.DecodeLoadCommand(body)
+	if err != nil {
+		return res, err
+	}
+	res.Rejected, err = bl.step(cmd)
+	res.Owners, res.Detail = bl.meta.owners, codec.EncodeLoadStatus(&graph.LoadShard{
+		Load: bl.state.Load, Drained: bl.streams.trimmedUpTo(bl.state.FencePos), Backfilling: len(bl.derived.backfills) > 0,
+	})
+	return res, err
+}
+
+// step applies a command, or returns the reason for rejecting it. A command that does not apply to
+// the current phase is a duplicate and is ignored.
+func (bl *bulkLoader) step(cmd *codec.LoadCommand) (rejected string, err error) {
+	s := &bl.state
+	switch {
+	case cmd.Op == codec.LoadOpStatus:
+	case bl.meta.restore.closed():
+		return "a backup is being restored", nil
+	case cmd.Op == codec.LoadOpCheck:
+		return bl.checkTypes(cmd.Types), nil
+	case cmd.Op == codec.LoadOpFence:
+		return bl.fence(cmd), nil
+	case cmd.Op == codec.LoadOpAbort && cmd.ID > s.ID && !s.Active:
+		*s = codec.LoadState{Load: graph.Load{ID: cmd.ID}} // This makes the shard reject a delayed fence.
+		bl.setPhase(graph.LoadAborted)
+	case cmd.Op == codec.LoadOpIngest:
+		return bl.ingest(cmd.ID, &cmd.Part)
+	case cmd.ID != s.ID || !s.Active:
+	case cmd.Op == codec.LoadOpStart && s.Phase == graph.LoadDraining:
+		if rejected = bl.checkTypes(s.Types); rejected == "" {
+			bl.derived.restartBackfills(s.Types)
+			bl.setPhase(graph.LoadIngesting)
+		}
+	case cmd.Op == codec.LoadOpCommit && s.Phase == graph.LoadIngested:
+		bl.setPhase(graph.LoadCommitted)
+	case cmd.Op == codec.LoadOpAbort && s.Phase < graph.LoadAborted:
+		bl.abortStep()
+	case cmd.Op == codec.LoadOpRelease && s.Phase >= graph.LoadAborted:
+		s.Active, bl.dirty = false, true
+		if s.Parts > 0 {
+			err = bl.rows.store.Flush() // This lets the Raft log drop the parts.
+		}
+	}
+	return rejected, err
+}
+
+// checkTypes returns the reason why a bulk load of the types could differ from ordinary writes, or "".
+func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
+	for _, t := range types {
+		def, ok := bl.meta.schema.EdgeTypeByID(t)
+		switch {
+		case !ok:
+			return "the edge type is not in the schema"
+		case def.MaxOutDegree > 0:
+			return fmt.Sprintf("edge type %q has a max_out_degree", def.Name)
+		case slices.ContainsFunc(bl.lists.totals, func(x codec.Total) bool { return x.Type == t && x.Edges != [4]uint64{} }):
+			return fmt.Sprintf("edge type %q is not empty", def.Name)
+		}
+		for v := range bl.marks.byVertex { // any order: one match is enough
+			if v.Type == def.From || v.Type == def.To {
+				return fmt.Sprintf("a vertex that edge type %q can connect is hidden or is being deleted", def.Name)
+			}
+		}
+	}
+	return ""
+}
+
+func (bl *bulkLoader) fence(cmd *codec.LoadCommand) (rejected string) {
+	switch s := &bl.state; {
+	case s.Active && s.ID == cmd.ID && s.Source == cmd.Source && slices.Equal(s.Types, cmd.Types):
+		return ""
+	case s.Active || bl.dirty:
+		return "another bulk load is in progress; wait for it or run `liana import abort`"
+	case cmd.ID <= s.ID:
+		return "the load has already ended"
+	}
+	if rejected = bl.checkTypes(cmd.Types); rejected != "" {
+		return rejected
+	}
+	bl.state = codec.LoadState{
+		Load:     graph.Load{ID: cmd.ID, Active: true, Types: cmd.Types, Source: cmd.Source, Time: bl.meta.clock.Now},
+		FencePos: bl.log.pos, NextSlot: bl.meta.own.First,
+	}
+	bl.ingester = ingester{}
+	bl.setPhase(graph.LoadDraining)
+	bl.share()
+	return ""
+}
+
+func (bl *bulkLoader) ingest(id uint64, part *graph.LoadPart) (rejected string, err error) {
+	s := &bl.state
+	switch {
+	case id != s.ID || s.Phase == graph.LoadAborting || s.Phase == graph.LoadAborted:
+		return "the load is unknown or was aborted", nil
+	case s.Parts > 0 && part.Digest != s.Digest:
+		return "the part was built from different input than the earlier parts", nil
+	case part.Index < s.Parts:
+		return "", nil
+	case s.Phase != graph.LoadIngesting || bl.meta.bulk.Phase != graph.LoadIngesting || part.Index > s.Parts:
+		// The shared copy has the phase that was last written to the store, which ingester relies on.
+		return fmt.Sprintf("part %d is out of order: the shard has received %d parts", part.Index, s.Parts), nil
+	case slices.ContainsFunc(s.Types, bl.meta.schema.EdgeTypeDropped):
+		return "the edge type has been dropped", nil
+	}
+	rows, totals, trees, err := bl.decodePart(part.Rows)
+	if err != nil {
+		return fmt.Sprintf("part %d is invalid: %v", part.Index, err), nil
+	}
+	s.Parts, s.Digest, s.Totals = s.Parts+1, part.Digest, totals
+	bl.newTrees, bl.dirty = append(bl.newTrees, trees...), true
+	if part.Last {
+		s.Phase = graph.LoadIngested
+	}
+	return "", bl.ingester.ingest(bl.rows.store, rows)
+}
+
+// decodePart validates a part. It returns the rows, the totals of the load including the part, and
+// the part's inverse lists that have several pages.
+func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, trees []graph.ListKey, err error) {
+	const typicalRowBytes = 80
+	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.state.Totals)
+	err = backup.EachRow(content, func(key, value []byte) error {
+		l, page, ok := codec.ParseListKey(key)
+		if !ok || !bl.accepts(l, graph.Slot(binary.BigEndian.Uint16(key))) {
+			return fmt.Errorf("key %x does not belong to this shard and edge type", key)
+		}
+		count, isTree, err := edgelist.InspectPage(value, len(page) == 0)
+		totals.Of(l.Type).Edges[l.Dir] += count
+		if isTree && l.Dir == graph.In {
+			trees = append(trees, l)
+		}
+		rows = append(rows, kv.Row{Key: key, Value: value})
+		return err
+	})
+	return rows, totals, trees, cmp.Or(err, kv.CheckAscending(rows))
+}
+
+// accepts reports whether the load may store list l in the given slot.
+func (bl *bulkLoader) accepts(l graph.ListKey, slot graph.Slot) bool {
+	resolved, err := bl.meta.schema.Resolve(l)
+	return err == nil && resolved == l && bl.state.Fences(l.Type) && slot == graph.SlotOf(l.Vertex) && bl.meta.own.Owns(slot)
+}
+
+func (bl *bulkLoader) commit() {
+	bl.staleCache = true
+	bl.lists.filter.reset()
+	for _, total := range bl.state.Totals {
+		if !bl.meta.schema.EdgeTypeDropped(total.Type) {
+			*bl.lists.totals.Of(total.Type) = total
+		}
+	}
+	bl.derived.restartBackfills(bl.state.Types)
+	// The change log has no records of the new edges. A gap makes its readers resynchronize.
+	bl.log.restartAt(bl.log.pos+1, bl.meta.clock.Now)
+	for slot := bl.meta.own.First; slot <= bl.meta.own.Last; slot++ {
+		bl.log.touch(slot)
+	}
+}
+
+func (bl *bulkLoader) abortStep() {
+	s := &bl.state
+	bl.setPhase(graph.LoadAborted)
+	if s.Parts == 0 {
+		return
+	}
+	slots := graph.ShardDescriptor{First: s.NextSlot, Last: min(s.NextSlot+abortStepSlots-1, bl.meta.own.Last)}
+	bl.clearing, bl.newTrees = append(bl.clearing, codec.DataSpan(&slots)), nil
+	if s.NextSlot = slots.Last + 1; s.NextSlot <= bl.meta.own.Last {
+		s.Phase = graph.LoadAborting
+	} else {
+		bl.staleCache = true
+	}
+}
+
+func (bl *bulkLoader) write(b kv.Batch) (err error) {
+	if !bl.dirty {
+		return nil
+	}
+	for _, l := range bl.newTrees {
+		err = cmp.Or(err, bl.lists.blind.setTree(b, l, true))
+	}
+	for _, span := range bl.clearing {
+		err = cmp.Or(err, bl.deleteLists(b, span))
+	}
+	bl.dirty, bl.newTrees, bl.clearing = false, nil, nil
+	return cmp.Or(err, b.Set(bl.rows.key(codec.LocalLoad), bl.state.Encode()))
+}
+
+// deleteLists deletes the lists of the load's edge types in a span. A list may lack its head page.
+func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
+	it, err := bl.rows.store.NewIter(span)
+	if err != nil {
+		return err
+	}
+	for ok := it.First(); ok && err == nil; {
+		l, page, isList := codec.ParseListKey(it.Key())
+		loaded := isList && slices.Contains(bl.state.Types, l.Type)
+		if !isList || len(page) == 0 {
+			if loaded {
+				err = b.Delete(it.Key())
+			}
+			ok = it.Next()
+			continue
+		}
+		if loaded {
+			err = bl.lists.deleteTree(b, l)
+		}
+		ok = it.SeekGE(codec.ListSpan(l).Upper)
+	}
+	return errors.Join(err, it.Error(), it.Close())
+}
