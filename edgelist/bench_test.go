@@ -210,7 +210,7 @@ func BenchmarkFold(b *testing.B) {
 			b.ReportAllocs()
 			defer reportCPU(b, cpuTime())
 			for range b.N {
-				if _, err := Fold(base, operands); err != nil {
+				if _, err := new(Scratch).Fold(base, operands); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -275,7 +275,7 @@ func BenchmarkThresholds(b *testing.B) {
 			}), "cpu-ns/has")
 			base, operands := foldInput(split*7/10, 32)
 			b.ReportMetric(cpuPerCall(1000, func(int) {
-				if _, err := Fold(base, operands); err != nil {
+				if _, err := new(Scratch).Fold(base, operands); err != nil {
 					b.Fatal(err)
 				}
 			}), "cpu-ns/fold")

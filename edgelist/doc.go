@@ -56,8 +56,8 @@
 // # Merge operands
 //
 // A small change to a large page is stored as a merge operand, which the storage engine applies
-// with [Fold] and [Combine]. An operand contains complete entries to put and keys to drop. It never
-// contains increments, so applying it twice is harmless.
+// with [Scratch.Fold] and [Scratch.Combine]. An operand contains complete entries to put and keys to
+// drop. It never contains increments, so applying it twice is harmless.
 //
 //	operand := kind|0x80 [1] | weight uvarint, if flagged | version uvarint, if packed |
 //	           block of puts | block of drops (key columns only)

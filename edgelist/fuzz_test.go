@@ -153,7 +153,7 @@ func FuzzFold(f *testing.F) {
 		if len(base) == 0 {
 			base = nil
 		}
-		v, err := Fold(base, [][]byte{a, b, c})
+		v, err := new(Scratch).Fold(base, [][]byte{a, b, c})
 		if err != nil {
 			requireKnownError(t, err)
 			return
@@ -169,18 +169,18 @@ func FuzzFold(f *testing.F) {
 			t.Fatalf("result of Fold is out of order at entry %d", i)
 		}
 		exercisePage(t, p)
-		bc, err := Combine([][]byte{b, c})
+		bc, err := new(Scratch).Combine([][]byte{b, c})
 		if err != nil {
 			t.Fatalf("Combine rejected operands that Fold accepted: %v", err)
 		}
-		if grouped, err := Fold(base, [][]byte{a, bc}); err != nil || !bytes.Equal(grouped, v) {
+		if grouped, err := new(Scratch).Fold(base, [][]byte{a, bc}); err != nil || !bytes.Equal(grouped, v) {
 			t.Fatalf("Fold after Combine = %x, want %x (error: %v)", grouped, v, err)
 		}
-		first, err := Fold(base, [][]byte{a})
+		first, err := new(Scratch).Fold(base, [][]byte{a})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if twice, err := Fold(first, [][]byte{bc}); err != nil || !bytes.Equal(twice, v) {
+		if twice, err := new(Scratch).Fold(first, [][]byte{bc}); err != nil || !bytes.Equal(twice, v) {
 			t.Fatalf("Fold in two steps = %x, want %x (error: %v)", twice, v, err)
 		}
 	})
@@ -193,7 +193,7 @@ func FuzzCombine(f *testing.F) {
 		f.Add(o, o)
 	}
 	f.Fuzz(func(t *testing.T, a, b []byte) {
-		v, err := Combine([][]byte{a, b})
+		v, err := new(Scratch).Combine([][]byte{a, b})
 		if err != nil {
 			requireKnownError(t, err)
 			return
@@ -204,7 +204,7 @@ func FuzzCombine(f *testing.F) {
 		if len(v) > len(a)+len(b)+2*pageOverhead+16*(len(a)+len(b)) {
 			t.Fatalf("operands of %d and %d bytes grew to %d bytes when combined", len(a), len(b), len(v))
 		}
-		again, err := Combine([][]byte{v})
+		again, err := new(Scratch).Combine([][]byte{v})
 		if err != nil || !bytes.Equal(again, v) {
 			t.Fatalf("Combine is not idempotent: %x became %x (error: %v)", v, again, err)
 		}

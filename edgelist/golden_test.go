@@ -94,7 +94,7 @@ func roundTrip(t *testing.T, d *datadriven.TestData, b []byte) {
 	var again []byte
 	if d.Cmd == "operand" {
 		var err error
-		if again, err = Combine([][]byte{b}); err != nil {
+		if again, err = new(Scratch).Combine([][]byte{b}); err != nil {
 			t.Fatalf("%s: %v", d.Pos, err)
 		}
 	} else {

@@ -93,29 +93,24 @@ type edits struct {
 	list    []edit
 }
 
-// decodeOperands parses a non-empty list of operands, oldest first.
-func decodeOperands(operands [][]byte) (*edits, error) {
-	all := &edits{ops: make([]operand, len(operands))}
-	n := 0
+// decode replaces e with the effect of a non-empty list of operands, given oldest first.
+func (e *edits) decode(operands [][]byte) error {
+	*e = edits{ops: slices.Grow(e.ops[:0], len(operands)), list: e.list[:0]}
 	for i, b := range operands {
 		op, err := decodeOperand(b)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if i > 0 && op.kind != all.kind {
-			return nil, corruptf("operand %d has kind %d, but earlier operands have kind %d", i, op.kind, all.kind)
+		if i > 0 && op.kind != e.kind {
+			return corruptf("operand %d has kind %d, but earlier operands have kind %d", i, op.kind, e.kind)
 		}
-		all.ops[i] = op
-		all.kind, all.version = op.kind, op.version
-		all.weight = min(all.weight+op.weight, 1<<30)
-		n += op.puts.n + op.drops.n
+		e.ops = append(e.ops, op)
+		e.kind, e.version = op.kind, op.version
+		e.weight = min(e.weight+op.weight, 1<<30)
+		e.add(int32(i), &op.drops, true)
+		e.add(int32(i), &op.puts, false)
 	}
-	all.list = make([]edit, 0, n)
-	for i := range all.ops {
-		all.add(int32(i), &all.ops[i].drops, true)
-		all.add(int32(i), &all.ops[i].puts, false)
-	}
-	return all, all.sort()
+	return e.sort()
 }
 
 func (e *edits) add(op int32, b *block, drop bool) {
@@ -154,15 +149,15 @@ func (e *edits) rowOf(c *edit) row { return e.ops[c.op].puts.rowAt(int(c.row)) }
 // Combine turns the merge operands of one page, given oldest first, into a single equivalent
 // operand. The result has no more entries than the inputs, and each entry takes at most 28 bytes
 // plus its properties. Combine returns ErrCorrupt for a malformed operand.
-func Combine(operands [][]byte) ([]byte, error) {
+func (s *Scratch) Combine(operands [][]byte) ([]byte, error) {
 	if len(operands) == 0 {
 		return nil, corruptf("no merge operands to combine")
 	}
-	all, err := decodeOperands(operands)
-	if err != nil {
+	all := &s.edits
+	if err := all.decode(operands); err != nil {
 		return nil, err
 	}
-	var puts, drops table
+	puts, drops := &s.puts, &s.drops
 	puts.reset(all.kind)
 	drops.reset(all.kind)
 	for i := range all.list {
@@ -173,13 +168,14 @@ func Combine(operands [][]byte) ([]byte, error) {
 			puts.append(&r)
 		}
 	}
-	return appendOperand(nil, all.kind, all.weight, all.version, &puts, &drops), nil
+	s.buf = appendOperand(s.buf[:0], all.kind, all.weight, all.version, puts, drops)
+	return bytes.Clone(s.buf), nil
 }
 
 // Fold applies merge operands, oldest first, to the encoded page base and returns the new page. A nil base
 // is an empty page. The result is the same whether or not some operands were first joined by Combine. Fold
 // returns ErrCorrupt if an input is malformed or the inputs are for different kinds of page.
-func Fold(base []byte, operands [][]byte) ([]byte, error) {
+func (s *Scratch) Fold(base []byte, operands [][]byte) ([]byte, error) {
 	var p Page
 	if base != nil {
 		if err := p.decode(base); err != nil {
@@ -192,22 +188,22 @@ func Fold(base []byte, operands [][]byte) ([]byte, error) {
 		}
 		return bytes.Clone(base), nil
 	}
-	all, err := decodeOperands(operands)
-	if err != nil {
+	all := &s.edits
+	if err := all.decode(operands); err != nil {
 		return nil, err
 	}
 	if base != nil && all.kind != p.kind {
 		return nil, corruptf("cannot apply an operand of kind %d to a page of kind %d", all.kind, p.kind)
 	}
-	var t table
-	t.reserve(all.kind, p.n+len(all.list))
-	all.apply(&p.block, &t)
+	t := &s.rows
+	t.reset(all.kind)
+	all.apply(&p.block, t)
 	if i, ok := t.sorted(); !ok {
 		return nil, corruptf("entries %d and %d are out of order", i-1, i)
 	}
 	weight := min(p.weight+all.weight, 1<<30)
-	dst := make([]byte, 0, len(base)+2*leafRowBytes*len(all.list)+pageOverhead)
-	return appendPage(dst, weight, all.version, &t), nil
+	s.buf = appendPage(s.buf[:0], weight, all.version, t)
+	return bytes.Clone(s.buf), nil
 }
 
 // apply merges the rows of b with the edits and appends the result to t.

@@ -61,7 +61,7 @@ func (s *memStore) fold(c *chain) ([]byte, error) {
 		i := s.rng.IntN(len(ops) - 1)
 		n := 2 + s.rng.IntN(min(3, len(ops)-i-1))
 		n = min(n, len(ops)-i)
-		joined, err := Combine(ops[i : i+n])
+		joined, err := new(Scratch).Combine(ops[i : i+n])
 		if err != nil {
 			return nil, err
 		}
@@ -70,7 +70,7 @@ func (s *memStore) fold(c *chain) ([]byte, error) {
 	base := c.base
 	if len(ops) > 0 && s.rng.IntN(2) == 0 {
 		var err error
-		if base, err = Fold(base, ops[:1]); err != nil {
+		if base, err = new(Scratch).Fold(base, ops[:1]); err != nil {
 			return nil, err
 		}
 		ops = ops[1:]
@@ -78,7 +78,7 @@ func (s *memStore) fold(c *chain) ([]byte, error) {
 	v := base
 	if len(ops) > 0 {
 		var err error
-		if v, err = Fold(base, ops); err != nil {
+		if v, err = new(Scratch).Fold(base, ops); err != nil {
 			return nil, err
 		}
 	}

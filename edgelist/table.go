@@ -21,16 +21,6 @@ func (t *table) reset(k kind) {
 	t.props = t.props[:0]
 }
 
-// reserve resets t and allocates space for n entries.
-func (t *table) reserve(k kind, n int) {
-	t.reset(k)
-	cols := k.columns()
-	for j := range len(cols) {
-		c := cols[j]
-		t.cols[c] = make([]uint64, 0, n)
-	}
-}
-
 func (t *table) append(r *row) {
 	cols := t.kind.columns()
 	for j := range len(cols) {

@@ -26,13 +26,14 @@ type Writer struct {
 	*Scratch
 }
 
-// Scratch holds buffers that writers on the same goroutine can share to avoid allocations. The zero
-// value is ready to use.
+// Scratch holds buffers that writers and merges on the same goroutine can share to avoid allocations.
+// The zero value is ready to use.
 type Scratch struct {
 	path        []pathStep // from the root to the leaf being modified
 	rows        table      // entries of pages being rewritten
 	puts, drops table      // rows to write and keys to delete in the merge operand being built
 	buf         []byte     // encoded bytes
+	edits       edits      // merge operands being applied or combined
 }
 
 // pageState tracks a page that a Writer has modified.

@@ -248,7 +248,7 @@ func TestBackupMatchesIdleStore(t *testing.T) {
 	}, "a request")
 	graphtest.Must(t, err)
 	a := verifiedArchive(t, takeBackup(node, 1))
-	if got, want := dumpContent(t, a.store), dumpContent(t, node.State); got != want {
+	if got, want := dumpContent(t, a.store), dumpContent(t, node.WrittenState()); got != want {
 		t.Fatalf("backup content:\n%.2000s\nwant:\n%.2000s", got, want)
 	}
 	if _, err := node.Store.Snapshots.ReadSnapshot(context.Background(), snapshot.ID{Backup: 1, Shard: 0}, nil, backup.Digest{}); !errors.Is(err, graph.ErrSnapshotExpired) {

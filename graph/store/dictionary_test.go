@@ -71,8 +71,7 @@ func TestLostDictionaryRowIsReportedAndRestoredByWrite(t *testing.T) {
 	d := node.Router().Dictionary()
 	ids := resolveUsers(t, d, true, "alice", "bob")
 	lost := graph.Vertex{Type: 1, ID: ids[1]}
-	node.Check() // The check writes the new rows to the store.
-	b := node.State.NewBatch()
+	b := node.WrittenState().NewBatch()
 	defer b.Close()
 	graphtest.Must(t, errors.Join(b.Delete(codec.StringIDKey(lost)), b.Commit(kv.NoSync)))
 	node.Add(1, ids[0], ids[1], 5)

@@ -61,7 +61,7 @@ func TestReadOfClosedReplicaIsRetryable(t *testing.T) {
 func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
 	node.Add(1, 1, 2, 1)
-	graphtest.Must(t, node.State.Flush())
+	graphtest.Must(t, node.WrittenState().Flush())
 	m := node.Store.Replicas.Get(0).Machine
 	r, err := node.Store.NewReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, "")
 	graphtest.Must(t, err)

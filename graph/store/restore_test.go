@@ -108,16 +108,16 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 	node.Mutate(ms...)
 	_, token, err := node.Store.Mutate(context.Background(), []graph.Mutation{{Op: graph.OpAdd, Type: like, Src: 1, Dst: 2, Time: 5}}, graph.WaitBoth)
 	graphtest.Must(t, err)
-	before, timeline := dumpContent(t, node.State), node.Store.Meta().Timeline()
+	before, timeline := dumpContent(t, node.WrittenState()), node.Store.Meta().Timeline()
 
 	stageRestore(node, 5, a, 20<<10)
 	node.Reopen()
-	if dumpContent(t, node.State) != before {
+	if dumpContent(t, node.WrittenState()) != before {
 		t.Fatal("the state changed before the restore was committed")
 	}
 	graphtest.Must(t, node.Store.Restorer.CommitRestore(context.Background(), 5))
 	waitForRestore(node, 5)
-	if got, want := dumpContent(t, node.State), dumpContent(t, a.store); got != want {
+	if got, want := dumpContent(t, node.WrittenState()), dumpContent(t, a.store); got != want {
 		t.Fatalf("restored:\n%.3000s\nin the backup:\n%.3000s", got, want)
 	}
 	if now := node.Store.Meta().Timeline(); now != consistency.NextTimeline(timeline) {
@@ -187,7 +187,7 @@ func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 	graphtest.Must(t, err)
 	like := node.EdgeType("like")
 	node.Add(like, 1, 2, 5)
-	before := dumpContent(t, node.State)
+	before := dumpContent(t, node.WrittenState())
 	_, err = node.Store.Restorer.BeginRestore(ctx, 5, position, schema)
 	graphtest.Must(t, err)
 	graphtest.Must(t, node.Store.Restorer.StageRestore(ctx, 5, 0, 0, true, nil))
@@ -212,7 +212,7 @@ func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 	}
 	node.Add(like, 1, 3, 5)
 	node.Delete(like, 1, 3)
-	if dumpContent(t, node.State) != before {
+	if dumpContent(t, node.WrittenState()) != before {
 		t.Fatal("an aborted restore changed the state")
 	}
 	node.Check()
@@ -329,7 +329,7 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 		stageRestore(to, id, a, 200<<10)
 		graphtest.Must(t, to.Store.Restorer.CommitRestore(context.Background(), id))
 		waitForRestore(to, id)
-		if got, want := dumpContent(t, to.State), dumpContent(t, from.State); got != want {
+		if got, want := dumpContent(t, to.WrittenState()), dumpContent(t, from.WrittenState()); got != want {
 			t.Fatalf("backup %d: the restored state differs (dump of %d bytes, want %d)", round, len(got), len(want))
 		}
 		if (round+1)%25 == 0 {
@@ -352,11 +352,11 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 		r := rand.New(rand.NewSource(seed))
 		node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) { c.Shards, c.MaxStaleness = 5, 10*time.Millisecond })
 		node.Add(node.EdgeType("like"), 1, 2, 5)
-		before := dumpContent(t, node.State)
+		before := dumpContent(t, node.WrittenState())
 		stageRestore(node, 5, a, 50<<10)
 		if seed == 0 {
 			node.Reopen()
-			if dumpContent(t, node.State) != before {
+			if dumpContent(t, node.WrittenState()) != before {
 				t.Fatal("an uncommitted restore changed the state")
 			}
 		}
@@ -375,7 +375,7 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 		}
 		graphtest.Must(t, node.Store.Restorer.CommitRestore(context.Background(), 5))
 		waitForRestore(node, 5)
-		if dumpContent(t, node.State) != want {
+		if dumpContent(t, node.WrittenState()) != want {
 			t.Fatalf("seed %d: the restored state differs from the backup", seed)
 		}
 		node.Close()

@@ -198,6 +198,17 @@ func (n *Node) Check() check.Report {
 	return r
 }
 
+// WrittenState writes the applied changes of all replicas to n.State and returns it.
+func (n *Node) WrittenState() kv.Store {
+	n.T.Helper()
+	for _, r := range n.Store.Replicas.All() {
+		v, err := r.AcquireFlushed()
+		graphtest.Must(n.T, err)
+		v.Release()
+	}
+	return n.State
+}
+
 // SplitRandomShard splits a random shard at a random slot.
 func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
 	n.T.Helper()

@@ -25,8 +25,11 @@ type queue struct {
 	pending *btree.BTreeG[queueWrite] // writes since the last batch
 	// bounds[i] is a lower bound on the time of the oldest entry in slot keys.first+i.
 	bounds []int64
-	lower  []byte
-	upper  []byte
+	// lowest caches the index of the first minimum of bounds, if lowestKnown is true.
+	lowest      int
+	lowestKnown bool
+	lower       []byte
+	upper       []byte
 }
 
 type queueWrite struct {
@@ -92,8 +95,9 @@ func (q *queue) key(slot uint16, time int64, suffix ...[]byte) []byte {
 
 func (q *queue) add(slot uint16, time int64, suffix ...[]byte) {
 	q.pending.ReplaceOrInsert(queueWrite{key: q.key(slot, time, suffix...)})
-	b := q.bound(slot)
-	*b = min(*b, time)
+	if b := q.bound(slot); time < *b {
+		*b, q.lowestKnown = time, false
+	}
 }
 
 // remove deletes an entry. That cannot make the slot's oldest entry older, so the lower bound in
@@ -109,6 +113,7 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 	if *b > trigger || *b == Never {
 		return nil, nil
 	}
+	q.lowestKnown = false
 	keys, err := q.scan(slot, limit+1, until)
 	if err != nil {
 		return nil, err
@@ -129,13 +134,10 @@ func (q *queue) pop(slot uint16, trigger, until int64, limit int) ([]entry, erro
 }
 
 func (q *queue) minBound() (i int, bound int64) {
-	bound = Never
-	for j, b := range q.bounds {
-		if b < bound {
-			i, bound = j, b
-		}
+	if !q.lowestKnown {
+		q.lowest, q.lowestKnown = slices.Index(q.bounds, slices.Min(q.bounds)), true
 	}
-	return i, bound
+	return q.lowest, q.bounds[q.lowest]
 }
 
 // scan returns the keys of the n oldest entries of slot, in order, including pending writes.

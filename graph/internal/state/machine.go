@@ -322,7 +322,7 @@ func (m *Machine) finishEntry() error {
 	// Write the batch now if this entry requested a checksum or advanced a restore. Both the checksum
 	// and the next restore step read from the store, so they would miss buffered changes.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
-	m.entry.effects.Write = m.entry.effects.Write || m.streams.needsWrite() || m.bulk.dirty
+	m.entry.effects.Write = m.entry.effects.Write || m.streams.needsWrite() || m.bulk.dirty || m.bufferFull()
 	if m.entry.owners != nil {
 		if err := m.adoptOwners(m.entry.owners); err != nil {
 			return err

@@ -64,18 +64,26 @@ func (m *Machine) mustWrite() bool {
 	if !m.batch.deferrable || counters == nil || m.views.Peek() == nil || len(m.marks.dirty) > 0 || len(m.lists.discarded) > 0 {
 		return true
 	}
-	// The change log counts twice, because outbox rows repeat its records.
-	const counterRowBytes = 128
-	bytes := m.lists.unwrittenBytes() + 2*m.log.unwrittenBytes + counters.PendingRows()*counterRowBytes
-	return bytes >= m.cfg.Memory.maxUnwrittenBytes() || counters.CacheFull() ||
+	return m.bufferFull() || counters.CacheFull() ||
 		max(m.log.pos-m.batch.startPos, uint64(counters.PendingRows())) >= maxUnwrittenChanges ||
 		m.meta.clock.Now-m.batch.startTime >= maxUnwrittenTime.Microseconds()
+}
+
+// bufferFull reports whether the unwritten changes have used up the machine's share of memory.
+func (m *Machine) bufferFull() bool {
+	const counterRowBytes = 128
+	// The change log counts twice, because outbox rows repeat its records.
+	bytes := m.lists.unwrittenBytes() + 2*m.log.unwrittenBytes
+	if counters := m.counters.state; counters != nil {
+		bytes += counters.PendingRows() * counterRowBytes
+	}
+	return bytes >= m.cfg.Memory.maxUnwrittenBytes()
 }
 
 // PublishUnwritten implements statemachine.DeferredWriter.
 func (m *Machine) PublishUnwritten(uint64) bool {
 	// If a list cannot be published, WriteBatch reports its error. Publishing can exceed the memory limit.
-	if m.mustWrite() || m.lists.publish(m.overlayVersion+1) != nil || m.mustWrite() {
+	if m.mustWrite() || m.lists.publish(m.overlayVersion+1) != nil || m.bufferFull() {
 		return false
 	}
 	m.overlayVersion++

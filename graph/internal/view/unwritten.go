@@ -1,6 +1,7 @@
 package view
 
 import (
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
@@ -19,10 +20,13 @@ type Unwritten struct {
 	// changed has a bit for the hash of each vertex with a changed list. It lets most reads skip the lock.
 	changed [1 << 10]atomic.Uint64
 
-	mu        sync.RWMutex
-	pages     map[pagecache.Key]*pageVersion
-	adds      []BlindAdd
-	lastAdd   map[pagecache.Key]int32 // by head page; 1 + the index in adds of the list's newest edge
+	mu    sync.RWMutex
+	pages map[pagecache.Key]*pageVersion
+	adds  []BlindAdd
+	// buckets is a chained hash table of adds, keyed by list. Each element is 1 + the index of the
+	// newest add in the bucket, or 0. Unlike a map, it is small enough to stay in the CPU's cache.
+	buckets   []int32
+	seed      uint64 // keeps clients from choosing IDs that share a bucket
 	stringIDs map[graph.Vertex]string
 	bytes     int
 }
@@ -42,7 +46,7 @@ type BlindAdd struct {
 	Peer uint64
 	Time int64
 	Pos  uint64 // sequence number of the change
-	prev int32  // 1 + the index of the list's previous BlindAdd, or 0
+	prev int32  // 1 + the index of the previous BlindAdd in the same bucket, or 0
 }
 
 // entryBytes estimates the memory of a map entry and the fixed-size value that it refers to.
@@ -53,7 +57,7 @@ func (u *Unwritten) Next() *Unwritten {
 	if u.bytes == 0 && cap(u.adds) == 0 {
 		return u
 	}
-	return &Unwritten{adds: make([]BlindAdd, 0, len(u.adds)*9/8), lastAdd: make(map[pagecache.Key]int32, len(u.lastAdd))}
+	return &Unwritten{adds: make([]BlindAdd, 0, len(u.adds)*9/8)}
 }
 
 // Bytes returns the approximate memory use of u.
@@ -105,19 +109,23 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 
 // Add makes an edge visible to views whose Position is at least a.Pos.
 func (u *Unwritten) Add(a BlindAdd) {
-	key := pagecache.MakeKey(&a.List, edgelist.PageID{})
-	if u.mayHave(&a.List) {
-		a.prev = u.lastAdd[key]
-	}
 	u.bytes += entryBytes
 	u.markChanged(&a.List)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.lastAdd == nil {
-		u.lastAdd = map[pagecache.Key]int32{}
+	unlinked := len(u.adds)
+	if u.adds = append(u.adds, a); len(u.adds) > len(u.buckets)/2 {
+		u.buckets, u.seed, unlinked = make([]int32, 4*cap(u.adds)), rand.Uint64(), 0
 	}
-	u.adds = append(u.adds, a)
-	u.lastAdd[key] = int32(len(u.adds))
+	for i := unlinked; i < len(u.adds); i++ {
+		newest := u.bucket(&u.adds[i].List)
+		u.adds[i].prev, *newest = *newest, int32(i+1)
+	}
+}
+
+func (u *Unwritten) bucket(l *graph.ListKey) *int32 {
+	h := graph.Mix64(l.Vertex.ID + u.seed*(2*uint64(l.Type)+1))
+	return &u.buckets[h>>32*uint64(len(u.buckets))>>32]
 }
 
 // Adds returns all edges that were passed to Add, oldest first. The caller must not modify them.
@@ -126,11 +134,11 @@ func (u *Unwritten) Adds() []BlindAdd { return u.adds }
 // AppendAdds appends to dst the edges that were added to l with sequence numbers up to pos. It also
 // returns the highest of those numbers.
 func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos uint64) (_ []edgelist.Edge, last uint64) {
-	if !u.mayHave(l) {
+	if len(u.adds) == 0 {
 		return dst, 0
 	}
-	for i := u.lastAdd[pagecache.MakeKey(l, edgelist.PageID{})]; i != 0; i = u.adds[i-1].prev {
-		if a := &u.adds[i-1]; a.Pos <= pos {
+	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
+		if a := &u.adds[i-1]; a.List == *l && a.Pos <= pos {
 			dst, last = append(dst, edgelist.Edge{Peer: a.Peer, Time: a.Time}), max(last, a.Pos)
 		}
 	}
