@@ -16,13 +16,14 @@ type Slot = consistency.Slot
 
 // SlotOf returns the slot of a vertex: the top 12 bits of a hash of its type and ID. The hash must
 // not change, because stored keys contain the slot.
-func SlotOf(v Vertex) Slot { return Slot(v.hash() >> 52) }
+func SlotOf(v Vertex) Slot { return Slot(v.Hash() >> 52) }
 
 // typeStride is mixed into the vertex hash, so that vertices with the same ID but different types
 // hash differently.
 const typeStride = 0x9E3779B97F4A7C15
 
-func (v Vertex) hash() uint64 { return Mix64(v.ID + uint64(v.Type)*typeStride) }
+// Hash returns the hash that determines the slot of v. No two vertices of a type have the same hash.
+func (v Vertex) Hash() uint64 { return Mix64(v.ID + uint64(v.Type)*typeStride) }
 
 // SlotOfKey returns the slot of a counter that is identified by a string key. It hashes the key
 // with FNV-1a and Mix64.

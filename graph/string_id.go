@@ -66,7 +66,7 @@ func (s StringID) Placeholder() Vertex {
 
 // IsPlaceholder reports whether v is a stand-in for a string ID that has no internal ID. The type
 // of v must use string IDs.
-func (v Vertex) IsPlaceholder() bool { return v.hash()&probeMask == probeMask }
+func (v Vertex) IsPlaceholder() bool { return v.Hash()&probeMask == probeMask }
 
 // vertexWithHash is the inverse of Vertex.hash.
 func vertexWithHash(t VertexType, hash uint64) Vertex {

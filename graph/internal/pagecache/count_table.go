@@ -1,61 +1,115 @@
 package pagecache
 
 import (
+	"cmp"
+	"math"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 )
 
 // countTable holds the lengths of a slot's lists that have one vertex type, edge type and
-// direction. It is a hash table with linear probing, keyed by vertex ID.
+// direction. It is a hash table with linear probing. A cell has these fields, with sizes in bits:
+//
+//	tag [52] | recent [1] | code [11]
+//
+// The tag is the vertex's hash without the 12 bits that select the slot. No two vertices of a type
+// have the same hash, so a tag identifies its vertex exactly. An unused cell is 0.
 type countTable struct {
 	kind  uint64 // see Key
 	seed  uint64
-	cells []countCell
-	used  int
+	cells []uint64
 	// Invariant: every stored list whose vertex ID is less than scanned has a cell.
 	scanned uint64
+	large   []largeCount // the counts of the cells with codeLarge, sorted by tag
+	used    int
 	// scansLeft limits the work that is spent on raising scanned.
 	scansLeft int
 }
 
-// countCell stores the vertex ID as two halves, because a uint64 would pad it to 16 bytes.
-type countCell struct {
-	low, high uint32
-	value     uint32 // 0 if the cell is unused; otherwise count + 1, possibly with recentFlag
-}
+type largeCount struct{ tag, count uint64 }
+
+// UnknownCount stands for the length of a list that must be read from the list's head page.
+const UnknownCount uint64 = math.MaxUint64
 
 const (
-	// UnknownCount stands for the length of a list that must be read from the list's head page.
-	// The cache treats all larger counts in the same way.
-	UnknownCount = recentFlag - 2
+	tagShift   = 12
+	recentFlag = 1 << 11 // the count was read since the last eviction
+	codeMask   = recentFlag - 1
 
-	recentFlag = 1 << 31 // the count was read since the last eviction
-	cellBytes  = 12
-	tableBytes = 64
+	codeUnknown = 1
+	codeLarge   = 2
+	codeZero    = 3 // a small count n has the code codeZero + n
+
+	cellBytes       = 8
+	largeCountBytes = 16
+	tableBytes      = 96
 )
 
-func (c *countCell) id() uint64    { return uint64(c.high)<<32 | uint64(c.low) }
-func (c *countCell) count() uint64 { return uint64(c.value&^recentFlag - 1) }
+func (t *countTable) bytes() int {
+	return tableBytes + cap(t.cells)*cellBytes + len(t.large)*largeCountBytes
+}
 
-// find returns the cell of a vertex, or the unused cell in which it belongs.
-func (t *countTable) find(id uint64) *countCell {
-	for i := int(graph.Mix64(id^t.seed) >> 32 * uint64(len(t.cells)) >> 32); ; i++ {
+func (t *countTable) tag(id uint64) uint64 {
+	return Key{id: id, kind: t.kind}.vertex().Hash() << tagShift >> tagShift
+}
+
+// find returns the cell with the given tag, or the unused cell in which the tag belongs.
+func (t *countTable) find(tag uint64) *uint64 {
+	for i := int(graph.Mix64(tag^t.seed) >> 32 * uint64(len(t.cells)) >> 32); ; i++ {
 		if i == len(t.cells) {
 			i = 0
 		}
-		if c := &t.cells[i]; c.value == 0 || c.id() == id {
-			return c
+		if cell := t.cells[i]; cell == 0 || cell>>tagShift == tag {
+			return &t.cells[i]
 		}
+	}
+}
+
+func (t *countTable) findLarge(tag uint64) (int, bool) {
+	return slices.BinarySearchFunc(t.large, tag, func(c largeCount, tag uint64) int { return cmp.Compare(c.tag, tag) })
+}
+
+func (t *countTable) contains(id uint64) bool { return *t.find(t.tag(id)) != 0 }
+
+// get returns the count of a vertex and marks it as recently read.
+func (t *countTable) get(id uint64) (count uint64, known bool) {
+	tag := t.tag(id)
+	cell := t.find(tag)
+	if *cell == 0 {
+		return 0, id < t.scanned
+	}
+	if *cell&recentFlag == 0 { // A needless store would invalidate other processors' caches.
+		*cell |= recentFlag
+	}
+	switch code := *cell & codeMask; code {
+	case codeUnknown:
+		return 0, false
+	case codeLarge:
+		i, _ := t.findLarge(tag)
+		return t.large[i].count, true
+	default:
+		return code - codeZero, true
 	}
 }
 
 func (t *countTable) set(id, count uint64) {
-	c := t.find(id)
-	if c.value == 0 {
+	tag := t.tag(id)
+	cell, code := t.find(tag), codeZero+count
+	if *cell == 0 {
 		t.used++
+	} else if *cell&codeMask == codeLarge {
+		i, _ := t.findLarge(tag)
+		t.large = slices.Delete(t.large, i, i+1)
 	}
-	*c = countCell{uint32(id), uint32(id >> 32), c.value&recentFlag | uint32(min(count, UnknownCount)+1)}
+	if count == UnknownCount {
+		code = codeUnknown
+	} else if count > codeMask-codeZero {
+		i, _ := t.findLarge(tag)
+		code, t.large = codeLarge, slices.Insert(t.large, i, largeCount{tag, count})
+	}
+	*cell = tag<<tagShift | *cell&recentFlag | code
 	if t.used*6 > len(t.cells)*5 {
 		t.resize()
 	}
@@ -64,26 +118,27 @@ func (t *countTable) set(id, count uint64) {
 // resize rebuilds the table so that about two thirds of its cells are used.
 func (t *countTable) resize() {
 	old := t.cells
-	t.cells = make([]countCell, t.used*3/2+8)
-	for _, c := range old {
-		if c.value != 0 {
-			*t.find(c.id()) = c
+	t.cells = slices.Grow([]uint64(nil), t.used*10/7+8)
+	t.cells = t.cells[:cap(t.cells)] // The allocator rounds sizes up.
+	for _, cell := range old {
+		if cell != 0 {
+			*t.find(cell >> tagShift) = cell
 		}
 	}
 }
 
 // evict removes about half of the counts that were not read since the previous call. The table can
-// then no longer prove that a list does not exist.
+// then no longer show that a list does not exist.
 func (t *countTable) evict() {
 	t.scanned, t.scansLeft = 0, 0
-	for i := range t.cells {
-		switch c := &t.cells[i]; {
-		case c.value >= recentFlag:
-			c.value -= recentFlag
-		case c.value != 0 && rand.IntN(2) == 0:
-			c.value = 0
+	for i, cell := range t.cells {
+		if cell&recentFlag != 0 {
+			t.cells[i] &^= recentFlag
+		} else if cell != 0 && rand.IntN(2) == 0 {
+			t.cells[i] = 0
 			t.used--
 		}
 	}
 	t.resize()
+	t.large = slices.DeleteFunc(t.large, func(c largeCount) bool { return *t.find(c.tag) == 0 })
 }

@@ -53,7 +53,7 @@ func (s *slotCounts) trim(limit int) (growth int) {
 	for {
 		size, largest := 0, 0
 		for i := range s.tables {
-			size += tableBytes + len(s.tables[i].cells)*cellBytes
+			size += s.tables[i].bytes()
 			if s.tables[i].used > s.tables[largest].used {
 				largest = i
 			}
@@ -93,13 +93,7 @@ func (c *Cache) trimAndUnlock(s *slotCounts, k Key) {
 func (c *Cache) Count(head Key, generation uint64) (n uint64, known bool) {
 	s := c.lockSlot(head)
 	if t := s.table(head.kind, generation); t != nil {
-		if cell := t.find(head.id); cell.value == 0 {
-			known = head.id < t.scanned
-		} else if n = cell.count(); n != UnknownCount {
-			if known = true; cell.value < recentFlag {
-				cell.value += recentFlag
-			}
-		}
+		n, known = t.get(head.id)
 	}
 	if known {
 		s.hits++
@@ -114,7 +108,7 @@ func (c *Cache) isAbsent(head Key, generation uint64) bool {
 	s := c.lockSlot(head)
 	defer s.mu.Unlock()
 	t := s.table(head.kind, generation)
-	return t != nil && head.id < t.scanned && t.find(head.id).value == 0
+	return t != nil && head.id < t.scanned && !t.contains(head.id)
 }
 
 // FillCount is like Fill, but caches only the length of a list. If scan is true, the caller should
@@ -181,7 +175,7 @@ func (c *Cache) dropCount(head Key) {
 }
 
 func (s *slotCounts) update(head Key, n uint64) {
-	if t := s.table(head.kind, s.generation); t != nil && (head.id < t.scanned || t.find(head.id).value != 0) {
+	if t := s.table(head.kind, s.generation); t != nil && (head.id < t.scanned || t.contains(head.id)) {
 		t.set(head.id, n)
 	}
 }

@@ -15,8 +15,8 @@
 //
 // # Counts
 //
-// The lengths of lists are cached separately, at about 17 bytes each. They may use up to half of
-// the memory, and pages use the remainder.
+// The lengths of lists are cached separately, at about 11 bytes each. They may use up to two thirds
+// of the memory, and pages use the remainder.
 //
 // Scanning a row is much cheaper than looking it up. Each miss therefore also scans the next few
 // rows of its slot, until all counts of that slot, edge type and direction are cached. Writes keep
@@ -64,7 +64,7 @@ func (k Key) vertex() graph.Vertex {
 // New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
 	return &Cache{
-		limit: bytes, slotLimit: max(bytes/2/graph.NumSlots, minSlotBytes), seed: rand.Uint64(),
+		limit: bytes, slotLimit: max(bytes/3*2/graph.NumSlots, minSlotBytes), seed: rand.Uint64(),
 		parts: new([numPartitions]partition), slots: new([graph.NumSlots]slotCounts),
 	}
 }
@@ -95,7 +95,7 @@ func (c *Cache) lockPartition(k Key) (p *partition, hash uint32) {
 }
 
 func (c *Cache) partitionLimit() int {
-	return max(c.limit-int(c.countBytes.Load()), c.limit/2) / numPartitions
+	return max(c.limit-int(c.countBytes.Load()), c.limit/3) / numPartitions
 }
 
 // Get returns a page for a reader whose snapshot has the given generation number. It returns (nil,

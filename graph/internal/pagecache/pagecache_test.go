@@ -1,6 +1,7 @@
 package pagecache
 
 import (
+	"math/rand/v2"
 	"sync/atomic"
 	"testing"
 )
@@ -45,9 +46,30 @@ func TestOutdatedScanIsIgnored(t *testing.T) {
 	if n, known := c.Count(added, 1); known {
 		t.Errorf("Count returned the outdated count %d", n)
 	}
-	c.FillCount(added, 1<<32+5, 1, &latest)
-	if n, known := c.Count(added, 1); known {
-		t.Errorf("Count returned the truncated count %d", n)
+}
+
+func TestCountTableMatchesMap(t *testing.T) {
+	var table countTable
+	table.resize()
+	rng, model := rand.New(rand.NewPCG(1, 2)), map[uint64]uint64{}
+	values := []uint64{0, 1, 2043, 2044, 2045, 2048, 1 << 40, UnknownCount}
+	for range 20 {
+		for range 300 {
+			id, n := rng.Uint64N(500), values[rng.IntN(len(values))]
+			table.set(id, n)
+			model[id] = n
+		}
+		for id := range uint64(100) {
+			table.get(id)
+		}
+		table.evict()
+		for id, want := range model {
+			if id >= 100 && !table.contains(id) {
+				delete(model, id)
+			} else if n, known := table.get(id); known != (want != UnknownCount) || known && n != want {
+				t.Fatalf("get(%d) = %d, %v; want %d", id, n, known, want)
+			}
+		}
 	}
 }
 
@@ -62,7 +84,7 @@ func TestPagesAndCountsShareTheMemoryLimit(t *testing.T) {
 			t.Fatal("a page that is in use was evicted")
 		}
 	}
-	for id := range uint64(200_000) {
+	for id := range uint64(300_000) {
 		c.FillCount(Key{id: id}, 1, 0, &latest)
 	}
 	if n := c.Stats().Bytes; n > limit*101/100 || n < limit/4 {

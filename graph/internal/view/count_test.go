@@ -116,7 +116,7 @@ func (f *countFixture) checkList(v *View, l graph.ListKey, model map[graph.ListK
 }
 
 func TestCachedReadsMatchTheirSnapshot(t *testing.T) {
-	for _, cacheBytes := range []int{32 << 10, 56 << 20, 1 << 30} {
+	for _, cacheBytes := range []int{32 << 10, 28 << 20, 1 << 30} {
 		f, rng := newCountFixture(t, cacheBytes), rand.New(rand.NewPCG(1, 2))
 		pick := func() graph.ListKey { return f.lists[rng.IntN(len(f.lists))] }
 		for round := range 60 {
@@ -158,7 +158,7 @@ func TestCountsNeedFewLookupsAndNoPages(t *testing.T) {
 			t.Fatalf("counting list %v cached its page", l)
 		}
 	}
-	if s := f.cache.Stats(); s.Misses > 20 || s.Bytes > 20*len(f.model) {
+	if s := f.cache.Stats(); s.Misses > 20 || s.Bytes > 14*len(f.model) {
 		t.Errorf("counting %d lists took %d lookups and %d bytes", len(f.lists), s.Misses, s.Bytes)
 	}
 }
