@@ -1,6 +1,11 @@
 package graph
 
-import "github.com/lianadb/liana/graph/consistency"
+import (
+	"slices"
+	"sort"
+
+	"github.com/lianadb/liana/graph/consistency"
+)
 
 // Session provides read-your-writes consistency for protocols whose clients do not pass consistency tokens.
 // For each hash slot, it remembers the latest change sequence number that a connection has seen. Unlike a
@@ -118,19 +123,46 @@ func (s *Session) Token() string {
 
 // TokenFor returns the consistency token that makes a read of the given counters see the session's
 // writes, or "" if no token is needed.
-func (s *Session) TokenFor(refs []CounterRef) string {
+//
+// If a token cannot list the slots of that many counters, it gets one floor for each shard in owners
+// instead. An overflowed token would make the read linearizable. owners may be out of date.
+func (s *Session) TokenFor(owners Owners, refs []CounterRef) string {
 	if s.dense == nil && len(s.sparse) == 0 && s.rest.IsEmpty() {
 		return ""
 	}
-	t := Token{Timeline: s.timeline, Overflow: s.rest.Overflow, Floors: s.rest.Floors}
-	for i := range refs {
-		slot := refs[i].Slot()
-		if pos := s.position(slot); pos > 0 {
-			t.Observe(slot, pos)
+	t := Token{Timeline: s.timeline, Overflow: s.rest.Overflow}
+	if len(refs) > MaxTokenSlots && len(owners) > 0 {
+		t.Floors = s.floors(owners, refs)
+	} else {
+		for i := range refs {
+			slot := refs[i].Slot()
+			if pos := s.position(slot); pos > 0 {
+				t.Observe(slot, pos)
+			}
 		}
 	}
+	t.Merge(&Token{Timeline: s.timeline, Floors: s.rest.Floors})
 	if t.IsEmpty() {
 		return ""
 	}
 	return t.Encode()
+}
+
+// floors returns, for each shard, the highest sequence number that the session has seen in the slots
+// of the given counters.
+func (s *Session) floors(owners Owners, refs []CounterRef) []consistency.Floor {
+	floors := make([]consistency.Floor, len(owners))
+	for i := range owners {
+		floors[i].First = owners[i].First
+	}
+	for i := range refs {
+		slot := refs[i].Slot()
+		f := &floors[sort.Search(len(owners)-1, func(j int) bool { return owners[j].Last >= slot })]
+		f.Pos = max(f.Pos, s.position(slot))
+	}
+	floors = slices.CompactFunc(floors, func(a, b consistency.Floor) bool { return a.Pos == b.Pos })
+	if floors[0].Pos == 0 {
+		return floors[1:]
+	}
+	return floors
 }

@@ -17,14 +17,14 @@ func TestSession(t *testing.T) {
 	for i := range refs {
 		refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
 	}
-	if got := s.TokenFor(refs); got != "" {
+	if got := s.TokenFor(nil, refs); got != "" {
 		t.Errorf("token of a new session = %q, want none", got)
 	}
 	for i := range refs {
 		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: uint64(i + 1)})
 		s.ObserveEdit(&refs[i], &graph.EditResult{Pos: 1})
 	}
-	tok, err := graph.ParseToken(s.TokenFor(refs[40:42]))
+	tok, err := graph.ParseToken(s.TokenFor(nil, refs[40:42]))
 	graphtest.Must(t, err)
 	if tok.Overflow || len(tok.Seen) != 2 || tok.Position(refs[41].Slot()) != 42 || tok.Timeline != timeline {
 		t.Errorf("token for two counters = %+v, want exactly their positions", tok)
@@ -32,12 +32,12 @@ func TestSession(t *testing.T) {
 	if tok, err = graph.ParseToken(s.Token()); err != nil || !tok.Overflow || len(tok.Seen) != graph.MaxTokenSlots {
 		t.Errorf("token for all counters = %+v, %v; want a full token with overflow", tok, err)
 	}
-	if got := s.TokenFor([]graph.CounterRef{{Key: "elsewhere"}}); got != "" {
+	if got := s.TokenFor(nil, []graph.CounterRef{{Key: "elsewhere"}}); got != "" {
 		t.Errorf("token for an unseen counter = %q, want none", got)
 	}
 	other := graph.NewSession(timeline)
 	graphtest.Must(t, other.Join(s.Token()))
-	if tok, err = graph.ParseToken(other.TokenFor(refs[:1])); err != nil || !tok.Overflow {
+	if tok, err = graph.ParseToken(other.TokenFor(nil, refs[:1])); err != nil || !tok.Overflow {
 		t.Errorf("after joining an overflowed token: got %+v, %v; want overflow", tok, err)
 	}
 	if err := graph.NewSession(8).Join(s.Token()); !errors.Is(err, graph.ErrOldTimeline) {
@@ -46,7 +46,24 @@ func TestSession(t *testing.T) {
 	// After a change with an unknown position, every read must be linearizable.
 	s = graph.NewSession(timeline)
 	s.ObserveEdit(&refs[0], &graph.EditResult{EditResult: counter.EditResult{Changed: true}})
-	if tok, err = graph.ParseToken(s.TokenFor(refs[1:2])); err != nil || !tok.Overflow {
+	if tok, err = graph.ParseToken(s.TokenFor(nil, refs[1:2])); err != nil || !tok.Overflow {
 		t.Errorf("after a change without a position: got %+v, %v; want overflow", tok, err)
+	}
+}
+
+func TestSessionCoversLongPipelinesWithFloors(t *testing.T) {
+	for _, shards := range []int{1, 2, 7, graph.MaxShards} {
+		s, refs := graph.NewSession(7), make([]graph.CounterRef, 500)
+		for i := range refs {
+			refs[i] = graph.CounterRef{Key: fmt.Sprint("key", i)}
+			s.ObserveEdit(&refs[i], &graph.EditResult{Pos: uint64(i) << 30})
+		}
+		tok, err := graph.ParseToken(s.TokenFor(graph.InitialOwners(shards), refs))
+		graphtest.Must(t, err)
+		for i := range refs {
+			if got, want := tok.Floor(refs[i].Slot()), uint64(i)<<30; tok.Overflow || got < want {
+				t.Fatalf("%d shards: floor = %d, overflow = %t; want at least %d and no overflow", shards, got, tok.Overflow, want)
+			}
+		}
 	}
 }

@@ -158,6 +158,19 @@ func ValidateCounter(s *Schema, field string, c *CounterRef, write bool) error {
 	return nil
 }
 
+// ValidateCounterReads validates the counters of a GetCounters request.
+func ValidateCounterReads(s *Schema, refs []CounterRef) error {
+	if err := ValidateBatchSize("counters", len(refs)); err != nil {
+		return err
+	}
+	for i := range refs {
+		if ValidateCounter(s, "", &refs[i], false) != nil { // Format the field path only if validation fails.
+			return ValidateCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false)
+		}
+	}
+	return nil
+}
+
 // ValidateIncrements validates the arguments of IncrBy.
 func (md *Metadata) ValidateIncrements(ins []Increment, requestID string) error {
 	if err := ValidateBatchSize("increments", len(ins)); err != nil {

@@ -288,7 +288,8 @@ func (f *fakeBackend) EditCounters(_ context.Context, es []graph.CounterEdit) ([
 	return out, nil
 }
 
-func (f *fakeBackend) Timeline() uint64 { return 7 }
+func (f *fakeBackend) Owners() graph.Owners { return graph.InitialOwners(2) }
+func (f *fakeBackend) Timeline() uint64     { return 7 }
 
 func (f *fakeBackend) Schema() *graph.Schema { return f.schema }
 

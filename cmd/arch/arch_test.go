@@ -65,16 +65,17 @@ var layers = []layer{
 	{"graph/internal/codec", []string{"edgelist", "graph", "graph/consistency", "kv", "kv/backup", "kv/counter", "kv/wire"}},
 	{"graph/internal/pagecache", []string{"edgelist", "graph"}},
 	{"graph/bulk", []string{"edgelist", "graph", "graph/internal/codec", "kv/extsort", "kv/wire"}},
+	{"graph/internal/rowcache", []string{"graph/internal/pagecache"}},
 	{"graph/dictionary", []string{"graph"}},
 	{"graph/query", []string{"edgelist", "graph", "kv/wire"}},
 	{"graph/internal/view", []string{
 		"edgelist", "graph", "graph/background", "graph/calltrace", "graph/internal/codec",
-		"graph/internal/pagecache", "graph/internal/wait", "kv", "kv/counter",
+		"graph/internal/pagecache", "graph/internal/rowcache", "graph/internal/wait", "kv", "kv/counter",
 	}},
 	{"graph/watch", []string{"graph", "graph/consistency", "graph/internal/codec", "graph/internal/wait", "kv", "kv/wire"}},
 	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv"}},
 	{"graph/internal/state", []string{
-		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/view", "kv",
+		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache", "graph/internal/rowcache", "graph/internal/view", "kv",
 		"kv/backup", "kv/counter", "kv/statemachine", "kv/wire",
 	}},
 	{"graph/router", []string{
@@ -91,7 +92,7 @@ var layers = []layer{
 		"graph/internal/state", "graph/internal/view", "kv", "kv/statemachine",
 	}},
 	{"graph/replica", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
+		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache", "graph/internal/rowcache",
 		"graph/internal/state", "graph/internal/view", "graph/internal/wait", "kv", "kv/shard",
 	}},
 	{"graph/archive", []string{
@@ -156,7 +157,7 @@ var layers = []layer{
 	}},
 	{"server/tiers", []string{
 		"cache", "cache/rediscache", "edgelist", "graph", "graph/dictionary", "graph/calltrace", "graph/router", "graph/store",
-		"proto/liana/v1", "proto/peer/v1", "server/internal/backend", "server/peer",
+		"graph/query", "proto/liana/v1", "proto/peer/v1", "server/internal/backend", "server/peer",
 	}},
 	{"server/cluster", []string{
 		"graph", "kv", "kv/catalog", "kv/shard", "proto/liana/v1", "proto/peer/v1", "server/auth",

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
@@ -24,13 +25,13 @@ import (
 
 // Config configures a Set.
 type Config struct {
-	Node       *shard.Node
-	Store      kv.Store
-	Meta       *graph.Metadata
-	Lists      edgelist.Options
-	CacheBytes int // size of the page cache that the replicas share
+	Node  *shard.Node
+	Store kv.Store
+	Meta  *graph.Metadata
+	Lists edgelist.Options
 	// WriteBufferBytes is the memory for writes that the replicas share. See state.Memory.
 	WriteBufferBytes int
+	CacheBytes       int // combined size of the page cache and the counter cache, which the replicas share
 	// MaxStaleness is how long a follower may serve stale reads after it last heard from its leader.
 	// See CanServeStale.
 	MaxStaleness time.Duration
@@ -50,6 +51,7 @@ type Set struct {
 	cfg         Config
 	cache       *pagecache.Cache
 	memory      *state.Memory
+	counters    *rowcache.Cache
 	activity    view.Activity
 	sender      *outbox.Sender // nil before Load
 	counterRows int
@@ -66,8 +68,11 @@ type Set struct {
 
 // NewSet returns an empty set.
 func NewSet(cfg Config) *Set {
-	s := &Set{cfg: cfg, cache: pagecache.New(cfg.CacheBytes), children: childQueue{added: make(chan struct{}, 1)}}
-	s.memory = state.NewMemory(cfg.WriteBufferBytes)
+	counterBytes := cfg.CacheBytes / 8
+	s := &Set{
+		cfg: cfg, cache: pagecache.New(cfg.CacheBytes - counterBytes), counters: rowcache.New(counterBytes),
+		memory: state.NewMemory(cfg.WriteBufferBytes), children: childQueue{added: make(chan struct{}, 1)},
+	}
 	s.all.Store(new([]*Replica))
 	return s
 }
@@ -137,7 +142,8 @@ func (s *Set) put(id uint32, r *Replica) {
 func (s *Set) openMachine(id uint32, join bool) (err error) {
 	r := &Replica{ID: id, joined: join}
 	r.Machine, err = state.Open(state.Config{
-		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, Memory: s.memory, Activity: &s.activity,
+		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, CounterCache: s.counters,
+		Memory: s.memory, Activity: &s.activity,
 		OnOwnersChanged:  s.cfg.Meta.ObserveOwners,
 		OnTimeline:       s.cfg.Meta.ObserveTimeline,
 		OnSchemaReplaced: s.cfg.Meta.ObserveSchema,

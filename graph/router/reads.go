@@ -3,7 +3,6 @@ package router
 import (
 	"cmp"
 	"context"
-	"fmt"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -179,14 +178,16 @@ func (r *Router) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 func (r *Router) GetCounters(
 	ctx context.Context, ro graph.ReadOptions, refs []graph.CounterRef,
 ) ([]graph.CounterValue, string, error) {
-	if err := graph.ValidateBatchSize("counters", len(refs)); err != nil {
-		return nil, "", err
-	}
-	s := r.meta.Schema()
-	for i := range refs {
-		if err := graph.ValidateCounter(s, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
-			return nil, "", err
+	if r.leadsAllShards() {
+		inner, step := r.startSpan(ctx, r.cfg.Self)
+		values, token, err := r.cfg.Local.GetCounters(inner, ro, refs)
+		step.End()
+		if !canRetry(err, kindLeaderRead) {
+			return values, token, err
 		}
+	}
+	if err := graph.ValidateCounterReads(r.meta.Schema(), refs); err != nil {
+		return nil, "", err
 	}
 	out := make([]graph.CounterValue, len(refs))
 	shardOf := func(i int) uint32 { return r.meta.ShardOf(refs[i].Slot()) }

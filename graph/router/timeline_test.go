@@ -73,7 +73,7 @@ func TestSessionWorksOnNodeThatMissedRestore(t *testing.T) {
 	if !s.ValidFor(old) || !s.ValidFor(consistency.NextTimeline(old)) {
 		t.Error("the session would be discarded, and with it the position of its write")
 	}
-	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(keys)}, keys); err != nil {
+	if _, _, err := r.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: s.TokenFor(nil, keys)}, keys); err != nil {
 		t.Errorf("reading the session's own write: %v", err)
 	}
 	current := graph.Token{Timeline: consistency.NextTimeline(old), Seen: []graph.SlotPosition{{Slot: 1, Pos: 1}}}

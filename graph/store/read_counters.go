@@ -2,14 +2,13 @@ package store
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/lianadb/liana/graph"
 )
 
 // GetCounters returns the value of each counter.
 func (r *Reader) GetCounters(ctx context.Context, opts graph.ReadOptions, refs []graph.CounterRef) ([]graph.CounterValue, string, error) {
-	if err := graph.ValidateBatchSize("counters", len(refs)); err != nil {
+	if err := graph.ValidateCounterReads(r.meta.Schema(), refs); err != nil {
 		return nil, "", err
 	}
 	tx, err := r.newReadTxn(opts, "")
@@ -17,12 +16,8 @@ func (r *Reader) GetCounters(ctx context.Context, opts graph.ReadOptions, refs [
 		return nil, "", err
 	}
 	defer tx.close()
-	schema := r.meta.Schema()
 	out := make([]graph.CounterValue, len(refs))
 	for i := range refs {
-		if err := graph.ValidateCounter(schema, fmt.Sprintf("counters[%d]", i), &refs[i], false); err != nil {
-			return nil, "", err
-		}
 		if out[i], err = tx.readCounter(ctx, refs[i]); err != nil {
 			return nil, "", err
 		}

@@ -415,7 +415,7 @@ func TestFloorAcrossSplit(t *testing.T) {
 	token.RaiseFloor(0, graph.NumSlots-1, lastChange(node, refs[0].Slot()))
 	session := graph.NewSession(token.Timeline) // The Redis protocol must keep floors too.
 	graphtest.Must(t, session.Join(token.Encode()))
-	for _, text := range []string{token.Encode(), session.Token(), session.TokenFor(refs[:])} {
+	for _, text := range []string{token.Encode(), session.Token(), session.TokenFor(nil, refs[:])} {
 		before := node.Store.Replicas.Status()
 		_, _, err := node.Store.GetCounters(t.Context(), graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: text}, refs[:])
 		graphtest.Must(t, err)

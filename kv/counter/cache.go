@@ -22,6 +22,8 @@ type rowCache struct {
 	dirty []*cachedRow // modified since the last batch
 	buf   []byte
 
+	onWrite func(key, row []byte)
+
 	unpublished []*cachedRow // modified since the last publishOverlay
 	overlay     *Overlay     // nil if nothing was published since the last batch
 	arena       []byte       // storage for the encoded rows in overlay
@@ -53,8 +55,8 @@ func (m *fieldMarks) mark(epoch uint64, field uint16) bool {
 	return !marked
 }
 
-func newRowCache(view kv.Reader, limit int) *rowCache {
-	return &rowCache{view: view, limit: limit, young: make(map[string]*cachedRow)}
+func newRowCache(view kv.Reader, limit int, onWrite func(key, row []byte)) *rowCache {
+	return &rowCache{view: view, limit: limit, onWrite: onWrite, young: make(map[string]*cachedRow)}
 }
 
 // load returns the counter row for key, or an empty row if the key does not exist.
@@ -105,14 +107,17 @@ func (c *rowCache) markDirty(r *cachedRow) {
 func (c *rowCache) writeBatch(b kv.Batch) error {
 	slices.SortFunc(c.dirty, func(x, y *cachedRow) int { return cmp.Compare(x.key, y.key) })
 	for _, r := range c.dirty {
+		key := []byte(r.key)
 		if r.present == 0 {
-			if err := b.Delete([]byte(r.key)); err != nil {
+			c.onWrite(key, nil)
+			if err := b.Delete(key); err != nil {
 				return err
 			}
 			continue
 		}
 		c.buf = r.appendTo(c.buf[:0])
-		if err := b.Set([]byte(r.key), c.buf); err != nil {
+		c.onWrite(key, c.buf)
+		if err := b.Set(key, c.buf); err != nil {
 			return err
 		}
 	}

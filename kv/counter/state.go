@@ -31,6 +31,9 @@ type Config struct {
 	// CacheRows limits the decoded rows that are cached between batches. It affects only
 	// performance. Default 32,768; a single-field row takes about 150 bytes.
 	CacheRows int
+	// OnWrite, if non-nil, is called for each counter row that WriteBatch adds to a batch. A deleted
+	// row is empty. OnWrite must not retain its arguments.
+	OnWrite func(key, row []byte)
 }
 
 func (c Config) withDefaults() Config {
@@ -39,6 +42,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.SweepGrace == 0 {
 		c.SweepGrace = 5 * time.Second
+	}
+	if c.OnWrite == nil {
+		c.OnWrite = func(_, _ []byte) {}
 	}
 	if c.CacheRows == 0 {
 		c.CacheRows = 1 << 15
@@ -83,7 +89,7 @@ func Open(cfg Config, view kv.Reader) (*State, error) {
 	}
 	return &State{
 		keys: keys, window: window, grace: max(0, cfg.SweepGrace.Microseconds()),
-		rows:   newRowCache(view, max(1, cfg.CacheRows/2)),
+		rows:   newRowCache(view, max(1, cfg.CacheRows/2), cfg.OnWrite),
 		expiry: expiry, dedupe: table,
 	}, nil
 }

@@ -150,7 +150,7 @@ func (r *Reader) GetCounters(ctx context.Context, ro graph.ReadOptions, refs []g
 // or does not belong to a vertex.
 func (r *Reader) buildMetricQueries(refs []graph.CounterRef) []cache.Query {
 	s := r.graph.Meta().Schema()
-	if len(refs) == 0 || len(refs) > graph.MaxBatch {
+	if len(refs) == 0 || len(refs) > graph.MaxBatch || refs[0].Key != "" {
 		return nil
 	}
 	qs := make([]cache.Query, len(refs))

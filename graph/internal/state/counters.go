@@ -5,6 +5,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/wire"
@@ -18,6 +19,7 @@ const maxExpiredRows = 256
 type counterSet struct {
 	store     kv.Store
 	cacheRows int
+	views     *view.Publisher
 	meta      *metadata
 	log       *changeLog
 
@@ -30,7 +32,7 @@ type counterSet struct {
 // open opens the counters of the shard's slots. There must be no unwritten changes.
 func (cs *counterSet) open() (err error) {
 	cfg := codec.CounterConfig(cs.meta.own)
-	cfg.CacheRows = cs.cacheRows
+	cfg.CacheRows, cfg.OnWrite = cs.cacheRows, cs.views.CounterRowWritten
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}

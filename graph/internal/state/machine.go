@@ -8,6 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
@@ -23,6 +24,8 @@ type Config struct {
 	CounterRows int
 	// Memory, if non-nil, replaces the default memory limits.
 	Memory *Memory
+	// CounterCache, if non-nil, caches stored counter rows for readers. All replicas on a node share it.
+	CounterCache *rowcache.Cache
 	// Activity, if non-nil, collects read and write statistics. All replicas on a node share it.
 	Activity *view.Activity
 
@@ -97,6 +100,9 @@ type batchState struct {
 // Open loads a shard's state and makes it visible to readers. A shard with no stored state stays
 // uninitialized until it applies CmdInit.
 func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
+	if cfg.CounterCache == nil {
+		cfg.CounterCache = rowcache.New(0)
+	}
 	if cfg.Activity == nil {
 		cfg.Activity = new(view.Activity)
 	}
@@ -104,7 +110,7 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 		cfg.Memory = NewMemory(0)
 	}
 	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}}
-	m.views = view.NewPublisher(cfg.ID, cache, cfg.Activity, cfg.OnCorrupt)
+	m.views = view.NewPublisher(cfg.ID, cache, cfg.CounterCache, cfg.Activity, cfg.OnCorrupt)
 	if err := m.load(counter.Clock{}); err != nil {
 		return nil, fmt.Errorf("shard %d: %w", cfg.ID, codec.MarkCorruption(err))
 	}
@@ -122,7 +128,7 @@ func (m *Machine) load(clock counter.Clock) error {
 	m.lists = newListSet(rows, &m.cfg, m.cache, m.views)
 	m.marks = newMarkSet()
 	m.ids = &dictionary{store: m.cfg.Store, meta: m.meta, lists: m.lists}
-	m.counters = &counterSet{store: m.cfg.Store, cacheRows: m.cfg.CounterRows, meta: m.meta, log: m.log}
+	m.counters = &counterSet{store: m.cfg.Store, cacheRows: m.cfg.CounterRows, views: m.views, meta: m.meta, log: m.log}
 	m.derived = &derivedCounters{
 		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
 		deltas: map[graph.CounterRef]int64{},

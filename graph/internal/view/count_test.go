@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -26,7 +27,7 @@ type countFixture struct {
 
 func newCountFixture(t *testing.T, cacheBytes int) *countFixture {
 	f := &countFixture{t: t, store: kv.NewMem(graph.Merger()), cache: pagecache.New(cacheBytes), model: map[graph.ListKey]uint64{}}
-	f.views = NewPublisher(0, f.cache, new(Activity), nil)
+	f.views = NewPublisher(0, f.cache, rowcache.New(0), new(Activity), nil)
 	t.Cleanup(f.views.Close)
 	for x := (graph.Vertex{Type: 1}); len(f.lists) < 600; x.ID++ {
 		if graph.SlotOf(x) == 7 {

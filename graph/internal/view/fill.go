@@ -1,13 +1,9 @@
 package view
 
 import (
-	"errors"
-
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // Fill reads the data for one cache entry into *fill. If req asks for a membership bitmap and the
@@ -43,13 +39,8 @@ func (v *View) metrics(x graph.Vertex) ([]graph.CounterValue, error) {
 		return nil, nil
 	}
 	ref := graph.CounterRef{Vertex: x, Metric: defs[0].ID}
-	var row counter.Row
-	b, err := v.counterRow(codec.CounterRowRef(&ref).Row)
-	if err == nil {
-		row, err = counter.ParseRow(b)
-		err = v.publisher.counterError(err, &ref)
-	}
-	if err != nil && !errors.Is(err, kv.ErrNotFound) {
+	row, err := v.counterRow(nil, &ref, codec.CounterRowRef(&ref).Row)
+	if err != nil {
 		return nil, err
 	}
 	out := make([]graph.CounterValue, len(defs))

@@ -8,6 +8,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/pagecache"
+	"github.com/lianadb/liana/graph/internal/rowcache"
 	"github.com/lianadb/liana/graph/internal/wait"
 	"github.com/lianadb/liana/kv"
 )
@@ -25,6 +26,7 @@ type Publisher struct {
 
 	shard     uint32
 	cache     *pagecache.Cache
+	counters  *rowcache.Cache
 	activity  *Activity
 	onCorrupt func(error) (stopped bool)
 
@@ -53,8 +55,8 @@ type paddedCounter struct {
 
 // NewPublisher returns a Publisher that has not published a View yet. onCorrupt, if non-nil, is called with
 // the first error passed to Fail, and returns true if it stopped the replica. onCorrupt must not block.
-func NewPublisher(shard uint32, cache *pagecache.Cache, activity *Activity, onCorrupt func(error) bool) *Publisher {
-	p := &Publisher{shard: shard, cache: cache, activity: activity, onCorrupt: onCorrupt}
+func NewPublisher(shard uint32, cache *pagecache.Cache, counters *rowcache.Cache, activity *Activity, onCorrupt func(error) bool) *Publisher {
+	p := &Publisher{shard: shard, cache: cache, counters: counters, activity: activity, onCorrupt: onCorrupt}
 	p.blockedFrom.Store(NoSlot)
 	p.Invalidate()
 	return p
@@ -143,7 +145,7 @@ func (p *Publisher) Generation() uint64 { return p.generation.Load() }
 func (p *Publisher) BeginWrite() { p.generation.Add(1) }
 
 // Invalidate is called when the replica's state is being replaced. It invalidates the shard's
-// cached pages and makes existing views fail Validate.
+// cached pages and counter rows, and makes existing views fail Validate.
 func (p *Publisher) Invalidate() { p.generation.Store(p.cache.NewEpoch()) }
 
 // Pages returns a source that reads the latest pages of a list from r through the page cache.

@@ -153,38 +153,6 @@ func (v *View) ListError(err error, l graph.ListKey) error {
 	return v.publisher.listError(err, l)
 }
 
-// Counter reads a counter as of v.Now.
-func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
-	out := graph.CounterValue{Counter: *c}
-	ref := codec.CounterRowRef(c)
-	b, err := v.counterRow(ref.Row)
-	if errors.Is(err, kv.ErrNotFound) {
-		return out, nil
-	}
-	if err != nil {
-		return out, fmt.Errorf("shard %d: %v: %w", v.Shard, ref, err)
-	}
-	row, err := counter.ParseRow(b)
-	if err != nil {
-		return out, v.publisher.counterError(err, c)
-	}
-	got := row.Get(ref.Field, v.Now)
-	out.Value, out.Exists, out.ExpireAt = got.Value, got.Exists, got.ExpireAt
-	return out, nil
-}
-
-// counterRow returns an encoded counter row, or kv.ErrNotFound.
-func (v *View) counterRow(key []byte) ([]byte, error) {
-	row, known := v.Overlay.Get(key, v.OverlayVersion)
-	switch {
-	case !known:
-		return v.Snapshot.Get(nil, key)
-	case row == nil:
-		return nil, kv.ErrNotFound
-	}
-	return row, nil
-}
-
 // StringID returns the string ID of a vertex, or "" if it has none.
 func (v *View) StringID(x graph.Vertex) (string, error) {
 	if text := v.Unwritten.stringID(x); text != "" {

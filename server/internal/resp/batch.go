@@ -14,6 +14,8 @@ type Backend interface {
 	// Timeline returns an ID that changes whenever a backup is restored. A consistency token is valid
 	// only for the timeline in which it was issued.
 	Timeline() uint64
+	// Owners returns the assignment of slots to shards, which may be out of date.
+	Owners() graph.Owners
 	// EditCounters applies the edits of each shard atomically and in order. An error means that
 	// nothing was changed.
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
@@ -120,7 +122,7 @@ func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dicti
 	b.results = b.results[:n]
 	if len(b.stringEdits) > 0 {
 		var err error
-		if ctx, err = b.resolveStringIDs(ctx, dict(), s); err != nil {
+		if ctx, err = b.resolveStringIDs(ctx, dict(), s, backend.Owners()); err != nil {
 			for i := range b.results {
 				b.results[i] = graph.EditResult{Err: err}
 			}
@@ -178,7 +180,7 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 	for i := from; i < to; i++ {
 		b.refs = append(b.refs, b.edits[i].Counter)
 	}
-	values, token, err := backend.GetCounters(ctx, graph.ReadOptions{Token: s.TokenFor(b.refs)}, b.refs)
+	values, token, err := backend.GetCounters(ctx, graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.refs)}, b.refs)
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}

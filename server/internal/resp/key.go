@@ -33,12 +33,13 @@ type key struct {
 // parseKey parses a key. "note:7" names vertex 7 if the schema has the type note; "note:07" does
 // not.
 func (p *planner) parseKey(b []byte) (key, string) {
-	if len(b) == 0 || len(b) > graph.MaxCounterKey {
-		return key{}, errKey
+	ref, errText := p.stringKey(b)
+	if errText != "" {
+		return key{}, errText
 	}
 	v, stringID, ok := p.parseVertex(b)
 	p.batch.stringID = stringID
-	return key{ref: graph.CounterRef{Key: string(b)}, vertex: v, isVertex: ok}, ""
+	return key{ref: ref, vertex: v, isVertex: ok}, ""
 }
 
 // parseVertex parses type:id. A string ID, which may contain colons, is returned in stringID. v
@@ -63,8 +64,10 @@ func (p *planner) parseVertex(b []byte) (v graph.Vertex, stringID string, ok boo
 
 // stringKey returns the counter for the key of a Redis string command, such as GET or INCR.
 func (p *planner) stringKey(b []byte) (graph.CounterRef, string) {
-	k, errText := p.parseKey(b)
-	return k.ref, errText
+	if len(b) == 0 || len(b) > graph.MaxCounterKey {
+		return graph.CounterRef{}, errKey
+	}
+	return graph.CounterRef{Key: string(b)}, ""
 }
 
 // readKey adds a read of the counter named k to the batch. If k names a vertex, it also adds a read

@@ -58,6 +58,7 @@ func (s *fakeBackend) withLock(set func()) {
 }
 
 func (s *fakeBackend) Schema() *graph.Schema { return s.schema.Load() }
+func (s *fakeBackend) Owners() graph.Owners  { return graph.InitialOwners(2) }
 func (s *fakeBackend) Timeline() uint64      { return 7 }
 
 func refOf(c graph.CounterRef) counter.Ref {

@@ -17,7 +17,9 @@ type stringEdit struct {
 
 // resolveStringIDs looks up the integer ID of each string vertex ID and stores it in b.edits. It
 // returns the context with which the edits must be executed.
-func (b *batch) resolveStringIDs(ctx context.Context, dict *dictionary.Dictionary, s *graph.Session) (context.Context, error) {
+func (b *batch) resolveStringIDs(
+	ctx context.Context, dict *dictionary.Dictionary, s *graph.Session, owners graph.Owners,
+) (context.Context, error) {
 	var opts graph.ReadOptions
 	ids := dict.NewBatch()
 	b.refs = b.refs[:0]
@@ -29,7 +31,7 @@ func (b *batch) resolveStringIDs(ctx context.Context, dict *dictionary.Dictionar
 			opts.Level = graph.Linearizable
 		}
 	}
-	opts.Token = s.TokenFor(b.refs)
+	opts.Token = s.TokenFor(owners, b.refs)
 	if _, err := ids.Resolve(ctx, opts); err != nil {
 		return ctx, err
 	}

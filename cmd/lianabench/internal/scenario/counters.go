@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,7 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
-// countersScenario measures INCRBY over the Redis protocol.
+// countersScenario measures counters over the Redis protocol.
 type countersScenario struct {
 	h       *harness.Harness
 	rounds  int
@@ -26,16 +27,18 @@ type countersScenario struct {
 
 func newCountersCommand() *cobra.Command {
 	var c harness.Config
+	var commands []string
 	run := countersScenario{}
 	load := measure.Load{Warmup: 500 * time.Millisecond}
 	cmd := &cobra.Command{
 		Use:   "counters",
-		Short: "Compare durable INCRBY on Liana and Redis",
-		Long: `Compare INCRBY on Liana and on Redis with appendfsync always, with and without
-pipelining. Liana is also measured with all clients on one key. The run takes
-about 90 seconds.`,
+		Short: "Compare GET, HGET and durable INCRBY on Liana and Redis",
+		Long: `Compare counters on Liana and on Redis with appendfsync always. GET reads plain
+counters and HGET reads a metric of notes; both are pipelined, and all keys exist.
+INCRBY runs with and without pipelining, and on Liana also with all clients on
+one key. The run takes about two minutes.`,
 		Example: `  lianabench counters
-  lianabench counters --rounds 5 --seconds 5s -o json`,
+  lianabench counters --commands get --rounds 5 --seconds 5s -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := c.Validate(); err != nil {
@@ -44,15 +47,20 @@ about 90 seconds.`,
 			if c.Liana.Addr != "" {
 				return errors.New("--liana-addr: this command needs the RESP port, so it starts its own server; remove the flag")
 			}
+			steps, err := run.steps(commands)
+			if err != nil {
+				return err
+			}
 			return harness.Run(&c, "Liana benchmark: counters over the Redis protocol", cmd.OutOrStdout(),
 				func(h *harness.Harness) error {
 					run.h, run.load = h, load
-					return h.RunSteps(cmd.Context(), []harness.Step{{Name: "INCRBY", Run: run.measure}})
+					return h.RunSteps(cmd.Context(), steps)
 				})
 		},
 	}
 	c.AddFlags(cmd, nil)
 	f := cmd.Flags()
+	f.StringSliceVar(&commands, "commands", []string{"get", "hget", "incrby"}, "Redis commands to measure")
 	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
 	f.DurationVar(&load.Duration, "seconds", 3*time.Second, "duration of each round")
 	f.IntVar(&run.clients, "clients", 50, "number of connections")
@@ -61,40 +69,108 @@ about 90 seconds.`,
 	return cmd
 }
 
-// incrementer is a measure.Worker that increments random counters.
-type incrementer struct {
+// steps returns the step that measures each command.
+func (r *countersScenario) steps(commands []string) (steps []harness.Step, err error) {
+	for _, name := range commands {
+		run := r.measureIncrements
+		switch strings.ToLower(name) {
+		case "get":
+			run = r.readStep(incrBy(), &target.CounterCommand{Name: "GET", KeyPrefix: "counter:"})
+		case "hget":
+			run = r.readStep(&target.CounterCommand{Name: "HINCRBY", KeyPrefix: "note:", Args: []string{"views", "1"}},
+				&target.CounterCommand{Name: "HGET", KeyPrefix: "note:", Args: []string{"views"}})
+		case "incrby":
+		default:
+			return nil, fmt.Errorf("--commands: unknown command %q (allowed: get, hget, incrby)", name)
+		}
+		steps = append(steps, harness.Step{Name: strings.ToUpper(name), Run: run})
+	}
+	return steps, nil
+}
+
+func incrBy() *target.CounterCommand {
+	return &target.CounterCommand{Name: "INCRBY", KeyPrefix: "counter:", Args: []string{"1"}}
+}
+
+// counterWorker is a measure.Worker that sends a command for random counters.
+type counterWorker struct {
 	client *target.RESPClient
+	cmd    *target.CounterCommand
 	rng    *rand.Rand
 	keys   uint64
 	next   []uint64
 }
 
-func (w *incrementer) Prepare() {
+func (w *counterWorker) Prepare() {
 	for i := range w.next {
 		w.next[i] = w.rng.Uint64N(w.keys)
 	}
 }
 
-func (w *incrementer) Run(ctx context.Context) (measure.Outcome, error) {
-	return measure.Outcome{Units: len(w.next)}, w.client.IncrBy(ctx, w.next)
+func (w *counterWorker) Run(ctx context.Context) (measure.Outcome, error) {
+	return measure.Outcome{Units: len(w.next)}, w.client.Run(ctx, w.cmd, w.next)
 }
 
-// newIncrementers opens a connection for each client.
-func newIncrementers(ctx context.Context, s *harness.System, clients, depth int, keys, seed uint64) (*harness.Pool, error) {
+// newPool opens a connection for each client.
+func (r *countersScenario) newPool(
+	ctx context.Context, s *harness.System, cmd *target.CounterCommand, depth int, keys uint64,
+) (*harness.Pool, error) {
 	c := &harness.Pool{}
-	for i := range clients {
+	for i := range r.clients {
 		p, err := target.NewRESPClient(ctx, s.Server)
 		if err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 		c.RESPClients = append(c.RESPClients, p)
-		c.Workers = append(c.Workers, &incrementer{client: p, keys: keys, next: make([]uint64, depth),
-			rng: rand.New(rand.NewPCG(seed, uint64(i)))})
+		c.Workers = append(c.Workers, &counterWorker{client: p, cmd: cmd, keys: keys, next: make([]uint64, depth),
+			rng: rand.New(rand.NewPCG(r.h.Config.Seed, uint64(i)))})
 	}
 	return c, nil
 }
 
-func (r *countersScenario) measure(ctx context.Context) error {
+// readStep returns a step that creates all counters with write and then measures read.
+func (r *countersScenario) readStep(write, read *target.CounterCommand) func(context.Context) error {
+	return func(ctx context.Context) error {
+		c := &harness.Comparison{Name: fmt.Sprintf("%s, pipelined by %d", read.Name, r.depth), Unit: "reads", Rounds: r.rounds,
+			Load: r.load, Description: fmt.Sprintf("%d connections, closed loop, %d keys", r.clients, r.keys)}
+		for _, name := range []string{"liana", "redis-fsync"} {
+			s, err := r.h.Start(ctx, name, false)
+			if err != nil {
+				return err
+			}
+			if err := r.preload(ctx, s, write); err != nil {
+				return err
+			}
+			pool, err := r.newPool(ctx, s, read, r.depth, r.keys)
+			if err != nil {
+				return err
+			}
+			c.Entries = append(c.Entries, &harness.Entry{Label: name, System: s, Pool: pool})
+		}
+		return r.h.Compare(ctx, c)
+	}
+}
+
+// preload sends write once for each counter.
+func (r *countersScenario) preload(ctx context.Context, s *harness.System, write *target.CounterCommand) error {
+	client, err := target.NewRESPClient(ctx, s.Server)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	keys := make([]uint64, 0, 1000)
+	for key := range r.keys {
+		if keys = append(keys, key); len(keys) == cap(keys) || key == r.keys-1 {
+			if err := client.Run(ctx, write, keys); err != nil {
+				return fmt.Errorf("preload %s: %w", s.Name(), err)
+			}
+			keys = keys[:0]
+		}
+	}
+	return nil
+}
+
+func (r *countersScenario) measureIncrements(ctx context.Context) error {
 	liana, err := r.h.Start(ctx, "liana", false)
 	if err != nil {
 		return err
@@ -118,7 +194,7 @@ func (r *countersScenario) compare(ctx context.Context, name string, depth int, 
 		system *harness.System
 		keys   uint64
 	}{{"liana", liana, r.keys}, {"liana, one key", liana, 1}, {"redis-fsync", redis, r.keys}} {
-		pool, err := newIncrementers(ctx, e.system, r.clients, depth, e.keys, r.h.Config.Seed)
+		pool, err := r.newPool(ctx, e.system, incrBy(), depth, e.keys)
 		if err != nil {
 			return err
 		}

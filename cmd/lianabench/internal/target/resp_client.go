@@ -36,22 +36,31 @@ func NewRESPClient(ctx context.Context, s Server) (*RESPClient, error) {
 	return &RESPClient{conn}, nil
 }
 
-// IncrBy increments each key by 1 in a single pipeline.
-func (p *RESPClient) IncrBy(ctx context.Context, keys []uint64) error {
+// CounterCommand is a Redis command that returns the value of one numbered counter.
+type CounterCommand struct {
+	Name      string
+	KeyPrefix string   // precedes the counter's number in the key
+	Args      []string // follow the key
+}
+
+// Run sends the command for each key in a single pipeline. Every counter must be at least 1.
+func (p *RESPClient) Run(ctx context.Context, cmd *CounterCommand, keys []uint64) error {
 	for _, k := range keys {
-		p.conn.startCommand(3)
-		p.conn.appendString("INCRBY")
-		p.conn.appendKey("counter:", k)
-		p.conn.appendString("1")
+		p.conn.startCommand(2 + len(cmd.Args))
+		p.conn.appendString(cmd.Name)
+		p.conn.appendKey(cmd.KeyPrefix, k)
+		for _, arg := range cmd.Args {
+			p.conn.appendString(arg)
+		}
 	}
 	if err := p.conn.send(ctx); err != nil {
 		return err
 	}
 	for range keys {
 		if v, err := p.conn.readInt(); err != nil {
-			return fmt.Errorf("read INCRBY reply: %w", err)
+			return fmt.Errorf("read %s reply: %w", cmd.Name, err)
 		} else if v < 1 {
-			return fmt.Errorf("INCRBY returned %d, want at least 1", v)
+			return fmt.Errorf("%s returned %d, want at least 1", cmd.Name, v)
 		}
 	}
 	return nil
