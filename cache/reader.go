@@ -50,6 +50,23 @@ func (r *Reader) ReadCached(ctx context.Context, opt Options, qs []Query, result
 	return b.token, true
 }
 
+// MayContain executes HasEdge queries on the cache alone. It sets results[i].Found to false if the
+// list of qs[i] certainly lacks the peer, and to true otherwise. The result describes the list and
+// not the edge, so MayContain also uses lists of incoming edges, which are updated asynchronously.
+func (r *Reader) MayContain(ctx context.Context, opt Options, qs []Query, results []Result) graph.Token {
+	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch), allowInverse: true}
+	defer b.release()
+	b.readAllFromCache(ctx)
+	var remaining uint64
+	for i := range b.states {
+		if results[i].Found = results[i].Found || !b.states[i].done; results[i].Found {
+			remaining++
+		}
+	}
+	r.stats.StorageReads.Add(remaining)
+	return b.token
+}
+
 // readAllFromCache initializes the batch and executes the queries that the cache can serve.
 func (b *batch) readAllFromCache(ctx context.Context) {
 	opt, qs := b.opt, b.qs
@@ -72,6 +89,8 @@ type batch struct {
 	results []Result
 	token   graph.Token
 	*scratch
+
+	allowInverse bool // HasEdge queries may use lists of incoming edges
 }
 
 // scratch holds buffers that are reused between reads. Tiers must not retain them.
@@ -91,9 +110,10 @@ func (b *batch) release() {
 type queryState struct {
 	min        Position // oldest position at which a cache entry may serve the query
 	floor      uint64   // the token's floor for the query's slot
-	hash       uint64   // hash of the chunk key, for HasEdge with dense IDs
+	hash       uint64   // hash of the chunk key, for HasEdge
 	request    int      // index into reqs, or -1
 	chunkFirst bool     // look up the list's Chunk before its Window
+	tryOther   bool     // the entry that was not looked up first may serve the query
 	bypass     bool     // only storage may serve the query
 	done       bool
 }
@@ -128,11 +148,8 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 	case HasEdge:
 		// Only the source vertex's outgoing list is authoritative for whether an edge exists. Incoming
 		// lists are updated asynchronously, so even a freshly cached one can be missing the edge.
-		switch {
-		case q.List.Dir == graph.In || !first && !q.Dense:
+		if q.List.Dir == graph.In && !b.allowInverse || !first && !b.states[i].tryOther {
 			return Key{}, false
-		case !q.Dense:
-			return WindowKey(q.Slot, q.List), true
 		}
 		chunk := ChunkKey(q.Slot, q.List, q.Peer)
 		if first {
@@ -200,7 +217,8 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 
 func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64) {
 	q := &b.qs[i]
-	if q.Kind == HasEdge && q.Dense {
+	if q.Kind == HasEdge {
+		b.states[i].tryOther = req.Key.Kind == KindChunk || e.Window != nil && e.Window.isDense()
 		b.r.hints.observe(req.Key.Kind, e, b.states[i].hash)
 	}
 	switch {

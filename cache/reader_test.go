@@ -75,6 +75,7 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 type listStorage struct {
 	edges    int
 	chunks   bool
+	idShift  int // spreads the peer IDs
 	requests map[Kind]int
 }
 
@@ -86,7 +87,7 @@ func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error
 		case reqs[i].Key.Kind == KindWindow:
 			w := &Window{Total: uint64(l.edges)}
 			for p := range min(l.edges, WindowEdges) {
-				w.Edges = append(w.Edges, Edge{Time: 1, Peer: uint64(2 * p)})
+				w.Edges = append(w.Edges, Edge{Time: 1, Peer: uint64(2*p) << l.idShift})
 			}
 			w.Floor = w.Edges[0]
 			got[i].Window = w
@@ -121,7 +122,7 @@ func TestReadFallsBackWhenLoadFails(t *testing.T) {
 	l := leaderlessStorage{&listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
 	poller.record(0, time.Now(), Position{1, 1}, 0)
-	_, err := NewReader(l, l, poller).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5, Dense: true}}, make([]Result, 1))
+	_, err := NewReader(l, l, poller).Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5}}, make([]Result, 1))
 	if err != nil || l.requests[0] != 1 {
 		t.Errorf("got %d storage reads, error %v; want 1, nil", l.requests[0], err)
 	}
@@ -174,7 +175,7 @@ func TestLongListsPreferChunks(t *testing.T) {
 			r := NewReader(l, l, poller)
 			poller.record(0, time.Now(), Position{1, 1}, 0)
 			for range 1000 {
-				q := Query{Kind: HasEdge, Peer: 5, Dense: true}
+				q := Query{Kind: HasEdge, Peer: 5}
 				if _, err := r.Read(t.Context(), Options{}, []Query{q}, make([]Result, 1)); err != nil {
 					t.Fatal(err)
 				}
@@ -185,6 +186,37 @@ func TestLongListsPreferChunks(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestChunksAreRequestedByDensity(t *testing.T) {
+	for idShift, want := range map[int]int{0: 10, 5: 10, 8: 0, 50: 0} {
+		l := &listStorage{edges: WindowEdges + 1, chunks: true, idShift: idShift, requests: map[Kind]int{}}
+		poller := NewPoller(time.Hour)
+		poller.record(0, time.Now(), Position{1, 1}, 0)
+		r := NewReader(l, l, poller)
+		for range 10 {
+			if _, err := r.Read(t.Context(), Options{}, []Query{{Kind: HasEdge, Peer: 5}}, make([]Result, 1)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := l.requests[KindChunk]; got != want {
+			t.Errorf("IDs that are %d apart: got %d chunk requests, want %d", 2<<idShift, got, want)
+		}
+	}
+}
+
+func TestHotSetAgesWithReadsNotTime(t *testing.T) {
+	top, now := NewTopK(16, 1), time.Now()
+	top.now = func() time.Time { return now }
+	for _, step := range []struct{ id, reads, hottest uint64 }{{1, 10_000, 1}, {2, 10, 1}, {2, 3000, 2}} {
+		for range step.reads {
+			top.touchKey(RowKey(1, graph.Vertex{Type: 1, ID: step.id}))
+		}
+		now = now.Add(time.Hour)
+		if recent, set := top.Top(1), top.HotSet(1); len(recent) != 0 || len(set) != 1 || set[0].Key.Vertex.ID != step.hottest {
+			t.Errorf("an hour after %+v: recent keys = %v, hot set = %v", step, recent, set)
+		}
 	}
 }
 

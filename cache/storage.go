@@ -86,7 +86,6 @@ type Query struct {
 	Slot   graph.Slot
 	List   graph.ListKey
 	Peer   uint64
-	Dense  bool // peer IDs are densely allocated, so HasEdge may use a Chunk bitmap
 	Page   PageQuery
 	Metric graph.Metric
 }

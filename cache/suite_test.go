@@ -22,13 +22,13 @@ func TestConformance(t *testing.T) {
 	for name, build := range map[string]func(*testing.T, *cachetest.Model) cachetest.Stack{
 		"Storage": func(t *testing.T, m *cachetest.Model) cachetest.Stack { return cachetest.Stack{Source: m} },
 		"SingleFlight": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
-			return cachetest.Stack{Source: cache.NewSingleFlight(m), Dense: true}
+			return cachetest.Stack{Source: cache.NewSingleFlight(m)}
 		},
 		"Memory": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
 			return cachetest.Stack{Source: newMemoryTier(t, m)}
 		},
 		"MemoryOverSingleFlight": func(t *testing.T, m *cachetest.Model) cachetest.Stack {
-			return cachetest.Stack{Source: newMemoryTier(t, cache.NewSingleFlight(m)), Dense: true}
+			return cachetest.Stack{Source: newMemoryTier(t, cache.NewSingleFlight(m))}
 		},
 	} {
 		t.Run(name, func(t *testing.T) { cachetest.Run(t, build) })
@@ -44,7 +44,7 @@ func TestHasEdgeIgnoresCachedInverseList(t *testing.T) {
 		l := cachetest.Like(1)
 		l.Dir = dir
 		in := dir == graph.In
-		q := cache.Query{Kind: cache.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7, Dense: true}
+		q := cache.Query{Kind: cache.HasEdge, List: l, Slot: m.SlotOf(l.Vertex), Peer: 7}
 		read := func() (reads int) {
 			if _, err := r.Read(t.Context(), cache.Options{}, []cache.Query{q}, make([]cache.Result, 1)); err != nil {
 				t.Fatal(err)

@@ -11,16 +11,24 @@ import (
 
 // TopK finds the most frequently read keys in bounded memory. It runs the Space-Saving algorithm
 // (Metwally et al., 2005) within each hash bucket: a new key replaces the key with the smallest
-// count and inherits that count as its overestimate. Counts halve every second.
+// count and inherits that count as its overestimate.
+//
+// TopK keeps two sets of counts. The recent counts halve every second and show the current load. The
+// counts of the hot set halve after a fixed number of reads, so they outlast idle periods and outages.
 type TopK struct {
 	threshold uint64
 	weight    uint64 // sampling interval; each sampled read counts as this many reads
 	now       func() time.Time
 
 	mu        sync.Mutex
-	buckets   []topBucket
+	recent    topTable
 	lastDecay time.Time
+	hotSet    topTable
+	samples   int // reads recorded since the counts of hotSet were halved
 }
+
+// topTable counts reads by key. Its length is a power of two.
+type topTable []topBucket
 
 // topBucket uses parallel arrays so that hashes and counts share a cache line.
 type topBucket struct {
@@ -33,13 +41,21 @@ type topBucket struct {
 const (
 	topWays     = 4
 	topHalfLife = time.Second
+	// hotSetScale is how many times larger the hot set is than the table of recent counts. The extra room
+	// keeps keys that are read only once from evicting those that are worth warming.
+	hotSetScale = 4
+	// hotSetHalfLife is the number of recorded reads per bucket after which the hot set's counts halve.
+	hotSetHalfLife = 64
 )
 
 // NewTopK returns a TopK that tracks about size keys. A key is hot once its read count, minus the possible
 // overestimate, reaches threshold. If threshold is high, only a sample of the reads is recorded.
 func NewTopK(size int, threshold uint64) *TopK {
 	buckets := 1 << bits.Len(uint(max(size-1, 1)/topWays))
-	return &TopK{threshold: threshold, weight: max(1, threshold/minHotSamples), now: time.Now, buckets: make([]topBucket, buckets)}
+	return &TopK{
+		threshold: threshold, weight: max(1, threshold/minHotSamples), now: time.Now,
+		recent: make(topTable, buckets), hotSet: make(topTable, hotSetScale*buckets),
+	}
 }
 
 // minHotSamples is the minimum number of sampled reads that a key needs before it is considered hot.
@@ -58,19 +74,25 @@ func (t *TopK) touch(reqs []Request) {
 	defer t.mu.Unlock()
 	t.decay()
 	for i := first; i < uint64(len(reqs)); i += t.weight {
-		t.count(&reqs[i].Key)
+		t.recent.add(&reqs[i].Key, t.weight)
+		t.hotSet.add(&reqs[i].Key, t.weight)
+		t.samples++
+	}
+	if t.samples >= hotSetHalfLife*len(t.hotSet) {
+		t.samples = 0
+		t.hotSet.halve(1)
 	}
 }
 
-func (t *TopK) bucket(hash uint64) *topBucket { return &t.buckets[hash&uint64(len(t.buckets)-1)] }
+func (t topTable) bucket(hash uint64) *topBucket { return &t[hash&uint64(len(t)-1)] }
 
-func (t *TopK) count(k *Key) {
+func (t topTable) add(k *Key, reads uint64) {
 	hash := k.hash()
 	s := t.bucket(hash)
 	smallest := 0
 	for i := range s.hashes {
 		if s.hashes[i] == hash {
-			s.counts[i] += t.weight
+			s.counts[i] += reads
 			return
 		}
 		if s.counts[i] < s.counts[smallest] {
@@ -78,7 +100,7 @@ func (t *TopK) count(k *Key) {
 		}
 	}
 	s.hashes[smallest], s.keys[smallest], s.overestimates[smallest] = hash, *k, s.counts[smallest]
-	s.counts[smallest] += t.weight
+	s.counts[smallest] += reads
 }
 
 // decay halves the counts once for every elapsed half-life.
@@ -92,11 +114,15 @@ func (t *TopK) decay() {
 		return
 	}
 	t.lastDecay = now
-	for i := range t.buckets {
-		s := &t.buckets[i]
+	t.recent.halve(uint64(n))
+}
+
+func (t topTable) halve(times uint64) {
+	for i := range t {
+		s := &t[i]
 		for j := range s.counts {
-			s.counts[j] >>= min(n, 63)
-			s.overestimates[j] >>= min(n, 63)
+			s.counts[j] >>= times
+			s.overestimates[j] >>= times
 		}
 	}
 }
@@ -109,7 +135,7 @@ func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
 	t.decay()
 	for j, i := range indexes {
 		hash := reqs[i].Key.hash()
-		s := t.bucket(hash)
+		s := t.recent.bucket(hash)
 		for p := range s.hashes {
 			if s.hashes[p] == hash {
 				hot[j] = s.counts[p]-s.overestimates[p] >= t.threshold
@@ -119,26 +145,43 @@ func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
 	return hot
 }
 
-// HotKey is a frequently read key. Count is a lower bound on its read count, which halves every second.
+// HotKey is a frequently read key. Count is a lower bound on its decaying read count; see TopK.
 type HotKey struct {
 	Key   Key
 	Count uint64
 }
 
-// Top returns the n most frequently read keys in descending order.
-func (t *TopK) Top(n int) []HotKey {
+// Top returns the n most frequently read keys of the last few seconds in descending order.
+func (t *TopK) Top(n int) []HotKey { return hottest(t.collect(t.recent), n) }
+
+// HotSet is like Top, but covers the latest reads no matter how long ago they were.
+func (t *TopK) HotSet(n int) []HotKey { return hottest(t.collect(t.hotSet), n) }
+
+// AddToHotSet restores a key that HotSet returned before a restart.
+func (t *TopK) AddToHotSet(k HotKey) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hotSet.add(&k.Key, k.Count)
+}
+
+// collect returns the keys in table that have a positive count.
+func (t *TopK) collect(table topTable) []HotKey {
+	keys := make([]HotKey, 0, topWays*len(table))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.decay()
-	var top []HotKey
-	for i := range t.buckets {
-		s := &t.buckets[i]
+	for i := range table {
+		s := &table[i]
 		for j := range s.keys {
-			if s.keys[j] != (Key{}) {
-				top = append(top, HotKey{s.keys[j], s.counts[j] - s.overestimates[j]})
+			if count := s.counts[j] - s.overestimates[j]; count > 0 {
+				keys = append(keys, HotKey{s.keys[j], count})
 			}
 		}
 	}
-	slices.SortFunc(top, func(a, b HotKey) int { return cmp.Compare(b.Count, a.Count) })
-	return top[:min(n, len(top))]
+	return keys
+}
+
+func hottest(keys []HotKey, n int) []HotKey {
+	slices.SortFunc(keys, func(a, b HotKey) int { return cmp.Compare(b.Count, a.Count) })
+	return keys[:min(n, len(keys))]
 }

@@ -14,12 +14,46 @@ type Window struct {
 	Floor    Edge   // lower bound of the cached edges; ignored if Complete returns true
 	HasProps bool   // some edges have properties, so pages must come from storage
 
+	density atomic.Uint32 // result of edgesPerChunk plus 1, or 0 if not yet computed
 	lookups atomic.Uint32
 	peers   atomic.Pointer[peerSet] // index of Edges by peer; built after lookupsBeforeSet calls to has
 }
 
 // Complete reports whether the window holds the whole list.
 func (w *Window) Complete() bool { return uint64(len(w.Edges)) == w.Total }
+
+// isDense reports whether the list's peer IDs are close enough to each other for bitmaps (Chunks) to
+// be worth requesting. It is only an estimate. Storage checks each Chunk when it loads it.
+func (w *Window) isDense() bool {
+	density := w.density.Load()
+	if density == 0 {
+		density = w.edgesPerChunk() + 1
+		w.density.Store(density)
+	}
+	return density > MinChunkEdges
+}
+
+// edgesPerChunk estimates the number of the list's edges in a typical Chunk. A sorted sample of n
+// peers divides the list into parts of about Total/n edges. Using the median width of these parts
+// ignores outliers and the gaps between clusters of IDs.
+func (w *Window) edgesPerChunk() uint32 {
+	var sample [32]uint64
+	n := min(len(sample), len(w.Edges))
+	if n < 2 {
+		return ChunkPeers // There is no evidence, so storage decides.
+	}
+	for i := range n {
+		sample[i] = w.Edges[i*len(w.Edges)/n].Peer
+	}
+	slices.Sort(sample[:n])
+	widths := sample[:n-1]
+	for i := range widths {
+		widths[i] = sample[i+1] - sample[i]
+	}
+	slices.Sort(widths)
+	median := max(1, widths[(len(widths)-1)/2])
+	return uint32(min(w.Total*ChunkPeers/uint64(n)/median, ChunkPeers))
+}
 
 // PageQuery selects a page of a list, newest edge first.
 type PageQuery struct {

@@ -36,7 +36,6 @@ type Schema struct {
 type VertexTypeDef struct {
 	ID        VertexType
 	Name      string
-	Dense     bool // IDs are small and have few gaps
 	StringIDs bool // callers identify vertices by strings instead of integers
 	Metrics   []*MetricDef
 }
@@ -158,12 +157,6 @@ func (s *Schema) VertexTypes() []*VertexTypeDef { return s.vertices }
 
 // HasVertexType reports whether the schema declares the vertex type.
 func (s *Schema) HasVertexType(t VertexType) bool { return s.vertexByID[t] != nil }
-
-// Dense reports whether the vertex type is declared to have dense IDs, meaning nearly consecutive integers.
-func (s *Schema) Dense(t VertexType) bool {
-	d, ok := s.vertexByID[t]
-	return ok && d.Dense
-}
 
 // StringIDs reports whether the vertex type is declared to have string IDs.
 func (s *Schema) StringIDs(t VertexType) bool {

@@ -153,10 +153,7 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 
 // idKind returns the vertex type's "ids" setting as written in a schema file, or "" for the default.
 func (d *VertexTypeDef) idKind() string {
-	switch {
-	case d.Dense:
-		return "dense"
-	case d.StringIDs:
+	if d.StringIDs {
 		return "string"
 	}
 	return ""

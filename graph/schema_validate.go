@@ -89,10 +89,10 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 	if s.vertexByName[v.Name] != nil || s.vertexByID[VertexType(v.ID)] != nil {
 		return fmt.Errorf("%w: %s: the name or id %d is already in use by another vertex type; both must be unique", ErrSchema, path, v.ID)
 	}
-	if v.IDs != "" && v.IDs != "dense" && v.IDs != "sparse" && v.IDs != "string" {
-		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: dense, sparse, string)", ErrSchema, path, v.IDs)
+	if v.IDs != "" && v.IDs != "integer" && v.IDs != "string" {
+		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: integer, string)", ErrSchema, path, v.IDs)
 	}
-	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, Dense: v.IDs == "dense", StringIDs: v.IDs == "string"}
+	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, StringIDs: v.IDs == "string"}
 	for _, m := range v.Metrics {
 		md, err := newMetric(path, d, m)
 		if err != nil {

@@ -16,8 +16,6 @@ type Stack struct {
 	Source cache.Source
 	// Feed, if non-nil, applies all outstanding changes to the tiers.
 	Feed func(t *testing.T)
-	// Dense sets cache.Query.Dense on every query, so that HasEdge queries may be served from cached bitmaps.
-	Dense bool
 }
 
 // stalenessBound is long enough that the results of polling storage never expire during a test.
@@ -94,7 +92,6 @@ func (w *harness) read(qs ...cache.Query) {
 	w.t.Helper()
 	for i := range qs {
 		qs[i].Slot = w.m.SlotOf(qs[i].List.Vertex)
-		qs[i].Dense = w.s.Dense
 	}
 	want := make([]cache.Result, len(qs))
 	for i := range qs {

@@ -111,7 +111,7 @@ func (w *benchEnv) count(note uint64) cache.Query {
 
 func (w *benchEnv) has(user, note uint64) cache.Query {
 	l := benchUser(user)
-	return cache.Query{Kind: cache.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Peer: note, Dense: true}
+	return cache.Query{Kind: cache.HasEdge, List: l, Slot: w.m.SlotOf(l.Vertex), Peer: note}
 }
 
 func (w *benchEnv) allQueries() [][]cache.Query {

@@ -127,7 +127,7 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 				w.checkRead(q)
 			}
 			for _, peer := range []uint64{1, 2, uint64(n), uint64(n) + 1, uint64(n) - 999, uint64(n) - 1000} {
-				w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer, Dense: true})
+				w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer})
 			}
 		}
 	}
@@ -200,7 +200,7 @@ func TestSharedServer(t *testing.T) {
 	for round := range uint64(5) {
 		must(t, w.poller.PollOnce(ctx, w.m))
 		w.checkRead(cache.Query{Kind: cache.ListPage, List: cachetest.Like(1), Page: cache.PageQuery{Limit: 1000}.AllTime()})
-		w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(1), Peer: round, Dense: true})
+		w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(1), Peer: round})
 		for i := range uint64(80) {
 			w.m.Apply(cachetest.Remove(cachetest.Like(1), (round*80+i)%1200), cachetest.Add(cachetest.Like(1), 2000+round*80+i, int64(i)))
 		}
@@ -319,7 +319,7 @@ func TestHugeIDsUseLittleMemory(t *testing.T) {
 		for range 2 {
 			for _, p := range peers {
 				for _, peer := range []uint64{p, p + 1, p - 1} {
-					w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(id), Peer: peer, Dense: true})
+					w.checkRead(cache.Query{Kind: cache.HasEdge, List: cachetest.Like(id), Peer: peer})
 				}
 			}
 		}

@@ -82,7 +82,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 				cache.Observe(&tok, applied[0].Slot, cache.Position{Timeline: 1, Number: applied[0].Number})
 			}
 		}
-		q := cache.Query{Kind: cache.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Dense: true, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
+		q := cache.Query{Kind: cache.QueryKind(1 + r.IntN(5)), List: l, Slot: o.m.SlotOf(l.Vertex), Peer: peer, Metric: 1, Page: cache.PageQuery{Limit: 1 + r.IntN(9)}.AllTime()}
 		k := cachetest.Invocation{Query: q, Bound: oracleBound, At: time.Now()}
 		if r.IntN(2) == 0 {
 			k.Token = tok

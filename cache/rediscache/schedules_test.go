@@ -96,7 +96,7 @@ func (w *scenario) checkAllReads(l graph.ListKey) {
 	w.t.Helper()
 	for range 2 {
 		for peer := range uint64(6) {
-			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer + 1, Dense: true}, graph.Token{})
+			w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: peer + 1}, graph.Token{})
 		}
 		w.checkRead(cache.Query{Kind: cache.ListPage, List: l, Page: cache.PageQuery{Limit: 3}.AllTime()}, graph.Token{})
 		w.checkRead(cache.Query{Kind: cache.CountEdges, List: l, Page: cache.PageQuery{}.AllTime()}, graph.Token{})
@@ -200,7 +200,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, far+3, 9), cachetest.Remove(l, 1), cachetest.Add(l, 3, 0))
 			w.feed()
 			w.checkAllReads(l)
-			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1, Dense: true}, graph.Token{}) }) < 2 {
+			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: l, Peer: 1}, graph.Token{}) }) < 2 {
 				w.violation = errors.New("unrelated changes evicted the chunk")
 			}
 		}, nil},
@@ -305,7 +305,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(in, 1, 1), cachetest.Add(in, 2, 1))
 			w.feed()
 			w.checkAllReads(in)
-			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: in, Peer: 1, Dense: true}, graph.Token{}) }) > 0 {
+			if w.hits(func() { w.checkRead(cache.Query{Kind: cache.HasEdge, List: in, Peer: 1}, graph.Token{}) }) > 0 {
 				w.violation = errors.New("HasEdge was served from a cached inverse list")
 			}
 		}, nil},

@@ -513,9 +513,10 @@ func (s *sim) spawn(f func()) { s.procs.Go(f) }
 
 func (s *sim) query() cache.Query {
 	l := s.list()
-	q := cache.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Dense: s.r.IntN(2) == 0, Metric: graph.Metric(s.r.IntN(2)), Peer: s.r.Uint64N(6) + 1}
+	wantTime := s.r.IntN(2) != 0
+	q := cache.Query{List: l, Slot: s.m.SlotOf(l.Vertex), Metric: graph.Metric(s.r.IntN(2)), Peer: s.r.Uint64N(6) + 1}
 	q.Kind = []cache.QueryKind{cache.HasEdge, cache.CountEdges, cache.ListPage, cache.ReadMetric}[s.r.IntN(4)]
-	if q.Kind == cache.HasEdge && !q.Dense && q.Peer%2 == 0 {
+	if q.Kind == cache.HasEdge && wantTime && q.Peer%2 == 0 {
 		q.Kind = cache.GetEdge // It reads the same entry.
 	}
 	q.Page = cache.PageQuery{Limit: 1 + s.r.IntN(4)}.AllTime()

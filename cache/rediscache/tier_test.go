@@ -51,7 +51,7 @@ func runSuite(t *testing.T, reads, feeds conn, empty func()) {
 						t.Errorf("%d corrupt entries, %d failures", s.Corrupt.Load(), s.Unavailable.Load())
 					}
 				})
-				return cachetest.Stack{Source: above(t, tier), Feed: feed(f), Dense: true}
+				return cachetest.Stack{Source: above(t, tier), Feed: feed(f)}
 			})
 			if hits < 500 || fills < 30 {
 				t.Errorf("got %d hits and %d fills, want at least 500 and 30", hits, fills)

@@ -31,15 +31,10 @@ type cacheOracle struct {
 // newCacheOracle starts the nodes with the Redis servers at addrs and loads the initial data.
 func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	t.Helper()
-	text := strings.Replace(graph.DefaultSchema().YAML(), "name: note\n", "name: note\n      ids: dense\n", 1)
-	schema, err := graph.ParseSchema([]byte(text))
-	if err != nil {
-		t.Fatalf("%v:\n%s", err, text)
-	}
 	// The default Redis timeout is too short for a busy test machine.
 	conf := testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\n")
-	w.nodes = startClusterWithReplication(t, 1, 1, "--redis", addrs, "--config", conf, "--schema", testenv.WriteFile(t, "schema.yaml", text))
-	o := &cacheOracle{t: t, env: w, schema: schema, stop: make(chan struct{})}
+	w.nodes = startClusterWithReplication(t, 1, 1, "--redis", addrs, "--config", conf)
+	o := &cacheOracle{t: t, env: w, schema: graph.DefaultSchema(), stop: make(chan struct{})}
 	for range 2 {
 		o.gateways = append(o.gateways, w.nodes.addNode("--join", w.nodes.nodes[0].peer, "--roles", "gateway").daemon())
 	}

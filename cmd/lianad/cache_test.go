@@ -247,6 +247,22 @@ func TestCachedReadsMatchStorage(t *testing.T) {
 	d.wantExit(exitOK)
 }
 
+func TestWarmAfterRestartOfNodeAndRedis(t *testing.T) {
+	server, dir := startRedis(t), t.TempDir()
+	d := startDaemon(t, dir, "--redis", server.addr)
+	warmsAllNotes := func() bool {
+		warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{})
+		return err == nil && warm.GetWarm() == workloadNotes
+	}
+	d.readUntil("all notes are in the hot set", warmsAllNotes)
+	d.signal(syscall.SIGTERM)
+	d.wantExit(exitOK)
+	server.kill()
+	server.start()
+	d = startDaemon(t, dir, "--redis", server.addr)
+	waitFor(t, "WarmCache loads all notes without any new reads", warmsAllNotes)
+}
+
 // runWorkloadFor repeats runWorkloadSteps for the given duration.
 func runWorkloadFor(t *testing.T, ds []*daemon, r *rand.Rand, s *clientSession, duration time.Duration) {
 	t.Helper()

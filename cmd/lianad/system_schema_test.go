@@ -161,7 +161,7 @@ func (s modelSchema) yaml() string {
 	}
 	var b strings.Builder
 	b.WriteString("vertices:\n")
-	for _, v := range [][2]string{{"user", "sparse"}, {"note", "dense"}, {stringVertexType, "string"}} {
+	for _, v := range [][2]string{{"user", "integer"}, {"note", "integer"}, {stringVertexType, "string"}} {
 		fmt.Fprintf(&b, "- name: %s\n  ids: %s\n  metrics:\n", v[0], v[1])
 		for _, m := range s.metrics() {
 			options := ""

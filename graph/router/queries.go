@@ -7,6 +7,13 @@ import (
 	"github.com/lianadb/liana/graph/query"
 )
 
+// Throttle returns a Lister that reads from l under admission control, for one query. The caller
+// must call done when the query ends.
+func (r *Router) Throttle(l query.Lister) (throttled query.Lister, done func()) {
+	lists := r.admission.throttle(l)
+	return lists, lists.yield
+}
+
 // Combine runs [query.Combine] under admission control.
 func (r *Router) Combine(ctx context.Context, ro graph.ReadOptions, q query.SetQuery) (query.SetPage, error) {
 	lists := r.admission.throttle(r)

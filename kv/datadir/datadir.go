@@ -245,6 +245,9 @@ func (d *Dir) StablePath() string { return filepath.Join(d.path, stableFile) }
 // MapPath returns the path of the file that caches the cluster map.
 func (d *Dir) MapPath() string { return filepath.Join(d.path, mapFile) }
 
+// HotSetPath returns the path of the file that lists a gateway's most frequently read cache keys.
+func (d *Dir) HotSetPath() string { return filepath.Join(d.path, "hot-set") }
+
 // RecoveryMarkerPath returns the path of a file that exists until a Raft log recovery completes. An
 // interrupted recovery can leave a truncated log that looks intact, so the directory must not be
 // used or reported as healthy while this file exists.

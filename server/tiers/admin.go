@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache"
@@ -49,16 +50,13 @@ func (a *Admin) Local() peer.CacheAdmin { return &peerService{a} }
 
 // HotKeys implements peer.CacheAdmin.
 func (l *peerService) HotKeys(_ context.Context, req *peerv1.HotKeysRequest) (*peerv1.HotKeysResponse, error) {
-	out := &peerv1.HotKeysResponse{}
-	if l.admin.Memory == nil {
-		return out, nil
+	switch {
+	case l.admin.Memory == nil:
+		return &peerv1.HotKeysResponse{}, nil
+	case req.GetHotSet():
+		return hotKeysToProto(l.admin.Memory.HotSet(int(req.GetLimit()))), nil
 	}
-	for _, h := range l.admin.Memory.Top(int(req.GetLimit())) {
-		if h.Count > 0 {
-			out.Keys = append(out.Keys, hotKeyToProto(h))
-		}
-	}
-	return out, nil
+	return hotKeysToProto(l.admin.Memory.Top(int(req.GetLimit()))), nil
 }
 
 // CacheStats implements peer.CacheAdmin.
@@ -78,11 +76,15 @@ func (l *peerService) InvalidateVertex(_ context.Context, req *peerv1.Invalidate
 	return &peerv1.InvalidateVertexResponse{}, nil
 }
 
-func hotKeyToProto(h cache.HotKey) *peerv1.HotKey {
-	return &peerv1.HotKey{
-		Kind: uint32(h.Key.Kind), VertexType: uint32(h.Key.Vertex.Type), VertexId: h.Key.Vertex.ID,
-		Type: uint32(h.Key.Type), In: h.Key.Dir == graph.In, Chunk: h.Key.Chunk, Accesses: h.Count,
+func hotKeysToProto(keys []cache.HotKey) *peerv1.HotKeysResponse {
+	out := &peerv1.HotKeysResponse{}
+	for _, h := range keys {
+		out.Keys = append(out.Keys, &peerv1.HotKey{
+			Kind: uint32(h.Key.Kind), VertexType: uint32(h.Key.Vertex.Type), VertexId: h.Key.Vertex.ID,
+			Type: uint32(h.Key.Type), In: h.Key.Dir == graph.In, Chunk: h.Key.Chunk, Accesses: h.Count,
+		})
 	}
+	return out
 }
 
 func keyFromProto(k *peerv1.HotKey) cache.Key {
@@ -104,28 +106,30 @@ func callAllNodes[R any](ctx context.Context, a *Admin, call func(context.Contex
 	return backend.FanOut(ctx, nodes, call, collect)
 }
 
-// hottest returns the n most frequently read keys across all gateways in descending order.
-func (a *Admin) hottest(ctx context.Context, n int) (top []cache.HotKey, unreachable []string) {
+// hottest returns the most frequently read keys across all gateways in descending order.
+func (a *Admin) hottest(ctx context.Context, req *peerv1.HotKeysRequest) (top []cache.HotKey, unreachable []string) {
 	counts := map[cache.Key]uint64{}
 	unreachable = callAllNodes(ctx, a, func(ctx context.Context, c peer.CacheAdmin) (*peerv1.HotKeysResponse, error) {
-		return c.HotKeys(ctx, &peerv1.HotKeysRequest{Limit: uint32(n)})
+		return c.HotKeys(ctx, req)
 	}, func(_ string, r *peerv1.HotKeysResponse) {
 		for _, k := range r.GetKeys() {
 			counts[keyFromProto(k)] += k.GetAccesses()
 		}
 	})
 	for k, t := range counts { // any order: sorted below
-		top = append(top, cache.HotKey{Key: k, Count: t})
+		if isLoadable(a.Graph.Meta().Schema(), k) {
+			top = append(top, cache.HotKey{Key: k, Count: t})
+		}
 	}
 	slices.SortFunc(top, func(a, b cache.HotKey) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Key.String(), b.Key.String()))
 	})
-	return top[:min(n, len(top))], unreachable
+	return top[:min(int(req.GetLimit()), len(top))], unreachable
 }
 
 // HotKeys implements backend.Cache.
 func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
-	top, unreachable := a.hottest(ctx, n)
+	top, unreachable := a.hottest(ctx, &peerv1.HotKeysRequest{Limit: uint32(n)})
 	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
 	s := a.Graph.Meta().Schema()
 	var named []graph.Vertex
@@ -170,18 +174,45 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 	return out, nil
 }
 
+// These constants limit Warm's wait for slot headers, which shard leaders check once per second.
+const (
+	warmAttempts   = 5
+	warmRetryDelay = 500 * time.Millisecond
+)
+
 // Warm implements backend.Cache.
 func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
 	if a.Tier == nil {
 		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role", backend.ErrCacheDisabled)
 	}
-	top, unreachable := a.hottest(ctx, n)
+	top, unreachable := a.hottest(ctx, &peerv1.HotKeysRequest{Limit: uint32(n), HotSet: true})
 	keys := make([]cache.Key, len(top))
 	for i := range top {
 		keys[i] = top[i].Key
 	}
-	warm, err := cache.Warm(ctx, a.Storage, a.Tier.StoredOnly(), keys)
-	return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}, err
+	// An emptied Redis accepts no entries until the shard leaders have recreated the slot headers.
+	uninitialized := &a.Tier.Stats().Uninitialized
+	for attempt := 1; ; attempt++ {
+		before := uninitialized.Load()
+		warm, err := cache.Warm(ctx, a.Storage, a.Tier.StoredOnly(), keys)
+		if err != nil || uninitialized.Load() == before || attempt == warmAttempts {
+			return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}, err
+		}
+		select {
+		case <-time.After(warmRetryDelay):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// isLoadable reports whether storage can load k. A hot key can outlive its edge type.
+func isLoadable(s *graph.Schema, k cache.Key) bool {
+	if k.Kind != cache.KindWindow && k.Kind != cache.KindChunk {
+		return k.Kind == cache.KindRow
+	}
+	_, err := s.Resolve(k.List())
+	return err == nil
 }
 
 // Stats implements backend.Cache.

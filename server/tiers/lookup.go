@@ -16,7 +16,6 @@ func (r *Reader) Lookup(
 	if !ok {
 		return r.Router.Lookup(ctx, ro, qs, w, results)
 	}
-	schema := r.graph.Meta().Schema()
 	buf := r.getBuffer(len(qs))
 	defer r.putBuffer(buf)
 	for i := range qs {
@@ -24,10 +23,6 @@ func (r *Reader) Lookup(
 		buf.qs[i] = cache.Query{
 			Kind: cache.QueryKind(q.Kind), Slot: graph.SlotOf(q.List.Vertex), List: q.List, Peer: q.Peer, Metric: q.Metric,
 			Page: cache.PageQuery{Since: w.Since, Until: w.Until},
-		}
-		if q.Kind == graph.LookupExists {
-			def, ok := schema.EdgeTypeByID(q.List.Type)
-			buf.qs[i].Dense = ok && schema.Dense(def.To)
 		}
 	}
 	token, err := r.cache.Read(ctx, opt, buf.qs, buf.results)

@@ -85,7 +85,6 @@ func (r *Reader) buildHasEdgeQueries(t graph.EdgeType, srcs, dsts []uint64, qs [
 	if !ok {
 		return false
 	}
-	dense := s.Dense(def.To)
 	for i, dst := range dsts {
 		src := srcs[0]
 		if len(srcs) > 1 {
@@ -95,7 +94,7 @@ func (r *Reader) buildHasEdgeQueries(t graph.EdgeType, srcs, dsts []uint64, qs [
 			return false
 		}
 		l, peer := def.Locate(src, dst)
-		qs[i] = cache.Query{Kind: cache.HasEdge, Slot: graph.SlotOf(l.Vertex), List: l, Peer: peer, Dense: dense}
+		qs[i] = cache.Query{Kind: cache.HasEdge, Slot: graph.SlotOf(l.Vertex), List: l, Peer: peer}
 	}
 	return true
 }

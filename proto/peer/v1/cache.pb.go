@@ -22,8 +22,10 @@ const (
 )
 
 type HotKeysRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Limit         uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Limit uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Selects the hot set, which outlasts idle periods, instead of the reads of the last few seconds.
+	HotSet        bool `protobuf:"varint,2,opt,name=hot_set,json=hotSet,proto3" json:"hot_set,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -63,6 +65,13 @@ func (x *HotKeysRequest) GetLimit() uint32 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *HotKeysRequest) GetHotSet() bool {
+	if x != nil {
+		return x.HotSet
+	}
+	return false
 }
 
 type HotKeysResponse struct {
@@ -441,9 +450,10 @@ var File_peer_v1_cache_proto protoreflect.FileDescriptor
 
 const file_peer_v1_cache_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/cache.proto\x12\apeer.v1\"&\n" +
+	"\x13peer/v1/cache.proto\x12\apeer.v1\"?\n" +
 	"\x0eHotKeysRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\"6\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x17\n" +
+	"\ahot_set\x18\x02 \x01(\bR\x06hotSet\"6\n" +
 	"\x0fHotKeysResponse\x12#\n" +
 	"\x04keys\x18\x01 \x03(\v2\x0f.peer.v1.HotKeyR\x04keys\"\xb0\x01\n" +
 	"\x06HotKey\x12\x12\n" +

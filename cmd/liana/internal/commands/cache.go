@@ -81,9 +81,10 @@ func printUnreachable(w io.Writer, nodes []string) {
 func newCacheWarmCommand(env *cli.Env) *cobra.Command {
 	var top uint32
 	cmd := &cobra.Command{
-		Use:     "warm",
-		Short:   "Load the most frequently read cache entries into Redis",
-		Long:    "Load the most frequently read cache entries into Redis, for example after Redis has restarted.",
+		Use:   "warm",
+		Short: "Load the most frequently read cache entries into Redis",
+		Long: `Load the most frequently read cache entries into Redis, for example after Redis has restarted.
+Gateways remember these entries across idle periods and their own restarts.`,
 		Example: "  liana cache warm\n  liana cache warm --top 4000 --timeout 1m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -15,11 +15,10 @@ const allOptionsSchema = `
 vertices:
   - name: user
     id: 1
-    ids: dense
     metrics: [{name: likes_received, id: 1, derived: {sum: like, over: published}}]
   - name: note
     id: 2
-    ids: sparse
+    ids: integer
     metrics: [{name: views, id: 1, min: 0, max: 100}]
 edges:
   - {name: like, id: 1, from: user, to: note, inverse: liked_by}

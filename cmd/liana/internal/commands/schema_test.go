@@ -261,7 +261,7 @@ func TestSwitchDefaultSchemaToStringIDs(t *testing.T) {
 	n := startSchemaNode(t, func(*node.Config) {})
 	putStringIDs := func(name string) string {
 		declaration := regexp.MustCompile(`(?m)^( *)- name: ` + name + `\n`)
-		shown := regexp.MustCompile(` *ids: sparse\n`).ReplaceAllString(n.want("schema show", ""), "")
+		shown := n.want("schema show", "")
 		return "schema put " + writeTempFile(t, declaration.ReplaceAllString(shown, "${0}${1}  ids: string\n"))
 	}
 	n.want("edge add user:1 like comment:1", "yes")

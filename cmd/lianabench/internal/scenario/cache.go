@@ -30,22 +30,23 @@ type cacheScenario struct {
 	rate         float64 // calls per second during the Redis outage
 	outageTime   time.Duration
 	recoveryTime time.Duration // wait after an outage; the circuit breaker stays open for up to 5 s
-	feedTime     time.Duration // measured time of the feed mix; its warm-up is 1.5 times as long
+	feedWarmup   time.Duration
+	feedOnly     bool
 }
 
 func newCacheCommand() *cobra.Command {
 	var c harness.Config
 	run := cacheScenario{load: measure.Load{Warmup: 2 * time.Second}, outageTime: 8 * time.Second,
-		recoveryTime: 6 * time.Second, feedTime: 10 * time.Second}
+		recoveryTime: 6 * time.Second}
 	cmd := &cobra.Command{
 		Use:   "cache",
 		Short: "Compare cached reads through gateways with direct reads from Redis",
 		Long: `Compare batches of 100 reads from the Redis and memory tiers of a gateway with
 pipelined GETBIT and GET commands on the same Redis server. Also measure reads
-of one hot note, latency during a Redis outage, and the storage reads that the
-cache saves in the feed mix. The run takes about three minutes.`,
+of one hot note, latency during a Redis outage, and the feed mix through a
+gateway with and without Redis. The run takes about four minutes.`,
 		Example: `  lianabench cache
-  lianabench cache --rounds 5 --seconds 5s -o json`,
+  lianabench cache --feed-only --rounds 5 --seconds 5s -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c.IDs = "dense" // Redis bitmaps require dense IDs.
@@ -70,15 +71,20 @@ cache saves in the feed mix. The run takes about three minutes.`,
 	f := cmd.Flags()
 	f.IntVar(&run.rounds, "rounds", 3, "number of measurement rounds for each system under test")
 	f.DurationVar(&run.load.Duration, "seconds", 3*time.Second, "duration of each round")
-	f.IntVar(&run.users, "users", 2000, "number of users to preload, with 128 likes each")
+	f.DurationVar(&run.feedWarmup, "feed-warmup", 15*time.Second, "how long the feed mix runs to fill the caches before it is measured")
+	f.BoolVar(&run.feedOnly, "feed-only", false, "measure only the feed mix")
+	f.IntVar(&run.users, "users", 2000, "number of users to preload, with 128 likes each; the feed mix has 10 times as many users")
 	f.IntVar(&run.notes, "notes", 10_000, "number of notes (the posts that users like)")
 	f.Float64Var(&run.rate, "rate", 500, "read calls per second during the simulated Redis outage")
 	return cmd
 }
 
 func (r *cacheScenario) run(ctx context.Context) error {
-	return r.h.RunSteps(ctx, []harness.Step{{Name: "reads through gateways", Run: r.measureGateways},
-		{Name: "feed mix", Run: r.measureFeed}})
+	steps := []harness.Step{{Name: "reads through gateways", Run: r.measureGateways}, {Name: "feed mix", Run: r.measureFeed}}
+	if r.feedOnly {
+		steps = steps[1:]
+	}
+	return r.h.RunSteps(ctx, steps)
 }
 
 // cacheBackends holds the Redis server and storage node that the gateways share.
@@ -384,38 +390,92 @@ func suspend(ctx context.Context, s *harness.System, duration time.Duration) err
 	return sleep(ctx, duration)
 }
 
-// measureFeed runs the "feed" workload through a gateway and counts the reads that reach storage.
+// feedCallers is the number of concurrent callers in the feed mix.
+const feedCallers = 32
+
+// measureFeed compares the "feed" workload through a gateway with and without Redis. Each gateway
+// has its own storage node, so only the cached cluster pays for pushing changes to Redis.
 func (r *cacheScenario) measureFeed(ctx context.Context) error {
-	backends, err := r.startBackends(ctx)
-	if err != nil {
-		return err
-	}
 	mix, err := workload.NewMix("feed", r.h.Config.Seed, 10*r.users, r.notes, r.ids)
 	if err != nil {
 		return err
 	}
-	if err := r.h.Preload(ctx, backends.storage, mix); err != nil {
+	var uncached cacheBackends
+	if uncached.storage, err = r.h.Start(ctx, "liana", true); err != nil {
 		return err
 	}
-	gateway, err := r.startGateway(ctx, &backends, memoryTier, "--redis", backends.redisAddr)
+	without, err := r.warmFeed(ctx, mix, &uncached, "gateway without Redis")
 	if err != nil {
 		return err
 	}
-	readers, err := harness.NewPool(ctx, gateway, mix, cacheCallers, 0, 0)
+	cached, err := r.startBackends(ctx)
 	if err != nil {
-		return err
+		return errors.Join(err, without.Pool.Close())
 	}
-	defer func() { _ = readers.Close() }()
+	with, err := r.warmFeed(ctx, mix, &cached, "gateway with Redis", "--redis", cached.redisAddr)
+	if err != nil {
+		return errors.Join(err, without.Pool.Close())
+	}
+	return r.h.Compare(ctx, &harness.Comparison{Name: "feed mix through a gateway", Unit: unitOf("feed"), Rounds: r.rounds, Load: r.load,
+		Description: fmt.Sprintf("%d callers, closed loop, %d users, %d notes", feedCallers, 10*r.users, r.notes),
+		Entries:     []*harness.Entry{with, without}})
+}
+
+// warmFeed preloads the storage node, starts a gateway and runs the mix to fill the caches. It then
+// records the load on the backends.
+func (r *cacheScenario) warmFeed(
+	ctx context.Context, mix *workload.Mix, backends *cacheBackends, label string, args ...string,
+) (*harness.Entry, error) {
+	err := r.h.Preload(ctx, backends.storage, mix)
+	if err != nil {
+		return nil, err
+	}
+	e := &harness.Entry{Label: label}
+	if e.System, err = r.startGateway(ctx, backends, label, args...); err != nil {
+		return nil, err
+	}
+	if e.Pool, err = harness.NewPool(ctx, e.System, mix, feedCallers, 0, 0); err != nil {
+		return nil, err
+	}
+	if _, err = measure.Run(ctx, measure.Load{Duration: r.feedWarmup}, e.Pool.Workers); err == nil {
+		err = r.recordFeedCost(ctx, e, backends)
+	}
+	if err != nil {
+		return nil, errors.Join(err, e.Pool.Close())
+	}
+	return e, nil
+}
+
+// recordFeedCost runs one round and records each server's CPU time per call. With Redis, it also
+// records the share of reads that do not reach storage.
+func (r *cacheScenario) recordFeedCost(ctx context.Context, e *harness.Entry, backends *cacheBackends) (err error) {
+	servers := []*harness.System{backends.storage, e.System}
 	var before map[string]float64
-	for _, duration := range []time.Duration{r.feedTime * 3 / 2, r.feedTime} { // The first run fills Redis.
-		if before, err = r.cacheStats(ctx, gateway); err != nil {
-			return err
-		}
-		if _, err := measure.Run(ctx, measure.Load{Duration: duration}, readers.Workers); err != nil {
+	if backends.redis != nil {
+		servers = append(servers, backends.redis)
+		if before, err = r.cacheStats(ctx, e.System); err != nil {
 			return err
 		}
 	}
-	after, err := r.cacheStats(ctx, gateway)
+	cpu := make([]time.Duration, len(servers))
+	for i, s := range servers {
+		cpu[i] = measure.UsageOf(s.PIDs()...).CPU
+	}
+	result, err := measure.Run(ctx, measure.Load{Duration: r.load.Duration}, e.Pool.Workers)
+	if err != nil {
+		return err
+	}
+	if result.Calls == 0 {
+		return fmt.Errorf("%s completed no calls; use longer rounds", e.Label)
+	}
+	for i, s := range servers {
+		used, role := measure.UsageOf(s.PIDs()...).CPU-cpu[i], [...]string{"storage", "gateway", "Redis"}[i]
+		r.h.Record(fmt.Sprintf("feed, %s: %s CPU per call", e.Label, role), "µs", float64(used.Microseconds())/float64(result.Calls))
+	}
+	if backends.redis == nil {
+		return nil
+	}
+	after, err := r.cacheStats(ctx, e.System)
 	if err != nil {
 		return err
 	}

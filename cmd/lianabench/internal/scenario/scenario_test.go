@@ -245,18 +245,18 @@ func TestCacheRunsAllSteps(t *testing.T) {
 	var out bytes.Buffer
 	err = harness.Run(cfg, "tiny caches", &out, func(h *harness.Harness) error {
 		r := &cacheScenario{h: h, ids: ids, load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
-			outageTime: time.Second, feedTime: time.Second}
+			outageTime: time.Second, feedWarmup: time.Second}
 		return r.run(t.Context())
 	})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 	r := decodeCompleteReport(t, out.Bytes())
-	if len(r.Loads) != 2 || len(r.Metrics) != 5 {
-		t.Fatalf("got %d comparisons and %d metrics, want 2 and 5", len(r.Loads), len(r.Metrics))
+	if len(r.Loads) != 3 || len(r.Metrics) != 10 {
+		t.Fatalf("got %d comparisons and %d metrics, want 3 and 10", len(r.Loads), len(r.Metrics))
 	}
 	clientReads, backendReads := r.Metrics[0].Value.Median, r.Metrics[1].Value.Median+r.Metrics[2].Value.Median
-	outageRatio, saved := r.Metrics[3].Value.Median, r.Metrics[4].Value.Median
+	outageRatio, saved := r.Metrics[3].Value.Median, r.Metrics[9].Value.Median
 	if min(clientReads, backendReads, outageRatio, saved) <= 0 {
 		t.Errorf("metrics = %+v, want positive values", r.Metrics)
 	}

@@ -1,0 +1,76 @@
+package tiers
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/cache"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+const hotSetSaveInterval = 10 * time.Second
+
+// HotSetFile keeps a gateway's hot set across restarts. The file holds a peerv1.HotKeysResponse. It
+// contains keys but no values, so a lost or outdated file cannot cause a wrong read, and it is not synced.
+type HotSetFile struct {
+	Path string
+	Keys *cache.TopK
+
+	saved []byte
+}
+
+// Load adds the keys in the file, if it exists, to f.Keys.
+func (f *HotSetFile) Load() error {
+	b, err := os.ReadFile(f.Path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var stored peerv1.HotKeysResponse
+	if err := proto.Unmarshal(b, &stored); err != nil {
+		return fmt.Errorf("decode %s: %w", f.Path, err)
+	}
+	for _, k := range stored.GetKeys() {
+		f.Keys.AddToHotSet(cache.HotKey{Key: keyFromProto(k), Count: k.GetAccesses()})
+	}
+	return nil
+}
+
+// Run saves the hot set periodically and a final time when ctx ends. It passes errors to report.
+func (f *HotSetFile) Run(ctx context.Context, report func(error)) {
+	for done := false; !done; {
+		select {
+		case <-time.After(hotSetSaveInterval):
+		case <-ctx.Done():
+			done = true
+		}
+		if err := f.save(); err != nil {
+			report(err)
+		}
+	}
+}
+
+func (f *HotSetFile) save() error {
+	b, err := proto.Marshal(hotKeysToProto(f.Keys.HotSet(math.MaxInt)))
+	if err != nil || bytes.Equal(b, f.saved) {
+		return err
+	}
+	if err := os.WriteFile(f.Path+".tmp", b, 0o600); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Path+".tmp", f.Path); err != nil {
+		return err
+	}
+	f.saved = b
+	return nil
+}

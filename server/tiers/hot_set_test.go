@@ -1,0 +1,34 @@
+package tiers
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
+)
+
+func TestHotSetFileFormat(t *testing.T) {
+	const golden = "testdata/hot-set"
+	likers := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
+	slot := graph.SlotOf(likers.Vertex)
+	want := []cache.HotKey{{Key: cache.ChunkKey(slot, likers, 5000), Count: 9}, {Key: cache.RowKey(slot, likers.Vertex), Count: 4}}
+	f := HotSetFile{Path: golden, Keys: cache.NewTopK(64, 1)}
+	must(t, f.Load())
+	if got := f.Keys.HotSet(10); !slices.Equal(got, want) {
+		t.Errorf("loaded %v, want %v", got, want)
+	}
+	f.Path = filepath.Join(t.TempDir(), "hot-set")
+	must(t, f.Load())
+	must(t, f.save())
+	if b, err := os.ReadFile(golden); err != nil || !bytes.Equal(b, f.saved) {
+		t.Errorf("saved %x, want %x (error %v)", f.saved, b, err)
+	}
+	must(t, os.WriteFile(f.Path, f.saved[:5], 0o600))
+	if f.Load() == nil {
+		t.Error("Load accepted a truncated file")
+	}
+}

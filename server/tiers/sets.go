@@ -1,0 +1,145 @@
+package tiers
+
+import (
+	"context"
+	"slices"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/query"
+)
+
+// maxFilteredLookups limits the cache queries for one FindPeers call. Larger calls go to storage,
+// which searches a list for many sorted IDs in one pass.
+const maxFilteredLookups = 4096
+
+// Combine is the cached version of the router's Combine.
+func (r *Reader) Combine(ctx context.Context, ro graph.ReadOptions, q query.SetQuery) (query.SetPage, error) {
+	lists, done := r.Throttle(r.newFilteringLister())
+	defer done()
+	return query.Combine(ctx, r.graph.Meta(), lists, ro, q)
+}
+
+// IntersectMany is the cached version of the router's IntersectMany.
+func (r *Reader) IntersectMany(ctx context.Context, ro graph.ReadOptions, q query.ManyQuery) ([]query.ManyResult, string, error) {
+	lists, done := r.Throttle(r.newFilteringLister())
+	defer done()
+	return query.IntersectMany(ctx, r.graph.Meta(), lists, ro, q)
+}
+
+// filteringLister reads the lists of one intersection. It uses the cached bitmaps of long lists, such
+// as the likers of a popular note, to rule out peers. The remaining peers are looked up in storage,
+// because a bitmap has no edge times.
+type filteringLister struct {
+	query.Lister
+	reader *Reader
+	long   map[graph.ListKey]bool
+}
+
+func (r *Reader) newFilteringLister() *filteringLister {
+	return &filteringLister{Lister: r.Router, reader: r, long: map[graph.ListKey]bool{}}
+}
+
+// CountEdges implements query.Lister. An intersection counts its lists before it searches them, so
+// finding the long ones takes no additional request.
+func (f *filteringLister) CountEdges(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64,
+) (string, error) {
+	token, err := f.Lister.CountEdges(ctx, ro, lists, w, counts)
+	for i, l := range lists {
+		if counts[i] > cache.WindowEdges {
+			f.long[l] = true
+		}
+	}
+	return token, err
+}
+
+// FindPeers implements query.Lister.
+func (f *filteringLister) FindPeers(
+	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64, found []graph.FoundPeers,
+) (string, error) {
+	var long, short search
+	for i, l := range lists {
+		if f.long[l] {
+			long.add(l, &found[i])
+		} else {
+			short.add(l, &found[i])
+		}
+	}
+	candidates, cacheToken := f.candidates(ctx, ro, long.lists, peers)
+	if len(candidates) == len(peers) {
+		return f.Lister.FindPeers(ctx, ro, lists, peers, found)
+	}
+	longToken, err := long.run(ctx, f.Lister, ro, candidates, peers)
+	if err != nil {
+		return "", err
+	}
+	shortToken, err := short.run(ctx, f.Lister, ro, peers, peers)
+	if err != nil {
+		return "", err
+	}
+	return graph.MergeTokens(f.reader.graph.Meta().Timeline(), []string{cacheToken, longToken, shortToken})
+}
+
+// candidates returns the peers that may be in one of the lists, and a consistency token for the cache
+// entries that rule out the others.
+func (f *filteringLister) candidates(ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, peers []uint64) ([]uint64, string) {
+	r, n := f.reader, len(lists)*len(peers)
+	if n == 0 || n > maxFilteredLookups {
+		return peers, ""
+	}
+	opt, ok := r.options(ro, "", n)
+	if !ok {
+		return peers, ""
+	}
+	buf := r.getBuffer(n)
+	defer r.putBuffer(buf)
+	for i, l := range lists {
+		l, err := r.graph.Meta().Schema().Resolve(l)
+		if err != nil {
+			return peers, ""
+		}
+		for j, peer := range peers {
+			buf.qs[i*len(peers)+j] = cache.Query{Kind: cache.HasEdge, Slot: graph.SlotOf(l.Vertex), List: l, Peer: peer}
+		}
+	}
+	token := r.cache.MayContain(ctx, opt, buf.qs, buf.results)
+	var candidates []uint64
+	for i := range buf.qs {
+		if buf.results[i].Found {
+			candidates = append(candidates, buf.qs[i].Peer)
+		}
+	}
+	slices.Sort(candidates)
+	return slices.Compact(candidates), encodeToken(&token)
+}
+
+// search holds some of the lists of a FindPeers call and the locations of their results.
+type search struct {
+	lists   []graph.ListKey
+	results []*graph.FoundPeers
+}
+
+func (s *search) add(l graph.ListKey, result *graph.FoundPeers) {
+	s.lists, s.results = append(s.lists, l), append(s.results, result)
+}
+
+// run searches the lists for candidates, a subset of peers. The indexes in the results refer to peers.
+func (s *search) run(ctx context.Context, storage query.Lister, ro graph.ReadOptions, candidates, peers []uint64) (string, error) {
+	if len(s.lists) == 0 || len(candidates) == 0 {
+		return "", nil
+	}
+	found := make([]graph.FoundPeers, len(s.lists))
+	token, err := storage.FindPeers(ctx, ro, s.lists, candidates, found)
+	if err != nil {
+		return "", err
+	}
+	for i, f := range found {
+		for j, at := range f.Indexes {
+			index, _ := slices.BinarySearch(peers, candidates[at])
+			f.Indexes[j] = uint32(index)
+		}
+		*s.results[i] = f
+	}
+	return token, nil
+}
