@@ -339,3 +339,25 @@ func TestSweepRemovesRequestIDBacklog(t *testing.T) {
 	graphtest.Must(t, err)
 	storetest.Eventually(t, "the request IDs are removed", empty)
 }
+
+// A counter row that readers have cached follows the writes to the store.
+func TestCachedCountersFollowWrites(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
+	for _, c := range []graph.CounterRef{{Key: "k"}, {Vertex: graph.Vertex{Type: 2, ID: 7}, Metric: 1}} {
+		for _, want := range []int64{0, 1, 2, 0, 3} {
+			edit := graph.CounterEdit{Counter: c, Kind: counter.Put, Value: want}
+			if want == 0 {
+				edit.Kind = counter.Remove
+			}
+			_, err := node.Store.EditCounters(t.Context(), []graph.CounterEdit{edit})
+			graphtest.Must(t, err)
+			before := node.Counter(c)
+			v, err := node.Store.Replicas.Get(0).AcquireFlushed()
+			graphtest.Must(t, err)
+			v.Release()
+			if after := node.Counter(c); before != want || after != want {
+				t.Fatalf("%v = %d before the flush and %d after it, want %d", c, before, after, want)
+			}
+		}
+	}
+}
