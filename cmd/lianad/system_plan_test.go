@@ -134,8 +134,9 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Auth.CreateKey": keys, "Auth.ListKeys": keys, "Auth.RevokeKey": keys,
-		"Backup.DropRestore": "is called only if a fault happens to interrupt a restore",
-		"BulkLoad.BeginLoad": bulk, "BulkLoad.InternLoadIds": bulk, "BulkLoad.IngestLoad": bulk,
+		"Backup.DropRestore":    "is called only if a fault happens to interrupt a restore",
+		"Multiplexer.Multiplex": "carries the other RPCs whenever the Go client is busy; see graph/callmux",
+		"BulkLoad.BeginLoad":    bulk, "BulkLoad.InternLoadIds": bulk, "BulkLoad.IngestLoad": bulk,
 		"BulkLoad.CommitLoad": bulk, "BulkLoad.AbortLoad": bulk, "BulkLoad.GetLoad": bulk,
 	}
 	var listed []string

@@ -9,7 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/bulk"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
@@ -34,6 +36,7 @@ func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := newReopenTest(t, seed, applied)
+			r.bulkLoad(seed%3 != 0)
 			for range 3 {
 				r.runSteps(60)
 				r.backupAndRestore()
@@ -108,6 +111,7 @@ func replicatedState(m *state.Machine) string {
 	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n", m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
 	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n", m.Applied().Backfills, m.Marks(), m.Applied().Jobs, m.RestoreRow())
 	fmt.Fprintln(&b, "purge", m.Applied().Purge)
+	fmt.Fprintf(&b, "load %+v\n", m.Applied().Load)
 	for _, s := range m.Streams() {
 		if s.Last > 0 || s.Cursor > 0 || s.HasCursor {
 			fmt.Fprintln(&b, "stream", s.Peer, "out", s.Trimmed, s.Spilled, s.Last, s.Reach, s.Predecessor, "in", s.HasCursor, s.Cursor)
@@ -241,6 +245,48 @@ func (r *reopenTest) randomCommand(m *state.Machine, peer uint32) []byte {
 		return graphtest.MutateCommand(ms...)
 	}
 	return nil
+}
+
+// bulkLoad loads likes into the empty shards, with other commands between the phases. It then
+// commits or aborts the load.
+func (r *reopenTest) bulkLoad(commit bool) {
+	s := r.running
+	schema := s.machines[0].Applied().Schema
+	def, _ := schema.EdgeTypeByID(1)
+	step := func(id uint32, c codec.LoadCommand) {
+		c.ID = 1
+		if res := s.apply(s.machines[id], r.rng.Intn(2) == 0, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
+			r.t.Fatalf("shard %d rejected load operation %d: %s", id, c.Op, res.Rejected)
+		}
+	}
+	phase := func(op codec.LoadOp) {
+		for _, id := range s.ids() {
+			step(id, codec.LoadCommand{Op: op, Types: []graph.EdgeType{def.ID}})
+		}
+		r.runSteps(3)
+	}
+	phase(codec.LoadOpFence)
+	phase(codec.LoadOpStart)
+	b := bulk.NewBuilder(bulk.Config{PartBytes: 500, RunBytes: 1 << 20, TempDir: r.t.TempDir(), Lists: edgelist.DefaultOptions()})
+	defer b.Close()
+	for range 50 {
+		m := graph.Mutation{Op: graph.OpAdd, Type: def.ID, Src: uint64(r.rng.Intn(12)), Dst: uint64(r.rng.Intn(12)), Time: 1}
+		graphtest.Must(r.t, b.Add(def, &m))
+	}
+	_, err := b.Build(s.machines[0].Applied().Owners, 1, func(p graph.LoadPart, _ float64) error {
+		step(p.Shard, codec.LoadCommand{Op: codec.LoadOpIngest, Part: p})
+		return nil
+	})
+	graphtest.Must(r.t, err)
+	if commit {
+		phase(codec.LoadOpCommit)
+	}
+	for _, id := range s.ids() {
+		for s.machines[id].Applied().Load.Phase < graph.LoadAborted {
+			step(id, codec.LoadCommand{Op: codec.LoadOpAbort})
+		}
+	}
+	phase(codec.LoadOpRelease)
 }
 
 // dropTypes drops most types in one shard after another, and purges them between random commands.
