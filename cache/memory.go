@@ -54,7 +54,8 @@ func (m *MemoryTier) Stats() *MemoryStats { return &m.stats }
 // Top returns the n most frequently read keys in descending order.
 func (m *MemoryTier) Top(n int) []HotKey { return m.top.Top(n) }
 
-// HotSet returns the n keys that are most worth loading into an empty cache. See TopK.HotSet.
+// HotSet returns the n most frequently read keys, which are the best ones to load into an empty
+// cache. See TopK.HotSet.
 func (m *MemoryTier) HotSet(n int) []HotKey { return m.top.HotSet(n) }
 
 // Bytes returns the approximate size of the cached entries.

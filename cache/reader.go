@@ -50,9 +50,11 @@ func (r *Reader) ReadCached(ctx context.Context, opt Options, qs []Query, result
 	return b.token, true
 }
 
-// MayContain executes HasEdge queries on the cache alone. It sets results[i].Found to false if the
-// list of qs[i] certainly lacks the peer, and to true otherwise. The result describes the list and
-// not the edge, so MayContain also uses lists of incoming edges, which are updated asynchronously.
+// MayContain executes HasEdge queries without reading storage. It sets results[i].Found to false if
+// the cache shows that the list of qs[i] does not contain the peer, and to true otherwise.
+//
+// MayContain also uses lists of incoming edges. Those lists are updated asynchronously, so a result
+// of false does not prove that the edge itself is absent.
 func (r *Reader) MayContain(ctx context.Context, opt Options, qs []Query, results []Result) graph.Token {
 	b := batch{r: r, opt: &opt, qs: qs, results: results, scratch: r.scratch.Get().(*scratch), allowInverse: true}
 	defer b.release()
@@ -113,7 +115,7 @@ type queryState struct {
 	hash       uint64   // hash of the chunk key, for HasEdge
 	request    int      // index into reqs, or -1
 	chunkFirst bool     // look up the list's Chunk before its Window
-	tryOther   bool     // the entry that was not looked up first may serve the query
+	tryOther   bool     // the query may be served by the other kind of entry (Window or Chunk)
 	bypass     bool     // only storage may serve the query
 	done       bool
 }

@@ -13,8 +13,9 @@ import (
 // (Metwally et al., 2005) within each hash bucket: a new key replaces the key with the smallest
 // count and inherits that count as its overestimate.
 //
-// TopK keeps two sets of counts. The recent counts halve every second and show the current load. The
-// counts of the hot set halve after a fixed number of reads, so they outlast idle periods and outages.
+// TopK keeps two sets of counts. The recent counts are halved every second, so they show the
+// current load. The second set, called the hot set, is used to warm an empty cache. Its counts are
+// halved after a fixed number of reads, so they survive idle periods and outages.
 type TopK struct {
 	threshold uint64
 	weight    uint64 // sampling interval; each sampled read counts as this many reads
@@ -145,7 +146,8 @@ func (t *TopK) areHot(reqs []Request, indexes []int) []bool {
 	return hot
 }
 
-// HotKey is a frequently read key. Count is a lower bound on its decaying read count; see TopK.
+// HotKey is a frequently read key. Count is a lower bound on the number of its reads. TopK halves
+// the count periodically, so older reads contribute less.
 type HotKey struct {
 	Key   Key
 	Count uint64
@@ -154,7 +156,7 @@ type HotKey struct {
 // Top returns the n most frequently read keys of the last few seconds in descending order.
 func (t *TopK) Top(n int) []HotKey { return hottest(t.collect(t.recent), n) }
 
-// HotSet is like Top, but covers the latest reads no matter how long ago they were.
+// HotSet is like Top, but covers a fixed number of the latest reads instead of a time span.
 func (t *TopK) HotSet(n int) []HotKey { return hottest(t.collect(t.hotSet), n) }
 
 // AddToHotSet restores a key that HotSet returned before a restart.

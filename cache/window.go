@@ -22,8 +22,9 @@ type Window struct {
 // Complete reports whether the window holds the whole list.
 func (w *Window) Complete() bool { return uint64(len(w.Edges)) == w.Total }
 
-// isDense reports whether the list's peer IDs are close enough to each other for bitmaps (Chunks) to
-// be worth requesting. It is only an estimate. Storage checks each Chunk when it loads it.
+// isDense reports whether the list's peer IDs are close enough together that caching them as
+// bitmaps (Chunks) is worthwhile. The result is an estimate, so storage checks the actual density
+// of each Chunk that it loads.
 func (w *Window) isDense() bool {
 	density := w.density.Load()
 	if density == 0 {
@@ -33,14 +34,15 @@ func (w *Window) isDense() bool {
 	return density > MinChunkEdges
 }
 
-// edgesPerChunk estimates the number of the list's edges in a typical Chunk. A sorted sample of n
-// peers divides the list into parts of about Total/n edges. Using the median width of these parts
-// ignores outliers and the gaps between clusters of IDs.
+// edgesPerChunk estimates how many of the list's edges a typical Chunk holds. It sorts a sample of
+// n peer IDs. About Total/n edges fall between two adjacent IDs of the sample, so the distance
+// between those IDs gives the density. It uses the median distance in order to ignore outliers and
+// the gaps between clusters of IDs.
 func (w *Window) edgesPerChunk() uint32 {
 	var sample [32]uint64
 	n := min(len(sample), len(w.Edges))
 	if n < 2 {
-		return ChunkPeers // There is no evidence, so storage decides.
+		return ChunkPeers // The sample is too small, so assume that the list is dense.
 	}
 	for i := range n {
 		sample[i] = w.Edges[i*len(w.Edges)/n].Peer

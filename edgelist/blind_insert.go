@@ -29,8 +29,9 @@ func (s *Scratch) AppendInsert(dst []byte, version uint64, edges []Edge) ([]byte
 	return appendOperand(dst, kindPacked, max(1, len(edges)), version, &s.puts, &s.drops), nil
 }
 
-// WithInserts returns a head page with the content that head will have after the operand from
-// Scratch.AppendInsert is applied. head is nil for an absent list and is not modified.
+// WithInserts returns the head page that results from inserting edges into a single-page list. The
+// result has the same content as head after the merge operand from Scratch.AppendInsert is applied.
+// head is nil if the list does not exist. WithInserts does not modify it.
 func WithInserts(head *Page, version uint64, edges []Edge) (*Page, error) {
 	switch {
 	case head == nil:

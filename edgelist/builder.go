@@ -5,15 +5,16 @@ import "fmt"
 // A Builder builds lists bottom-up from sorted edges. It holds one page per tree level in memory,
 // regardless of the length of a list.
 //
-// To build a list, call Add for each edge in ascending order of peer. If IsTree then reports true,
-// call AddByTime for the same edges in ByTime order. Finish completes the list and prepares the
-// Builder for the next one. After an error, the Builder must not be used.
+// To build a list, call Add for each edge in ascending order of peer ID. If IsTree then reports
+// true, the list also needs a tree that is sorted by time, so call AddByTime for the same edges in
+// ByTime order. Finish completes the list and prepares the Builder for the next one. After an
+// error, the Builder must not be used.
 type Builder struct {
 	opt  Options
 	emit func(PageID, []byte) error
 
 	head   treeHead
-	order  Order // of the tree that is being built
+	order  Order // sort order of the tree that is being built
 	added  uint64
 	last   Key
 	levels [maxHeight + 1]builderLevel
@@ -89,8 +90,8 @@ func (b *Builder) addRow(height uint8, r *row) error {
 		limit = b.opt.MaxChildren
 	}
 	for l.rows.n > limit || sizeBound(l.rows.kind, l.rows.n, l.propBytes) > b.opt.MaxPageBytes {
-		// Leave room in the page, so that the first insert does not split it. This also keeps at
-		// least two entries for the next page, which is the minimum for a branch.
+		// Fill only 7/8 of the page, so that the first insert does not split it. This also leaves
+		// at least two entries for the next page, which is the minimum for a branch page.
 		if err := b.addPage(height, (l.rows.n-1)*7/8); err != nil {
 			return err
 		}

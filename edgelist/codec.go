@@ -209,7 +209,7 @@ func (b *block) searchID(id uint64) int {
 		} else {
 			v = readUint(buf[off : off+width])
 		}
-		// The processor cannot predict this comparison, so it uses arithmetic instead of a branch.
+		// Use arithmetic instead of a branch, because the CPU cannot predict this comparison.
 		_, less := bits.Sub64(col.min+v, id, 0)
 		lo += (n - n/2) & -int(less)
 	}

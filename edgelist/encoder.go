@@ -7,9 +7,9 @@ type Encoder struct {
 	buf  []byte
 }
 
-// EncodeSmall returns bytes from which DecodePage restores the contents of p. It returns nil unless
-// p holds an entire list that is certain to fit in maxBytes. The result is valid until the next
-// call and must not be modified.
+// EncodeSmall encodes p in the form that DecodePage reads. It returns nil if p is not an entire
+// list, or if the encoding might exceed maxBytes. The result is valid until the next call and must
+// not be modified.
 func (e *Encoder) EncodeSmall(p *Page, maxBytes int) []byte {
 	switch {
 	case p.kind != kindPacked || p.sizeBound() > maxBytes:

@@ -93,7 +93,8 @@ type edits struct {
 	list    []edit
 }
 
-// decode replaces e with the effect of a non-empty list of operands, given oldest first.
+// decode sets e to the combined changes of the merge operands, which are ordered oldest first.
+// There must be at least one operand.
 func (e *edits) decode(operands [][]byte) error {
 	*e = edits{ops: slices.Grow(e.ops[:0], len(operands)), list: e.list[:0]}
 	for i, b := range operands {

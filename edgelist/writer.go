@@ -282,9 +282,9 @@ func (w *Writer) remove(id PageID) {
 	w.changed = append(w.changed, id)
 }
 
-// Publish calls fn for each page that was modified since the last Publish or Flush, with nil for a
-// deleted page. Those pages become immutable, so readers can use them before they are stored. The
-// next Flush still writes them.
+// Publish calls fn for each page that was modified since the last Publish or Flush. It passes nil
+// for a deleted page. The pages become immutable, so readers can use them before they are stored.
+// The next Flush still writes them.
 func (w *Writer) Publish(fn func(PageID, *Page)) error {
 	if w.err != nil {
 		return w.err
@@ -310,8 +310,9 @@ func (w *Writer) Publish(fn func(PageID, *Page)) error {
 	return nil
 }
 
-// freeze makes a page immutable. The next modification copies the page's deltas, so freeze first
-// encodes the page again if it has many.
+// freeze makes a page immutable. The next modification must then copy the page's deltas, which are
+// the changes since the page was encoded. To keep that copy small, freeze re-encodes a page that
+// has many deltas.
 func (w *Writer) freeze(s *pageState) (err error) {
 	s.mutable = false
 	if p := s.page; len(p.deltas) >= w.opt.MaxDeltas {

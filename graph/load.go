@@ -2,27 +2,29 @@ package graph
 
 import "slices"
 
-// LoadFormat identifies the layout of the rows in a LoadPart. It must change whenever the keys or
-// pages of edge lists do, or the way in which package bulk divides them into parts.
+// LoadFormat identifies the layout of the rows in a LoadPart. Increment it if the format of edge
+// list keys or pages changes, or if package bulk divides the rows into parts differently.
 const LoadFormat = 1
 
-// MaxLoadPartBytes limits LoadPart.Rows, and thereby the time for which a part delays other writes.
+// MaxLoadPartBytes is the maximum size of LoadPart.Rows. It limits how long ingesting one part
+// delays the shard's other writes.
 const MaxLoadPartBytes = 4 << 20
 
 // LoadPhase is a shard's progress in a bulk load, which fills an empty edge type with prebuilt
 // lists. Each step is an idempotent command in the shard's Raft log.
 //
-// First, every shard is fenced: it rejects splits, writes of the edge type, and jobs on the
-// vertices that the type connects. Once all earlier updates between shards have been delivered,
-// nothing else can change the type's lists. Each replica then ingests the parts at their final
-// keys, while readers continue to see empty lists.
+// First, every shard is fenced. A fenced shard rejects splits, writes of the edge type, and
+// requests to delete or hide vertices that the type can connect. Once all earlier updates between
+// shards have been delivered, nothing else can change the type's lists. The client then uploads the
+// lists in parts (see LoadPart). Each replica stores them under their final keys, but readers
+// continue to see empty lists.
 //
-// The shard that owns slot 0 decides whether the load commits or aborts, and its leader carries out
-// the decision on the other shards. No fence is lifted before all shards have followed the
+// The shard that owns slot 0 decides whether the load commits or aborts. Its leader then sends that
+// decision to the other shards. All shards stay fenced until every one of them has applied the
 // decision, so an inverse edge is never delivered to a list that is incomplete or being deleted.
 type LoadPhase byte
 
-// Load phases. The values are stored.
+// These are the phases of a bulk load. Their numeric values are stored on disk and must not change.
 const (
 	LoadNone      LoadPhase = iota
 	LoadDraining            // earlier updates may still be on their way between shards
@@ -42,8 +44,8 @@ type Load struct {
 	ID     uint64 // increases with each load
 	Phase  LoadPhase
 	Active bool       // the shard is fenced
-	Types  []EdgeType // all variants of the edge type
-	Source uint64     // chosen by the client, to recognize the load when it resumes
+	Types  []EdgeType // the edge type's IDs, one for each destination type
+	Source uint64     // identifies the input, so that the client can recognize a load to resume
 	Time   int64      // start of the load in Unix microseconds
 	Parts  uint64     // number of ingested parts
 	Digest uint64     // LoadPart.Digest of those parts
@@ -71,7 +73,7 @@ type LoadShard struct {
 // LoadPart is a piece of a bulk load that each replica of one shard ingests as an SSTable.
 type LoadPart struct {
 	Shard  uint32
-	Index  uint64 // counts the shard's parts from 0
+	Index  uint64 // position among the shard's parts, starting at 0
 	Last   bool
 	Digest uint64 // hash of the whole input, which keeps parts of different inputs from being mixed
 	Rows   []byte // list pages in key order, encoded like a backup block

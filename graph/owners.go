@@ -43,7 +43,8 @@ func InitialOwners(shards int) Owners {
 
 // OfSlot returns the descriptor that contains a slot.
 func (o Owners) OfSlot(s Slot) *ShardDescriptor {
-	// Slots are random, so this binary search uses a sign mask instead of an unpredictable branch.
+	// This binary search uses a sign mask instead of a branch. Slots are random, so the CPU could
+	// not predict the branch.
 	i := 0
 	for n := len(o); n > 1; n -= n / 2 {
 		i += n / 2 &^ ((int(s) - int(o[i+n/2].First)) >> 31)

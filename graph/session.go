@@ -124,8 +124,9 @@ func (s *Session) Token() string {
 // TokenFor returns the consistency token that makes a read of the given counters see the session's
 // writes, or "" if no token is needed.
 //
-// If a token cannot list the slots of that many counters, it gets one floor for each shard in owners
-// instead. An overflowed token would make the read linearizable. owners may be out of date.
+// A token can list only MaxTokenSlots slots. Beyond that it overflows, which forces a linearizable
+// read. For more counters than that, TokenFor therefore returns a token with one minimum position
+// (a floor) for each shard in owners. The token is correct even if owners is out of date.
 func (s *Session) TokenFor(owners Owners, refs []CounterRef) string {
 	if s.dense == nil && len(s.sparse) == 0 && s.rest.IsEmpty() {
 		return ""

@@ -143,9 +143,11 @@ type Batch interface {
 	Len() int
 	Count() int
 	// Commit applies the batch atomically and may be called once. With Sync, it returns when this
-	// batch and all earlier ones would survive a power loss. With NoSync, a crash may lose a suffix of
-	// the committed batches, but never part of one. Even a process crash (kill -9) can lose batches,
-	// up to all of those since the last Flush. On the state store, Sync is as slow as Flush.
+	// batch and all earlier ones would survive a power loss. On the state store, which has no
+	// write-ahead log, Sync is as slow as Flush.
+	//
+	// With NoSync, a crash may lose the most recent batches, but never part of one. Even a process
+	// crash (kill -9) can lose every batch since the last Flush.
 	Commit(sync Durability) error
 	// Close releases the batch. It must be called even after Commit.
 	Close() error
@@ -198,9 +200,12 @@ type Store interface {
 	NewSnapshot() (Snapshot, error)
 	// Replace starts a Replacement. The caller must prevent concurrent writes to the spans.
 	Replace(spans SpanSet) (Replacement, error)
-	// Ingest atomically sets rows, whose keys must be strictly ascending. For megabytes of rows, it is
-	// much cheaper than a batch. The rows survive a crash if any later batch does. They may also
-	// survive a crash that loses earlier batches, unless Flush was called in between.
+	// Ingest atomically writes rows, whose keys must be strictly ascending. For megabytes of rows,
+	// it is much cheaper than a batch.
+	//
+	// If a batch that was committed after Ingest survives a crash, so do the rows. However, a crash
+	// may keep the rows and lose batches that were committed before Ingest. Call Flush first to
+	// prevent that.
 	Ingest(rows []Row) error
 	// GetDurable is like Get, but reads a past state that is guaranteed to survive a power loss.
 	// That state consists of whole batches and includes everything before the last Flush. It may

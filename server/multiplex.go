@@ -26,16 +26,16 @@ func (s *Server) newMultiplexer() *callmux.Server {
 	return mux
 }
 
-// acceptMultiplexed reports whether the caller that opened a stream may still call method. If not, the
-// client repeats the call without the stream. checkHeaders then authenticates it with the current keys,
-// and reports and audits any denial.
+// acceptMultiplexed reports whether the caller that opened a stream may still call method. If not,
+// the call is declined, and the client repeats it as a plain unary call. checkHeaders then
+// authenticates that call with the current API keys, and reports and audits any denial.
 func (c *interceptor) acceptMultiplexed(ctx context.Context, method string) bool {
 	caller, _ := ctx.Value(callerKey{}).(*auth.Caller)
 	return caller != nil && caller.CheckActive() == nil && caller.Role() >= c.methods.requiredRole(method)
 }
 
-// multiplexedStream intercepts a stream of the Multiplexer service. Unless it is rejected, the stream
-// appears neither in the metrics nor in a key's rate limit, because each of its calls does.
+// multiplexedStream intercepts a stream of the Multiplexer service. Each call on the stream counts
+// toward the metrics and the API key's rate limit, so an accepted stream does not count itself.
 func (c *interceptor) multiplexedStream(srv any, ss grpc.ServerStream, handle grpc.StreamHandler) error {
 	const method = pb.Multiplexer_Multiplex_FullMethodName
 	ctx, start := ss.Context(), time.Now()

@@ -6,7 +6,8 @@ import (
 	"github.com/lianadb/liana/cache"
 )
 
-// entryOps holds the operations that one call of push.lua applies to one entry.
+// entryOps holds the operations to apply to one cache entry in a push. A push is one call of the
+// script push.lua, with which a shard leader applies committed changes to the entries in Redis.
 type entryOps struct {
 	key cache.Key
 	ops []byte // letterOf(key.Kind), followed by the encoded operations

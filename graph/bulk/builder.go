@@ -3,7 +3,9 @@
 //
 // A [Builder] sorts the forward and the inverse copy of every edge on local disk, in the order of
 // the storage keys. One pass over the result removes duplicates, builds each list bottom-up and
-// divides the rows into parts. A list that needs several pages is sorted a second time, by time.
+// divides the rows into parts. A part is the unit that is uploaded to a shard (see graph.LoadPart).
+// The edges of a list that needs several pages are also sorted by time, for the list's second B+
+// tree.
 //
 // The parts depend only on the input. An interrupted load can therefore resume by building them
 // again and skipping those that the shards already have.
@@ -18,14 +20,16 @@ import (
 	"github.com/lianadb/liana/kv/extsort"
 )
 
-// listVersion is the version of every loaded list. All later changes have higher positions.
+// listVersion is the version of every loaded list. A later change sets the version to the change's
+// sequence number, which is always higher.
 const listVersion = 1
 
 // Config configures a Builder.
 type Config struct {
-	// PartBytes is the size at which a part ends. A part may exceed it by one page. It is required.
+	// PartBytes is the target size of a part. A part may exceed it by one page. It must be set.
 	PartBytes int
-	// KeepLast keeps the last of several edges between the same vertices instead of the first.
+	// KeepLast selects which of several edges between the same two vertices is kept: the last if it
+	// is true, and otherwise the first.
 	KeepLast bool
 	// TempDir is the directory for sorting. The default is the system's temporary directory.
 	TempDir string
@@ -77,7 +81,9 @@ func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation) error {
 		b.hash(uint64(crc32.ChecksumIEEE(m.Props)))
 	}
 	time := m.Time
-	if time == 0 { // Valid times are positive, so a negative one can hold the order of arrival.
+	// An edge without a time gets one in Build. Until then, store its arrival order as a negative
+	// number, which cannot be confused with a valid time.
+	if time == 0 {
 		b.untimed++
 		time = -b.untimed
 	}
@@ -104,8 +110,10 @@ func listOf(k extsort.Key) graph.ListKey {
 }
 
 // Build passes the parts of all shards to emit, in order, and returns the number of distinct edges.
-// emit owns the part, and also receives the completed fraction of the work. shards must cover all
-// slots in order. Edges without a time get consecutive microseconds that end at now.
+// emit may retain the part. Its argument done is the fraction of the work that is complete. shards
+// must be sorted by slot and cover all slots.
+//
+// Edges that were added without a time get times one microsecond apart, the last of which is now.
 func (b *Builder) Build(shards []graph.ShardDescriptor, now int64, emit func(p graph.LoadPart, done float64) error) (uint64, error) {
 	var read uint64
 	parts := &partWriter{shards: shards, limit: b.cfg.PartBytes, emit: func(p graph.LoadPart) error {

@@ -13,15 +13,16 @@ import (
 // partWriter divides list pages into parts. The rows of a part are sorted, and the key ranges of
 // the parts do not overlap, so the storage engine does not have to compact the resulting SSTables.
 //
-// The head page of a list has the list's lowest key but is built last. A list therefore either fits
-// in the current part, where the head is inserted before its other pages, or starts a new part. The
-// head of a list that spans several parts is a part by itself.
+// The head page of a list has the list's lowest key but is built last, so it needs special
+// handling. If the whole list fits in the current part, the head page is inserted before the list's
+// other pages. Otherwise the list starts a new part. If the list spans several parts, its head page
+// gets a part of its own.
 type partWriter struct {
 	shards []graph.ShardDescriptor // the current shard and all later ones
 	limit  int
 	emit   func(graph.LoadPart) error
 
-	index     uint64 // of the current shard's next part
+	index     uint64 // index of the current shard's next part
 	rows      []byte
 	list      graph.ListKey
 	listStart int  // offset of the list's first page in rows

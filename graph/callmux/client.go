@@ -19,11 +19,13 @@ import (
 )
 
 const (
-	// A client opens new streams in each renewInterval in which it makes minCallsPerStream calls per
-	// server. Fewer calls would not repay the cost of a stream.
+	// A client opens a new stream to each server at most once per renewInterval. It does so only
+	// after it has made minCallsPerStream calls per server in that interval. With fewer calls, a
+	// stream would cost more than it saves.
 	renewInterval     = 250 * time.Millisecond
 	minCallsPerStream = 8
-	// streamLifetime is how long a stream takes new calls if no newer stream replaces it.
+	// streamLifetime is how long a stream accepts new calls, unless a newer stream replaces it
+	// earlier.
 	streamLifetime = 2 * renewInterval
 	// maxFrameBytes limits a received frame. It exceeds the size of any response.
 	maxFrameBytes = 64 << 20
@@ -31,7 +33,8 @@ const (
 
 // ClientConfig holds the optional settings of a Client.
 type ClientConfig struct {
-	// Servers returns the number of servers that the connection uses in turn. The default is one.
+	// Servers returns the number of servers over which the connection balances calls. The default
+	// is one.
 	Servers func() int
 	// StreamContext returns the context for a new stream. Canceling it fails the stream's calls.
 	StreamContext func() context.Context
@@ -42,8 +45,8 @@ type Client struct {
 	rpc        pb.MultiplexerClient
 	cfg        ClientConfig
 	callPool   sync.Pool
-	calls      atomic.Uint32 // in the current renewInterval
-	renewed    atomic.Bool   // in the current renewInterval
+	calls      atomic.Uint32 // number of calls in the current renewInterval
+	renewed    atomic.Bool   // whether streams were opened in the current renewInterval
 	closed     context.Context
 	close      context.CancelFunc
 	goroutines sync.WaitGroup
@@ -75,9 +78,12 @@ func (c *Client) Close() {
 	c.goroutines.Wait()
 }
 
-// TryInvoke makes a call on a stream if it can. If sent is false, the call had no effect. If err is also
-// nil, the call was declined, and the caller should make a plain unary call. Errors are gRPC statuses. A
-// broken stream results in UNAVAILABLE. TryInvoke does not send the metadata of ctx.
+// TryInvoke tries to make a call on a shared stream. If sent is false, the call had no effect. If
+// sent is false and err is nil, the call was declined, and the caller should make a plain unary
+// call instead.
+//
+// Errors are gRPC statuses. A broken stream results in UNAVAILABLE. TryInvoke does not send the
+// gRPC metadata of ctx.
 func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.Message) (sent bool, err error) {
 	size := protocodec.Size(req)
 	if size > MaxRequestBytes || len(method) > math.MaxUint8 || ctx.Err() != nil {
@@ -128,8 +134,8 @@ func (c *Client) renew(servers int) {
 	}
 }
 
-// runStream opens a stream and returns when it has ended. It ignores a failure to open the stream,
-// because calls are then declined.
+// runStream opens a stream and returns when the stream has ended. It ignores a failure to open the
+// stream, because callers then fall back to plain unary calls.
 func (c *Client) runStream() {
 	ctx, cancel := context.WithCancel(c.cfg.StreamContext())
 	defer cancel()
@@ -161,7 +167,7 @@ func receiveReady(rpc pb.Multiplexer_MultiplexClient) bool {
 	return err == nil && r.kind == kindReady
 }
 
-// replace drains the streams that match and adds the given ones.
+// replace removes and drains the streams for which match returns true, and adds the given streams.
 func (c *Client) replace(match func(*clientStream) bool, added ...*clientStream) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// clientCall is the reusable state of a call. A stream uses it only while holding its lock.
+// clientCall is the state of one call. It is reused for later calls. A clientStream accesses it
+// only while holding the stream's lock.
 type clientCall struct {
 	id              uint32
 	method, request []byte
@@ -55,8 +56,8 @@ func (r result) decode(reply proto.Message) (sent bool, err error) {
 	return true, r.err
 }
 
-// clientStream is the client's side of a stream. Callers never send on it themselves, because their
-// contexts could not interrupt a blocked Send.
+// clientStream is the client's side of a stream. Only sendLoop calls Send. Callers queue their
+// calls instead, because a caller's context could not interrupt a blocked Send.
 type clientStream struct {
 	rpc    pb.Multiplexer_MultiplexClient
 	server string // network address
@@ -64,8 +65,8 @@ type clientStream struct {
 	mu       sync.Mutex
 	sendable sync.Cond // wakes sendLoop
 	lastID   uint32
-	queue    []*clientCall          // not sent yet
-	inFlight map[uint32]*clientCall // sent, by ID
+	queue    []*clientCall          // calls that have not been sent yet
+	inFlight map[uint32]*clientCall // calls that have been sent, by ID
 	canceled []uint32               // IDs whose cancellation is not sent yet
 	burst    bool                   // the last frame completed several calls
 	draining bool                   // new calls are declined
@@ -77,7 +78,7 @@ func newClientStream(rpc pb.Multiplexer_MultiplexClient) *clientStream {
 	return s
 }
 
-// drain makes the stream decline new calls and close after the remaining ones.
+// drain makes the stream decline new calls and close once the remaining calls have completed.
 func (s *clientStream) drain() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,7 +163,8 @@ func (s *clientStream) dequeue(b []byte) []byte {
 	for ; n < len(s.queue) && len(b) < fullFrameBytes; n++ {
 		call := s.queue[n]
 		r := record{kind: kindCall, id: call.id, method: call.method, payload: call.request}
-		// A timeout that is too long to encode is enforced by a cancel record.
+		// If the timeout is too long to encode, omit it. The client still cancels the call at its
+		// deadline.
 		if !call.deadline.IsZero() && call.deadline.Sub(now) <= maxTimeout {
 			if r.timeout = call.deadline.Sub(now); r.timeout < time.Microsecond {
 				call.complete(result{kind: kindDeclined})
@@ -186,7 +188,8 @@ func (s *clientStream) receiveLoop() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// The stream's own status code could wrongly suggest that its calls were rejected.
+	// Always report UNAVAILABLE. The stream's own status code could wrongly suggest that the calls
+	// were rejected and had no effect.
 	s.endLocked(result{err: status.Error(codes.Unavailable, "the call stream broke: "+status.Convert(err).Message())})
 }
 
@@ -205,7 +208,8 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 				delete(s.inFlight, r.id)
 				call.complete(result{kind: r.kind, payload: r.payload})
 			}
-			// The server would probably decline the next call too, which wastes a round trip.
+			// Stop using the stream after a declined call. The server would probably decline the
+			// next call too, which wastes a round trip.
 			s.draining = s.draining || r.kind == kindDeclined
 		case kindEnd:
 			s.endLocked(result{kind: kindDeclined})
@@ -220,7 +224,7 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 	return nil
 }
 
-// endLocked completes the calls that were sent with r and declines all others.
+// endLocked sets r as the result of every call that has been sent. It declines all other calls.
 func (s *clientStream) endLocked(r result) {
 	for _, call := range s.inFlight { // any order: the calls are independent
 		call.complete(r)

@@ -53,8 +53,8 @@ func (c *lazyContext) Err() error {
 	return nil
 }
 
-// Value uses the standard context if it exists. Package context then attaches derived contexts to it
-// without starting a goroutine.
+// Value delegates to the standard context if that has been created. This lets package context link
+// derived contexts to it directly, instead of starting a goroutine for each.
 func (c *lazyContext) Value(key any) any {
 	if c.created.Load() {
 		return c.inner.Value(key)

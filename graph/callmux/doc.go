@@ -13,8 +13,9 @@
 //
 // # Protocol
 //
-// Each message of liana.v1.Multiplexer/Multiplex holds whole records. Integers are little-endian,
-// sizes are in bytes, and unused fields are zero:
+// Each message of liana.v1.Multiplexer/Multiplex is called a frame and holds whole records. A
+// record has the following layout. Integers are little-endian, sizes are in bytes, and unused
+// fields are zero:
 //
 //	kind [1] | call ID [4] | timeout [4] | method size [1] | payload size [4] | method | payload
 //
@@ -24,7 +25,8 @@
 //	            most 32 KiB. The timeout is in microseconds, or 0 for none. IDs must not be reused.
 //	2 cancel    Cancels the context of a call.
 //
-// The server starts with ready, sends one of the kinds 4 to 6 per call in any order, and finishes with end:
+// The server first sends a ready record. It then sends one response, error or declined record for
+// each call, in any order. Its last record has the kind end:
 //
 //	3 ready     The server has accepted the stream.
 //	4 response  The payload is the response.

@@ -18,7 +18,7 @@ const (
 	fullFrameBytes = 24 << 10
 	// maxStreamCalls limits the calls in flight on one stream.
 	maxStreamCalls = 512
-	// maxReusedBytes is the capacity up to which the buffer of one call is kept for the next call.
+	// maxReusedBytes is the capacity of the largest buffer that is reused for another call.
 	maxReusedBytes = 64 << 10
 
 	headerBytes = 14

@@ -14,7 +14,8 @@ const (
 	// maxServerCalls limits the calls in flight on all streams, including those that wait for a client
 	// to read earlier responses.
 	maxServerCalls = 4096
-	// maxStreamAge is when the server drains a stream, so that a client cannot keep idle workers alive.
+	// maxStreamAge is the age at which the server stops accepting calls on a stream and ends it.
+	// This prevents a client from keeping the stream's idle worker goroutines alive.
 	maxStreamAge = 10 * time.Second
 )
 
@@ -24,9 +25,11 @@ type ServerConfig struct {
 	Accept func(ctx context.Context, method string) bool
 	// Interceptor wraps each call. The unary interceptors of the gRPC server do not see these calls.
 	Interceptor grpc.UnaryServerInterceptor
-	// Timeout converts the client's timeout to the handler's. For both, 0 means no timeout.
+	// Timeout returns the timeout of a handler, given the timeout that the client requested. For
+	// both, 0 means no timeout.
 	Timeout func(requested time.Duration) time.Duration
-	// Stopping is closed to decline new calls. Each stream then ends after its last response.
+	// Closing Stopping makes the server decline new calls. Each stream then ends after its last
+	// response.
 	Stopping <-chan struct{}
 }
 
@@ -62,7 +65,7 @@ func (s *Server) Multiplex(rpc pb.Multiplexer_MultiplexServer) error {
 	}
 	stream := newServerStream(s, rpc)
 	stream.goroutines.Go(stream.sendLoop)
-	// Only returning from this function interrupts Recv, so nothing can wait for this goroutine.
+	// Do not wait for this goroutine. It may be blocked in Recv until this function returns.
 	go stream.receiveLoop()
 	defer context.AfterFunc(rpc.Context(), func() { stream.drain(rpc.Context().Err()) })()
 	select {

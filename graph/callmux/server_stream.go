@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// maxUnsentBytes is the size of the unsent responses at which a stream waits for its client to read.
+	// maxUnsentBytes limits the responses that a stream buffers. At this size, the stream waits for
+	// its client to read them.
 	maxUnsentBytes = 256 << 10
 	// maxIdleWorkers limits the goroutines that a stream keeps so that later calls can reuse their stacks.
 	maxIdleWorkers = 128
@@ -29,15 +30,16 @@ type serverCall struct {
 	id      uint32
 	method  *method
 	request []byte
-	next    *serverCall // in the queue
+	next    *serverCall // next call in the queue
 }
 
 // serverStream is the server's side of a stream.
 //
-// Workers take calls from a queue, so calls that do not block run one after another without a goroutine
-// switch. While the queue is not empty, one spare worker is always runnable. It takes over if a handler
-// blocks or another core is free. This is required for progress, because a write can wait for a
-// cross-shard update that arrives later on the same stream.
+// Worker goroutines take calls from a queue, so calls that do not block run one after another
+// without a goroutine switch. While the queue is not empty, one spare worker is always ready to
+// run. It takes the next call if a handler blocks or another core is free. Without it the stream
+// could deadlock, because a write can wait for a cross-shard update that arrives later on the same
+// stream.
 type serverStream struct {
 	server     *Server
 	rpc        pb.Multiplexer_MultiplexServer
@@ -68,8 +70,8 @@ func newServerStream(server *Server, rpc pb.Multiplexer_MultiplexServer) *server
 	return s
 }
 
-// drain declines new calls and ends the stream after the remaining ones. If err is not nil, it also
-// cancels those calls.
+// drain makes the stream decline new calls and end once the remaining calls have completed. If err
+// is not nil, drain also cancels those calls.
 func (s *serverStream) drain(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +125,7 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 func (s *serverStream) enqueueLocked(r record, now time.Time) {
 	m := s.server.methods[string(r.method)]
 	if m == nil || s.draining || len(r.payload) > MaxRequestBytes || len(s.calls) >= maxStreamCalls || !s.server.reserve() {
-		s.wakeSpareLocked() // respondLocked may block.
+		s.wakeSpareLocked() // respondLocked may block, and queued calls must not wait for it.
 		s.respondLocked(record{kind: kindDeclined, id: r.id})
 		return
 	}
@@ -181,7 +183,8 @@ func (s *serverStream) work() {
 	s.mu.Unlock()
 }
 
-// respondLocked queues a record for sending. It releases the lock while it waits for room.
+// respondLocked queues a record for sending. If the send buffer is full, it releases the lock and
+// waits.
 func (s *serverStream) respondLocked(r record) {
 	for len(s.unsent) >= maxUnsentBytes {
 		s.writable.Wait()
@@ -192,8 +195,9 @@ func (s *serverStream) respondLocked(r record) {
 	}
 }
 
-// sendLoop sends frames until the stream is drained. After an error it discards them instead, because an
-// end record that follows a lost response would report a finished call as declined.
+// sendLoop sends frames until the stream is drained. After a send fails, it discards all later
+// frames. Otherwise the client could receive the end record without an earlier response, and would
+// conclude that a completed call was never started.
 func (s *serverStream) sendLoop() {
 	defer close(s.ended)
 	var frame pb.CallFrame
@@ -208,7 +212,8 @@ func (s *serverStream) sendLoop() {
 	}
 }
 
-// nextFrame waits for records to send. It takes ownership of the empty buffer.
+// nextFrame waits for records to send and returns them. It takes ownership of its argument, an
+// empty buffer in which the stream collects the next records.
 func (s *serverStream) nextFrame(empty []byte) (records []byte, last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -232,7 +237,7 @@ func (s *serverStream) nextFrame(empty []byte) (records []byte, last bool) {
 type worker struct {
 	cfg               *ServerConfig
 	request, response []byte
-	decode            func(any) error // decodes request
+	decode            func(any) error // decodes the field request into a message
 }
 
 func newWorker(cfg *ServerConfig) *worker {

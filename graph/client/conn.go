@@ -35,7 +35,7 @@ type Conn struct {
 	cfg               Config
 	methods           map[string]method
 	ready, all, first *channel
-	mux               *callmux.Client // uses ready
+	mux               *callmux.Client // opens its streams on the ready channel
 	reached           atomic.Bool     // a call has reached a node
 	stop              context.CancelFunc
 	monitors          sync.WaitGroup

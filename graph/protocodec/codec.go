@@ -1,9 +1,10 @@
 // Package protocodec encodes and decodes protocol buffers with the code that vtprotobuf generates.
 // Its functions behave like their counterparts in package proto.
 //
-// The generated code checks neither that strings are valid UTF-8, nor that a map key ends inside its
-// entry, nor how deeply messages are nested. This package therefore scans the encoded message first,
-// and leaves anything unusual to package proto. Do not call UnmarshalVT directly on untrusted input.
+// The generated code omits three checks: that strings are valid UTF-8, that a map key does not
+// extend beyond its map entry, and that messages are not nested too deeply. This package therefore
+// scans the encoded message first, and falls back to package proto if it finds anything unusual. Do
+// not call UnmarshalVT directly on untrusted input.
 //
 // proto/buf.gen.yaml lists the messages that have generated code. All others use package proto.
 package protocodec

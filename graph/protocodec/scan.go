@@ -11,13 +11,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// Messages that exceed these limits are left to package proto.
+// A message that exceeds these limits is handled by package proto instead of the generated code.
 const (
 	maxDepth       = 16
 	maxFieldNumber = 255
 )
 
-// content is what follows a field's tag in an encoded message.
+// content is the kind of data that follows a field's tag in an encoded message.
 type content uint8
 
 const (

@@ -60,7 +60,8 @@ func (s *Set) InitializedGroup(id uint32) (*shard.Shard, error) {
 // View returns a view for scanning a shard. The caller must release it.
 func (s *Set) View(id uint32) (*view.View, error) { return s.acquire(id, (*Replica).AcquireFlushed) }
 
-// CurrentView is like View, but does not write to the store, so the view's Snapshot may lack recent changes.
+// CurrentView is like View, but does not first write the applied changes to the store. The view's
+// Snapshot may therefore lack recent changes.
 func (s *Set) CurrentView(id uint32) (*view.View, error) {
 	return s.acquire(id, func(r *Replica) (*view.View, error) { return r.Views.Acquire() })
 }

@@ -29,7 +29,7 @@ type Config struct {
 	Store kv.Store
 	Meta  *graph.Metadata
 	Lists edgelist.Options
-	// WriteBufferBytes is the memory for writes that the replicas share. See state.Memory.
+	// WriteBufferBytes is the memory budget for writes. All replicas share it. See state.Memory.
 	WriteBufferBytes int
 	CacheBytes       int // combined size of the page cache and the counter cache, which the replicas share
 	// MaxStaleness is how long a follower may serve stale reads after it last heard from its leader.

@@ -58,8 +58,9 @@ func (t *Transport) ProposeLocal(id uint32, cmd []byte) error {
 	return err
 }
 
-// Send implements outbox.Transport. A command for a shard that this node leads is built when that
-// shard forms its next log entry. Calls to another node share that node's connection.
+// Send implements outbox.Transport. If this node leads the destination shard, the command is built
+// together with that shard's next Raft entry. Otherwise it is sent over the shared connection to
+// the leader's node.
 func (t *Transport) Send(ctx context.Context, to uint32, c outbox.Command) {
 	if t.barrier.remaining() > 0 {
 		t.wg.Go(func() {
@@ -101,8 +102,9 @@ func (c deferredCommand) Done(result any, err error) {
 	c.command.Done(codec.DeliverResults(result), err)
 }
 
-// build returns nil if a backup has paused deliveries since the command was submitted. The command
-// could otherwise carry records that are missing from the snapshot of their source shard.
+// build encodes the command. It returns nil if a backup has paused deliveries since the command was
+// submitted. Otherwise the backup could contain a record in the receiving shard's snapshot but not
+// in the sending shard's.
 func (c deferredCommand) build(ordered bool) []byte {
 	if c.barrier.remaining() > 0 {
 		return nil
@@ -176,8 +178,9 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 	return r.Propose(cmd)
 }
 
-// checkSchemaVersion rejects cmd, a batch of updates from other shards, if they all need a newer schema
-// than r has. The sender retries until the receiving shard's leader has applied that schema.
+// checkSchemaVersion rejects cmd, a batch of deliveries from other shards, if every delivery needs
+// a newer schema than r has. The sender retries until the receiving shard's leader has applied that
+// schema.
 func checkSchemaVersion(r *Replica, cmd []byte) error {
 	required, err := codec.DeliveryVersion(cmd[1:])
 	if err != nil || !r.Views.IsLeader() { // Only the leader checks; a follower's schema may be stale.

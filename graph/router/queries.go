@@ -7,8 +7,8 @@ import (
 	"github.com/lianadb/liana/graph/query"
 )
 
-// Throttle returns a Lister that reads from l under admission control, for one query. The caller
-// must call done when the query ends.
+// Throttle wraps l so that its reads are subject to admission control. The result is for a single
+// query, and the caller must call done when that query ends.
 func (r *Router) Throttle(l query.Lister) (throttled query.Lister, done func()) {
 	lists := r.admission.throttle(l)
 	return lists, lists.yield

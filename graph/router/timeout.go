@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// attemptContext expires readAttemptTimeout after the first call of Done or Deadline. Most local
-// reads never wait, so they do not pay for a timer.
+// attemptContext is a context with the timeout readAttemptTimeout. Its timer starts only at the
+// first call of Done or Deadline. Most local reads never wait, so they avoid the cost of a timer.
 type attemptContext struct {
 	mu     sync.Mutex
 	ctx    context.Context    // the parent context until the timer starts

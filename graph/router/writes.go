@@ -71,7 +71,8 @@ func needsRetry(m *graph.Mutation, res graph.MutationResult) bool {
 	return res.Outcome == graph.Failed && canRetry(res.Err, kindWrite) || res.Outcome == graph.Unknown && m.RequestID != ""
 }
 
-// resolvesUnknown reports whether the result of a retry may replace an earlier unknown outcome.
+// resolvesUnknown reports whether res, the result of a retry, can be returned for a mutation whose
+// earlier attempt had an unknown outcome.
 func resolvesUnknown(res graph.MutationResult) bool {
 	return res.Outcome != graph.Failed || isFinalRejection(res.Err)
 }

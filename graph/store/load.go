@@ -30,15 +30,16 @@ func (l *Loader) Status(ctx context.Context) ([]graph.LoadShard, error) {
 	return l.broadcast(ctx, &codec.LoadCommand{Op: codec.LoadOpStatus})
 }
 
-// Begin prepares all shards to ingest the lists of an edge type, including its other variants. If a
-// load of the same type and source is in progress, Begin resumes it. Begin fails with
+// Begin prepares all shards to ingest the lists of an edge type, for all of its destination types.
+// If a load of the same type and source is in progress, Begin resumes it. Begin fails with
 // graph.ErrLoadRejected if the type cannot be loaded in bulk.
 func (l *Loader) Begin(ctx context.Context, def *graph.EdgeTypeDef, source uint64) ([]graph.LoadShard, error) {
 	cmd := &codec.LoadCommand{Op: codec.LoadOpCheck, Source: source}
 	for _, variant := range def.Variants() {
 		cmd.Types = append(cmd.Types, variant.ID)
 	}
-	// Check first, so that an attempt to load a type that is in use does not interrupt its writes.
+	// Check that the type can be loaded before blocking its writes. Otherwise a mistaken attempt to
+	// load a type that is in use would interrupt the application.
 	shards, err := l.broadcast(ctx, cmd)
 	if err != nil {
 		return nil, err
@@ -49,7 +50,7 @@ func (l *Loader) Begin(ctx context.Context, def *graph.EdgeTypeDef, source uint6
 			cmd.ID = max(cmd.ID, s.ID+1)
 		}
 	}
-	if err := l.step(ctx, &shards[0], cmd); err != nil { // This shard decides between competing loads.
+	if err := l.step(ctx, &shards[0], cmd); err != nil { // If two loads start at once, the first shard accepts only one.
 		return nil, err
 	}
 	if shards, err = l.start(ctx, cmd); errors.Is(err, graph.ErrLoadRejected) {
@@ -58,7 +59,8 @@ func (l *Loader) Begin(ctx context.Context, def *graph.EdgeTypeDef, source uint6
 	return shards, err
 }
 
-// start fences all shards, waits for the updates between them, and lets them accept parts.
+// start blocks writes of the edge type on all shards and waits until earlier cross-shard updates
+// have been delivered. It then lets the shards accept parts.
 func (l *Loader) start(ctx context.Context, fence *codec.LoadCommand) ([]graph.LoadShard, error) {
 	for {
 		shards, err := l.broadcast(ctx, fence)
@@ -91,8 +93,9 @@ func (l *Loader) Ingest(ctx context.Context, id uint64, part graph.LoadPart) err
 	return l.step(ctx, s, &codec.LoadCommand{Op: codec.LoadOpIngest, ID: id, Part: part})
 }
 
-// Commit decides to make the loaded lists visible, which happens in the background. It fails with
-// graph.ErrLoadRejected unless every shard has all parts of the input with the given digest.
+// Commit records the decision to commit the load. The lists then become visible in the background.
+// Commit fails with graph.ErrLoadRejected unless every shard has all parts of the input with the
+// given digest.
 func (l *Loader) Commit(ctx context.Context, id, digest uint64) error {
 	shards, err := l.Status(ctx)
 	if err != nil {
@@ -117,8 +120,9 @@ func (l *Loader) Commit(ctx context.Context, id, digest uint64) error {
 	return fmt.Errorf("%w: the load was aborted", graph.ErrLoadRejected)
 }
 
-// Abort decides to delete the ingested rows, which happens in the background. It fails with
-// graph.ErrLoadRejected if the load is already committed, and does nothing if it is unknown.
+// Abort records the decision to abort the load. The ingested rows are then deleted in the
+// background. Abort fails with graph.ErrLoadRejected if the load is already committed. It does
+// nothing if no shard knows the load.
 func (l *Loader) Abort(ctx context.Context, id uint64) error {
 	shards, err := l.Status(ctx)
 	if err != nil || !slices.ContainsFunc(shards, func(s graph.LoadShard) bool { return s.ID == id }) {
@@ -133,8 +137,9 @@ func (l *Loader) Abort(ctx context.Context, id uint64) error {
 		outcome, err = codec.LoadOpCommit, fmt.Errorf("%w: the load is already committed", graph.ErrLoadRejected)
 	}
 	if first.ID != id || !first.Active {
-		// No leader works on this load, but a shard that was recovered from the loss of its quorum may
-		// have missed its end.
+		// The first shard's leader finishes a load only while that shard is part of it, so finish
+		// the load here. Another shard may have missed the end of the load if it was recovered from
+		// quorum loss.
 		err = errors.Join(err, l.finish(ctx, id, outcome))
 	}
 	return err
@@ -151,7 +156,9 @@ func (l *Loader) run(ctx context.Context) {
 			var err error
 			switch phase := v.Load.Phase; {
 			case phase == graph.LoadDraining:
-				_, _ = r.Propose(r.Outbox.Trim().Encode()) // This notifies the state machine of completed deliveries.
+				// The trim command tells the state machine which outbox records have been
+				// delivered.
+				_, _ = r.Propose(r.Outbox.Trim().Encode())
 			case !v.Descriptor.Owns(0):
 			case phase == graph.LoadCommitted:
 				err = l.finish(ctx, v.Load.ID, codec.LoadOpCommit)
@@ -165,8 +172,8 @@ func (l *Loader) run(ctx context.Context) {
 	}
 }
 
-// finish commits or aborts a load on all shards and then lifts the fences. The owner of slot 0 goes
-// last, because its leader no longer resumes this work afterward.
+// finish commits or aborts a load on all shards and then unblocks writes. It unblocks the shard
+// that owns slot 0 last, because that shard's leader retries a failed finish only until then.
 func (l *Loader) finish(ctx context.Context, id uint64, outcome codec.LoadOp) error {
 	cmd := &codec.LoadCommand{Op: outcome, ID: id}
 	shards, err := l.broadcast(ctx, cmd)
@@ -174,7 +181,9 @@ func (l *Loader) finish(ctx context.Context, id uint64, outcome codec.LoadOp) er
 		return err
 	}
 	err = forEachShard(shards, func(s *graph.LoadShard) (err error) {
-		// After a commit, this finds only a shard that lost parts together with its quorum.
+		// An abort takes several steps, so repeat it until it is complete. After a commit, this
+		// loop runs only for a shard that lost parts in a recovery from quorum loss and cannot
+		// commit.
 		for err == nil && s.ID == id && s.Active && s.Phase < graph.LoadAborted {
 			err = l.step(ctx, s, &codec.LoadCommand{Op: codec.LoadOpAbort, ID: id})
 		}

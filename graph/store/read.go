@@ -25,7 +25,7 @@ type Reader struct {
 	transport        *replica.Transport
 	tokenWaitTimeout time.Duration
 	maxStaleness     time.Duration
-	txns             sync.Pool // of closed *readTxn
+	txns             sync.Pool // closed *readTxn values for reuse
 }
 
 func (r *Reader) errTooStale(id uint32) error {
@@ -151,7 +151,8 @@ func (tx *readTxn) finish() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if tx.observed.Overflow { // The flag is stricter than any position.
+	// An overflowed token forces a linearizable read, so its positions are redundant.
+	if tx.observed.Overflow {
 		tx.observed.Seen = tx.observed.Seen[:0]
 	}
 	return tx.observed.Encode(), nil

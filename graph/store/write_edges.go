@@ -94,7 +94,8 @@ type pendingWrite struct {
 	inverses  []inverseEdge // one for each mutation
 	batches   []shardBatch
 
-	// single backs the slices above if there is only one mutation, which saves five allocations.
+	// single provides the backing arrays of the slices above if there is only one mutation. That
+	// saves five allocations.
 	single struct {
 		mutation [1]graph.Mutation
 		result   [1]graph.MutationResult

@@ -25,7 +25,8 @@ type queue struct {
 	pending *btree.BTreeG[queueWrite] // writes since the last batch
 	// bounds[i] is a lower bound on the time of the oldest entry in slot keys.first+i.
 	bounds []int64
-	// lowest caches the index of the first minimum of bounds, if lowestKnown is true.
+	// lowest is the index of the smallest element of bounds, or of the first one if there is a tie.
+	// It is valid only if lowestKnown is true.
 	lowest      int
 	lowestKnown bool
 	lower       []byte

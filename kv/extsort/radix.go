@@ -4,7 +4,7 @@ import "math/bits"
 
 const (
 	maxDigitBits     = 8
-	maxInsertionSort = 16 // entries
+	maxInsertionSort = 16 // largest number of entries for which insertion sort is used
 )
 
 // radixSort is a stable most-significant-digit radix sort. Each digit starts at the first bit in
@@ -44,8 +44,9 @@ func radixSort(entries, scratch []entry) {
 	}
 }
 
-// firstDifference returns the first word in which any two keys differ, and the number of bits of
-// that word that follow the common prefix. The number is 0 if all keys are equal.
+// firstDifference returns the index of the first 64-bit word that is not the same in all keys.
+// length is the number of bits of that word that remain after the keys' common prefix. It is 0 if
+// all keys are equal.
 func firstDifference(entries []entry) (word, length int) {
 	for word, first := range entries[0].key {
 		var differing uint64

@@ -31,7 +31,7 @@ type runFile struct {
 	runs []run
 }
 
-// run describes a part of the file that starts at the end of the previous run.
+// run describes one sorted sequence of records in the file. It starts where the previous run ends.
 type run struct {
 	end      int64
 	checksum uint32
@@ -159,7 +159,8 @@ func (r *runReader) before(other *runReader) bool {
 
 // merge calls fn with the records of all runs in order. The runs share bufferBytes for reading.
 func (rf *runFile) merge(bufferBytes int, fn func(*Record) error) error {
-	// This is a tournament tree. The runs are its leaves, and node i is the winner of 2i and 2i+1.
+	// Merge with a tournament tree. The runs are its leaves. Node i refers to whichever of the
+	// nodes 2i and 2i+1 has the smaller next record.
 	n := len(rf.runs)
 	tree := make([]*runReader, 2*n)
 	size := min(max(bufferBytes/n, 3*maxRecordBytes), maxIOBytes)

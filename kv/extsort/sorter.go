@@ -86,7 +86,8 @@ func (s *Sorter) Add(r Record) error {
 		return fmt.Errorf("extsort: a record has %d bytes of data; the limit is %d", len(r.Data), MaxData)
 	}
 	b := &s.filling
-	if n := len(b.entries); n == cap(b.entries) { // Growing in few steps leaves less garbage than append.
+	// Grow the slice in large steps, which leaves less garbage than append would.
+	if n := len(b.entries); n == cap(b.entries) {
 		b.entries = append(make([]entry, 0, min(8*n+64, s.runBytes/entryBytes+1)), b.entries...)
 	}
 	start := len(b.data)

@@ -113,7 +113,8 @@ func (b *batch) Commit(sync kv.Durability) error {
 	}
 	err := b.s.flush()
 	if err != nil {
-		// The batch is already visible, so a reader would wrongly assume that it is durable.
+		// The error is fatal, because the batch is already visible and readers would wrongly assume
+		// that it is durable.
 		err = fmt.Errorf("%w: %w", ErrFatal, err)
 		b.s.events.reportFatal(err)
 	}

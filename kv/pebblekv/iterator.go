@@ -46,7 +46,8 @@ func (i *iterator) SeekLT(key []byte) bool { return i.ready() && i.it.SeekLT(orF
 func (i *iterator) Next() bool             { return i.ready() && i.it.Valid() && i.it.Next() }
 func (i *iterator) Prev() bool             { return i.ready() && i.it.Valid() && i.it.Prev() }
 
-// Find uses a prefix seek, the only kind that checks Bloom filters. A key's prefix is the whole key.
+// Find uses a prefix seek, because no other seek in Pebble checks Bloom filters. In this store, the
+// prefix of a key is the whole key, so the seek finds only an exact match.
 func (i *iterator) Find(key []byte) bool {
 	if bytes.Compare(key, i.span.Lower) < 0 || bytes.Compare(key, i.span.Upper) >= 0 {
 		return i.SeekGE(i.span.Upper) // Pebble rejects a prefix seek outside the bounds.

@@ -140,8 +140,9 @@ func (o Options) stateProfile(p *pebble.Options) {
 	p.DisableWAL = true
 	// Pebble would otherwise queue an ingestion behind the memtables and rely on the WAL to record it.
 	p.Experimental.DisableIngestAsFlushable = func() bool { return true }
-	// Keys are hashed, so every flush overlaps the whole base level, and every compaction out of L0
-	// rewrites that level. Pebble starts one when the number of sublevels is half of this threshold.
+	// Keys are hashed, so every flushed table overlaps the whole level below L0, and every
+	// compaction out of L0 rewrites that level. A higher threshold makes these compactions less
+	// frequent. Pebble starts one when the number of L0 sublevels reaches half of the threshold.
 	p.L0CompactionThreshold = 6
 	p.LBaseMaxBytes = max(64<<20, 4*int64(o.MemTableBytes))
 	p.TargetFileSizes[0] = 4 << 20

@@ -154,7 +154,8 @@ func (r *replacement) Commit(rows []kv.Row) error {
 			return err
 		}
 	}
-	// An ingestion is durable at once. Flush first, so that a crash cannot keep it but lose earlier batches.
+	// An ingested table is durable immediately. Flush first, so that a crash cannot keep the table
+	// but lose earlier batches.
 	if err := r.s.flush(); err != nil {
 		return err
 	}

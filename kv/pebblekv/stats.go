@@ -28,7 +28,7 @@ func (s *Store) Stats() kv.Stats {
 		WriteStalls:       s.events.stalls.Load(),
 		BytesIn:           s.bytesIn.Load(),
 		BytesCompacted:    total.TableBytesCompacted,
-		BytesFlushed:      m.Levels[0].TableBytesFlushed, // The total would include the WAL.
+		BytesFlushed:      m.Levels[0].TableBytesFlushed, // Pebble's total also counts WAL writes.
 		TombstoneCount:    m.Keys.TombstoneCount,
 		OpenIterators:     s.iters.Load(),
 		BackgroundErrors:  s.events.backgroundErrors.Load(),

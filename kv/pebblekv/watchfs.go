@@ -143,8 +143,8 @@ func (f *zeroFilledFile) Write(p []byte) (int, error) {
 		if f.zeros == nil {
 			f.zeros = make([]byte, os.Getpagesize())
 		}
-		// Write one page at a time. Linux caches a larger write as one unit (a folio), and marks
-		// all of it as dirty for each small record that is later written into it.
+		// Write one page at a time. Linux caches a larger write as a single unit, called a folio.
+		// Each small record that is later written into the folio would mark all of it as dirty.
 		for ; f.filled < end+fillBytes; f.filled += int64(len(f.zeros)) {
 			if _, err := f.File.WriteAt(f.zeros, f.filled); err != nil {
 				return 0, err

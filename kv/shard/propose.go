@@ -19,8 +19,9 @@ import (
 // openTermRetryDelay is how long a new leader waits to retry if it fails to commit its first entry.
 const openTermRetryDelay = 20 * time.Millisecond
 
-// proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership.
-// Each of its Limits.MaxInflight workers handles one log entry at a time, from the queue to the results.
+// proposer moves commands from the queue into the Raft log. Its run goroutine tracks leadership. It
+// also has Limits.MaxInflight worker goroutines. Each worker builds one log entry from the queued
+// commands, waits until the entry is applied, and returns the results to the callers.
 type proposer struct {
 	shard  uint32
 	limits Limits
@@ -69,7 +70,7 @@ type openTermResult struct {
 // proposer.inflight must complete its proposals.
 type inflightEntry struct {
 	proposals []*Proposal
-	omitted   []bool // whether each proposal has no command in the entry; nil if all have one
+	omitted   []bool // omitted[i] is true if proposal i added no command to the entry; nil if all added one
 }
 
 func (p *proposer) run() {
@@ -239,7 +240,8 @@ func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture
 		f.omitted[i], tick = true, tick || c.deferred == nil
 	}
 	current.Store(f)
-	if len(e.commands) == 0 && !tick { // This includes a closed term, whose queue is empty.
+	// This is also the case if the node is not an active leader, because the queue is then empty.
+	if len(e.commands) == 0 && !tick {
 		return nil
 	}
 	if p.termClock.sampleDue() {

@@ -127,7 +127,8 @@ type queue struct {
 	queuedBytes           int
 	rejected              uint64
 
-	// The proposer's workers take turns. A turn lasts until the worker's entry is in the local log.
+	// The proposer's workers take turns building log entries. A worker's turn lasts until its entry
+	// is in the local log.
 	turnReady sync.Cond
 	lastTurn  uint64
 	inTurn    bool
@@ -186,14 +187,17 @@ func (q *queue) unlockAndSignal() {
 	}
 }
 
-// nextTurn waits until the calling worker should build a log entry, and returns the number of its
-// turn. It returns 0 if the queue is closed permanently. finished is the worker's previous turn, or 0.
+// nextTurn waits until the calling worker should build a log entry, and returns a number that
+// identifies this turn. It returns 0 if the queue is closed permanently. finished is the result of
+// the worker's previous call, or 0 for its first call.
 func (q *queue) nextTurn(finished uint64) uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if finished != 0 {
 		q.inflight--
-		q.inTurn = q.inTurn && finished != q.lastTurn // The entry may never have reached the log.
+		// End the worker's previous turn if onStored has not, because its entry never reached the
+		// log.
+		q.inTurn = q.inTurn && finished != q.lastTurn
 	}
 	for q.signaled = false; !q.needsEntry(); q.signaled = false {
 		if q.closed != nil && q.closed != kv.ErrNotLeader {
@@ -207,8 +211,10 @@ func (q *queue) nextTurn(finished uint64) uint64 {
 	return q.lastTurn
 }
 
-// onStored ends the current turn after Raft has written n command entries to the local log. They may
-// be from another term. At worst, the next entry then starts a little early.
+// onStored is called after Raft has written n command entries to the local log. It ends the current
+// turn, so that another worker can build an entry. The stored entries may be from another term
+// instead of the current turn. That is harmless, because the next entry then only starts a little
+// early.
 func (q *queue) onStored(n int) {
 	q.mu.Lock()
 	q.inTurn = q.inTurn && n == 0

@@ -10,8 +10,9 @@ import (
 // Raft logs grow too large. Frequent flushes would create many small SSTables.
 const minFlushInterval = time.Second
 
-// maxReplayBytes is the growth of the Raft logs that forces a flush of the state store. That store has
-// no write-ahead log, so a node that crashes must replay the entries since the last flush.
+// maxReplayBytes is how much the Raft logs may grow before a flush of the state store is forced.
+// That store has no write-ahead log, so a node that crashes must replay the entries since the last
+// flush.
 const maxReplayBytes = 32 << 20
 
 // StateFlushed notifies the node that the state store has flushed, so that the logs can be
@@ -55,7 +56,7 @@ func (n *Node) truncateLoop() {
 		}
 		left, bound := n.logBytes.Load(), n.cfg.Limits.LogBytes
 		switch {
-		case left <= bound && !flushed: // The entries to replay have not become fewer.
+		case left <= bound && !flushed: // Without a flush, a crash would replay as much as before.
 			n.flushThreshold.Store(min(bound, n.flushThreshold.Load()))
 		case left <= bound:
 			n.flushThreshold.Store(min(bound, left+maxReplayBytes))

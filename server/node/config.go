@@ -29,8 +29,9 @@ type Config struct {
 	Schema    string `yaml:"schema"` // path of a schema to apply at startup
 	LogFormat string `yaml:"log_format"`
 	LogLevel  string `yaml:"log_level"`
-	// Memory is the memory budget of the process. Start uses it to size the caches. The garbage
-	// collector is shared by the whole process, so the caller must call MemoryBudget().TuneGC.
+	// Memory is the memory budget of the process. Start uses it to size the caches. Start does not
+	// configure the garbage collector, because that affects the whole process. To enforce the
+	// budget, the caller must call MemoryBudget().TuneGC.
 	Memory memory.Size `yaml:"memory"`
 
 	server.Config `yaml:",inline"`

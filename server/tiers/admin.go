@@ -174,7 +174,8 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 	return out, nil
 }
 
-// These constants limit Warm's wait for slot headers, which shard leaders check once per second.
+// These constants limit how long Warm waits for the slot headers in Redis to be recreated. Shard
+// leaders check for missing headers once per second.
 const (
 	warmAttempts   = 5
 	warmRetryDelay = 500 * time.Millisecond
@@ -190,7 +191,8 @@ func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 	for i := range top {
 		keys[i] = top[i].Key
 	}
-	// An emptied Redis accepts no entries until the shard leaders have recreated the slot headers.
+	// Redis accepts entries only for slots that have a header key. After Redis has lost its data,
+	// wait until the shard leaders have recreated the headers.
 	uninitialized := &a.Tier.Stats().Uninitialized
 	for attempt := 1; ; attempt++ {
 		before := uninitialized.Load()

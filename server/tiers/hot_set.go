@@ -18,8 +18,9 @@ import (
 
 const hotSetSaveInterval = 10 * time.Second
 
-// HotSetFile keeps a gateway's hot set across restarts. The file holds a peerv1.HotKeysResponse. It
-// contains keys but no values, so a lost or outdated file cannot cause a wrong read, and it is not synced.
+// HotSetFile saves a gateway's most frequently read cache keys (its hot set) across restarts. The
+// file holds an encoded peerv1.HotKeysResponse. It contains no cached values, so a lost or outdated
+// file cannot cause a wrong read. It is therefore not synced.
 type HotSetFile struct {
 	Path string
 	Keys *cache.TopK

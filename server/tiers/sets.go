@@ -40,8 +40,8 @@ func (r *Reader) newFilteringLister() *filteringLister {
 	return &filteringLister{Lister: r.Router, reader: r, long: map[graph.ListKey]bool{}}
 }
 
-// CountEdges implements query.Lister. An intersection counts its lists before it searches them, so
-// finding the long ones takes no additional request.
+// CountEdges implements query.Lister. It also records which lists are long. An intersection always
+// counts its lists before it searches them, so this needs no additional request.
 func (f *filteringLister) CountEdges(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64,
 ) (string, error) {

@@ -12,12 +12,12 @@ type LoadOp byte
 const (
 	LoadOpStatus  LoadOp = iota
 	LoadOpCheck          // reports whether LoadOpFence would be rejected
-	LoadOpFence          // starts rejecting writes of the edge types
+	LoadOpFence          // blocks writes of the edge types, which is called fencing
 	LoadOpStart          // starts accepting parts
 	LoadOpIngest         // ingests one part
 	LoadOpCommit         // makes the lists visible
 	LoadOpAbort          // deletes the ingested rows of the next few slots
-	LoadOpRelease        // lifts the fence
+	LoadOpRelease        // removes the fence, so that writes are accepted again
 )
 
 // LoadCommand is one step of a bulk load. Retrying it is safe.
@@ -56,7 +56,7 @@ func DecodeLoadCommand(b []byte) (*LoadCommand, error) {
 type LoadState struct {
 	graph.Load
 	FencePos uint64     // position of the shard when it was fenced
-	NextSlot graph.Slot // first slot that an abort has not cleared
+	NextSlot graph.Slot // first slot whose ingested rows an abort has not deleted yet
 	Totals   Totals     // edges in the ingested parts
 }
 

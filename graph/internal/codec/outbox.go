@@ -7,9 +7,10 @@ import (
 	"github.com/lianadb/liana/kv/wire"
 )
 
-// SharedOutbox takes the place of the destination shard in the key of a shared outbox row. A shared
-// row holds the records that one Raft entry sends to all other shards, so the number of rows does
-// not grow with the number of shards. It is keyed by its highest position.
+// SharedOutbox is a reserved shard ID that marks the key of a shared outbox row. A shared row holds
+// the records that one Raft entry sends to all other shards, so the number of rows does not grow
+// with the number of shards. Its key ends with the highest position (change sequence number) in the
+// row.
 //
 //	shared row = repeated (destination shard | last position | "row of records")
 const SharedOutbox = graph.MaxShards
@@ -32,7 +33,8 @@ func (r OutboxRow) AppendTo(shared []byte) []byte {
 	return wire.AppendBytes(appendUvarints(shared, uint64(r.To), r.Last), r.Records)
 }
 
-// ForEachOutboxRow calls fn with each destination's part of a shared outbox row. The parts alias it.
+// ForEachOutboxRow calls fn with each destination's part of a shared outbox row. The records that
+// it passes to fn point into shared.
 func ForEachOutboxRow(shared []byte, fn func(OutboxRow)) error {
 	d := wire.Decoder{Rest: shared}
 	for len(d.Rest) > 0 {
@@ -46,9 +48,10 @@ func ForEachOutboxRow(shared []byte, fn func(OutboxRow)) error {
 // Trim is the command that deletes acknowledged outbox records, for all destinations at once.
 type Trim struct {
 	Epoch uint64
-	// UpTo is the position up to which shared rows are deleted. Their unacknowledged parts are
-	// spilled, which means that each is stored as a separate row under its destination's key. An
-	// unavailable shard therefore does not keep the records for other shards on disk.
+	// UpTo is the position up to which shared rows are deleted. If a destination has not
+	// acknowledged its part of such a row, that part is first copied to a separate row for that
+	// destination. This is called spilling. It ensures that one unavailable shard does not prevent
+	// the deletion of the records for other shards.
 	UpTo uint64
 	// Acked holds the position that each destination has acknowledged.
 	Acked []StreamPosition

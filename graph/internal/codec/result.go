@@ -20,9 +20,10 @@ type ExpireResult struct{ More bool }
 // MutateResult is the result of CmdMutate. Both slices have one element per mutation.
 type MutateResult struct {
 	Effects []MutationEffect
-	// Inverses holds the shard that stores the inverse edge, and the position of the last record
-	// queued for that shard, or 0 if there is none. In WaitBoth mode, even a no-op write waits for
-	// that record, because an earlier, identical write may not have delivered its inverse edge yet.
+	// Inverses holds, for each mutation, the shard that stores the inverse edge and the position of
+	// the last outbox record for that shard. The position is 0 if there is no such record. In
+	// WaitBoth mode, even a write that changed nothing waits for that record, because an earlier,
+	// identical write may not have delivered its inverse edge yet.
 	Inverses []StreamPosition
 }
 
@@ -43,8 +44,9 @@ type DeliverResult struct {
 	Detail   []byte       // for CmdLoad, see EncodeLoadStatus
 }
 
-// DeliverResults converts the state machine's result for a command from another shard or node. A
-// CmdDeliver has one result per delivery, and other commands have one.
+// DeliverResults converts the state machine's result to a slice, for a command that came from
+// another shard or node. A CmdDeliver has one result per delivery. Any other command has a single
+// result.
 func DeliverResults(result any) []DeliverResult {
 	if r, ok := result.(DeliverResult); ok {
 		return []DeliverResult{r}

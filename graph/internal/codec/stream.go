@@ -22,7 +22,7 @@ type Stream struct {
 
 	// These fields track the records that this shard sends to the peer.
 	Trimmed     uint64 // rows up to this position are acknowledged and may be deleted
-	Spilled     uint64 // rows after this position are part of shared rows; see Trim
+	Spilled     uint64 // rows up to this position are stored separately, later ones in shared rows; see Trim
 	Last        uint64 // position of the last record, but at least Reach
 	Reach       uint64 // position that the peer must acknowledge even if no record is there
 	Predecessor Predecessor
@@ -40,14 +40,15 @@ type Predecessor struct {
 	Base  uint64
 }
 
-// StreamsPerRow is the number of consecutive peer shard IDs whose streams are stored in one row. A
-// busy shard changes nearly all of its streams between two writes, so separate rows would be costly.
+// StreamsPerRow is the number of streams that are stored together in one row. Their peers have
+// consecutive shard IDs. A busy shard changes nearly all of its streams between two writes to the
+// store, so one row per stream would be costly.
 const StreamsPerRow = 16
 
 const streamVersion = 4
 
-// EncodeStreams encodes a row of streams. It omits unused streams, so that replicas write identical
-// rows whichever of those they have in memory.
+// EncodeStreams encodes a row of streams. It omits unused streams. Replicas may differ in which
+// unused streams they have in memory, but they must write identical rows.
 //
 //	row    = version [1] | repeated stream
 //	stream = peer | trimmed | spilled | last | reach | predecessor shard | predecessor base | cursor
@@ -133,7 +134,7 @@ func (v *Delivery) AppendTo(cmd []byte) []byte {
 // ForEachDelivery calls fn with each delivery in the body of a CmdDeliver, and stops at the first
 // error. The delivery is valid only during the call.
 func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
-	var buf struct { // one allocation for both
+	var buf struct { // allocates both fields at once
 		Delivery
 		rows [1][]byte
 	}

@@ -30,7 +30,8 @@ func OutboxAfter(t *testing.T, m *state.Machine, to uint32, after uint64) (rows 
 	return rows
 }
 
-// Transport is an outbox.Transport for a single sending shard. The function responds to each command.
+// Transport is an outbox.Transport for a single sending shard. It calls the function to get the
+// result of each command.
 type Transport func(to uint32, cmd []byte) codec.DeliverResult
 
 // Send implements outbox.Transport.

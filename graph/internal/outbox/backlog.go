@@ -56,7 +56,8 @@ func (b *backlog) removeUpTo(pos uint64) {
 	b.groups = slices.Delete(b.groups, 0, n)
 }
 
-// replaceUpTo replaces the groups up to pos with the result of a recount.
+// replaceUpTo replaces the totals of the rows up to position pos with counted, which holds the
+// result of counting those rows again.
 func (b *backlog) replaceUpTo(pos uint64, counted backlog) {
 	b.removeUpTo(pos)
 	*b = backlog{groups: append(counted.groups, b.groups...), bytes: counted.bytes + b.bytes}

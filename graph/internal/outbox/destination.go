@@ -18,13 +18,14 @@ type destination struct {
 	shard  uint32
 
 	mu       sync.Mutex // also guards the streams to this shard
-	ready    []*Stream  // streams that wait for a command, oldest first
-	inflight int        // commands that are not done
-	unbuilt  bool       // whether one of those commands has yet to take streams from ready
+	ready    []*Stream  // streams that have something to send, longest waiting first
+	inflight int        // number of submitted commands that have no result yet
+	unbuilt  bool       // whether Build has not been called yet on one of those commands
 	rows     [][]byte   // scratch space for building a delivery
 }
 
-// unlockAndSend releases d.mu, and submits a command if the ready streams need one.
+// unlockAndSend releases d.mu. It then submits a new command if a stream has something to send,
+// unless an earlier command has yet to be built or too many commands are in flight.
 func (d *destination) unlockAndSend() {
 	send := len(d.ready) > 0 && !d.unbuilt && d.inflight < maxInflight
 	if send {
@@ -49,7 +50,8 @@ type sentDelivery struct {
 	attempt uint64
 }
 
-// Build implements Command. Rows that do not fit are sent when this command is done, if not earlier.
+// Build implements Command. Rows that do not fit stay queued. Another command is submitted for them
+// at the latest when this one completes.
 func (c *deliverCommand) Build(ordered bool) []byte {
 	d := c.dest
 	d.mu.Lock()
@@ -90,7 +92,7 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 	d.unbuilt = d.unbuilt && c.built
 	for i, sent := range c.deliveries {
 		switch s := sent.stream; {
-		case sent.attempt != s.attempt: // The stream has been rewound or stopped.
+		case sent.attempt != s.attempt: // Ignore the result, because the stream has since restarted or stopped.
 		case err != nil:
 			s.fail(err)
 		default:
@@ -101,7 +103,8 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 		d.unlockAndSend()
 		return
 	}
-	// The error concerns the whole shard, so the streams that wait for a command back off too.
+	// The error affects the whole destination shard, so the streams that were waiting to send also
+	// back off.
 	for _, s := range d.ready {
 		if s.ready = false; s.canSend() {
 			s.fail(err)

@@ -18,11 +18,14 @@
 // # Sending
 //
 // A node has one [Sender], and each replica has an [Outbox] that holds its streams. When a state
-// machine appends a row, the Sender passes an empty [Command] for the destination shard to the
-// [Transport], unless one is already waiting. The command is filled as late as possible, with the
-// new rows of every stream to that shard. Its result wakes the waiting writers directly. These steps
-// run on the callers' goroutines and never block, so an unavailable shard does not delay the others.
-// The Sender's only goroutine trims outboxes, retries after failures and reads rows from the store.
+// machine appends a row, the Sender submits a [Command] for the destination shard to the
+// [Transport], unless one is already waiting there. The command is empty until the Transport is
+// ready to send it. It then collects the new rows of every stream to that shard. When its result
+// arrives, the command wakes the writers that wait for those rows.
+//
+// These steps run on the callers' goroutines and never block, so an unavailable shard does not
+// delay the others. The Sender has only one goroutine of its own, which trims outboxes, retries
+// after failures and reads rows from the store.
 //
 // # Lock order
 //

@@ -12,7 +12,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 )
 
-// An Outbox holds the streams from one shard while its replica is the leader.
+// An Outbox holds the outgoing streams of one shard. It runs only while the local replica is the
+// leader.
 type Outbox struct {
 	sender *Sender
 	views  *view.Publisher
@@ -188,8 +189,8 @@ func (o *Outbox) Trim() codec.Trim {
 	return t
 }
 
-// trim returns a command that deletes the shared rows that are fully acknowledged. It also returns
-// the outbox's last position. o.mu must be held.
+// trim returns a command that deletes the shared rows that all their destinations have
+// acknowledged. It also returns the position of the outbox's last record. o.mu must be held.
 func (o *Outbox) trim() (t codec.Trim, end uint64) {
 	t = codec.Trim{Epoch: o.epoch, UpTo: math.MaxUint64}
 	o.forEachStream(func(s *Stream) {
@@ -204,7 +205,8 @@ func (o *Outbox) trim() (t codec.Trim, end uint64) {
 	return t, end
 }
 
-// maintain runs once per trimInterval. It probes recovered receivers and trims the outbox.
+// maintain runs once per trimInterval. It deletes acknowledged rows, and checks for lost records in
+// destination shards that have recovered from quorum loss.
 func (o *Outbox) maintain() {
 	for _, s := range o.Streams() {
 		s.dest.mu.Lock()
@@ -213,7 +215,9 @@ func (o *Outbox) maintain() {
 	}
 	o.mu.Lock()
 	t, end := o.trim()
-	t.UpTo = min(max(t.UpTo, o.lastEnd), end) // Spill the rows that have waited for a whole interval.
+	// Also delete the shared rows that are older than one interval. Their unacknowledged records
+	// move to separate rows; see codec.Trim.
+	t.UpTo = min(max(t.UpTo, o.lastEnd), end)
 	changed := o.running && (t.UpTo != o.lastTrim.UpTo || !slices.Equal(t.Acked, o.lastTrim.Acked))
 	o.lastTrim, o.lastEnd = t, end
 	o.mu.Unlock()

@@ -12,7 +12,7 @@ type rowQueue struct {
 type queuedRow struct {
 	last    uint64
 	records []byte
-	removed signal // wakes the writers that wait for this row
+	removed signal // notified when the row leaves the queue, to wake the writers that wait for it
 }
 
 func (q *rowQueue) push(last uint64, records []byte) {
@@ -59,10 +59,11 @@ func (q *rowQueue) find(pos uint64) (r *queuedRow) {
 	return r
 }
 
-// A signal wakes waiting goroutines. It allocates only if there are any. The caller provides locking.
+// A signal wakes waiting goroutines. It allocates a channel only if a goroutine waits. The caller
+// must synchronize access to it.
 type signal struct{ c chan struct{} }
 
-// wait returns a channel that the next notify closes.
+// wait returns a channel that is closed by the next call of notify.
 func (s *signal) wait() <-chan struct{} {
 	if s.c == nil {
 		s.c = make(chan struct{})

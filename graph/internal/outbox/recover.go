@@ -31,7 +31,8 @@ func (s *Stream) handleLostRecords(cursor uint64) {
 		s.To(), cursor+1, s.trimmed))
 }
 
-// skipCommand is a Command that ignores its result. If it fails, the next rejection repeats it.
+// skipCommand is a Command that makes a receiver skip lost records. It ignores its result. If it
+// fails, the receiver rejects the next delivery, and the stream sends another skipCommand.
 type skipCommand codec.Skip
 
 func (c skipCommand) Build(bool) []byte               { return codec.Skip(c).Encode() }

@@ -30,7 +30,7 @@ func (s *Stream) resume() {
 	s.dest.mu.Lock()
 	defer s.dest.unlockAndSend()
 	if s.attempt != attempt {
-		return // The stream has stopped, or another call is scheduled.
+		return // The stream has stopped, or another call of resume is scheduled.
 	}
 	if err != nil {
 		s.fail(err)
@@ -52,11 +52,12 @@ func (s *Stream) resume() {
 	s.advance()
 }
 
-// A storeRead reads the first rows of a stream with positions in (after, upTo].
+// A storeRead loads a stream's rows with positions in (after, upTo] from the store. It keeps only
+// the oldest ones if there are too many to hold in memory.
 type storeRead struct {
 	to                 uint32
 	after, upTo, reach uint64
-	recount            bool      // whether to measure all rows in the range
+	recount            bool      // whether to also count all rows in the range, for the backlog
 	since              time.Time // stored rows have no timestamp, so they are assumed to be this old
 
 	queue   rowQueue

@@ -22,10 +22,11 @@ type Transport interface {
 	ObserveOwners(o graph.Owners)
 }
 
-// A Command is a command whose contents are chosen when it is sent. Its methods do not block.
+// A Command is a Raft command for another shard. It is built just before it is sent, so that it can
+// include the newest records. Its methods do not block.
 type Command interface {
-	// Build returns the encoded command, or nil if there is nothing to send. ordered is true if
-	// commands that are built later cannot overtake this one.
+	// Build returns the encoded command, or nil if there is nothing to send. The caller sets
+	// ordered if it guarantees that this command is applied before any that is built later.
 	Build(ordered bool) []byte
 	// Done receives the outcome. Both arguments are nil if nothing was sent and nothing failed.
 	Done(results []codec.DeliverResult, err error)
@@ -34,7 +35,7 @@ type Command interface {
 // These constants limit the memory and the commands that deliveries use.
 const (
 	MaxQueueBytes    = 1 << 20   // size of the rows that one stream buffers in memory
-	MaxDeliveryBytes = 256 << 10 // a command takes no further rows once it has this size
+	MaxDeliveryBytes = 256 << 10 // size at which no more rows are added to a command
 	maxDeliveries    = 256       // streams in one command
 	maxInflight      = 4         // unfinished commands for one destination shard
 	trimInterval     = time.Second

@@ -17,7 +17,7 @@ import (
 // are guarded by dest.mu, which must be held to call an unexported method unless noted otherwise.
 type Stream struct {
 	dest  *destination
-	views *view.Publisher // of the sending shard
+	views *view.Publisher // views of the sending shard
 	epoch uint64
 	pred  codec.Predecessor
 
@@ -34,15 +34,15 @@ type Stream struct {
 
 	ready        bool // the stream is in dest.ready
 	paused       bool // the stream waits for the Sender's goroutine to call resume
-	awaitsResult bool // the next delivery must wait, because it could overtake the one in flight
-	probe        bool // a delivery is due even if it is empty
+	awaitsResult bool // a delivery is in flight, and the next must wait so that it cannot arrive first
+	probe        bool // send a delivery even if it is empty, to get the receiver's cursor
 	stopped      bool
 	unavailable  bool // the receiver has failed or has no leader, so writes do not wait for it
 
-	attempt  uint64 // incremented to ignore the deliveries and store reads in progress
+	attempt  uint64 // incremented to invalidate the deliveries and store reads in progress
 	backoff  time.Duration
 	progress deliveryProgress
-	remedy   func() // if non-nil, resume calls it without locks to remove the cause of a rejection
+	remedy   func() // if non-nil, fixes the cause of a rejection; resume calls it without locks
 	probed   uint64 // number of receiver recoveries that probeIfRecovered has seen
 	// routesVersion identifies the last routing change that affected this stream. That change may
 	// have redirected records with sequence numbers up to reroutedUpTo to another shard.
@@ -95,8 +95,8 @@ func (s *Stream) canSend() bool {
 	return !s.stopped && !s.paused && !s.awaitsResult && (s.queue.hasUnsent() || s.probe || s.sent < min(s.reach, s.loaded))
 }
 
-// advance arranges the stream's next step, which is a delivery or a read from the store. The caller
-// must release the lock with unlockAndSend.
+// advance schedules the stream's next step, which is either a delivery or a read from the store.
+// The caller must release the lock with unlockAndSend, which starts the delivery.
 func (s *Stream) advance() {
 	switch {
 	case s.ready || s.paused || s.stopped:
@@ -107,7 +107,8 @@ func (s *Stream) advance() {
 	}
 }
 
-// appendDelivery appends the stream's next delivery to cmd, which is shorter than MaxDeliveryBytes.
+// appendDelivery appends the stream's next delivery to cmd. cmd must be shorter than
+// MaxDeliveryBytes.
 func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64) []byte {
 	d := codec.Delivery{From: s.views.Shard(), Epoch: s.epoch, After: s.sent, SchemaVersion: schemaVersion, Rows: s.dest.rows[:0]}
 	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {
@@ -164,7 +165,8 @@ func (s *Stream) fail(err error) {
 	s.unavailable = errors.Is(err, kv.ErrReplicaFailed) || s.progress.leaderless() >= graph.LeaderTimeout
 	s.probed, s.backoff = 0, min(max(2*s.backoff, minBackoff), maxBackoff)
 	s.rewind()
-	// Retry at a multiple of the backoff, so that the streams to one shard retry together.
+	// Round the retry time to a multiple of the backoff, so that all streams to one shard retry at
+	// the same time.
 	now := time.Now()
 	s.pauseUntil(now.Add(s.backoff - now.Sub(now.Truncate(s.backoff))))
 }

@@ -32,7 +32,8 @@ func (s *Stream) WaitAcked(ctx context.Context, pos, routesVersion uint64) error
 	}
 }
 
-// poll returns the result of WaitAcked, or a channel that is closed when there may be one.
+// poll is the non-blocking part of WaitAcked. If the result is not known yet, it returns a channel
+// that is closed when the caller should poll again.
 func (s *Stream) poll(pos, routesVersion uint64) (<-chan struct{}, error) {
 	switch {
 	case pos <= s.reroutedUpTo && routesVersion < s.routesVersion:

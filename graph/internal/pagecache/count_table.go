@@ -15,16 +15,19 @@ import (
 //	tag [52] | recent [1] | code [11]
 //
 // The tag is the vertex's hash without the 12 bits that select the slot. No two vertices of a type
-// have the same hash, so a tag identifies its vertex exactly. An unused cell is 0.
+// have the same hash, so a tag identifies its vertex exactly. The recent bit is set when the count
+// is read. The code holds a small count directly, or marks the count as large or unknown. An unused
+// cell is 0.
 type countTable struct {
-	kind  uint64 // see Key
+	kind  uint64 // vertex type, edge type and direction; see Key
 	seed  uint64
 	cells []uint64
-	// Invariant: every stored list whose vertex ID is less than scanned has a cell.
+	// scanned is the vertex ID up to which the slot has been scanned. Every stored list with a
+	// lower vertex ID has a cell.
 	scanned uint64
 	large   []largeCount // the counts of the cells with codeLarge, sorted by tag
 	used    int
-	// scansLeft limits the work that is spent on raising scanned.
+	// scansLeft is the number of further scans that this table may request.
 	scansLeft int
 }
 
@@ -80,7 +83,7 @@ func (t *countTable) get(id uint64) (count uint64, known bool) {
 	if *cell == 0 {
 		return 0, id < t.scanned
 	}
-	if *cell&recentFlag == 0 { // A needless store would invalidate other processors' caches.
+	if *cell&recentFlag == 0 { // Skip a needless write, which would invalidate other cores' caches.
 		*cell |= recentFlag
 	}
 	switch code := *cell & codeMask; code {
@@ -119,7 +122,7 @@ func (t *countTable) set(id, count uint64) {
 func (t *countTable) resize() {
 	old := t.cells
 	t.cells = slices.Grow([]uint64(nil), t.used*10/7+8)
-	t.cells = t.cells[:cap(t.cells)] // The allocator rounds sizes up.
+	t.cells = t.cells[:cap(t.cells)] // Use any extra capacity that the allocator has added.
 	for _, cell := range old {
 		if cell != 0 {
 			*t.find(cell >> tagShift) = cell
@@ -127,8 +130,8 @@ func (t *countTable) resize() {
 	}
 }
 
-// evict removes about half of the counts that were not read since the previous call. The table can
-// then no longer show that a list does not exist.
+// evict removes about half of the counts that were not read since the previous call. Afterward, a
+// missing cell no longer proves that a list does not exist.
 func (t *countTable) evict() {
 	t.scanned, t.scansLeft = 0, 0
 	for i, cell := range t.cells {

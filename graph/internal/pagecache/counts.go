@@ -9,10 +9,11 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// slotCounts holds the cached counts of one slot. To save memory, they share one generation.
+// slotCounts holds the cached list lengths of one slot. To save memory, it stores one generation
+// for all of them instead of one for each.
 type slotCounts struct {
 	mu         sync.Mutex
-	generation uint64 // of the newest count
+	generation uint64 // generation of the newest count
 	tables     []countTable
 	size       int // bytes
 	hits       uint64
@@ -24,11 +25,13 @@ const ScanRows = 128
 
 const (
 	minSlotBytes = 512
-	// maxRowsPerCell ends the scans for a kind of list that is rare in a slot with many rows.
+	// maxRowsPerCell limits the rows that are scanned for each count that a slot has room for.
+	// Without it, scans would read a whole large slot to find a few lists of a rare kind.
 	maxRowsPerCell = 8
 )
 
-// table returns the table for a kind of list, or nil if a reader with the given generation has none.
+// table returns the table for a kind of list. It returns nil if there is none, or if a reader with
+// the given generation must not see the slot's counts.
 func (s *slotCounts) table(kind, generation uint64) *countTable {
 	if visible(s.generation, generation) {
 		for i := range s.tables {
@@ -40,7 +43,8 @@ func (s *slotCounts) table(kind, generation uint64) *countTable {
 	return nil
 }
 
-// advance prepares the slot for a count of the given generation.
+// advance sets the slot's generation before a count is stored. It discards the existing counts if
+// they are not valid for that generation.
 func (s *slotCounts) advance(generation uint64) {
 	if !visible(s.generation, generation) {
 		s.tables = nil
@@ -102,8 +106,8 @@ func (c *Cache) Count(head Key, generation uint64) (n uint64, known bool) {
 	return n, known
 }
 
-// isAbsent reports whether a scan has shown that a head page does not exist. A count of 0 does not
-// show that, because an empty list keeps its head page.
+// isAbsent reports whether a scan has shown that a head page does not exist. A cached count of 0 is
+// not enough to show this, because a list keeps its head page when it becomes empty.
 func (c *Cache) isAbsent(head Key, generation uint64) bool {
 	s := c.lockSlot(head)
 	defer s.mu.Unlock()
@@ -112,7 +116,8 @@ func (c *Cache) isAbsent(head Key, generation uint64) bool {
 }
 
 // FillCount is like Fill, but caches only the length of a list. If scan is true, the caller should
-// also read the lists of the same slot and kind, starting at the vertex ID from, and call FillScan.
+// read ahead and pass the result to FillScan. The scan starts at the vertex ID from, and covers the
+// lists that have the same slot, vertex type, edge type and direction as head.
 func (c *Cache) FillCount(head Key, n, generation uint64, latest *atomic.Uint64) (from uint64, scan bool) {
 	s := c.lockSlot(head)
 	defer c.trimAndUnlock(s, head)
@@ -139,7 +144,7 @@ func (c *Cache) FillCount(head Key, n, generation uint64, latest *atomic.Uint64)
 type VertexCount struct{ ID, Count uint64 }
 
 // FillScan caches the result of a scan that FillCount requested. counts must include every stored
-// list that has the slot and kind of head and a vertex ID in [from, to).
+// list that has a vertex ID in [from, to) and the same slot, types and direction as head.
 func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, generation uint64, latest *atomic.Uint64) {
 	s := c.lockSlot(head)
 	defer c.trimAndUnlock(s, head)
@@ -154,8 +159,8 @@ func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, genera
 	t.scanned = to
 }
 
-// replaceCount records that a head page was written. It adds no count that readers do not need, so
-// writes to lists that are never counted stay cheap.
+// replaceCount updates the cached count after a head page was written. It skips a list that is
+// neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
 func (c *Cache) replaceCount(head Key, page *edgelist.Page, generation uint64) {
 	n, ok := edgelist.CountFromHead(page)
 	if !ok {

@@ -18,10 +18,11 @@
 // The lengths of lists are cached separately, at about 11 bytes each. They may use up to two thirds
 // of the memory, and pages use the remainder.
 //
-// Scanning a row is much cheaper than looking it up. Each miss therefore also scans the next few
-// rows of its slot, until all counts of that slot, edge type and direction are cached. Writes keep
-// them current. From then on no count misses, not even that of a list that does not exist. If a
-// slot's counts outgrow its share of memory, scanning stops and the slot keeps recently read counts.
+// Reading a row during a scan is much cheaper than a point lookup. Each miss therefore also scans
+// the next few rows of its slot, until all counts of that slot, edge type and direction are cached.
+// Writes keep those counts current. From then on, the cache can serve every such count, even for a
+// list that does not exist. If a slot's counts outgrow its share of memory, scanning stops and the
+// slot keeps only the counts that were read recently.
 package pagecache
 
 import (
@@ -36,7 +37,7 @@ import (
 type Cache struct {
 	limit      int    // bytes of pages and counts
 	slotLimit  int    // bytes of counts per slot
-	seed       uint64 // keeps clients from choosing IDs with equal hashes
+	seed       uint64 // hash seed, which keeps clients from choosing IDs with equal hashes
 	epochs     atomic.Uint64
 	countBytes atomic.Int64
 	// A partition's lock is acquired before a slot's lock.
@@ -84,7 +85,7 @@ func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 	}
 }
 
-// visible reports whether a reader may use an entry, given the generations of both.
+// visible reports whether a reader may use a cache entry. The arguments are their generations.
 func visible(entry, reader uint64) bool { return entry <= reader && SameEpoch(entry, reader) }
 
 func (c *Cache) lockPartition(k Key) (p *partition, hash uint32) {

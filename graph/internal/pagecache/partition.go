@@ -27,7 +27,7 @@ func (p *partition) get(k Key, hash uint32, limit int) (entry, bool) {
 	return e, ok
 }
 
-// putPage caches a page, which is nil if it does not exist.
+// putPage caches a page. A nil page records that the page does not exist.
 func (p *partition) putPage(k Key, hash uint32, page *edgelist.Page, generation uint64, limit int) {
 	e := entry{key: k, generation: generation}
 	if page != nil {

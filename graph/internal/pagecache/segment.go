@@ -11,7 +11,8 @@ import (
 //
 //	record := key [24] | generation [8] | form [4] | encoded page
 //
-// The form is either the length of the encoded page, or decodedFlag plus an index into pages.
+// For a page that is cached in encoded form, the field form holds its length. For a decoded page,
+// it holds decodedFlag plus an index into the slice pages.
 type segment struct {
 	// index maps the hash of a key to the address of its record. Keys with equal hashes evict each other.
 	index     map[uint32]uint32
@@ -29,7 +30,7 @@ const (
 	// and decodes such a list, which would be too slow for a large one.
 	maxEncoded = 600
 
-	// Addresses and sizes of records are measured in units.
+	// Addresses and sizes of records are measured in multiples of unitBytes.
 	unitBytes      = 16
 	chunkUnits     = 512
 	maxRecordUnits = (recordHeader + maxEncoded + unitBytes - 1) / unitBytes

@@ -1,10 +1,11 @@
 // Package rowcache caches stored counter rows for the readers of all shards on a node.
 //
-// Rows are versioned like the pages of package pagecache. Each row carries a generation, which is
-// the number of a storage write batch of its shard. The row is valid for the snapshots of that
-// generation and of later ones in the same epoch. To keep this true, a state machine increments its
-// generation before it writes a batch, and calls [Cache.Replace] for each row of the batch before it
-// publishes the next snapshot.
+// Rows are versioned like the pages of package pagecache. Each shard numbers the batches that it
+// writes to the store, and such a number is called a generation. A cached row records its
+// generation, and is valid for snapshots of that generation or later. To keep this true, a state
+// machine increments its generation before it writes a batch, and calls [Cache.Replace] for each
+// row of the batch before it publishes the next snapshot. A replica whose state is replaced
+// switches to a new range of generations, which invalidates its rows.
 //
 // The cache stores rows in a few large byte slices, so the garbage collector does not scan them.
 package rowcache
@@ -35,8 +36,9 @@ type Cache struct {
 	stripes      [numStripes]stripe
 }
 
-// A stripe approximates LRU eviction with two segments. When the young segment is full, it replaces
-// the old one. Reading an old row moves it to the young segment. A hash is in at most one segment.
+// A stripe is an independently locked part of the cache. It approximates LRU eviction with two
+// segments. When the young segment is full, it replaces the old one. Reading a row in the old
+// segment moves it to the young one. A key hash is never in both segments.
 type stripe struct {
 	mu         sync.Mutex
 	young, old segment
@@ -78,7 +80,8 @@ func (c *Cache) lock(key []byte) (*stripe, uint32) {
 	return s, uint32(hash >> 32)
 }
 
-// Get appends to dst the row that a snapshot of the given generation holds, if it is cached.
+// Get appends the cached row of key to dst. known is false unless the cache has a row that is valid
+// for a snapshot of the given generation.
 func (c *Cache) Get(dst, key []byte, generation uint64) (row []byte, known bool) {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
@@ -105,8 +108,8 @@ func (c *Cache) Fill(key, row []byte, generation uint64, latest *atomic.Uint64) 
 	}
 }
 
-// Replace records that the batch with the given generation writes a row. It ignores keys that are
-// not cached, so that counters that nobody reads do not evict others.
+// Replace updates a cached row that the batch with the given generation writes. It ignores keys
+// that are not cached, so that writes to unread counters do not evict useful rows.
 func (c *Cache) Replace(key, row []byte, generation uint64) {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()

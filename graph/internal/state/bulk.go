@@ -14,14 +14,16 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 )
 
-// abortStepSlots is the number of slots that one command clears when a bulk load is aborted. A limit
-// on rows would not be deterministic, because replicas may divide a list into different pages.
+// abortStepSlots is the number of slots that one command clears when a bulk load is aborted. The
+// limit counts slots instead of rows, because replicas may divide a list into different pages. A
+// limit on rows would make them stop at different points.
 const abortStepSlots = 4
 
 // bulkLoader applies the steps of a bulk load. See graph.LoadPhase for the protocol.
 //
-// An entry that changes the load is written to the store at once. Until the commit, the loaded
-// edges are not in the shard's totals, which keeps derived counters from reading their lists.
+// A Raft entry that changes the load's state is written to the store immediately. The loaded edges
+// are added to the shard's edge totals only at the commit. Until then, derived counters treat the
+// edge type as empty and do not read its lists.
 type bulkLoader struct {
 	rows    shardRows
 	meta    *metadata
@@ -47,15 +49,16 @@ func (bl *bulkLoader) load() error {
 	return err
 }
 
-// share passes a copy of the load to the other components and to future views.
+// share copies the load's state to bl.meta, where the other components and future views read it.
 func (bl *bulkLoader) share() {
 	if bl.meta.bulk = nil; bl.state.Active {
 		bl.meta.bulk = new(bl.state.Load)
 	}
 }
 
-// finishEntry runs at the end of each entry. A commit and the end of the fence take effect only here,
-// so that no command reads a loaded list before the page cache has been invalidated.
+// finishEntry runs at the end of each Raft entry. Committing the load and unblocking writes are
+// both postponed until this point. Otherwise a later command in the same entry could read a loaded
+// list before the page cache has been invalidated.
 func (bl *bulkLoader) finishEntry() {
 	if !bl.dirty {
 		return
@@ -101,7 +104,9 @@ func (bl *bulkLoader) step(cmd *codec.LoadCommand) (rejected string, err error) 
 	case cmd.Op == codec.LoadOpFence:
 		return bl.fence(cmd), nil
 	case cmd.Op == codec.LoadOpAbort && cmd.ID > s.ID && !s.Active:
-		*s = codec.LoadState{Load: graph.Load{ID: cmd.ID}} // This makes the shard reject a delayed fence.
+		// The abort has arrived before the load's LoadOpFence. Record the ID, so that the shard
+		// rejects that command if it arrives later.
+		*s = codec.LoadState{Load: graph.Load{ID: cmd.ID}}
 		bl.setPhase(graph.LoadAborted)
 	case cmd.Op == codec.LoadOpIngest:
 		return bl.ingest(cmd.ID, &cmd.Part)
@@ -118,13 +123,14 @@ func (bl *bulkLoader) step(cmd *codec.LoadCommand) (rejected string, err error) 
 	case cmd.Op == codec.LoadOpRelease && s.Phase >= graph.LoadAborted:
 		s.Active, bl.dirty = false, true
 		if s.Parts > 0 {
-			err = bl.rows.store.Flush() // This lets the Raft log drop the parts.
+			err = bl.rows.store.Flush() // After the flush, the Raft log entries with the parts can be truncated.
 		}
 	}
 	return rejected, err
 }
 
-// checkTypes returns the reason why a bulk load of the types could differ from ordinary writes, or "".
+// checkTypes returns the reason why the edge types cannot be loaded in bulk, or "" if they can. A
+// bulk load is allowed only if it has the same result as ordinary writes.
 func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 	for _, t := range types {
 		def, ok := bl.meta.schema.EdgeTypeByID(t)
@@ -177,7 +183,8 @@ func (bl *bulkLoader) ingest(id uint64, part *graph.LoadPart) (rejected string, 
 	case part.Index < s.Parts:
 		return "", nil
 	case s.Phase != graph.LoadIngesting || bl.meta.bulk.Phase != graph.LoadIngesting || part.Index > s.Parts:
-		// The shared copy has the phase that was last written to the store, which ingester relies on.
+		// bl.meta.bulk has the phase that was last written to the store. That phase must be
+		// LoadIngesting too, so that the ingested rows stay hidden after a crash; see ingester.
 		return fmt.Sprintf("part %d is out of order: the shard has received %d parts", part.Index, s.Parts), nil
 	case slices.ContainsFunc(s.Types, bl.meta.schema.EdgeTypeDropped):
 		return "the edge type has been dropped", nil
@@ -230,7 +237,8 @@ func (bl *bulkLoader) commit() {
 		}
 	}
 	bl.derived.restartBackfills(bl.state.Types)
-	// The change log has no records of the new edges. A gap makes its readers resynchronize.
+	// The change log has no records of the loaded edges. Leave a gap in it, which makes watchers
+	// and caches resynchronize.
 	bl.log.restartAt(bl.log.pos+1, bl.meta.clock.Now)
 	for slot := bl.meta.own.First; slot <= bl.meta.own.Last; slot++ {
 		bl.log.touch(slot)

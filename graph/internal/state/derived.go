@@ -145,9 +145,10 @@ func (dc *derivedCounters) startBackfills(old *graph.Schema) {
 	dc.addBackfills(next, dc.meta.schema.DerivedAddedSince(old))
 }
 
-// restartBackfills restarts the backfill of each counter that depends on one of the edge types. The
-// types must have been empty until now, so that the shard has contributed nothing to the counters.
-// If they are still empty, it only cancels the running backfills.
+// restartBackfills restarts the backfill of each derived counter that depends on one of the edge
+// types. The types must have had no edges before the bulk load, so that the counters include
+// nothing from this shard yet. If the types still have no edges, restartBackfills only cancels the
+// running backfills.
 func (dc *derivedCounters) restartBackfills(types []graph.EdgeType) {
 	var affected []*graph.Derived
 	next := slices.Clone(dc.backfills)
@@ -160,7 +161,8 @@ func (dc *derivedCounters) restartBackfills(types []graph.EdgeType) {
 	dc.addBackfills(next, affected)
 }
 
-// addBackfills sets the running backfills to next, plus one for each of the counters that needs it.
+// addBackfills adds a backfill to next for each of the counters that needs one. It then makes next
+// the set of running backfills.
 func (dc *derivedCounters) addBackfills(next codec.BackfillCursors, counters []*graph.Derived) {
 	for _, d := range counters {
 		if dc.meta.own != nil && dc.lists.mayHave(d.Over, graph.In) && dc.lists.mayHave(d.Sum, graph.In) {

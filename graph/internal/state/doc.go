@@ -30,10 +30,11 @@
 //
 // # Deferred writes
 //
-// Changes of edges and counters become visible to readers from memory. The Machine writes them in
-// one sorted batch after about a second, when they reach its share of [Memory], or when it applies
-// any other kind of command. Replicas write at different times, so the result of a command must not
-// depend on which changes are already in the store.
+// Changes to edges and counters are first kept in memory, where readers can already see them. The
+// Machine writes them to the store in one sorted batch after about a second. It writes earlier if
+// they fill its share of [Memory], or if it applies any other kind of command. Replicas write at
+// different times, so the result of a command must not depend on which changes are already in the
+// store.
 //
 // # Positions and streams
 //

@@ -11,13 +11,15 @@ import (
 
 // edgeFilter can prove that a forward edge does not exist, so that an add need not read its list.
 //
-// It keeps a Bloom filter for each slot in which adds often find their list uncached. A filter is
-// built by scanning the slot and is never stored. It contains every stored edge and every blind add
-// of the slot's single-page lists of outgoing edges. It says nothing about a list that is open.
+// It keeps a Bloom filter for each slot in which adds often miss the page cache. A filter is built
+// by scanning the slot and exists only in memory. It covers the slot's outgoing lists that fit in
+// one page. It contains their stored edges, and the edges that were added without reading the list
+// (see blindWrites). It must not be used for a list in listSet.opened, whose changes it receives
+// only when the list is written.
 //
 // Filters affect only how an edge is written, so replicas need not have the same ones.
 type edgeFilter struct {
-	words int // size of each slot's filter; 0 disables filters
+	words int // size of each slot's filter in 64-bit words; 0 disables filters
 	slots [graph.NumSlots]*slotFilter
 	queue []graph.Slot // slots to scan
 }
@@ -25,20 +27,21 @@ type edgeFilter struct {
 type slotFilter struct {
 	bits  []uint64        // nil if the slot has no filter
 	trees map[uint64]bool // hashes of the lists that have had several pages, which adds must read
-	load  int             // approximate number of distinct edges in bits
+	load  int             // approximate number of distinct edges in the filter
 
-	reads  int // lists that were read for lack of a filter since the last scan
-	scanAt int // value of reads at which the slot is scanned
+	reads  int // number of lists that adds have read since the last scan because there was no filter
+	scanAt int // the slot is scanned when reads reaches this value
 }
 
 const (
 	// A filter sets four bits of one word per edge. It is discarded when it has more than edgesPerWord
 	// edges per word, at which point about 3% of its results are false positives.
 	edgesPerWord = 8
-	treeLoad     = 64 // number of edges that an entry of slotFilter.trees counts as
+	treeLoad     = 64 // each entry of slotFilter.trees adds this much to slotFilter.load
 
-	// A scan may visit rowsPerRead rows for each list that was read for lack of a filter, so that it
-	// costs about as much as those reads. Each scan doubles the reads that the next one requires.
+	// A slot is first scanned after adds have read firstScanAt of its lists. The scan may visit
+	// rowsPerRead rows for each of those reads, so that it costs about as much as they did. Each
+	// further scan of the slot requires twice as many reads as the previous one.
 	firstScanAt = 4
 	rowsPerRead = 16
 	maxScanRows = 1 << 15 // limits how long scans delay the next entry
@@ -81,8 +84,8 @@ func (s *slotFilter) discardIfFull() {
 	}
 }
 
-// addIfAbsent reports whether l is certain to have at most one page and no edge to peer. It then
-// treats the edge as present. l must not be open.
+// addIfAbsent reports whether the filter proves that list l has at most one page and no edge to
+// peer. If so, it adds that edge to the filter. l must not be in listSet.opened.
 func (f *edgeFilter) addIfAbsent(l *graph.ListKey, peer uint64) bool {
 	slot := graph.SlotOf(l.Vertex)
 	s := f.slots[slot]
@@ -121,8 +124,9 @@ func (f *edgeFilter) build(store kv.Reader) {
 	}
 }
 
-// scan adds the stored edges of a slot and returns the number of rows that it visited. It does not
-// report errors, because without a filter each add reads its list and reports that list's error.
+// scan adds the stored edges of a slot to the filter and returns the number of rows that it
+// visited. It does not return errors. A failed scan leaves the slot without a filter, so each add
+// reads its own list and reports any error then.
 func (s *slotFilter) scan(store kv.Reader, slot graph.Slot, limit int) (rows int, complete bool) {
 	upper := binary.BigEndian.AppendUint32(nil, uint32(slot)<<16|codec.TypeMark)
 	it, err := store.NewIter(kv.Span{Lower: upper[:2], Upper: upper})

@@ -27,10 +27,11 @@ type listSet struct {
 	blind  blindWrites
 	filter edgeFilter
 
-	opened  map[pagecache.Key]*openList // by head page
+	opened  map[pagecache.Key]*openList // lists that have been read for modification, by the key of their head page
 	touched []*openList                 // lists that were used since the last view was published
-	// unwritten holds the published pages of the open lists, and the blind adds. The blind adds of an
-	// open or discarded list remain there only for older views.
+	// unwritten holds the changes that readers can see but that are not in the store yet. These are
+	// the modified pages of the open lists, and the edges that were added without reading their
+	// list (blind adds). Once a list is opened or discarded, only older views use its blind adds.
 	unwritten *view.Unwritten
 	discarded map[graph.ListKey]bool
 
@@ -134,8 +135,9 @@ func (ls *listSet) touch(l *openList) {
 	}
 }
 
-// blindAdds returns the unwritten edges of a list that is not open, and the list's version. The
-// edges are valid until the next call.
+// blindAdds returns the edges that were added to a list without reading it and are not in the store
+// yet. It also returns the list's version. The list must not be open. The edges are valid until the
+// next call.
 func (ls *listSet) blindAdds(key *graph.ListKey) (edges []edgelist.Edge, version uint64) {
 	if ls.discarded[*key] {
 		return nil, 0
@@ -265,7 +267,8 @@ func (ls *listSet) reportActivity(l *openList) {
 	l.deleted = l.w.DeletedBytes()
 }
 
-// listRef refers to an open list or to one blind add.
+// listRef refers to one pending write: either an open list or an edge that was added without
+// reading its list.
 type listRef struct {
 	high, low uint64 // the two halves of the head page's storage key
 	add       int    // index in Unwritten.Adds, or -1 for an open list

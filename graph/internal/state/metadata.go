@@ -18,7 +18,7 @@ type metadata struct {
 	rows    shardRows
 	restore *restoreState
 	clock   counter.Clock // time of the last entry; the Raft layer stores it
-	bulk    *graph.Load   // bulk load in progress, or nil; bulkLoader stores it
+	bulk    *graph.Load   // bulk load in progress, or nil; set and persisted by bulkLoader
 
 	// These fields are nil before the first init command.
 	schema *graph.Schema

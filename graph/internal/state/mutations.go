@@ -47,7 +47,8 @@ func (ew *edgeWriter) applyMutate(body []byte) (*codec.MutateResult, error) {
 // are saved too. Otherwise a rejected mutation could succeed when its batch is retried, and so take
 // effect after the later mutations in that batch.
 func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.MutationEffect, error) {
-	if ew.meta.bulk.Fences(f.def.ID) { // This rejection is temporary, so it is not saved.
+	// This rejection is temporary, so it is not saved as the result of the request ID.
+	if ew.meta.bulk.Fences(f.def.ID) {
 		return effectOf(graph.RejectedLoading, nil)
 	}
 	if mu.RequestID == "" {

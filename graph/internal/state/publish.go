@@ -26,9 +26,9 @@ const (
 	maxFilterBytes     = 64 << 20
 )
 
-// Memory divides a node's memory for writes among its state machines. Up to half of it is for the
-// filters that detect new edges, and the rest is for changes that are not yet in the store. It is
-// safe for concurrent use.
+// Memory is the memory budget for writes that the state machines of a node share. Up to half of it
+// is for the Bloom filters of edgeFilter, and the rest is for changes that are not yet in the
+// store. It is safe for concurrent use.
 type Memory struct {
 	filterBytes, bufferBytes int
 	machines                 atomic.Int64
@@ -82,7 +82,8 @@ func (m *Machine) bufferFull() bool {
 
 // PublishUnwritten implements statemachine.DeferredWriter.
 func (m *Machine) PublishUnwritten(uint64) bool {
-	// If a list cannot be published, WriteBatch reports its error. Publishing can exceed the memory limit.
+	// The error of publish can be ignored here, because WriteBatch reports it. bufferFull is
+	// checked afterward, because publishing uses more memory.
 	if m.mustWrite() || m.lists.publish(m.overlayVersion+1) != nil || m.bufferFull() {
 		return false
 	}

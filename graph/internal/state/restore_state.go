@@ -140,8 +140,8 @@ func (r *restoreState) abort() {
 	r.deleteStaged()
 }
 
-// install writes restored rows to their final keys. While the deletion of the old data is still
-// pending, they must follow it in the same batch.
+// install writes restored rows to their final keys. If the current batch deletes the old data,
+// install adds the rows to that batch, so that the deletion does not remove them.
 func (r *restoreState) install(rows []kv.Row) error {
 	if len(r.deletes) > 0 {
 		r.unwritten = append(r.unwritten, rows...)

@@ -61,9 +61,11 @@ func reset[T any](s *[]T) {
 // An ingester writes the rows of one restore or bulk load as SSTables, which bypass the batch that
 // holds the applied index. The zero value is ready to use.
 //
-// After a crash, the store may contain rows from entries that are about to be replayed. Ingesting
-// them again is harmless, but no other replayed entry may see them. The caller must therefore have
-// written a state that hides the rows, which the ingester makes durable before the first SSTable.
+// After a crash, the store may therefore contain rows from Raft entries that are about to be
+// replayed. Ingesting those rows again is harmless, but the other replayed entries must not see
+// them. The caller must first write a state in which the rows are hidden, such as a bulk load in
+// progress. The ingester flushes the store before its first SSTable, which makes that state
+// durable.
 type ingester struct{ flushed bool }
 
 func (in *ingester) ingest(store kv.Store, rows []kv.Row) error {

@@ -36,7 +36,8 @@ func (noOutbox) Append([]byte)                 {}
 func (noOutbox) Reroute(*codec.Stream, uint64) {}
 
 // streamSet tracks the ordered streams of updates that this shard exchanges with each other shard.
-// The cost of an entry depends only on the streams that the entry uses.
+// Applying a Raft entry visits only the streams that the entry uses, so its cost does not grow with
+// the number of shards.
 type streamSet struct {
 	rows    shardRows
 	streams map[uint32]*stream // by peer
@@ -53,7 +54,7 @@ type streamSet struct {
 	moved   []codec.OutboxRow // stored rows that a split rewrites; nil records delete the row
 	deletes []kv.Span
 
-	sharedFloor uint64 // stored shared rows up to this position are deleted or covered by deletes
+	sharedFloor uint64 // stored shared rows up to this position are deleted, or their deletion is pending
 }
 
 type stream struct {
@@ -177,7 +178,8 @@ func (ss *streamSet) applyTrim(body []byte, epoch uint64) error {
 	return ss.deleteShared(t.UpTo)
 }
 
-// deleteShared deletes the shared rows up to a position and spills their untrimmed parts.
+// deleteShared deletes the shared outbox rows up to a position. It first copies any unacknowledged
+// records in them to separate rows for their destinations. See codec.Trim.
 func (ss *streamSet) deleteShared(upTo uint64) error {
 	spill := func(r codec.OutboxRow) {
 		if s := ss.get(r.To); r.Last > s.Trimmed {
@@ -203,7 +205,9 @@ func (ss *streamSet) deleteShared(upTo uint64) error {
 	return err
 }
 
-// needsWrite reports whether there are rows that readers can find only once they are in the store.
+// needsWrite reports whether the batch must be written before the next view is published. That is
+// the case after deleteShared has copied records, because readers look for the copies only in the
+// store.
 func (ss *streamSet) needsWrite() bool { return len(ss.spilled) > 0 }
 
 func (ss *streamSet) key(peer uint32, pos uint64) []byte {
@@ -245,7 +249,8 @@ func (ss *streamSet) write(b kv.Batch) error {
 	return err
 }
 
-// writeStreamRow writes the row that holds the stream of peer, and marks all its streams as clean.
+// writeStreamRow writes the row that holds the stream of peer. Several streams share that row, so
+// it clears the dirty flag of all of them.
 func (ss *streamSet) writeStreamRow(b kv.Batch, peer uint32) error {
 	states := make([]*codec.Stream, 0, codec.StreamsPerRow)
 	for i := range uint32(codec.StreamsPerRow) {
@@ -276,7 +281,8 @@ func (ss *streamSet) publishCursors(views *view.Publisher) {
 }
 
 // notify passes the new and redirected outbox rows to the listener. Call it once they are visible
-// to readers. Rerouted streams come first, so that they ignore the rows from before the change.
+// to readers. It reports the rerouted streams first, so that those streams ignore the rows that
+// were queued before the routing change.
 func (ss *streamSet) notify(outbox OutboxListener, routes *view.Routes) {
 	for _, s := range ss.rerouted {
 		outbox.Reroute(&s.Stream, routes.Version)
@@ -315,7 +321,7 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 	if from.Last == 0 {
 		return nil
 	}
-	if err := ss.deleteShared(math.MaxUint64); err != nil { // Afterward, only spilled rows remain.
+	if err := ss.deleteShared(math.MaxUint64); err != nil { // Afterward, every row has a single destination.
 		return err
 	}
 	ss.extendTo(parent, from.Last)

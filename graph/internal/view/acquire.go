@@ -90,7 +90,7 @@ func (p *Publisher) BlockReadsFrom(at graph.Slot) {
 	}
 }
 
-// Readable reports whether reads of a slot are not blocked.
+// Readable reports whether the replica currently allows reads of a slot.
 func (p *Publisher) Readable(slot graph.Slot) bool { return uint32(slot) < p.blockedFrom.Load() }
 
 // WaitReadable waits until reads of a slot are not blocked.

@@ -23,7 +23,8 @@ func (v *View) storedCount(l graph.ListKey) (uint64, error) {
 		return 0, v.ListError(err, l)
 	}
 	if from, scan := p.cache.FillCount(head, n, v.generation, &p.generation); scan {
-		// The scan only reads ahead. Damage that it finds is reported by reads of the damaged list.
+		// The scan is only a prefetch, so its error is ignored. A read of the corrupt list itself
+		// reports the error.
 		if counts, to, err := scanCounts(v.Snapshot, l, from); err == nil {
 			p.cache.FillScan(head, from, to, counts, v.generation, &p.generation)
 		}
@@ -48,8 +49,9 @@ func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
 	return edgelist.DecodeCount(value)
 }
 
-// scanCounts returns the lengths of the lists that have the same slot, types and direction as like,
-// and a vertex ID in [from, to). It chooses to so that it reads about pagecache.ScanRows rows.
+// scanCounts returns the lengths of the lists with a vertex ID in [from, to). The list key passed
+// as like selects their slot, vertex type, edge type and direction. The scan stops after about
+// pagecache.ScanRows rows and returns the vertex ID at which it stopped.
 func scanCounts(r kv.Reader, like graph.ListKey, from uint64) (counts []pagecache.VertexCount, to uint64, err error) {
 	prefix := codec.AppendVertexKey(nil, like.Vertex)
 	prefix = prefix[:len(prefix)-8] // Remove the vertex ID.

@@ -23,8 +23,8 @@ func (v *View) Counter(c *graph.CounterRef) (graph.CounterValue, error) {
 	return graph.CounterValue{Counter: *c, Value: got.Value, Exists: got.Exists, ExpireAt: got.ExpireAt}, nil
 }
 
-// counterRow returns the row that stores c and has the given key, or an empty row if there is none.
-// The result may use buf.
+// counterRow returns the row of counter c, whose storage key is key. It returns an empty row if the
+// counter does not exist. The result may point into buf.
 func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.Row, error) {
 	p := v.publisher
 	b, known := v.Overlay.Get(key, v.OverlayVersion)
@@ -38,7 +38,7 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 		return counter.ParseRow(b)
 	}
 	var row counter.Row
-	stored, err := v.Snapshot.Get(nil, bytes.Clone(key)) // The copy keeps key on the caller's stack.
+	stored, err := v.Snapshot.Get(nil, bytes.Clone(key)) // Passing a copy keeps key from escaping to the heap.
 	switch {
 	case errors.Is(err, kv.ErrNotFound):
 	case err != nil:

@@ -4,9 +4,9 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-// ScanOutbox calls fn with the outbox rows for shard to that end after the given position, in
-// order, until fn returns false or an error. A row is valid only during the call. Rows that end at
-// or before the stream's trimmed position may be missing.
+// ScanOutbox calls fn, in order, with the outbox rows for one destination shard that end after the
+// given position. It stops if fn returns false or an error. A row is valid only during the call.
+// Rows that the destination has already acknowledged may have been deleted.
 func (v *View) ScanOutbox(to uint32, after uint64, fn func(row []byte, last uint64) (bool, error)) error {
 	scan := func(prefix uint32, fn func([]byte, uint64) (bool, error)) (bool, error) {
 		return v.scanRows(codec.OutboxKey(nil, v.Shard, prefix, after+1), codec.OutboxKey(nil, v.Shard, prefix+1, 0), fn)
@@ -23,7 +23,7 @@ func (v *View) ScanOutbox(to uint32, after uint64, fn func(row []byte, last uint
 		}
 		return fn(part.Records, part.Last)
 	}
-	more, err := scan(to, fn) // Spilled rows are older than all shared rows.
+	more, err := scan(to, fn) // A destination's separate rows are older than all shared rows.
 	if more {
 		more, err = scan(codec.SharedOutbox, visitShared)
 	}

@@ -170,8 +170,9 @@ func (p *Publisher) PublishOverlay(v *View) {
 	}
 }
 
-// OldestOverlay returns a lower bound for the OverlayVersion of the views that were published since
-// the last write and are still in use. Only the state machine may call it.
+// OldestOverlay returns a version that is at most the OverlayVersion of every view that is still in
+// use. It considers only the views that were published since the last write to the store. Only the
+// state machine may call it.
 func (p *Publisher) OldestOverlay() uint64 {
 	for _, v := range p.overlays {
 		if v.refs.Load() > 0 {

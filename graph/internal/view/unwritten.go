@@ -17,7 +17,8 @@ import (
 // Only the state machine may call the exported methods. It is the only writer, so it reads without
 // locking. The zero value is empty.
 type Unwritten struct {
-	// changed has a bit for the hash of each vertex with a changed list. It lets most reads skip the lock.
+	// changed is a bitmap, indexed by a hash of the vertex. A bit is set if a list of such a vertex
+	// has changed. Most reads find their bit clear and skip the lock.
 	changed [1 << 10]atomic.Uint64
 
 	mu    sync.RWMutex
@@ -26,7 +27,7 @@ type Unwritten struct {
 	// buckets is a chained hash table of adds, keyed by list. Each element is 1 + the index of the
 	// newest add in the bucket, or 0. Unlike a map, it is small enough to stay in the CPU's cache.
 	buckets   []int32
-	seed      uint64 // keeps clients from choosing IDs that share a bucket
+	seed      uint64 // hash seed, which keeps clients from choosing IDs that share a bucket
 	stringIDs map[graph.Vertex]string
 	bytes     int
 }
@@ -83,8 +84,10 @@ func (u *Unwritten) markChanged(l *graph.ListKey) {
 }
 
 // SetPage makes a page visible to views whose OverlayVersion is at least version. A nil page is a
-// deletion. A head page must include all blind adds of its list. SetPage releases older versions of
-// the page if they are visible only to views before oldestInUse.
+// deletion. A head page must include all edges that were passed to Add for its list.
+//
+// oldestInUse is the lowest OverlayVersion that a reader may still use. SetPage frees the versions
+// of the page that no such reader can see.
 func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist.Page, version, oldestInUse uint64) {
 	key := pagecache.MakeKey(l, id)
 	v := &pageVersion{version: version, page: page, prev: u.pages[key], bytes: entryBytes}
@@ -145,8 +148,9 @@ func (u *Unwritten) AppendAdds(dst []edgelist.Edge, l *graph.ListKey, pos uint64
 	return dst, last
 }
 
-// find returns the version of a page that v sees. If u has none, find returns the results of
-// AppendAdds instead, which the caller must apply to the stored page.
+// find returns the version of a page that view v sees. If u has no such version, find returns the
+// list's added edges instead, as AppendAdds does. The caller must then insert them into the stored
+// page.
 func (u *Unwritten) find(
 	v *View, l *graph.ListKey, id edgelist.PageID, buf []edgelist.Edge,
 ) (page *edgelist.Page, found bool, adds []edgelist.Edge, last uint64) {

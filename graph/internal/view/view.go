@@ -122,7 +122,8 @@ func (v *View) Count(l graph.ListKey) (uint64, error) {
 		if n, ok := edgelist.CountFromHead(head); found && ok {
 			return n, nil
 		}
-		// After a recovery, a blind add can repeat a stored edge, so only the list has the exact count.
+		// Load the list instead of adding len(adds) to the stored count. After a recovery from
+		// quorum loss, an added edge may duplicate a stored one.
 		if found || len(adds) > 0 {
 			list, err := v.List(l)
 			if err != nil {

@@ -18,7 +18,8 @@ type Loader interface {
 	Status(ctx context.Context) ([]graph.LoadShard, error)
 }
 
-// loadPartHeadroom is the space in a request for the last page of a part and for the other fields.
+// loadPartHeadroom is the space that a request needs beyond the target size of a part. A part can
+// exceed its target by one page, and the request has other fields.
 const loadPartHeadroom = 32 << 10
 
 // loadService implements liana.v1.BulkLoad.

@@ -36,8 +36,8 @@ type Limiter interface {
 	PaceRejection(ctx context.Context, err error, req any, size int64)
 }
 
-// These constants limit the batches that wait in a stream's queue, and therefore the size of a group.
-// A batch that exceeds a limit by itself is queued alone.
+// These constants limit the batches that wait in a stream's queue. They therefore also limit how
+// many batches are combined into one write. A batch that exceeds a limit by itself is queued alone.
 const (
 	maxQueuedMutations = 8192 // must not exceed graph.MaxBatch
 	maxQueuedBytes     = 512 << 10
@@ -54,7 +54,8 @@ type receivedBatch struct {
 	size  int64 // bytes reserved with the Limiter
 }
 
-// weight returns the batch's share of the queue, on a scale where maxQueuedMutations fills it.
+// weight returns how much of the queue's capacity the batch uses. A full queue has the weight
+// maxQueuedMutations.
 func (b receivedBatch) weight() int64 {
 	bySize := b.size * maxQueuedMutations / maxQueuedBytes
 	return min(max(int64(len(b.req.GetMutations())), bySize, maxQueuedMutations/maxQueuedBatches), maxQueuedMutations)
@@ -88,7 +89,7 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 	defer stop()
 	s.streams.Go(func() { p.fillQueue(running) })
 	for {
-		batches := p.takeQueued() // This cannot block shutdown, which interrupts Recv.
+		batches := p.takeQueued() // This does not delay shutdown, because shutdown interrupts Recv.
 		err := p.applyAll(batches)
 		if last := batches[len(batches)-1]; err == io.EOF && last.err == io.EOF {
 			return nil
@@ -99,7 +100,8 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 	}
 }
 
-// fillQueue receives batches up to the first error. When running ends, it discards the queue.
+// fillQueue receives batches and queues them until an error occurs. When the context running ends,
+// it discards the queued batches.
 func (p *batchPipeline) fillQueue(running context.Context) {
 	limiter := p.service.streams.Limiter
 	for {
@@ -118,8 +120,8 @@ func (p *batchPipeline) fillQueue(running context.Context) {
 	}
 }
 
-// receive reads the next batch, reserves memory for it, and performs the checks that are impossible
-// once it has been combined with others.
+// receive reads the next batch and reserves memory for it. It also performs the checks that apply
+// to a single batch, because the batch may later be combined with others.
 func (p *batchPipeline) receive() (b receivedBatch) {
 	if b.req, b.err = p.stream.Recv(); b.err != nil {
 		return b
@@ -211,7 +213,9 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 	var start uint32
 	for _, b := range group {
 		if b.token != nil {
-			b.token.Merge(&p.token) // In this order, a token from another cluster cannot replace the stream's.
+			// Merge into the request's token instead of the reverse, so that a token from another
+			// cluster cannot replace the stream's token.
+			b.token.Merge(&p.token)
 			p.token = *b.token
 		}
 		p.token.Merge(resultToken(&p.token, result.token))

@@ -112,7 +112,8 @@ func (l *edgeList) mergedTypes() []graph.VertexType {
 // countBatch holds the stored lists that a request counts.
 type countBatch struct {
 	keys []graph.ListKey
-	// Result i is the sum of the counts of the next widths[i%len(widths)] keys.
+	// widths holds, for each result, the number of consecutive keys whose counts are summed. An
+	// edge type has one key for each destination type. The widths repeat for each vertex.
 	widths []int
 }
 

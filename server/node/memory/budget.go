@@ -48,8 +48,9 @@ type Engine struct{ BlockCache, Memtable int64 }
 
 func (e Engine) bytes() int64 { return pebblekv.MemoryBytes(e.BlockCache, e.Memtable) }
 
-// NewBudget divides s.Total. Caches and memtables get about 55% of it. The remainder holds requests
-// in progress and garbage: the collector's CPU cost is inversely proportional to the room for garbage.
+// NewBudget divides s.Total among the parts of a node. Caches and memtables get about 55% of it.
+// The remainder is for requests in progress and for garbage. The more room there is for garbage,
+// the less often the garbage collector must run.
 func NewBudget(s Settings) Budget {
 	b := Budget{Total: s.Total.resolve()}
 	total := int64(b.Total)
@@ -62,7 +63,8 @@ func NewBudget(s Settings) Budget {
 	b.Log.BlockCache = b.Log.Memtable
 	b.WriteBuffer = min(rest/6, maxWriteBufferBytes)
 	rest -= b.State.bytes() + b.Log.bytes() + b.WriteBuffer
-	// A cached block mostly holds lists that nobody requested, so the page cache uses memory better.
+	// The page cache gets the largest share. It holds only lists that were requested, whereas a
+	// block in Pebble's cache also holds many neighboring lists.
 	b.State.BlockCache, b.PageCache, b.Dictionary = rest*24/100, rest*68/100, rest*8/100
 
 	b.GoLimit = usable

@@ -14,7 +14,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Add adds the edges of a batch. It returns the rows that the server would reject as writes.
+// Add adds the edges of a batch to the load. It skips and returns the rows that the server would
+// reject in an ordinary write.
 func (s *Session) Add(ctx context.Context, b *load.Batch) (rejected []load.RejectedRow, err error) {
 	c := s.rows
 	if err := c.resolve(ctx, b.Mutations); err != nil {
@@ -50,7 +51,8 @@ type converter struct {
 	defs      []*graph.EdgeTypeDef
 }
 
-// endpoint resolves the IDs of the source or of one destination type.
+// endpoint converts the vertex IDs of one end of the edges to integers. There is one endpoint for
+// the source type and one for each destination type.
 type endpoint struct {
 	name      string
 	stringIDs bool
@@ -78,7 +80,8 @@ func newConverter(client lianav1.BulkLoadClient, edgeType string, res *lianav1.B
 	return c, nil
 }
 
-// resolve fills c.mutations, except for the properties, and c.defs.
+// resolve converts a batch and stores the results in c.mutations and c.defs. It does not convert
+// edge properties.
 func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) error {
 	c.now = time.Now().Add(c.skew)
 	c.mutations, c.defs = slices.Grow(c.mutations[:0], len(batch))[:len(batch)], c.defs[:0]
@@ -101,7 +104,8 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 	return c.from.intern(ctx, c.client)
 }
 
-// add stores an integer ID in *target, or queues a string ID for intern.
+// add stores id in *target if it is an integer ID. It queues a string ID instead, and intern later
+// requests its integer from the server.
 func (e *endpoint) add(id string, target *uint64) (err error) {
 	if e.stringIDs {
 		e.pending, e.targets = append(e.pending, id), append(e.targets, target)

@@ -29,7 +29,7 @@ type Options struct {
 	Type string
 	// Source identifies the input. An unfinished load with the same Type and Source is resumed.
 	Source uint64
-	// KeepLast and TempDir are as in bulk.Config.
+	// KeepLast and TempDir have the same meaning as in bulk.Config.
 	KeepLast bool
 	TempDir  string
 	// Logf prints a message for the user.
@@ -73,7 +73,7 @@ func (s *Session) Close() { s.builder.Close() }
 // HasParts reports whether this or an earlier run has uploaded anything.
 func (s *Session) HasParts() bool { return s.hasParts }
 
-// Restart discards the parts that earlier runs have uploaded.
+// Restart discards the data that earlier runs have uploaded.
 func (s *Session) Restart(ctx context.Context) error {
 	if err := s.Abort(ctx); err != nil {
 		return err
@@ -81,8 +81,9 @@ func (s *Session) Restart(ctx context.Context) error {
 	return s.begin(ctx)
 }
 
-// Upload builds the lists and sends the parts that the shards do not have yet. It calls progress
-// with the completed fraction, and returns the number of distinct edges.
+// Upload builds the edge lists, divides them into parts (see graph.LoadPart) and sends the parts
+// that the shards do not have yet. It calls progress with the fraction of the work that is
+// complete. It returns the number of distinct edges.
 func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edges uint64, err error) {
 	differs := func(sh *lianav1.LoadShard) bool { return sh.GetParts() > 0 && sh.GetDigest() != s.builder.Digest() }
 	if slices.ContainsFunc(s.load.GetShards(), differs) {
@@ -161,7 +162,7 @@ func Abort(ctx context.Context, client lianav1.BulkLoadClient, id uint64) error 
 	return waitWhile(ctx, client, func(sh *lianav1.LoadShard) bool { return sh.GetLoad() == id && sh.GetActive() })
 }
 
-// waitWhile polls the shards until none of them is busy.
+// waitWhile polls the load status until busy returns false for every shard.
 func waitWhile(ctx context.Context, client lianav1.BulkLoadClient, busy func(*lianav1.LoadShard) bool) error {
 	for delay := minPollInterval; ; delay = min(delay*5/4, maxPollInterval) {
 		res, err := client.GetLoad(ctx, new(lianav1.GetLoadRequest))

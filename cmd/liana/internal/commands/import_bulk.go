@@ -23,7 +23,9 @@ type bulkLoadStatus struct {
 }
 
 func summarizeBulkLoad(shards []*lianav1.LoadShard) (s bulkLoadStatus) {
-	for _, sh := range slices.Backward(shards) { // The first shard decides the outcome, so it goes last.
+	// The first shard decides whether the load commits. Visit it last, so that its status takes
+	// precedence.
+	for _, sh := range slices.Backward(shards) {
 		if !sh.GetActive() {
 			continue
 		}

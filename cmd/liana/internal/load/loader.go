@@ -62,7 +62,8 @@ type loader struct {
 	pending []*Batch // unacknowledged batches, oldest first; at most InFlight
 	// sequence is the sequence number of pending[0].
 	sequence uint64
-	// unsent, if non-nil, is the batch after the pending ones. It is sent once sequence reaches sendAt.
+	// unsent, if non-nil, is the next batch, which has been read but not sent. It waits for earlier
+	// batches that write the same edges, and is sent once sequence reaches sendAt.
 	unsent *Batch
 	sendAt uint64
 	order  edgeOrder

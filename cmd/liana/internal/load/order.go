@@ -6,9 +6,10 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// edgeOrder finds the batches that write the same edge. Such batches must not be in flight together:
-// if the earlier write failed and the later one succeeded, the retry would reverse their order. Edges
-// are compared by hash, because a collision only delays a batch.
+// edgeOrder finds the batches that write the same edge. Such batches must not be in flight
+// together: if the earlier write failed and the later one succeeded, the retry would reverse their
+// order. Edges are compared only by hash. That is safe, because a hash collision merely delays a
+// batch.
 type edgeOrder struct {
 	seed maphash.Seed
 	last map[uint64]uint64 // sequence number of the last incomplete batch that writes each edge

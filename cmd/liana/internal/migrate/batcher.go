@@ -53,7 +53,7 @@ type batcher struct {
 	lastRows int
 	pos      any    // position after the last batched row
 	err      error  // read error, deferred until the rows before it are returned
-	texts    []byte // unused space for keepText
+	texts    []byte // unused part of the buffer into which keepText copies rows
 }
 
 // badRowError stops an import that uses --policy stop.
@@ -145,7 +145,8 @@ func truncateRow(text []byte) []byte {
 
 const maxRowTextBytes = 200
 
-// keepText is like truncateRow, but stores many rows in one allocation.
+// keepText returns a truncated copy of a row's text, as truncateRow does. The copies share a
+// buffer, which avoids an allocation per row.
 func (s *batcher) keepText(text []byte) (kept []byte) {
 	if len(s.texts) < maxRowTextBytes {
 		s.texts = make([]byte, 16<<10)

@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// minAutoBulkBytes is the smallest file for which --mode auto tries a bulk load. A smaller file
-	// takes only seconds to import online, which keeps the edge type writable and the watchers running.
+	// minAutoBulkBytes is the size of the smallest file for which --mode auto tries a bulk load. A
+	// smaller file takes only seconds to import with ordinary writes. Unlike a bulk load, these do
+	// not block other writes of the edge type or force watchers to resynchronize.
 	minAutoBulkBytes = 8 << 20
 	// bulkAbortTimeout limits the attempt to abort a bulk load after an error.
 	bulkAbortTimeout = 10 * time.Second
@@ -105,8 +106,8 @@ func (r *importer) readBulk(ctx context.Context, session *bulkload.Session, batc
 	return ctx.Err()
 }
 
-// commitBulk uploads and commits the given number of valid rows, and counts the duplicates among
-// them as existing.
+// commitBulk uploads and commits the session's edges. rows is the number of valid input rows. It
+// corrects the import's statistics, so that duplicate rows count as existing instead of created.
 func (r *importer) commitBulk(ctx context.Context, session *bulkload.Session, rows uint64) error {
 	if rows == 0 {
 		return session.Abort(ctx) // A commit would make the watchers resynchronize for nothing.
@@ -118,17 +119,19 @@ func (r *importer) commitBulk(ctx context.Context, session *bulkload.Session, ro
 		return err
 	}
 	for _, c := range []*Counts{&r.counts, &r.checkpoint.Counts} {
-		duplicates := min(rows-edges, c.Created) // The checkpoint omits a batch that contains a bad row.
+		// The checkpoint omits a batch that contains a bad row, so it may count fewer rows than
+		// there are duplicates.
+		duplicates := min(rows-edges, c.Created)
 		c.Created, c.Existing = c.Created-duplicates, c.Existing+duplicates
 	}
-	if err := r.checkNotRestored(ctx); err != nil { // A restore can change the IDs in the rows.
+	if err := r.checkNotRestored(ctx); err != nil { // A restore can remap the string IDs that the rows use.
 		return err
 	}
 	return session.Commit(ctx)
 }
 
-// abandonBulk handles a failed bulk load and returns the error to show. It aborts a load that has
-// nothing worth resuming, so that the edge type does not reject writes needlessly.
+// abandonBulk handles a failed bulk load and returns the error to show. If the load is not worth
+// resuming, abandonBulk aborts it, so that the edge type accepts writes again.
 func abandonBulk(ctx context.Context, session *bulkload.Session, cause error) error {
 	if ctx.Err() != nil {
 		cause = errors.New("interrupted")

@@ -19,8 +19,8 @@ type Comparison struct {
 	Rounds                  int
 	Load                    measure.Load
 	Entries                 []*Entry
-	// Timeline reports each round separately. If there is only one system, its rounds also run
-	// without pauses in between.
+	// Timeline, if true, adds the results of each round to the report. If only one system is
+	// measured, it also removes the pauses between rounds.
 	Timeline bool
 }
 

@@ -394,7 +394,8 @@ func suspend(ctx context.Context, s *harness.System, duration time.Duration) err
 const feedCallers = 32
 
 // measureFeed compares the "feed" workload through a gateway with and without Redis. Each gateway
-// has its own storage node, so only the cached cluster pays for pushing changes to Redis.
+// has its own storage node, so that the cost of updating Redis affects only the run that uses
+// Redis.
 func (r *cacheScenario) measureFeed(ctx context.Context) error {
 	mix, err := workload.NewMix("feed", r.h.Config.Seed, 10*r.users, r.notes, r.ids)
 	if err != nil {
@@ -421,8 +422,8 @@ func (r *cacheScenario) measureFeed(ctx context.Context) error {
 		Entries:     []*harness.Entry{with, without}})
 }
 
-// warmFeed preloads the storage node, starts a gateway and runs the mix to fill the caches. It then
-// records the load on the backends.
+// warmFeed preloads the storage node, starts a gateway and runs the workload to fill the caches. It
+// then measures the servers' CPU use with recordFeedCost.
 func (r *cacheScenario) warmFeed(
 	ctx context.Context, mix *workload.Mix, backends *cacheBackends, label string, args ...string,
 ) (*harness.Entry, error) {

@@ -69,7 +69,7 @@ one key. The run takes about two minutes.`,
 	return cmd
 }
 
-// steps returns the step that measures each command.
+// steps returns one benchmark step for each of the named Redis commands.
 func (r *countersScenario) steps(commands []string) (steps []harness.Step, err error) {
 	for _, name := range commands {
 		run := r.measureIncrements
@@ -128,7 +128,8 @@ func (r *countersScenario) newPool(
 	return c, nil
 }
 
-// readStep returns a step that creates all counters with write and then measures read.
+// readStep returns a step that creates all counters with the command write, and then measures the
+// command read.
 func (r *countersScenario) readStep(write, read *target.CounterCommand) func(context.Context) error {
 	return func(ctx context.Context) error {
 		c := &harness.Comparison{Name: fmt.Sprintf("%s, pipelined by %d", read.Name, r.depth), Unit: "reads", Rounds: r.rounds,
@@ -151,7 +152,7 @@ func (r *countersScenario) readStep(write, read *target.CounterCommand) func(con
 	}
 }
 
-// preload sends write once for each counter.
+// preload creates the counters by sending the command write once for each of them.
 func (r *countersScenario) preload(ctx context.Context, s *harness.System, write *target.CounterCommand) error {
 	client, err := target.NewRESPClient(ctx, s.Server)
 	if err != nil {

@@ -26,12 +26,13 @@ type expectedEdge struct {
 }
 
 const (
-	sampleDraws    = 500  // random draws of users, and again of notes
+	sampleDraws    = 500  // number of random users to draw, and also of random notes
 	samplePageSize = 1000 // edges that are read from each end of a sampled list
 )
 
-// newSample chooses users and notes, and collects their likes from the source. It includes the most
-// popular note, and about equally many vertices from each order of magnitude of popularity.
+// newSample chooses the users and notes to verify, and collects their likes. The sample includes
+// the most popular note. The other vertices are spread about evenly over a logarithmic scale of
+// popularity.
 func newSample(likes workload.Source, ids workload.IDs, users, notes int) (*sample, error) {
 	s := &sample{lists: map[target.List]map[uint64]expectedEdge{{Vertex: ids.Space(notes).ID(0), In: true}: {}}}
 	rng := rand.New(rand.NewPCG(uint64(users), uint64(notes)))
@@ -59,8 +60,9 @@ func (s *sample) record(e workload.Edge, delta int) {
 	update(target.List{Vertex: e.Dst, In: true}, e.Src)
 }
 
-// verify compares the count and the newest and oldest edges of each sampled list with the server's.
-// The optional celebrity describes a note's oldest likes, which are too many to keep in the sample.
+// verify checks that the server has the expected count and the expected newest and oldest edges for
+// each sampled list. celebrity, if non-nil, describes the preloaded likes of the most popular note,
+// which are too many to keep in the sample.
 func (s *sample) verify(ctx context.Context, server target.Server, celebrity *probedList) error {
 	session, err := server.Session(ctx)
 	if err != nil {
@@ -79,7 +81,8 @@ func (s *sample) verify(ctx context.Context, server target.Server, celebrity *pr
 	return nil
 }
 
-// verifyList checks that a list consists of the given edges, followed by the edges of older.
+// verifyList checks that a list, read newest first, holds the given edges and then the edges that
+// the parameter older describes.
 func verifyList(ctx context.Context, session target.Session, list target.List, edges map[uint64]expectedEdge, older *probedList) error {
 	total := older.edges
 	for _, e := range edges {

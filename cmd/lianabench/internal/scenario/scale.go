@@ -197,7 +197,8 @@ func (r *scaleRun) load(ctx context.Context, name string, likes workload.Source)
 	return s, r.recordDisk(s, "after the load")
 }
 
-// probeCelebrity compares the latency of operations on the largest list and on a new list of 100.
+// probeCelebrity compares the latency of operations on the largest list and on a new list of 100
+// edges.
 func (r *scaleRun) probeCelebrity(ctx context.Context, s *harness.System, large *probedList, mix *workload.Mix) error {
 	small := &probedList{star: workload.NewStar(true, 1, r.ids)}
 	small.star.Center = r.ids.Space(mix.Notes).ID(mix.Notes) // The workload does not use this note.

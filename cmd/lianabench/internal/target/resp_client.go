@@ -36,14 +36,16 @@ func NewRESPClient(ctx context.Context, s Server) (*RESPClient, error) {
 	return &RESPClient{conn}, nil
 }
 
-// CounterCommand is a Redis command that returns the value of one numbered counter.
+// CounterCommand is a Redis command that returns the value of a counter. The benchmark identifies
+// its counters by number.
 type CounterCommand struct {
 	Name      string
 	KeyPrefix string   // precedes the counter's number in the key
-	Args      []string // follow the key
+	Args      []string // arguments that follow the key
 }
 
-// Run sends the command for each key in a single pipeline. Every counter must be at least 1.
+// Run sends the command for each key in a single pipeline. It fails if a returned value is less
+// than 1.
 func (p *RESPClient) Run(ctx context.Context, cmd *CounterCommand, keys []uint64) error {
 	for _, k := range keys {
 		p.conn.startCommand(2 + len(cmd.Args))

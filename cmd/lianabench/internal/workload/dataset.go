@@ -28,8 +28,9 @@ func (s Source) WriteCSV(w io.Writer) error {
 	return out.Flush()
 }
 
-// DistinctLikes generates n different likes in time order. It chooses uniformly among n/5 users, and
-// among n/5 notes with a Zipf distribution (exponent 0.9). n must be at least 100.
+// DistinctLikes generates n different likes in time order, among n/5 users and n/5 notes. It
+// chooses users uniformly, and notes with a Zipf distribution (exponent 0.9). n must be at least
+// 100.
 func DistinctLikes(seed uint64, n int, ids IDs) Source {
 	return func(emit func(Edge) error) error {
 		rng := rand.New(rand.NewPCG(seed, 0x696d706f))
@@ -53,9 +54,9 @@ func DistinctLikes(seed uint64, n int, ids IDs) Source {
 // ScaledFeed is the "feed" workload on a data set of a chosen size.
 type ScaledFeed struct {
 	Mix *Mix
-	// Celebrity generates the likes of the note that the workload requests most often. It has
-	// CelebrityLikes likes, each from a user who likes nothing else. If CelebrityLikes is 0, that
-	// note is an ordinary part of Mix.Graph instead.
+	// Celebrity generates the likes of the note that the workload requests most often. That note
+	// has CelebrityLikes likes, each from a user who likes nothing else. If CelebrityLikes is 0,
+	// the note's likes come from Mix.Graph, like those of any other note.
 	Celebrity      Star
 	CelebrityLikes int
 }

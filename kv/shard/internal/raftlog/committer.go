@@ -11,7 +11,8 @@ import (
 const (
 	// maxBatchBytes limits the size of one group commit. Writes that do not fit wait for the next commit.
 	maxBatchBytes = 16 << 20
-	// maxReservationWait is how long a batch waits for the logs that have reserved a place in it.
+	// maxReservationWait is how long a batch waits for the writes that were announced with
+	// Log.Reserve.
 	maxReservationWait = 2 * time.Millisecond
 	// maxSyncWait is how long a batch of log writes waits for the previous batch's disk sync. If the
 	// sync takes longer, the two batches proceed concurrently.
@@ -124,8 +125,9 @@ func (c *Committer) write(w *pendingWrite) error {
 	return err
 }
 
-// startIfReady hands the next batch to its last writer, unless the batch must wait. That writer is
-// usually the calling goroutine, which saves a context switch. c.mu must be held.
+// startIfReady starts the commit of the next batch, unless the batch must wait. It assigns the
+// commit to the writer that joined the batch last. That writer is usually the calling goroutine,
+// which saves a context switch. c.mu must be held.
 func (c *Committer) startIfReady() {
 	if c.syncing || len(c.waiting) == 0 {
 		return
@@ -162,7 +164,8 @@ func (c *Committer) expireAfter(d time.Duration) {
 	c.timer.Reset(d)
 }
 
-// expire stops waiting for a stalled sync or for overdue writes.
+// expire runs when the deadline passes. It stops the next batch from waiting for a stalled sync or
+// for reserved writes that have not arrived.
 func (c *Committer) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

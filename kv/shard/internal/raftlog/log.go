@@ -135,8 +135,10 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 
 // Reserve announces a call to StoreLogs, so that the next group commit waits briefly for it. If a
 // sync is in progress, Reserve returns a channel that is closed when the sync ends. Otherwise it
-// returns nil. A leader should build its entry only then: the entry could not be written sooner, and
-// the delay lets it include more commands.
+// returns nil.
+//
+// A leader should wait for the channel before it builds its entry. The entry cannot be written
+// before the sync ends anyway, and waiting lets it include more commands.
 func (l *Log) Reserve() <-chan struct{} { return l.committer.reserve(l.pending) }
 
 // CancelReservation undoes Reserve. It does nothing if StoreLogs has been called since.
