@@ -76,7 +76,7 @@ func (l *Loader) start(ctx context.Context, fence *codec.LoadCommand) ([]graph.L
 	}
 	shards, err := l.broadcast(ctx, &codec.LoadCommand{Op: codec.LoadOpStart, ID: fence.ID})
 	if err == nil && (shards[0].ID != fence.ID || shards[0].Phase > graph.LoadIngested) {
-		err = fmt.Errorf("%w: an earlier load of the same source is still ending", graph.ErrLoadRejected)
+		err = fmt.Errorf("%w: an earlier load of the same input is still being committed or aborted; try again later", graph.ErrLoadRejected)
 	}
 	return shards, err
 }

@@ -138,13 +138,13 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 		case !ok:
 			return "the edge type is not in the schema"
 		case def.MaxOutDegree > 0:
-			return fmt.Sprintf("edge type %q has a max_out_degree", def.Name)
+			return fmt.Sprintf("edge type %q has a max_out_degree, which a bulk load cannot enforce", def.Name)
 		case slices.ContainsFunc(bl.lists.totals, func(x codec.Total) bool { return x.Type == t && x.Edges != [4]uint64{} }):
 			return fmt.Sprintf("edge type %q is not empty", def.Name)
 		}
 		for v := range bl.marks.byVertex { // any order: one match is enough
 			if v.Type == def.From || v.Type == def.To {
-				return fmt.Sprintf("a vertex that edge type %q can connect is hidden or is being deleted", def.Name)
+				return fmt.Sprintf("a vertex of a source or destination type of edge type %q is hidden or is being deleted", def.Name)
 			}
 		}
 	}
