@@ -1,6 +1,7 @@
 package query_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
 	}
 	if q.Op == query.Union {
 		drive = append(slices.Clone(a), b...)
-		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return graphtest.CompareUint(x.Peer, y.Peer) })
+		slices.SortFunc(drive, func(x, y edgelist.Edge) int { return cmp.Compare(x.Peer, y.Peer) })
 		drive = slices.CompactFunc(drive, func(x, y edgelist.Edge) bool { return x.Peer == y.Peer })
 	}
 	def, _ := g.Nodes[0].Store.Meta().Schema().EdgeTypeByID(q.A.List.Type)

@@ -1,6 +1,7 @@
 package query_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 func modelList(g *storetest.RandomGraph, l graph.ListKey, o graph.Order, w graph.Window) []edgelist.Edge {
 	es := slices.DeleteFunc(g.Model.List(l), func(e edgelist.Edge) bool { return !query.InWindow(w, e.Time) })
 	if o >= graph.IDAscending {
-		slices.SortFunc(es, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
+		slices.SortFunc(es, func(a, b edgelist.Edge) int { return cmp.Compare(a.Peer, b.Peer) })
 	}
 	if o == graph.NewestFirst || o == graph.IDDescending {
 		slices.Reverse(es)

@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,7 +92,7 @@ func (f *logReader) compare(t *testing.T, node *storetest.Node) {
 		for _, e := range list {
 			got = append(got, e)
 		}
-		slices.SortFunc(got, func(a, b edgelist.Edge) int { return graphtest.CompareUint(a.Peer, b.Peer) })
+		slices.SortFunc(got, func(a, b edgelist.Edge) int { return cmp.Compare(a.Peer, b.Peer) })
 		if !graphtest.SameEdges(got, want) {
 			t.Fatalf("list %v: replay gave %v, want %v", l, got, want)
 		}

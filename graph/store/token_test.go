@@ -252,7 +252,7 @@ edges: [{name: like, id: 1, from: user, to: note}, {name: follow, id: 2, from: u
 func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
 	ctx := context.Background()
-	user, note := graphtest.DistantPair()
+	user, note := graphtest.CrossShardPair()
 	other := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)
 	const author = 9000
 	node.Add(node.EdgeType("published"), author, note, 1)
@@ -321,7 +321,7 @@ func TestMultiListReadsWaitForPendingInverse(t *testing.T) {
 func TestOverflowedTokenCoversPendingInverses(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
 	ctx := context.Background()
-	user, note := graphtest.DistantPair()
+	user, note := graphtest.CrossShardPair()
 	var ms []graph.Mutation
 	for i := range 4 * graph.MaxTokenSlots {
 		note = graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, i+1)

@@ -184,7 +184,7 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2; c.JobEdgesPerSecond = 40 })
 	r := router.New(router.Config{Local: node.Store, Self: node.Raft.ID(), Replicas: func(uint32) []string { return []string{node.Raft.ID()} }})
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	note := graph.Vertex{Type: 2, ID: n}
 	add := func(src uint64) error {
 		res, _, err := r.Mutate(context.Background(), []graph.Mutation{

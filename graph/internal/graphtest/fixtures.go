@@ -77,18 +77,9 @@ func EdgeDef(t graph.EdgeType) *graph.EdgeTypeDef {
 // FriendType is the ID of the edge type that WithFriends adds.
 const FriendType graph.EdgeType = 6
 
-// DistantPair returns the IDs of a user in shard 0 and a note in shard 1 of a two-shard cluster.
-func DistantPair() (user, note uint64) {
+// CrossShardPair returns the IDs of a user in shard 0 and a note in shard 1 of a two-shard cluster.
+func CrossShardPair() (user, note uint64) {
 	return IDInSlots(1, 0, HalfSlot-1, 1), IDInSlots(2, HalfSlot, graph.NumSlots-1, 1)
-}
-
-// CrossShardPair returns a source in shard 0 and a destination in shard 1 of a two-shard cluster.
-func CrossShardPair() (src, dst uint64) {
-	for src = 1; graph.SlotOf(graph.Vertex{Type: 1, ID: src}) >= graph.NumSlots/2; src++ {
-	}
-	for dst = 1; graph.SlotOf(graph.Vertex{Type: 2, ID: dst}) < graph.NumSlots/2; dst++ {
-	}
-	return src, dst
 }
 
 // ForwardLists returns the keys and edges of all forward lists in store.

@@ -2,6 +2,7 @@ package graphtest
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math/rand"
 	"slices"
@@ -79,19 +80,9 @@ func (m Model) List(l graph.ListKey) []edgelist.Edge {
 		if a.Time != b.Time {
 			return int(min(max(a.Time-b.Time, -1), 1))
 		}
-		return CompareUint(a.Peer, b.Peer)
+		return cmp.Compare(a.Peer, b.Peer)
 	})
 	return out
-}
-
-func CompareUint(a, b uint64) int {
-	if a < b {
-		return -1
-	}
-	if a > b {
-		return 1
-	}
-	return 0
 }
 
 // SameEdges reports whether a and b contain equal edges in the same order.

@@ -12,7 +12,7 @@ import (
 // setUpAuthorAndNote returns a two-shard cluster, an author in shard 0, a note in shard 1 and the
 // author's likes_received counter.
 func setUpAuthorAndNote(t *testing.T) (s *testCluster, author, note uint64, ref graph.CounterRef) {
-	author, note = graphtest.DistantPair()
+	author, note = graphtest.CrossShardPair()
 	return newTestCluster(t, 2), author, note, graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: author}, Metric: 1}
 }
 

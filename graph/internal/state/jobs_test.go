@@ -360,7 +360,7 @@ func (s *jobCluster) finishScan(id uint32) {
 // the forward edge and the inverse edge must still be removed.
 func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	s.mutateEdge(s.like(graph.OpAdd, x+1000, n), true)
 	note := graph.Vertex{Type: 2, ID: n}
 	s.drain()
@@ -399,7 +399,7 @@ func outboxRowsTo(m *state.Machine, t *testing.T, to uint32) [][]byte {
 // record must still match the inverse list.
 func TestSourceChangesEdgeDuringDeletion(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	note := graph.Vertex{Type: 2, ID: n}
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.drain()
@@ -423,7 +423,7 @@ func TestSourceChangesEdgeDuringDeletion(t *testing.T) {
 //   - An edge that arrives after the hide job has finished is also hidden.
 func TestHideAndRestoreEdges(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	user, note := graph.Vertex{Type: 1, ID: x}, graph.Vertex{Type: 2, ID: n}
 	expectEdges := func(want uint64, when string) {
 		t.Helper()
@@ -470,7 +470,7 @@ func TestHideAndRestoreEdges(t *testing.T) {
 // request could delete an edge of a recreated vertex with the same ID.
 func TestJobWaitsForDelayedDeleteRequest(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	note := graph.Vertex{Type: 2, ID: n}
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.drain()
@@ -502,7 +502,7 @@ func TestJobWaitsForDelayedDeleteRequest(t *testing.T) {
 // not also reset the counter, which would make it negative.
 func TestDerivedCounterOfDeletedAuthor(t *testing.T) {
 	s := newJobCluster(t, 2)
-	u, n := graphtest.DistantPair()
+	u, n := graphtest.CrossShardPair()
 	author, ref := graph.Vertex{Type: 1, ID: u}, graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: u}, Metric: 1}
 	s.mutateEdge(graph.Mutation{Op: graph.OpAdd, Type: 4, Src: u, Dst: n, Time: 1}, true)
 	for i := uint64(1); i <= 100; i++ {
@@ -561,7 +561,7 @@ func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 // that job reaches the edge. The edge must stay hidden until the source is also restored.
 func TestEdgeHiddenByBothEndpointsConcurrently(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	first := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
 	for i := 2; n <= first; i++ { // Pick a note with a higher ID than the first note.
 		n = graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, i)
@@ -627,7 +627,7 @@ func TestJobStepsAreIdempotent(t *testing.T) {
 // before that job reaches the edge. The edge must still be deleted.
 func TestEdgeHiddenDuringSourceDeletion(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	first := graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)
 	for i := 2; n <= first; i++ {
 		n = graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, i)
@@ -648,7 +648,7 @@ func TestEdgeHiddenDuringSourceDeletion(t *testing.T) {
 // the source has hidden the edge. Restoring the source must make the edge visible again.
 func TestEdgeHiddenByBothEndpointsIsRestored(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	user, note := graph.Vertex{Type: 1, ID: x}, graph.Vertex{Type: 2, ID: n}
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.drain()

@@ -122,7 +122,7 @@ func TestDeliveryOfDroppedTypeIsAcknowledgedAndIgnored(t *testing.T) {
 	sender, receiver := graphtest.NewMachine(t, 0, 2), graphtest.OpenInitialized(t, store, 1, 2)
 	defer sender.Close()
 	defer receiver.Close()
-	user, note := graphtest.DistantPair()
+	user, note := graphtest.CrossShardPair()
 	graphtest.MustApply(t, sender, 1, graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note}))
 	graphtest.MustApply(t, receiver, 1, codec.EncodeInit(77, onlyFollows(t), 2))
 	graphtest.MustApply(t, receiver, 1, nextPurgeStep(t, receiver))

@@ -38,7 +38,7 @@ func TestSkipRequiresRecovery(t *testing.T) {
 // Jobs must finish even if a recovered shard has lost records that a receiver has already applied.
 func TestJobsFinishAfterRecovery(t *testing.T) {
 	s := newJobCluster(t, 2)
-	x, n := graphtest.DistantPair()
+	x, n := graphtest.CrossShardPair()
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.drain()
 	in := s.machines[1].Stream(0)
