@@ -375,8 +375,11 @@ func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 		t.Error("inverse edge was dropped, want it kept until its delete record arrives")
 	}
 	s.finishJobs()
-	if s.states[note] != graph.VertexActive || len(outboxRowsTo(s.machines[0], t, 1)) > 0 {
+	if s.states[note] != graph.VertexActive {
 		t.Errorf("job did not finish cleanly: vertex state is %v", s.states[note])
+	}
+	if rows := graphtest.OutboxAfter(t, s.machines[0], 1, s.acked[[2]uint32{0, 1}]); len(rows) > 0 {
+		t.Errorf("shard 0 has %d unacknowledged outbox rows for shard 1, want none", len(rows))
 	}
 	if s.countEdges(graph.ListKey{Vertex: note, Type: add.Type, Dir: graph.In}) != 0 || s.countEdges(graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: x}, Type: add.Type, Dir: graph.Out}) != 0 {
 		t.Error("edge still exists after its destination was deleted")
@@ -387,12 +390,6 @@ func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 		t.Error("like of the recreated note is missing")
 	}
 	s.finishAndVerify()
-}
-
-// outboxRowsTo returns m's outbox rows for a shard that come after the stream's last position.
-func outboxRowsTo(m *state.Machine, t *testing.T, to uint32) [][]byte {
-	t.Helper()
-	return graphtest.OutboxAfter(t, m, to, m.Stream(to).Last)
 }
 
 // The source deletes and re-adds an edge while its destination is being deleted. Every delivered
