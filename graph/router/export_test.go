@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 )
 
@@ -13,6 +14,7 @@ var (
 	CheckRemoteStates = (*Router).checkRemoteStates
 )
 
+func (r *Router) Meta() *graph.Metadata            { return r.meta }
 func (r *Router) SmallLimiter() *admission.Limiter { return r.admission.small }
 func (r *Router) BatchLimiter() *admission.Limiter { return r.admission.batch }
 func (r *Router) SetQuerySlots(n int)              { r.admission.queries = admission.NewSlots(n) }

@@ -74,9 +74,6 @@ func New(cfg Config) *Router {
 	return r
 }
 
-// Meta returns the cluster metadata of this node.
-func (r *Router) Meta() *graph.Metadata { return r.meta }
-
 // requestKind determines which replicas may serve a request and which errors are retried.
 type requestKind uint8
 

@@ -51,7 +51,7 @@ func splitUnderLoad(t *testing.T, seed int64) {
 					return
 				default:
 				}
-				if err := writeAndVerify(r, rng, models[i], i, types, step); err != nil {
+				if err := writeAndVerify(r, node.Store.Meta().Schema(), rng, models[i], i, types, step); err != nil {
 					t.Error(err)
 					return
 				}
@@ -84,7 +84,7 @@ func splitUnderLoad(t *testing.T, seed int64) {
 }
 
 // writeAndVerify applies one random batch and reads it back.
-func writeAndVerify(r *router.Router, rng *rand.Rand, m graphtest.Model, writer int, types []graph.EdgeType, step int) error {
+func writeAndVerify(r *router.Router, schema *graph.Schema, rng *rand.Rand, m graphtest.Model, writer int, types []graph.EdgeType, step int) error {
 	ms := make([]graph.Mutation, 1+rng.Intn(10))
 	want := make([]graph.Outcome, len(ms))
 	for i := range ms {
@@ -104,7 +104,7 @@ func writeAndVerify(r *router.Router, rng *rand.Rand, m graphtest.Model, writer 
 	// Read both directions with the write's token.
 	for i := range ms {
 		_, exists := m[graphtest.EdgeKey{Type: ms[i].Type, Src: ms[i].Src, Dst: ms[i].Dst}]
-		def, _ := r.Meta().Schema().EdgeTypeByID(ms[i].Type)
+		def, _ := schema.EdgeTypeByID(ms[i].Type)
 		var has [1]bool
 		if _, err := r.HasEdges(context.Background(), graph.ReadOptions{Level: graph.ReadLevel(rng.Intn(3)), Token: token}, ms[i].Type, []uint64{ms[i].Src}, []uint64{ms[i].Dst}, has[:]); err != nil {
 			return fmt.Errorf("step %d: has: %w", step, err)
