@@ -35,6 +35,7 @@ func (c *typedPackage) report(n ast.Node, format string, args ...any) {
 
 // check runs every rule over the package.
 func (c *typedPackage) check() []string {
+	c.findings = nil
 	for _, file := range c.files {
 		c.checkUses(file)
 		c.checkDeclarations(file)
@@ -58,9 +59,15 @@ func compiled(t *testing.T, fset *token.FileSet) (map[string]listedPackage, type
 	return pkgs, importer.ForCompiler(fset, "gc", open)
 }
 
+// typeChecked caches the result of typeCheck. The tests that use it must not run in parallel.
+var typeChecked []*typedPackage
+
 // typeCheck loads every hand-written package.
 func typeCheck(t *testing.T) []*typedPackage {
 	t.Helper()
+	if typeChecked != nil {
+		return typeChecked
+	}
 	fset := token.NewFileSet()
 	pkgs, imp := compiled(t, fset)
 	var all []*typedPackage
@@ -78,6 +85,7 @@ func typeCheck(t *testing.T) []*typedPackage {
 		}
 		all = append(all, c)
 	}
+	typeChecked = all
 	return all
 }
 
