@@ -267,3 +267,31 @@ func TestClientThatDoesNotReadIsLimited(t *testing.T) {
 		want(t, "response size on another stream", len(e.call(t.Context(), "")), 8<<10)
 	})
 }
+
+func TestClientThatDoesNotReadLosesItsStream(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		e.handle = func(context.Context, string) (string, error) { return strings.Repeat("x", 8<<10), nil }
+		var raw pb.Multiplexer_MultiplexClient
+		for range maxServerCalls / maxStreamCalls {
+			raw, _ = e.client.rpc.Multiplex(t.Context())
+			for id := range uint32(maxStreamCalls + 100) {
+				_ = raw.Send(&pb.CallFrame{Records: record{kind: kindCall, id: id, method: []byte(testMethod)}.appendTo(nil)})
+				synctest.Wait()
+			}
+		}
+		want(t, "call while the server is full", e.call(t.Context(), ""), "declined")
+		time.Sleep(time.Hour)
+		want(t, "open streams", e.streams.Load(), 0)
+		e.openStream()
+		want(t, "response size on a new stream", len(e.call(t.Context(), "")), 8<<10)
+
+		// Responses were discarded, so an end record would report finished calls as declined.
+		frame, err := raw.Recv()
+		for ; err == nil; frame, err = raw.Recv() {
+			for r, rest, err := cutRecord(frame.Records); err == nil; r, rest, err = cutRecord(rest) {
+				want(t, "record is an end record", r.kind == kindEnd, false)
+			}
+		}
+		want(t, "status", status.Code(err), codes.ResourceExhausted)
+	})
+}

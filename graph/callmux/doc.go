@@ -35,5 +35,6 @@
 //	7 end       All calls that have no result yet are declined.
 //
 // If a stream breaks before the end record, the outcome of its remaining calls is unknown. All calls
-// share the metadata of the stream, including its credentials.
+// share the metadata of the stream, including its credentials. The server breaks a stream if the client
+// stops reading for 30 seconds.
 package callmux

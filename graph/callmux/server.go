@@ -64,8 +64,8 @@ func (s *Server) Multiplex(rpc pb.Multiplexer_MultiplexServer) error {
 		return err
 	}
 	stream := newServerStream(s, rpc)
-	stream.goroutines.Go(stream.sendLoop)
-	// Do not wait for this goroutine. It may be blocked in Recv until this function returns.
+	// Only returning from this function interrupts Send and Recv, so nothing can wait for these goroutines.
+	go stream.sendLoop()
 	go stream.receiveLoop()
 	defer context.AfterFunc(rpc.Context(), func() { stream.drain(rpc.Context().Err()) })()
 	select {
@@ -74,7 +74,8 @@ func (s *Server) Multiplex(rpc pb.Multiplexer_MultiplexServer) error {
 	case <-time.After(maxStreamAge):
 	}
 	stream.drain(nil)
-	stream.goroutines.Wait()
+	<-stream.ended
+	stream.workers.Wait()
 	stream.mu.Lock()
 	defer stream.mu.Unlock()
 	return stream.err

@@ -21,6 +21,9 @@ const (
 	// maxUnsentBytes limits the responses that a stream buffers. At this size, the stream waits for
 	// its client to read them.
 	maxUnsentBytes = 256 << 10
+	// maxSendTime is how long a stream waits for its client to read. Without this limit, a few stalled
+	// clients could hold their responses and all of maxServerCalls indefinitely.
+	maxSendTime = 30 * time.Second
 	// maxIdleWorkers limits the goroutines that a stream keeps so that later calls can reuse their stacks.
 	maxIdleWorkers = 128
 )
@@ -41,11 +44,11 @@ type serverCall struct {
 // could deadlock, because a write can wait for a cross-shard update that arrives later on the same
 // stream.
 type serverStream struct {
-	server     *Server
-	rpc        pb.Multiplexer_MultiplexServer
-	values     context.Context
-	goroutines sync.WaitGroup // sendLoop and the workers
-	ended      chan struct{}  // closed when sendLoop returns
+	server  *Server
+	rpc     pb.Multiplexer_MultiplexServer
+	values  context.Context
+	workers sync.WaitGroup
+	ended   chan struct{} // closed when no further frame will be sent
 
 	mu         sync.Mutex
 	calls      map[uint32]*serverCall // queued or running
@@ -57,7 +60,7 @@ type serverStream struct {
 	sendable   sync.Cond              // wakes sendLoop
 	writable   sync.Cond              // signals that unsent has room
 	draining   bool                   // new calls are declined
-	finished   bool                   // the end record is encoded
+	finished   bool                   // further responses are discarded
 	err        error                  // why the stream broke
 }
 
@@ -151,7 +154,7 @@ func (s *serverStream) wakeSpareLocked() {
 	}
 	s.spare = true
 	if s.idle == 0 {
-		s.goroutines.Go(s.work)
+		s.workers.Go(s.work)
 		return
 	}
 	s.idle--
@@ -199,17 +202,32 @@ func (s *serverStream) respondLocked(r record) {
 // frames. Otherwise the client could receive the end record without an earlier response, and would
 // conclude that a completed call was never started.
 func (s *serverStream) sendLoop() {
-	defer close(s.ended)
+	timeout := time.AfterFunc(maxSendTime, s.abort)
+	timeout.Stop()
 	var frame pb.CallFrame
 	var err error
 	for last := false; !last; {
 		if frame.Records, last = s.nextFrame(frame.Records[:0]); err != nil {
 			continue
 		}
-		if err = s.rpc.Send(&frame); err != nil {
+		timeout.Reset(maxSendTime)
+		if err = s.rpc.Send(&frame); !timeout.Stop() {
+			return // abort ends the stream.
+		} else if err != nil {
 			s.drain(err)
 		}
 	}
+	close(s.ended)
+}
+
+// abort ends a stream whose sendLoop is blocked. It cancels the calls and discards their responses.
+func (s *serverStream) abort() {
+	s.drain(status.Errorf(codes.ResourceExhausted, "the client did not read its responses for %v", maxSendTime))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.finished, s.unsent = true, nil
+	s.writable.Broadcast()
+	close(s.ended)
 }
 
 // nextFrame waits for records to send and returns them. It takes ownership of its argument, an
