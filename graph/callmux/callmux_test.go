@@ -241,7 +241,8 @@ func TestBrokenStreamFailsSentCalls(t *testing.T) {
 func TestMalformedFrameEndsOnlyItsStream(t *testing.T) {
 	call := record{kind: kindCall, method: []byte(testMethod)}
 	run(t, func(t *testing.T, e *env) {
-		for _, records := range [][]byte{{0xff}, record{kind: kindEnd}.appendTo(nil), call.appendTo(call.appendTo(nil))} {
+		tooLarge := record{kind: kindCancel, payload: make([]byte, 62<<10)}.appendTo(nil)
+		for _, records := range [][]byte{{0xff}, record{kind: kindEnd}.appendTo(nil), call.appendTo(call.appendTo(nil)), tooLarge} {
 			raw, _ := e.client.rpc.Multiplex(t.Context())
 			err := raw.Send(&pb.CallFrame{Records: records})
 			for err == nil {

@@ -19,7 +19,7 @@
 //
 //	kind [1] | call ID [4] | timeout [4] | method size [1] | payload size [4] | method | payload
 //
-// The client sends these kinds:
+// The client sends these kinds, at most 60 KiB per message:
 //
 //	1 call      Starts a method such as "/liana.v1.Graph/AddEdge". The payload is the request, of at
 //	            most 32 KiB. The timeout is in microseconds, or 0 for none. IDs must not be reused.

@@ -14,8 +14,11 @@ const (
 	// delay other calls and gain little.
 	MaxRequestBytes = 32 << 10
 	// fullFrameBytes is the size at which the client stops adding calls to a frame. A frame thus stays
-	// below 64 KiB, the lowest message limit that a server can have.
+	// below maxCallFrameBytes.
 	fullFrameBytes = 24 << 10
+	// maxCallFrameBytes limits a frame from the client, because a waiting call can keep its whole frame
+	// in memory. It is below 64 KiB, the lowest message limit that a server can have.
+	maxCallFrameBytes = 60 << 10
 	// maxStreamCalls limits the calls in flight on one stream.
 	maxStreamCalls = 512
 	// maxReusedBytes is the capacity of the largest buffer that is reused for another call.

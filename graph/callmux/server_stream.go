@@ -1,6 +1,7 @@
 package callmux
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -104,6 +105,12 @@ func (s *serverStream) receiveLoop() {
 }
 
 func (s *serverStream) dispatch(records []byte) (err error) {
+	if len(records) > maxCallFrameBytes {
+		return status.Errorf(codes.InvalidArgument, "records: got %d bytes (allowed: %d)", len(records), maxCallFrameBytes)
+	}
+	if cap(records) > 2*maxCallFrameBytes { // If a message repeats the field, decoding reuses the earlier buffer.
+		records = bytes.Clone(records)
+	}
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
