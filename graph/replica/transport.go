@@ -14,6 +14,8 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 )
 
+var errPaused = errors.New("outbox streams are paused for a backup")
+
 // Remote sends commands to the shards that other nodes lead.
 type Remote interface {
 	// Deliver calls Transport.Deliver on the leader of a shard. After an error, the command may or
@@ -49,7 +51,7 @@ func (t *Transport) ProposeLocal(id uint32, cmd []byte) error {
 	if t.barrier.remaining() > 0 {
 		// Do not delete delivered outbox records while a backup takes its snapshots. The records could
 		// otherwise be missing from both the sender's and the receiver's snapshot.
-		return errors.New("outbox streams are paused for a backup")
+		return errPaused
 	}
 	r, err := t.replicas.Lookup(id)
 	if err == nil {
@@ -72,9 +74,10 @@ func (t *Transport) Send(ctx context.Context, to uint32, c outbox.Command) {
 		})
 		return
 	}
+	deferred := &deferredCommand{command: c, barrier: t.barrier}
 	group, err := t.replicas.InitializedGroup(to)
 	if err == nil {
-		err = group.ProposeDeferred(deferredCommand{c, t.barrier}, outbox.MaxDeliveryBytes)
+		err = group.ProposeDeferred(deferred, outbox.MaxDeliveryBytes)
 	}
 	switch {
 	case err == nil:
@@ -82,10 +85,10 @@ func (t *Transport) Send(ctx context.Context, to uint32, c outbox.Command) {
 		c.Done(nil, err)
 	default:
 		t.wg.Go(func() {
-			if cmd := (deferredCommand{c, t.barrier}).build(false); cmd != nil {
+			if cmd := deferred.build(false); cmd != nil {
 				c.Done(t.callRemote(ctx, to, cmd))
 			} else {
-				c.Done(nil, nil)
+				deferred.Done(nil, nil)
 			}
 		})
 	}
@@ -95,21 +98,27 @@ func (t *Transport) Send(ctx context.Context, to uint32, c outbox.Command) {
 type deferredCommand struct {
 	command outbox.Command
 	barrier *Barrier
+	err     error // why a command that was built has not been sent
 }
 
-func (c deferredCommand) Build() []byte { return c.build(true) }
-func (c deferredCommand) Done(result any, err error) {
-	c.command.Done(codec.DeliverResults(result), err)
+func (c *deferredCommand) Build() []byte { return c.build(true) }
+func (c *deferredCommand) Done(result any, err error) {
+	c.command.Done(codec.DeliverResults(result), cmp.Or(err, c.err))
 }
 
 // build encodes the command. It returns nil if a backup has paused deliveries since the command was
 // submitted. Otherwise the backup could contain a record in the receiving shard's snapshot but not
 // in the sending shard's.
-func (c deferredCommand) build(ordered bool) []byte {
+func (c *deferredCommand) build(ordered bool) []byte {
 	if c.barrier.remaining() > 0 {
 		return nil
 	}
-	return c.command.Build(ordered)
+	cmd := c.command.Build(ordered)
+	if cmd != nil && c.barrier.remaining() > 0 { // The backup may have started before Build took the records.
+		c.err = errPaused
+		return nil
+	}
+	return cmd
 }
 
 func (t *Transport) callRemote(ctx context.Context, to uint32, cmd []byte) ([]codec.DeliverResult, error) {
