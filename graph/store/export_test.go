@@ -56,6 +56,16 @@ func (w *Writer) MutateWithoutAdmission(ctx context.Context, mutations []graph.M
 	p.collectResults(ctx)
 }
 
+// StartMutate proposes forward edges and returns a function that waits for their results.
+func (w *Writer) StartMutate(ctx context.Context, mutations []graph.Mutation) func() []graph.MutationResult {
+	p := w.newPendingWrite(w.meta.Schema(), mutations, graph.WaitForward)
+	p.propose(ctx)
+	return func() []graph.MutationResult {
+		p.collectResults(ctx)
+		return p.results
+	}
+}
+
 // NewJobWorker returns an extra job worker that is not started, so that a test can call its methods directly.
 func (s *Store) NewJobWorker(cfg Config) *jobWorker {
 	if cfg.Now == nil {

@@ -151,10 +151,19 @@ func (p *pendingWrite) slots(i int) (src, dst graph.Slot) {
 	return graph.SlotOf(def.ForwardList(m.Src).Vertex), graph.SlotOf(def.InverseList(m.Dst).Vertex)
 }
 
+// propose submits the commands. If a shard rejects one, its later commands fail too, because a retry
+// would otherwise apply the mutations of a source vertex out of order.
 func (p *pendingWrite) propose(ctx context.Context) {
+	rejections := map[uint32]error{} // by shard
 	for i := range p.batches {
 		b := &p.batches[i]
+		if b.err = rejections[b.shard]; b.err != nil {
+			continue
+		}
 		b.propose(ctx, p.writer.replicas, func() []byte { return codec.EncodeMutate(p.mutations, b.indexes) })
+		if b.err != nil {
+			rejections[b.shard] = b.err
+		}
 	}
 }
 

@@ -38,6 +38,7 @@ type Node struct {
 	InMemory bool
 	Config   store.Config
 	Clock    shard.Clock       // the default is the system clock
+	Limits   shard.Limits      // zero fields select the defaults
 	FS       *pebblekv.CrashFS // the default is the real file system
 
 	// Open sets the following fields.
@@ -74,6 +75,7 @@ func (n *Node) TryOpen() error {
 	var err error
 	n.Raft, err = shard.OpenNode(shard.NodeConfig{
 		State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db"), Heartbeat: 20 * time.Millisecond, Clock: n.Clock,
+		Limits: n.Limits,
 	})
 	graphtest.Must(n.T, err)
 	n.flushed.Store(n.Raft)
