@@ -82,6 +82,9 @@ func (w *Writer) Page(id PageID) (*Page, error) {
 	return w.base.Page(id)
 }
 
+// HeadMemSize returns the approximate number of bytes of memory that the list's head page retains.
+func (w *Writer) HeadMemSize() int { return w.head.MemSize() }
+
 // Insert adds e and returns true, or returns false if an edge to e.Peer exists. It copies e.Props.
 func (w *Writer) Insert(e Edge) (bool, error) {
 	if err := w.checkEdge(e); err != nil {

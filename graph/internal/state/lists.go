@@ -29,6 +29,8 @@ type listSet struct {
 
 	opened  map[pagecache.Key]*openList // lists that have been read for modification, by the key of their head page
 	touched []*openList                 // lists that were used since the last view was published
+	// headBytes is the sum of openList.headBytes.
+	headBytes int
 	// unwritten holds the changes that readers can see but that are not in the store yet. These are
 	// the modified pages of the open lists, and the edges that were added without reading their
 	// list (blind adds). Once a list is opened or discarded, only older views use its blind adds.
@@ -57,9 +59,11 @@ type openList struct {
 	cleared bool   // the batch deletes all stored pages first
 	touched bool   // the list is in listSet.touched
 	deleted uint64 // part of w.DeletedBytes that has been reported
+	// headBytes is the size of the head page that w read, or 0 once listSet.unwritten counts that page.
+	headBytes int
 }
 
-// openListBytes estimates the memory of an open list without its published pages.
+// openListBytes estimates the memory of an open list without its pages.
 const openListBytes = 640
 
 func headKey(l *graph.ListKey) pagecache.Key { return pagecache.MakeKey(l, edgelist.PageID{}) }
@@ -122,7 +126,8 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 		}
 		w.SetVersion(version)
 	}
-	l.w = w
+	l.w, l.headBytes = w, w.HeadMemSize()
+	ls.headBytes += l.headBytes
 	ls.opened[headKey(&key)] = l
 	ls.touch(l)
 	return l, nil
@@ -245,14 +250,21 @@ func (ls *listSet) tolerate(key graph.ListKey, err error) error {
 }
 
 // unwrittenBytes estimates the memory that the next write to the store will release.
-func (ls *listSet) unwrittenBytes() int { return len(ls.opened)*openListBytes + ls.unwritten.Bytes() }
+func (ls *listSet) unwrittenBytes() int {
+	return len(ls.opened)*openListBytes + ls.headBytes + ls.unwritten.Bytes()
+}
 
 // publish makes the modified pages visible to the view with the given OverlayVersion and to later ones.
 func (ls *listSet) publish(version uint64) error {
 	oldest := ls.views.OldestOverlay()
 	for _, l := range ls.touched {
 		l.touched = false
-		err := l.w.Publish(func(id edgelist.PageID, p *edgelist.Page) { ls.unwritten.SetPage(&l.key, id, p, version, oldest) })
+		err := l.w.Publish(func(id edgelist.PageID, p *edgelist.Page) {
+			if id == (edgelist.PageID{}) {
+				ls.headBytes, l.headBytes = ls.headBytes-l.headBytes, 0
+			}
+			ls.unwritten.SetPage(&l.key, id, p, version, oldest)
+		})
 		if err != nil {
 			return l.wrap(err)
 		}
@@ -386,7 +398,7 @@ func (ls *listSet) finishBatch() {
 	clear(ls.discarded)
 	clear(ls.blind.changed)
 	reset(&ls.touched)
-	ls.unwritten = ls.unwritten.Next()
+	ls.unwritten, ls.headBytes = ls.unwritten.Next(), 0
 	ls.filter.build(ls.rows.store)
 }
 

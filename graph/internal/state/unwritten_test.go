@@ -177,3 +177,29 @@ func TestUnwrittenMemoryIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// A write that changes nothing still keeps its list's head page in memory until the next write to the store.
+func TestUnchangedListsCountAgainstMemory(t *testing.T) {
+	const lists, edges, propBytes = 64, 40, 200
+	m := graphtest.NewMachine(t, 0, 1)
+	defer m.Close()
+	add := func(src, dst uint64) {
+		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 1, Props: make([]byte, propBytes)}
+		_, err := graphtest.ApplyCommands(m, 1, graphtest.MutateCommand(mu))
+		graphtest.Must(t, err)
+	}
+	for i := range uint64(lists * edges) {
+		add(i/edges, i%edges)
+	}
+	graphtest.Commit(t, m)
+	m.Config().Memory = state.NewMemory(lists * edges * propBytes) // Half of it is for unwritten changes.
+	for src := range uint64(lists) {
+		if add(src, 0); !m.PublishUnwritten(0) {
+			if src < lists/4 {
+				t.Errorf("PublishUnwritten = false after only %d of %d lists", src+1, lists)
+			}
+			return
+		}
+	}
+	t.Error("PublishUnwritten = true although the open lists hold twice the memory limit")
+}
