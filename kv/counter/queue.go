@@ -164,7 +164,7 @@ func (q *queue) scan(slot uint16, n int, until int64) ([][]byte, error) {
 }
 
 // scanView returns the first n stored keys in [q.lower, q.upper) that have no pending write. It
-// stops after the first one that is later than until.
+// stops early at the first key whose expiry time is after until, and includes that key in the result.
 func (q *queue) scanView(n int, until int64) (found [][]byte, err error) {
 	it, err := q.view.NewIter(kv.Span{Lower: q.lower, Upper: q.upper})
 	if err != nil {

@@ -102,7 +102,7 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	for _, s := range survivors {
 		m, err := catalog.DecodeMap(s.Map)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%w: decode the map of node %s: %w", ErrUnrecoverable, s.Node, err)
+			return nil, nil, fmt.Errorf("%w: cannot decode the cluster map stored on node %s: %w", ErrUnrecoverable, s.Node, err)
 		}
 		switch {
 		case s.ClusterID != survivors[0].ClusterID:

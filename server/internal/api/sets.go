@@ -72,8 +72,8 @@ const maxMemberBytes = 4<<20 - 64<<10
 // size bytes.
 func (sc schemaCodec) fittingMembers(ms []query.SetMember, size int) int {
 	for i, m := range ms {
-		// The protobuf tags and lengths of the member, its ID and its type take 8 bytes. Each of its
-		// two timestamps takes at most 11 bytes.
+		// Protobuf adds 8 bytes of tags and lengths to each member. A member also has two timestamps of
+		// at most 11 bytes each.
 		if size -= 8 + 2*11 + sc.maxVertexBytes(m.Type); size < 0 {
 			return i
 		}

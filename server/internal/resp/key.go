@@ -21,7 +21,7 @@ const (
 // errKey is the reply to an empty or overlong key. Unlike Liana, Redis accepts such keys.
 var errKey = fmt.Sprintf("ERR invalid key (allowed: 1 to %d bytes)", graph.MaxCounterKey)
 
-// key is a parsed Redis key. String commands such as INCR access a standalone counter with that name. If
+// key is a parsed Redis key. String commands such as INCR access the named counter with that name. If
 // the key names a vertex, such as "note:7", hash commands also access the vertex's metrics. The counter and
 // the metrics are independent, so adding a vertex type to the schema does not affect existing counters.
 type key struct {
@@ -92,8 +92,8 @@ func (p *planner) editMetrics(v graph.Vertex, kind counter.EditKind, includeDeri
 	}
 }
 
-// hasOnlyHash reports whether a key exists only as a Redis hash: its vertex has metrics, but no
-// standalone counter has its name. res holds the results of the operations that editKey added.
+// hasOnlyHash reports whether a key such as "note:7" exists only as a Redis hash. In that case the vertex
+// has metrics, but there is no named counter "note:7". res holds the results of the operations that editKey added.
 func hasOnlyHash(res []graph.EditResult) bool {
 	return !res[0].Before.Exists && countExisting(res[1:]) > 0
 }

@@ -20,7 +20,7 @@ func newCounterCommand(env *cli.Env) *cobra.Command {
 type keyFlag struct{ key string }
 
 func (f *keyFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.key, "key", "", "name of a standalone counter, to use instead of the VERTEX and METRIC arguments")
+	cmd.Flags().StringVar(&f.key, "key", "", "key of a named counter, to use instead of the VERTEX and METRIC arguments")
 }
 
 // counter parses the counter from --key or the first two arguments, and returns the other
