@@ -14,17 +14,19 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/statemachine"
 )
 
-// appliedEntry records a log entry, its results and the counter values after it. The counters field
-// is nil if the test did not read them.
+// appliedEntry records a log entry, its results, and the counters and lists after it. The counters
+// field is nil if the test read neither.
 type appliedEntry struct {
 	shard    uint32
 	entry    statemachine.Entry
 	results  []any
 	counters []graph.CounterValue
+	lists    map[graph.ListKey]string
 }
 
 // Replicas that apply the same log must return the same results and reach the same state. Batch
@@ -62,7 +64,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 			s.apply(m, false, codec.EncodeSetRetention(graph.Retention{Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18))}))
 		default:
 			s.apply(m, true, randomCounterCommand(rng, int64(s.index)+s.clockOffset), randomCounterCommand(rng, int64(s.index)+s.clockOffset))
-			log[len(log)-1].counters = readCounters(t, m)
+			log[len(log)-1].counters, log[len(log)-1].lists = readCounters(t, m), readLists(t, m, func() bool { return true })
 		}
 	}
 	want := s.dumpAll()
@@ -131,6 +133,11 @@ func (r *replica) applyAndMaybeCrash(a *appliedEntry) {
 func (r *replica) apply(a *appliedEntry) {
 	r.t.Helper()
 	m := r.machines[a.shard]
+	for _, l := range modelLists(m.Applied()) { // An uncached list lets an add skip its read.
+		if r.rng.Intn(4) == 0 {
+			m.EvictList(l)
+		}
+	}
 	got, err := m.Apply(a.entry)
 	graphtest.Must(r.t, err)
 	if !reflect.DeepEqual(got, a.results) {
@@ -151,7 +158,45 @@ func (r *replica) apply(a *appliedEntry) {
 		if got := readCounters(r.t, m); !reflect.DeepEqual(got, a.counters) {
 			r.t.Fatalf("shard %d, entry %d: counters = %+v, want %+v", a.shard, a.entry.Index, got, a.counters)
 		}
+		for l, got := range readLists(r.t, m, func() bool { return r.rng.Intn(3) == 0 }) {
+			if got != a.lists[l] {
+				r.t.Fatalf("shard %d, entry %d: list %v = %s, want %s", a.shard, a.entry.Index, l, got, a.lists[l])
+			}
+		}
 	}
+}
+
+// modelLists returns the visible lists of v's shard for the vertex IDs that randomStep hides and deletes.
+func modelLists(v *view.View) (lists []graph.ListKey) {
+	for _, def := range v.Schema.EdgeTypes() {
+		for id := range uint64(6) {
+			lists = append(lists, def.ForwardList(id), def.InverseList(id))
+		}
+	}
+	return slices.DeleteFunc(lists, func(l graph.ListKey) bool { return !v.Descriptor.Owns(graph.SlotOf(l.Vertex)) })
+}
+
+// readLists describes the lists in m's current view. It skips a list if include returns false.
+func readLists(t *testing.T, m *state.Machine, include func() bool) map[graph.ListKey]string {
+	t.Helper()
+	v, err := m.Views().Acquire()
+	graphtest.Must(t, err)
+	defer v.Release()
+	out := map[graph.ListKey]string{}
+	for _, l := range modelLists(v) {
+		if !include() {
+			continue
+		}
+		count, err := v.Count(l)
+		graphtest.Must(t, err)
+		list, err := v.List(l)
+		graphtest.Must(t, err)
+		out[l] = fmt.Sprintf("count %d, version %d:", count, list.Version())
+		for it := list.Iter(edgelist.Query{}); it.Next(); {
+			out[l] += fmt.Sprint(it.Edge())
+		}
+	}
+	return out
 }
 
 // readCounters reads the derived counters and the counters that randomCounterCommand can change
