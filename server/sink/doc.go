@@ -24,6 +24,6 @@
 //   - COUNTER_CHANGED: vertex and metric, or key; value; and deleted or expires, set to 1 if true.
 //   - SLOTS_MOVED: shard, the ID of the shard that a split created. Later changes to the moved
 //     slots, which start at slot, appear in that shard's stream.
-//   - GAP: from, the position after which changes were trimmed before they could be published.
-//     Consumers must resynchronize from an export.
+//   - GAP: from, the position after which changes were trimmed before they could be published,
+//     or after which a bulk load added edges. Consumers must resynchronize from an export.
 package sink

@@ -209,13 +209,17 @@ func (w *worker) write(ctx context.Context) error {
 	}
 }
 
-// writeGap appends a GAP entry to an existing Redis stream if changes were trimmed from the change
-// log before they were exported. It returns the stream's last ID.
+// writeGap appends a GAP entry if the change log lacks changes that were not exported. That includes
+// an empty stream, whose consumers would otherwise miss a bulk load. It returns the stream's last ID.
 func (w *worker) writeGap(ctx context.Context, last entryID, rows *graph.ChangeRows) (entryID, error) {
-	if last.pos == 0 || rows.Floor <= last.pos {
+	from := last.pos
+	if rows.Origin != nil { // The changes before the split belong to the parent's stream.
+		from = max(from, rows.Origin.Base)
+	}
+	if rows.Floor <= from {
 		return last, nil
 	}
-	gap := entry{entryID{rows.Floor, 0}, []any{"timeline", formatTimeline(rows.Timeline), "kind", "GAP", "from", last.pos}}
+	gap := entry{entryID{rows.Floor, 0}, []any{"timeline", formatTimeline(rows.Timeline), "kind", "GAP", "from", from}}
 	return gap.id, w.send(ctx, last, []entry{gap})
 }
 

@@ -330,6 +330,28 @@ func TestGapIsReported(t *testing.T) {
 	eventually(t, "the stream has a GAP entry", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
 }
 
+// A bulk load is often the first write of a cluster, so the streams have no entries yet.
+func TestBulkLoadIsReportedOnEmptyStream(t *testing.T) {
+	g, c, ctx := openGraph(t, graph.Retention{}), startRedis(t), t.Context()
+	run(t, Config{Source: sourceOf(g), Client: c})
+	like, _ := g.Meta().Schema().EdgeType("like")
+	shards, err := g.Loader.Begin(ctx, like, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range shards {
+		err = errors.Join(err, g.Loader.Ingest(ctx, s.ID, graph.LoadPart{Shard: s.Shard, Last: true}))
+	}
+	if err := errors.Join(err, g.Loader.Commit(ctx, shards[0].ID, 0)); err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range shards {
+		eventually(t, "the stream has a GAP entry", func() bool {
+			return slices.Equal(streamEntries(t, c, s.Shard), []string{`1 GAP 0 "" 0`})
+		})
+	}
+}
+
 func TestMaxLenTrimsStream(t *testing.T) {
 	g, c := openGraph(t, graph.Retention{}), startRedis(t)
 	run(t, Config{Source: sourceOf(g), Client: c, MaxLen: 50})
