@@ -161,19 +161,29 @@ func (b *Builder) Finish(version uint64) error {
 	return b.emit(PageID{}, b.buf)
 }
 
-// InspectPage verifies that value is an encoded page, and that it is a head page if and only if
-// isHead is true. For a head page, it returns the list's length and whether the list is a tree.
-func InspectPage(value []byte, isHead bool) (count uint64, isTree bool, err error) {
+// InspectPage verifies that value is an encoded page that may be stored under the given ID, and that
+// its entries are sorted. For a head page, it returns the list's length and whether the list is a
+// tree. Use Check to verify that the pages of a tree fit together.
+func InspectPage(id PageID, value []byte) (count uint64, isTree bool, err error) {
 	var p Page
-	switch err := p.decode(value); {
-	case err != nil:
+	if err := p.decode(value); err != nil {
 		return 0, false, err
-	case isHead != (p.kind == kindPacked || p.kind == kindTree):
-		return 0, false, corruptf("page kind %d does not match the page's key", p.kind)
-	case p.kind == kindTree:
-		return p.tree.count, true, nil
-	case isHead:
-		return uint64(p.live), false, nil
 	}
-	return 0, false, nil
+	count, isHead := CountFromHead(&p)
+	order := p.kind.order()
+	switch {
+	case isHead != (id.Num == 0) || order != id.Order:
+		return 0, false, corruptf("page %s cannot be of kind %d", id, p.kind)
+	case len(value) > maxPageBytes:
+		return 0, false, corruptf("page %s: size %d exceeds the limit of %d bytes", id, len(value), maxPageBytes)
+	}
+	for i := 1; i < p.n; i++ {
+		if order.compare(p.block.keyAt(order, i-1), p.block.keyAt(order, i)) >= 0 {
+			return 0, false, corruptf("page %s: entries %d and %d are out of order", id, i-1, i)
+		}
+	}
+	if !isHead {
+		return 0, false, nil
+	}
+	return count, p.kind == kindTree, nil
 }

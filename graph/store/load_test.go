@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"math/rand"
@@ -12,11 +13,14 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/bulk"
+	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/wire"
 )
 
 // testLoad is a bulk load of random likes. Note 0 has a list that spans several parts.
@@ -162,6 +166,59 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	})
 	_, err = node.Store.Loader.Begin(ctx, l.def, 1)
 	wantLoadError(t, "load of a type with edges", err, graph.ErrLoadRejected)
+}
+
+// A malformed list that is committed would stop every replica of its shard at the next write.
+func TestBulkLoadRejectsMalformedLists(t *testing.T) {
+	t.Parallel()
+	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 1 })
+	def := graphtest.EdgeDef(node.EdgeType("like"))
+	// build returns the rows of a list with the peers 1 to n, in key order.
+	build := func(n uint64) (rows []kv.Row) {
+		b := edgelist.NewBuilder(edgelist.DefaultOptions(), func(id edgelist.PageID, value []byte) error {
+			rows = append(rows, kv.Row{Key: codec.AppendPageKey(nil, def.ForwardList(1), id), Value: bytes.Clone(value)})
+			return nil
+		})
+		for peer := range n {
+			graphtest.Must(t, b.Add(edgelist.Edge{Peer: peer + 1, Time: 1}))
+		}
+		for i := uint64(0); i < n && b.IsTree(); i++ {
+			graphtest.Must(t, b.AddByTime(edgelist.Key{ID: i + 1, Time: 1}))
+		}
+		graphtest.Must(t, b.Finish(1))
+		slices.SortFunc(rows, func(a, b kv.Row) int { return bytes.Compare(a.Key, b.Key) })
+		return rows
+	}
+	shards, err := node.Store.Loader.Begin(t.Context(), def, 1)
+	graphtest.Must(t, err)
+	var index uint64
+	ingest := func(rows ...kv.Row) error {
+		part := graph.LoadPart{Index: index}
+		for _, r := range rows {
+			part.Rows = wire.AppendBytes(wire.AppendBytes(part.Rows, r.Key), r.Value)
+		}
+		err := node.Store.Loader.Ingest(t.Context(), shards[0].ID, part)
+		if err == nil {
+			index++
+		}
+		return err
+	}
+	tree, unsorted := build(2000), build(3)
+	last := len(tree) - 1
+	slices.Reverse(unsorted[0].Value[len(unsorted[0].Value)-3:])
+	for name, rows := range map[string][]kv.Row{
+		"unsorted peers":          unsorted,
+		"missing page":            slices.Concat(tree[:2], tree[3:]),
+		"pages of another list":   slices.Concat(build(2001)[:1], tree[1:]),
+		"orphaned page":           append(build(3), tree[1]),
+		"page of the other order": {{Key: tree[1].Key, Value: tree[last].Value}},
+		"page number zero":        {{Key: append(bytes.Clone(tree[0].Key), 0, 0, 0, 0, 0), Value: tree[1].Value}},
+	} {
+		if err := ingest(rows...); !errors.Is(err, graph.ErrLoadRejected) {
+			t.Errorf("%s: got error %v, want %v", name, err, graph.ErrLoadRejected)
+		}
+	}
+	graphtest.Must(t, ingest(tree...))
 }
 
 func TestBulkLoadSurvivesPowerLoss(t *testing.T) {

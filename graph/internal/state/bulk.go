@@ -2,16 +2,13 @@ package state
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/backup"
 )
 
 // abortStepSlots is the number of slots that one command clears when a bulk load is aborted. The
@@ -199,33 +196,6 @@ func (bl *bulkLoader) ingest(id uint64, part *graph.LoadPart) (rejected string, 
 		s.Phase = graph.LoadIngested
 	}
 	return "", bl.ingester.ingest(bl.rows.store, rows)
-}
-
-// decodePart validates a part. It returns the rows, the totals of the load including the part, and
-// the part's inverse lists that have several pages.
-func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, trees []graph.ListKey, err error) {
-	const typicalRowBytes = 80
-	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.state.Totals)
-	err = backup.EachRow(content, func(key, value []byte) error {
-		l, page, ok := codec.ParseListKey(key)
-		if !ok || !bl.accepts(l, graph.Slot(binary.BigEndian.Uint16(key))) {
-			return fmt.Errorf("key %x does not belong to this shard and edge type", key)
-		}
-		count, isTree, err := edgelist.InspectPage(value, len(page) == 0)
-		totals.Of(l.Type).Edges[l.Dir] += count
-		if isTree && l.Dir == graph.In {
-			trees = append(trees, l)
-		}
-		rows = append(rows, kv.Row{Key: key, Value: value})
-		return err
-	})
-	return rows, totals, trees, cmp.Or(err, kv.CheckAscending(rows))
-}
-
-// accepts reports whether the load may store list l in the given slot.
-func (bl *bulkLoader) accepts(l graph.ListKey, slot graph.Slot) bool {
-	resolved, err := bl.meta.schema.Resolve(l)
-	return err == nil && resolved == l && bl.state.Fences(l.Type) && slot == graph.SlotOf(l.Vertex) && bl.meta.own.Owns(slot)
 }
 
 func (bl *bulkLoader) commit() {

@@ -1,0 +1,103 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+)
+
+// decodePart validates a part. It returns the rows, the totals of the load including the part, and
+// the part's inverse lists that have several pages.
+//
+// A malformed list would stop every replica at the next write to it. A list that spans several parts
+// is nevertheless verified only page by page, because reading all of it could block the shard for long.
+func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, trees []graph.ListKey, err error) {
+	const typicalRowBytes = 80
+	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.state.Totals)
+	err = backup.EachRow(content, func(key, value []byte) error {
+		l, page, ok := codec.ParseListKey(key)
+		if !ok || !bl.accepts(l, graph.Slot(binary.BigEndian.Uint16(key))) {
+			return fmt.Errorf("key %x does not belong to this shard and edge type", key)
+		}
+		if len(page) > 0 && treePageID(key).Num == 0 {
+			return fmt.Errorf("key %x has page number 0", key)
+		}
+		rows = append(rows, kv.Row{Key: key, Value: value})
+		return nil
+	})
+	if err := cmp.Or(err, kv.CheckAscending(rows)); err != nil {
+		return nil, nil, nil, err
+	}
+	for start, end := 0, 0; start < len(rows); start = end {
+		for end < len(rows) && bytes.HasPrefix(rows[end].Key, rows[start].Key[:codec.HeadSize]) {
+			end++
+		}
+		l, _, _ := codec.ParseListKey(rows[start].Key)
+		count, isTree, err := inspectList(rows[start:end], start == 0, end == len(rows))
+		if err != nil {
+			return nil, nil, nil, fmt.Errorf("list %v: %w", l, err)
+		}
+		totals.Of(l.Type).Edges[l.Dir] += count
+		if isTree && l.Dir == graph.In {
+			trees = append(trees, l)
+		}
+	}
+	return rows, totals, trees, nil
+}
+
+// accepts reports whether the load may store list l in the given slot.
+func (bl *bulkLoader) accepts(l graph.ListKey, slot graph.Slot) bool {
+	resolved, err := bl.meta.schema.Resolve(l)
+	return err == nil && resolved == l && bl.state.Fences(l.Type) && slot == graph.SlotOf(l.Vertex) && bl.meta.own.Owns(slot)
+}
+
+// inspectList verifies the rows that a part has of one list. If they include the head page, it returns
+// the list's length and whether it is a tree. first and last report whether the rows start and end the part.
+//
+// If a list spans several parts, its head is a part by itself, and its other pages start their parts.
+func inspectList(rows []kv.Row, first, last bool) (count uint64, isTree bool, err error) {
+	if len(rows[0].Key) > codec.HeadSize {
+		if !first {
+			return 0, false, errors.New("the head page is missing")
+		}
+		for i := 0; i < len(rows) && err == nil; i++ {
+			_, _, err = edgelist.InspectPage(treePageID(rows[i].Key), rows[i].Value)
+		}
+		return 0, false, err
+	}
+	count, isTree, err = edgelist.InspectPage(edgelist.PageID{}, rows[0].Value)
+	if err != nil || len(rows) == 1 && (!isTree || first && last) {
+		return count, isTree, err
+	}
+	pages, ids := partPages{{}: rows[0].Value}, make([]edgelist.PageID, len(rows)-1)
+	for i, r := range rows[1:] {
+		ids[i] = treePageID(r.Key)
+		pages[ids[i]] = r.Value
+	}
+	_, err = edgelist.Check(pages, func() ([]edgelist.PageID, error) { return ids, nil })
+	return count, isTree, err
+}
+
+// treePageID returns the ID in the key of a page other than the head.
+func treePageID(key []byte) edgelist.PageID {
+	return edgelist.PageID{Order: edgelist.Order(key[codec.HeadSize]), Num: binary.BigEndian.Uint32(key[codec.HeadSize+1:])}
+}
+
+// partPages is an edgelist.Source for the encoded pages of one list.
+type partPages map[edgelist.PageID][]byte
+
+func (p partPages) Page(id edgelist.PageID) (*edgelist.Page, error) {
+	if value, ok := p[id]; ok {
+		return edgelist.DecodePage(value)
+	}
+	return nil, nil
+}
