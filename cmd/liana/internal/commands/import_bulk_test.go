@@ -139,7 +139,7 @@ func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
 func TestBulkImportResumesInCachedCluster(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	redis := startRedis(t)
+	redis := startCacheRedis(t)
 	first := startLianad(t, "--redis", redis.addr)
 	first.awaitReady()
 	if loadParts(t, first.addr, 2000, 3) == nil {
