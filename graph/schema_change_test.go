@@ -73,20 +73,21 @@ func TestSchemaDiffAndRoundTrip(t *testing.T) {
 func TestSchemaErrorsNameTheProblem(t *testing.T) {
 	for want, edits := range map[string][]string{
 		`line 4: vertices[2]: unknown key "color" (allowed: name, renamed_from, id, ids, metrics)`: {"name: clip", "name: clip, color: red"},
-		"metrics: must be a list":                     {"[{name: views}]", "views"},
-		"must be a mapping (allowed keys: sum, over)": {"{sum: like, over: wrote}", "true"},
-		"max_out_degree: must be a positive":          {"follow", "follow, max_out_degree: 1.5"},
-		"symmetric edge type cannot have a limit":     {"follow", "pal, symmetric: true, max_out_degree: 5"},
-		"note must stay first":                        {"[note, clip]", "[clip, note]"},
-		"listed twice":                                {"[note, clip]", "[note, note]"},
-		`has no type or metric named "folow"`:         {"follow", "fan, renamed_from: folow"},
-		`the name "wrote" is in use`:                  {followLine, "", "name: wrote", "name: wrote, renamed_from: follow"},
-		"two declarations":                            {"{name: views}", "{name: views}, {name: seen, renamed_from: views}"},
-		"cannot change from 3 to 9":                   {"follow", "follow, id: 9"},
-		"edges[like].inverse":                         {"liked_by", "follow"},
-		`must keep its "sum" and "over"`:              {"sum: like, over: wrote", "sum: wrote, over: like"},
-		"based on version 7":                          {followLine, "version: 7"},
-		"exactly one YAML document":                   {followLine, "---\n" + followLine},
+		"to: must be a single value or a list":                                                     {"to: user", "to: {a: b}"},
+		"metrics: must be a list":                                                                  {"[{name: views}]", "views"},
+		"must be a mapping (allowed keys: sum, over)":                                              {"{sum: like, over: wrote}", "true"},
+		"max_out_degree: must be a positive":                                                       {"follow", "follow, max_out_degree: 1.5"},
+		"symmetric edge type cannot have a limit":                                                  {"follow", "pal, symmetric: true, max_out_degree: 5"},
+		"note must stay first":                                                                     {"[note, clip]", "[clip, note]"},
+		"listed twice":                                                                             {"[note, clip]", "[note, note]"},
+		`has no type or metric named "folow"`:                                                      {"follow", "fan, renamed_from: folow"},
+		`the name "wrote" is in use`:                                                               {followLine, "", "name: wrote", "name: wrote, renamed_from: follow"},
+		"two declarations":                                                                         {"{name: views}", "{name: views}, {name: seen, renamed_from: views}"},
+		"cannot change from 3 to 9":                                                                {"follow", "follow, id: 9"},
+		"edges[like].inverse":                                                                      {"liked_by", "follow"},
+		`must keep its "sum" and "over"`:                                                           {"sum: like, over: wrote", "sum: wrote, over: like"},
+		"based on version 7":                                                                       {followLine, "version: 7"},
+		"exactly one YAML document":                                                                {followLine, "---\n" + followLine},
 	} {
 		file, err := editedSchema(edits...)
 		if err == nil {
@@ -161,5 +162,13 @@ func TestSwitchOfIDsRecreatesTypes(t *testing.T) {
 		if _, err := base.SuccessorAtStartup(schemaFile(t, edit...)); err == nil || !strings.Contains(err.Error(), "schema put") {
 			t.Errorf("%s: got %v at startup, want an error with the remedy", name, err)
 		}
+	}
+}
+
+func TestRecomputedMetricIsNotReportedAsDropped(t *testing.T) {
+	base := schemaFile(t)
+	got := strings.Join(applyFile(t, base, "[note, clip]", "note").DroppedSince(base.Version), "; ")
+	if want := "the old values of metric user.total; edge type like (to clip)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -121,9 +121,15 @@ func (s *Schema) ChangeDropped(c *Change) bool {
 // DroppedSince describes the types and metrics that were dropped after the given schema version.
 func (s *Schema) DroppedSince(version uint64) (descriptions []string) {
 	for _, r := range s.retired {
-		if r.Dropped && r.Version > version {
-			descriptions = append(descriptions, s.describe(r.declaration))
+		if !r.Dropped || r.Version <= version {
+			continue
 		}
+		description := s.describe(r.declaration)
+		// A metric that is recomputed gets a new ID but keeps its name.
+		if _, exists := s.Metric(r.Vertex, r.Name); exists && r.Kind == kindMetric {
+			description = "the old values of " + description
+		}
+		descriptions = append(descriptions, description)
 	}
 	return descriptions
 }

@@ -114,6 +114,9 @@ func (c shapeChecker) checkList(n *yaml.Node, element reflect.Type, path string)
 		if element.Kind() == reflect.Struct {
 			return shapeError(n, path, "must be a list")
 		}
+		if n.Kind == yaml.MappingNode {
+			return shapeError(n, path, "must be a single value or a list, not a mapping")
+		}
 		return c.check(n, element, path) // Lists of plain values have the type oneOrMore.
 	}
 	for i, item := range n.Content {
