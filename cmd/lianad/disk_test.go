@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -104,10 +105,17 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 	const reserve, batches = 256 << 20, 75
 	dir := filepath.Join(t.TempDir(), "data")
 	cfg := testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
-	d := launchWith(t, []string{simulateDiskEnv + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
+	start := func() *daemon {
+		return launchWith(t, []string{simulateDiskEnv + "=1"}, startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
+	}
+	d := start()
 	for batch := range uint64(batches) {
 		d.mutateBulky(pb.MutationOp_ADD, batch)
 	}
+	// The state store has no write-ahead log, so it takes no disk space until a restart flushes it.
+	d.signal(syscall.SIGTERM)
+	d.wantExit(exitOK)
+	d = start()
 	// The Raft log, the edges and the change log take at least 12 MB each, and the other files
 	// take several more. Writes resume only if all three shrink.
 	capacity := reserve + reserve/16 + 14<<20
