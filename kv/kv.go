@@ -91,7 +91,7 @@ type Reader interface {
 	// is absent, Get returns dst and ErrNotFound.
 	Get(dst, key []byte) ([]byte, error)
 	// NewIter returns an unpositioned iterator over span. The iterator does not see later writes.
-	// The caller must close it, and must not modify the keys of span until then.
+	// The caller must close it.
 	NewIter(span Span) (Iterator, error)
 }
 
@@ -107,10 +107,6 @@ type Iterator interface {
 	// SeekGE moves to the first key >= key; SeekLT to the last key < key.
 	SeekGE(key []byte) bool
 	SeekLT(key []byte) bool
-	// Find moves to key and reports whether it exists in the span. Unlike SeekGE and Reader.Get, it
-	// rarely reads a data block for an absent key. A series of calls is fastest in ascending key
-	// order. The caller must not call Next or Prev directly after Find.
-	Find(key []byte) bool
 	// Next and Prev move by one key. They return false if the iterator is not positioned.
 	Next() bool
 	Prev() bool

@@ -176,10 +176,3 @@ func (it *memIter) Close() error {
 	it.m.iters--
 	return nil
 }
-
-func (it *memIter) Find(key []byte) bool {
-	if it.SeekGE(key) && bytes.Equal(it.Key(), key) {
-		return true
-	}
-	return it.SeekLT([]byte{0}) // No key is smaller, so the iterator becomes unpositioned.
-}

@@ -19,7 +19,6 @@ func testRead(t *testing.T, open New) {
 				t.Errorf("Get of an absent key returned buffer %q, want %q (the caller's buffer, unchanged)", dst, "dst")
 			}
 		},
-		"FindMatchesOnlyExactKeysInSpan": testFind,
 		"GetAppendsToDst": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "1")
 			dst, err := s.Get([]byte("dst"), []byte("a"))
@@ -175,25 +174,4 @@ func testDurable(t *testing.T, open New) {
 			wantGet(t, s, "a", "1")
 		},
 	})
-}
-
-func testFind(t *testing.T, s kv.Store) {
-	for _, key := range []string{"a", "b", "cc", "d", "e", "x"} {
-		set(t, s, key, "old")
-	}
-	must(t, s.Compact(kv.Span{}))
-	set(t, s, "e", "new")
-	write(t, s, func(b kv.Batch) { must(t, b.Delete([]byte("d"))) })
-	it, err := s.NewIter(kv.Span{Lower: []byte("b"), Upper: []byte("x")})
-	must(t, err)
-	defer it.Close()
-	want := map[string]string{"b": "old", "cc": "old", "e": "new"}
-	for _, key := range []string{"", "a", "b", "b", "c", "cc", "d", "e", "x", "z", "e", "b", "a"} {
-		found := it.Find([]byte(key))
-		value, err := it.Value()
-		must(t, errors.Join(err, it.Error()))
-		if found != (want[key] != "") || string(value) != want[key] {
-			t.Errorf("Find(%q) = %t with value %q, want value %q", key, found, value, want[key])
-		}
-	}
 }

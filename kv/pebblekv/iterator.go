@@ -1,7 +1,6 @@
 package pebblekv
 
 import (
-	"bytes"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -11,10 +10,9 @@ import (
 
 // iterator implements kv.Iterator. Store.Close waits until all iterators are closed.
 type iterator struct {
-	s    *Store
-	it   *pebble.Iterator // nil after Close
-	span kv.Span
-	err  error // set once the iterator or the store is closed
+	s   *Store
+	it  *pebble.Iterator // nil after Close
+	err error            // set once the iterator or the store is closed
 }
 
 func (s *Store) newIter(r pebble.Reader, span kv.Span) (kv.Iterator, error) {
@@ -22,13 +20,13 @@ func (s *Store) newIter(r pebble.Reader, span kv.Span) (kv.Iterator, error) {
 		return nil, err
 	}
 	lower, upper := s.bounds(span)
-	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper, UseL6Filters: true})
+	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		s.gate.leave()
 		return nil, fmt.Errorf("pebblekv: iterate %x..%x in %s: %w", span.Lower, span.Upper, s.dir, markCorruption(err))
 	}
 	s.iters.Add(1)
-	return &iterator{s: s, it: it, span: kv.Span{Lower: lower, Upper: upper}}, nil
+	return &iterator{s: s, it: it}, nil
 }
 
 // ready reports whether the iterator may move.
@@ -45,15 +43,6 @@ func (i *iterator) SeekGE(key []byte) bool { return i.ready() && i.it.SeekGE(orF
 func (i *iterator) SeekLT(key []byte) bool { return i.ready() && i.it.SeekLT(orFirstKey(key)) }
 func (i *iterator) Next() bool             { return i.ready() && i.it.Valid() && i.it.Next() }
 func (i *iterator) Prev() bool             { return i.ready() && i.it.Valid() && i.it.Prev() }
-
-// Find uses a prefix seek, because no other seek in Pebble checks Bloom filters. In this store, the
-// prefix of a key is the whole key, so the seek finds only an exact match.
-func (i *iterator) Find(key []byte) bool {
-	if bytes.Compare(key, i.span.Lower) < 0 || bytes.Compare(key, i.span.Upper) >= 0 {
-		return i.SeekGE(i.span.Upper) // Pebble rejects a prefix seek outside the bounds.
-	}
-	return i.ready() && i.it.SeekPrefixGE(key)
-}
 
 func (i *iterator) Key() []byte {
 	if i.err != nil || !i.it.Valid() {
