@@ -121,7 +121,6 @@ func (o Options) pebble() *pebble.Options {
 		MemTableStopWritesThreshold: maxMemTables,
 		ReadOnly:                    o.ReadOnly,
 		ErrorIfNotExists:            o.ReadOnly,
-		L0CompactionThreshold:       2, // in sublevels, each of which adds a lookup to a read
 		L0StopWritesThreshold:       24,
 		MaxOpenFiles:                2048,
 	}
@@ -143,14 +142,14 @@ func (o Options) stateProfile(p *pebble.Options) {
 	// Keys are hashed, so every flushed table overlaps the whole level below L0, and every
 	// compaction out of L0 rewrites that level. A higher threshold makes these compactions less
 	// frequent. Pebble starts one when the number of L0 sublevels reaches half of the threshold.
-	p.L0CompactionThreshold = 6
+	p.L0CompactionThreshold = 10
 	p.LBaseMaxBytes = max(64<<20, 4*int64(o.MemTableBytes))
 	p.TargetFileSizes[0] = 4 << 20
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = stateBlockSize
 		p.Levels[i].IndexBlockSize = 64 << 10
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // 1% false positives
-		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.SnappyCompression }
+		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.FastestCompression }
 	}
 	// Flush soon after a range deletion, so that its space is freed even if no other writes follow.
 	p.FlushDelayDeleteRange = flushDelay
@@ -158,11 +157,14 @@ func (o Options) stateProfile(p *pebble.Options) {
 
 // logProfile tunes p for sequential access, with larger blocks and no Bloom filters.
 func (o Options) logProfile(p *pebble.Options) {
+	// Most entries are deleted soon, so a late compaction has little to rewrite. Appends rarely add a
+	// sublevel, so the number of files must also trigger a compaction.
+	p.L0CompactionThreshold, p.L0CompactionFileThreshold = 12, 12
 	p.LBaseMaxBytes = 64 << 20
 	p.TargetFileSizes[0] = 8 << 20
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = 32 << 10
-		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.SnappyCompression }
+		p.Levels[i].Compression = func() *block.CompressionProfile { return sstable.FastestCompression }
 	}
 	p.FlushDelayDeleteRange = flushDelay
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -89,6 +90,35 @@ func TestShrinkWALFreesRecycledLogs(t *testing.T) {
 		}
 		if info.Size() > 32<<10 {
 			t.Errorf("%s has %d bytes", name, info.Size())
+		}
+	}
+}
+
+// Appends and truncations create tables that hardly overlap, so the number of level 0 sublevels
+// never triggers a compaction.
+func TestTruncatedLogIsFreed(t *testing.T) {
+	const entries, entryBytes = 64, 64 << 10
+	s, err := Open("store", Options{Profile: Log, FS: FS{vfs.NewMem()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	for i := range byte(entries) {
+		value := make([]byte, entryBytes)
+		rand.Read(value)
+		b := s.NewBatch()
+		err := errors.Join(b.Set([]byte{1, i + 1}, value), b.DeleteRange(kv.Span{Lower: []byte{1, i}, Upper: []byte{1, i + 1}}))
+		if err := errors.Join(err, b.Commit(kv.NoSync), b.Close(), s.Flush()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		size, err := s.EstimateDiskUsage(kv.Span{})
+		if err == nil && size < entries*entryBytes/3 {
+			return
+		}
+		if err != nil || time.Now().After(deadline) {
+			t.Fatalf("the tables take %d bytes for one entry of %d bytes: %v", size, entryBytes, err)
 		}
 	}
 }
