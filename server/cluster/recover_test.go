@@ -175,14 +175,14 @@ func TestPlanRecoveryErrors(t *testing.T) {
 	removed.Catalog.Replicas = []catalog.Replica{{Node: "n00"}}
 	removed.Nodes[2].State = catalog.Removed
 	for want, survivors := range map[string][]Survivor{
-		"every shard has a majority":        survivorsOf(m, []string{"n00", "n01", "n02", "n03"}, same),
-		"none has a replica of the catalog": survivorsOf(m, []string{"n03", "n04"}, same),
-		"none has a replica of shard 3":     survivorsOf(m, []string{"n01", "n02"}, same),
-		"is listed twice":                   survivorsOf(m, []string{"n02", "n02"}, same),
-		"belongs to cluster other":          append(survivorsOf(m, []string{"n02"}, same), survivorsOf(other, []string{"n03"}, same)...),
-		"no node has a cluster map":         {},
-		"no longer a member":                survivorsOf(removed, []string{"n00", "n02"}, same),
-		"the map of node n02":               {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
+		"every shard has a majority":         survivorsOf(m, []string{"n00", "n01", "n02", "n03"}, same),
+		"none has a replica of the catalog":  survivorsOf(m, []string{"n03", "n04"}, same),
+		"none has a replica of shard 3":      survivorsOf(m, []string{"n01", "n02"}, same),
+		"is listed twice":                    survivorsOf(m, []string{"n02", "n02"}, same),
+		"belongs to cluster other":           append(survivorsOf(m, []string{"n02"}, same), survivorsOf(other, []string{"n03"}, same)...),
+		"no node has a cluster map":          {},
+		"no longer a member":                 survivorsOf(removed, []string{"n00", "n02"}, same),
+		"the cluster map stored on node n02": {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
 	} {
 		_, err := PlanRecovery(survivors)
 		if err == nil || !strings.Contains(err.Error(), want) || !errors.Is(err, ErrUnrecoverable) && !errors.Is(err, ErrQuorumIntact) {
