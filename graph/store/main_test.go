@@ -34,7 +34,8 @@ func incrBy(ctx context.Context, node *storetest.Node, increments []graph.Increm
 func setDelivering(node *storetest.Node, on bool) {
 	for _, r := range node.Store.Replicas.All() {
 		if on {
-			r.Machine.SetLeader(true)
+			// Flush excludes Apply, which may be receiving a delivery from a shard that has just resumed.
+			graphtest.Must(node.T, r.Group().Flush(func() { r.Machine.SetLeader(true) }))
 		} else {
 			r.Outbox.Stop()
 		}
