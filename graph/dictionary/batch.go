@@ -29,14 +29,24 @@ func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d, timeline: d.meta
 // cached or create is set, Add returns a placeholder ID, and Resolve finds the real one. With
 // create, Resolve also adds an unknown string to the dictionary.
 func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
-	internal, cached := b.dict.ids.get(b.timeline, name{t, text})
+	id := b.dict.StringID(t, text)
+	v, cached := b.cached(id)
+	internal := v.ID
 	if !cached || create {
-		id := b.dict.StringID(t, text)
 		internal = id.Placeholder().ID
 		b.misses = append(b.misses, miss{id, len(b.internal), create})
 	}
 	b.internal = append(b.internal, internal)
 	return internal
+}
+
+// cached finds the vertex of a string ID in the cache.
+func (b *Batch) cached(id graph.StringID) (graph.Vertex, bool) {
+	v, found, _ := id.Probe(func(candidate graph.Vertex) (string, error) {
+		text, _ := b.dict.texts.get(b.timeline, candidate)
+		return text, nil
+	})
+	return v, found
 }
 
 // Timeline returns the cluster history ID for which the batch's integer IDs are valid. Restoring a
@@ -71,9 +81,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 		switch v := (graph.Vertex{Type: m.id.Type, ID: internal[i]}); {
 		case !v.IsPlaceholder():
 			b.internal[m.index], changed = v.ID, true
-			text := m.id.Text
-			d.ids.put(b.timeline, name{v.Type, text}, v.ID, len(text))
-			d.texts.put(b.timeline, v, text, len(text))
+			d.texts.put(b.timeline, v, m.id.Text, len(m.id.Text))
 		case m.create:
 			return false, graph.Invalidf("id", fmt.Sprintf("%d IDs with the same hash", graph.MaxProbes),
 				"the hash of %.64q collides with too many other IDs; use a different ID", m.id.Text)

@@ -38,14 +38,8 @@ type Dictionary struct {
 	store Store
 	meta  *graph.Metadata
 	hash  func(graph.VertexType, string) uint64
-	ids   *cache[name, uint64]
+	// texts serves both directions, because the hash of a string determines its candidate vertices.
 	texts *cache[graph.Vertex, string]
-}
-
-// name is the cache key of a string ID. It omits the hash, so that a cache hit need not compute it.
-type name struct {
-	vertexType graph.VertexType
-	text       string
 }
 
 // New returns a Dictionary. Its cache takes memory only as IDs are used.
@@ -53,11 +47,7 @@ func New(cfg Config, meta *graph.Metadata, store Store) *Dictionary {
 	if cfg.Hash == nil {
 		cfg.Hash = hashSHA256
 	}
-	size := cmp.Or(cfg.CacheBytes, 64<<20) / 2
-	return &Dictionary{
-		store: store, meta: meta, hash: cfg.Hash,
-		ids: newCache[name, uint64](size), texts: newCache[graph.Vertex, string](size),
-	}
+	return &Dictionary{store: store, meta: meta, hash: cfg.Hash, texts: newCache[graph.Vertex, string](cmp.Or(cfg.CacheBytes, 64<<20))}
 }
 
 // hashSHA256 hashes a string ID. The hash is cryptographic, so that an attacker cannot craft
