@@ -66,6 +66,30 @@ func TestDictionarySurvivesSplitRestartAndRestore(t *testing.T) {
 	node.Check()
 }
 
+// The page cache remembers which vertices have no string ID, so adding one must update it.
+func TestStringIDsAreFoundAfterMisses(t *testing.T) {
+	node := newStringNode(t)
+	users := func(prefix string) (texts []string) {
+		for i := range 3000 {
+			texts = append(texts, fmt.Sprint(prefix, i))
+		}
+		return texts
+	}
+	// Each call uses a new dictionary, whose own cache is empty.
+	resolve := func(create bool, texts []string) []uint64 {
+		return resolveUsers(t, node.Router().Dictionary(), create, texts...)
+	}
+	early, late := users("early "), users("late ")
+	want := resolve(true, early)
+	node.WrittenState()
+	resolve(false, late) // These misses scan the rows of the early users.
+	want = append(want, resolve(true, late)...)
+	node.WrittenState()
+	if !slices.Equal(resolve(false, slices.Concat(early, late)), want) {
+		t.Error("some string IDs were not found")
+	}
+}
+
 func TestLostDictionaryRowIsReportedAndRestoredByWrite(t *testing.T) {
 	node := newStringNode(t)
 	d := node.Router().Dictionary()

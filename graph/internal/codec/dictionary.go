@@ -15,6 +15,11 @@ func StringIDKey(v graph.Vertex) []byte {
 	return append(AppendVertexKey(make([]byte, 0, len(VertexPrefix{})+1), v), FamilyStringID)
 }
 
+// IsStringIDKey reports whether key was returned by StringIDKey.
+func IsStringIDKey(key []byte) bool {
+	return len(key) == len(VertexPrefix{})+1 && key[len(key)-1] == FamilyStringID
+}
+
 // ReadStringID returns the string ID of a vertex, or "" if it has no dictionary row.
 func ReadStringID(r kv.Reader, v graph.Vertex) (string, error) {
 	row, err := r.Get(nil, StringIDKey(v))

@@ -159,13 +159,18 @@ func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, genera
 	t.scanned = to
 }
 
-// replaceCount updates the cached count after a head page was written. It skips a list that is
-// neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
+// replaceCount updates the cached count after a head page was written.
 func (c *Cache) replaceCount(head Key, page *edgelist.Page, generation uint64) {
 	n, ok := edgelist.CountFromHead(page)
 	if !ok {
 		n = UnknownCount
 	}
+	c.SetCount(head, n, generation)
+}
+
+// SetCount records a count that the state machine wrote at the given generation. It skips a key that
+// is neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
+func (c *Cache) SetCount(head Key, n, generation uint64) {
 	s := c.lockSlot(head)
 	s.advance(generation)
 	s.update(head, n)

@@ -23,6 +23,9 @@
 // Writes keep those counts current. From then on, the cache can serve every such count, even for a
 // list that does not exist. If a slot's counts outgrow its share of memory, scanning stops and the
 // slot keeps only the counts that were read recently.
+//
+// The same tables record which vertices have a string ID, as a count of 0 or 1. Looking up an
+// unknown string ID therefore rarely reads the store.
 package pagecache
 
 import (
@@ -83,6 +86,12 @@ func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 		kind: uint64(l.Vertex.Type)<<32 | uint64(l.Type)<<8 | uint64(l.Dir),
 		page: uint64(id.Order)<<32 | uint64(id.Num),
 	}
+}
+
+// StringIDKey returns the key whose count is 1 if a vertex has a string ID, and 0 otherwise.
+func StringIDKey(v graph.Vertex) Key {
+	const noDirection = 0xff // distinguishes the key from those of lists
+	return Key{id: v.ID, kind: uint64(v.Type)<<32 | noDirection}
 }
 
 // visible reports whether a reader may use a cache entry. The arguments are their generations.

@@ -383,6 +383,9 @@ func (ls *listSet) updateCache() {
 	for _, key := range ls.stalePages {
 		ls.cache.Drop(key)
 	}
+	for v := range ls.unwritten.StringIDs() { // any order: the keys are distinct
+		ls.cache.SetCount(pagecache.StringIDKey(v), 1, generation)
+	}
 	reset(&ls.writtenPages)
 	reset(&ls.stalePages)
 }

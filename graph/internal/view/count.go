@@ -22,14 +22,29 @@ func (v *View) storedCount(l graph.ListKey) (uint64, error) {
 	if err != nil {
 		return 0, v.ListError(err, l)
 	}
-	if from, scan := p.cache.FillCount(head, n, v.generation, &p.generation); scan {
-		// The scan is only a prefetch, so its error is ignored. A read of the corrupt list itself
+	v.fillCount(head, l.Vertex, n, func(it kv.Iterator) (uint64, bool) {
+		if row, _, isList := codec.ParseListKey(it.Key()); isList && row.Type == l.Type && row.Dir == l.Dir {
+			return headCount(it), true
+		}
+		return 0, false
+	})
+	return n, nil
+}
+
+// A rowCounter returns the count that the iterator's current row holds for its vertex. It returns
+// false if the row is of another kind.
+type rowCounter func(kv.Iterator) (n uint64, ok bool)
+
+// fillCount caches the count n for a key of vertex x, and prefetches other counts of the same kind.
+func (v *View) fillCount(key pagecache.Key, x graph.Vertex, n uint64, count rowCounter) {
+	p := v.publisher
+	if from, scan := p.cache.FillCount(key, n, v.generation, &p.generation); scan {
+		// The scan is only a prefetch, so its error is ignored. A read of the corrupt row itself
 		// reports the error.
-		if counts, to, err := scanCounts(v.Snapshot, l, from); err == nil {
-			p.cache.FillScan(head, from, to, counts, v.generation, &p.generation)
+		if counts, to, err := scanCounts(v.Snapshot, x, from, count); err == nil {
+			p.cache.FillScan(key, from, to, counts, v.generation, &p.generation)
 		}
 	}
-	return n, nil
 }
 
 // readCount reads the length of a list from its head page.
@@ -49,11 +64,11 @@ func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
 	return edgelist.DecodeCount(value)
 }
 
-// scanCounts returns the lengths of the lists with a vertex ID in [from, to). The list key passed
-// as like selects their slot, vertex type, edge type and direction. The scan stops after about
-// pagecache.ScanRows rows and returns the vertex ID at which it stopped.
-func scanCounts(r kv.Reader, like graph.ListKey, from uint64) (counts []pagecache.VertexCount, to uint64, err error) {
-	prefix := codec.AppendVertexKey(nil, like.Vertex)
+// scanCounts returns the counts of the vertices that have an ID in [from, to) and the same slot and
+// type as like. The scan stops after about pagecache.ScanRows rows and returns the vertex ID at
+// which it stopped.
+func scanCounts(r kv.Reader, like graph.Vertex, from uint64, count rowCounter) (counts []pagecache.VertexCount, to uint64, err error) {
+	prefix := codec.AppendVertexKey(nil, like)
 	prefix = prefix[:len(prefix)-8] // Remove the vertex ID.
 	span := kv.PrefixSpan(prefix)
 	span.Lower = binary.BigEndian.AppendUint64(prefix, from)
@@ -65,18 +80,18 @@ func scanCounts(r kv.Reader, like graph.ListKey, from uint64) (counts []pagecach
 	counts = make([]pagecache.VertexCount, 0, pagecache.ScanRows)
 	previous := from
 	for ok, rows := it.First(), 0; ok; rows++ {
-		if x, isVertex := codec.VertexOfKey(it.Key()); isVertex && x.ID != previous {
+		x, isVertex := codec.VertexOfKey(it.Key())
+		if isVertex && x.ID != previous {
 			if previous = x.ID; rows >= pagecache.ScanRows {
 				return counts, x.ID, nil
 			}
 		}
-		l, page, isList := codec.ParseListKey(it.Key())
-		if isList && len(page) > 0 {
+		if _, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
 			ok = it.SeekGE(append(it.Key()[:codec.HeadSize:codec.HeadSize], 0xff)) // Skip the list's B-tree pages.
 			continue
 		}
-		if isList && l.Type == like.Type && l.Dir == like.Dir {
-			counts = append(counts, pagecache.VertexCount{ID: l.Vertex.ID, Count: headCount(it)})
+		if n, matches := count(it); matches && isVertex {
+			counts = append(counts, pagecache.VertexCount{ID: x.ID, Count: n})
 		}
 		ok = it.Next()
 	}

@@ -159,7 +159,16 @@ func (v *View) StringID(x graph.Vertex) (string, error) {
 	if text := v.Unwritten.stringID(x); text != "" {
 		return text, nil
 	}
-	return codec.ReadStringID(v.Snapshot, x)
+	key := pagecache.StringIDKey(x)
+	rows, known := v.publisher.cache.Count(key, v.generation)
+	if known && rows == 0 {
+		return "", nil
+	}
+	text, err := codec.ReadStringID(v.Snapshot, x)
+	if err == nil && text == "" && !known {
+		v.fillCount(key, x, 0, func(it kv.Iterator) (uint64, bool) { return 1, codec.IsStringIDKey(it.Key()) })
+	}
+	return text, err
 }
 
 // Mark returns a vertex's state and the progress of any job that is deleting, hiding or unhiding
