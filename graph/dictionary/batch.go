@@ -43,8 +43,7 @@ func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
 // cached finds the vertex of a string ID in the cache.
 func (b *Batch) cached(id graph.StringID) (graph.Vertex, bool) {
 	v, found, _ := id.Probe(func(candidate graph.Vertex) (string, error) {
-		text, _ := b.dict.texts.get(b.timeline, candidate)
-		return text, nil
+		return b.dict.texts.get(b.timeline, candidate, id.Text), nil
 	})
 	return v, found
 }
@@ -81,7 +80,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 		switch v := (graph.Vertex{Type: m.id.Type, ID: internal[i]}); {
 		case !v.IsPlaceholder():
 			b.internal[m.index], changed = v.ID, true
-			d.texts.put(b.timeline, v, m.id.Text, len(m.id.Text))
+			d.texts.put(b.timeline, v, m.id.Text)
 		case m.create:
 			return false, graph.Invalidf("id", fmt.Sprintf("%d IDs with the same hash", graph.MaxProbes),
 				"the hash of %.64q collides with too many other IDs; use a different ID", m.id.Text)

@@ -39,7 +39,7 @@ type Dictionary struct {
 	meta  *graph.Metadata
 	hash  func(graph.VertexType, string) uint64
 	// texts serves both directions, because the hash of a string determines its candidate vertices.
-	texts *cache[graph.Vertex, string]
+	texts *cache
 }
 
 // New returns a Dictionary. Its cache takes memory only as IDs are used.
@@ -47,7 +47,7 @@ func New(cfg Config, meta *graph.Metadata, store Store) *Dictionary {
 	if cfg.Hash == nil {
 		cfg.Hash = hashSHA256
 	}
-	return &Dictionary{store: store, meta: meta, hash: cfg.Hash, texts: newCache[graph.Vertex, string](cmp.Or(cfg.CacheBytes, 64<<20))}
+	return &Dictionary{store: store, meta: meta, hash: cfg.Hash, texts: newCache(cmp.Or(cfg.CacheBytes, 64<<20))}
 }
 
 // hashSHA256 hashes a string ID. The hash is cryptographic, so that an attacker cannot craft
@@ -72,7 +72,7 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []graph.Vertex) ([]string, error) {
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {
-		texts[i], _ = d.texts.get(timeline, v)
+		texts[i] = d.texts.get(timeline, v, "")
 	}
 	for _, level := range [...]graph.ReadLevel{graph.AtLeastAsFresh, graph.Linearizable} {
 		missing := func(i int) bool { return texts[i] == "" && !vertices[i].IsPlaceholder() }
@@ -83,7 +83,7 @@ func (d *Dictionary) Strings(ctx context.Context, timeline uint64, vertices []gr
 			}
 			for i, text := range found {
 				if text != "" {
-					d.texts.put(timeline, part[i], text, len(text))
+					d.texts.put(timeline, part[i], text)
 				}
 			}
 			return found, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -142,18 +143,42 @@ func TestInternalIDsAreStable(t *testing.T) {
 
 func TestCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 	const capacity = 20 * cacheStripes
-	c := newCache[int, int](capacity * entryOverhead)
-	for i := range 10 * capacity {
-		c.put(1, i, i, 0)
-		if _, ok := c.get(1, 0); !ok {
+	c := newCache(capacity * (entryOverhead + 1))
+	for i := range uint64(10 * capacity) {
+		c.put(1, graph.Vertex{ID: i}, "a")
+		if c.get(1, graph.Vertex{}, "") != "a" {
 			t.Fatalf("entry %d evicted the hot entry", i)
 		}
 	}
 	n := 0
 	for i := range c.stripes {
-		n += len(c.stripes[i].recent) + len(c.stripes[i].older)
+		n += c.stripes[i].recent.entries + c.stripes[i].older.entries
 	}
 	if n > capacity {
 		t.Errorf("the cache has %d entries, want at most %d", n, capacity)
+	}
+}
+
+func TestCacheReturnsTheLatestStringOrNothing(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	c, model, timeline := newCache(256<<10), map[graph.Vertex]string{}, uint64(1)
+	vertex := func() graph.Vertex { return graph.Vertex{Type: graph.VertexType(rng.IntN(2)), ID: rng.Uint64N(2000)} }
+	for i := range 50_000 {
+		if i%20_000 == 0 {
+			timeline++
+			clear(model)
+		}
+		v := vertex()
+		if model[v] == "" || rng.IntN(100) == 0 {
+			model[v] = fmt.Sprintf("%0*d", rng.IntN(graph.MaxStringID+1), i)
+		}
+		c.put(timeline, v, model[v])
+		if got := c.get(timeline, v, model[v]); got != model[v] {
+			t.Fatalf("step %d: got %q directly after adding %q", i, got, model[v])
+		}
+		v = vertex()
+		if got := c.get(timeline, v, "other"); got != "" && got != model[v] {
+			t.Fatalf("step %d: got %q for vertex %v, want %q", i, got, v, model[v])
+		}
 	}
 }
