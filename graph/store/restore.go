@@ -205,13 +205,18 @@ func (r *Restorer) step(ctx context.Context, s *graph.RestoreShard, cmd *codec.R
 func executeIdempotent(ctx context.Context, transport *replica.Transport, shard uint32, cmd []byte) (codec.DeliverResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, restoreStepTimeout)
 	defer cancel()
+	var cause error
 	for {
 		res, err := transport.Execute(ctx, shard, cmd)
 		if err == nil {
 			return res, nil
 		}
+		// If the deadline interrupts a retry, the error of the previous attempt explains the failure.
+		if cause == nil || ctx.Err() == nil {
+			cause = err
+		}
 		if wait.Sleep(ctx, restoreRetryDelay) != nil {
-			return res, fmt.Errorf("shard %d: %w", shard, err)
+			return res, fmt.Errorf("shard %d: %w", shard, cause)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -415,6 +416,23 @@ func TestRestoreRespectsDiskReserve(t *testing.T) {
 		t.Errorf("StageRestore = %v, want ErrDiskFull", err)
 	}
 	graphtest.Must(t, node.Store.Restorer.DropRestore(ctx, 5))
+}
+
+func TestInterruptedRetryReportsTheOriginalError(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var attempts atomic.Int64
+	node := storetest.NewNode(t, false, func(c *store.Config) {
+		c.Admit = func(bool) error {
+			if attempts.Add(1) == 2 {
+				cancel()
+			}
+			return graph.ErrDiskFull
+		}
+	})
+	if err := node.Store.Restorer.StageRestore(ctx, 5, 0, 0, true, nil); !errors.Is(err, graph.ErrDiskFull) {
+		t.Errorf("StageRestore = %v, want ErrDiskFull", err)
+	}
 }
 
 // A corrupt list must be rejected during staging. During the switch, it would stop every replica.
