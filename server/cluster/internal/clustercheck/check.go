@@ -34,6 +34,9 @@ const (
 	// faults. Normally one pass repairs edges, one repairs counters and one verifies the result.
 	// Concurrent writes can make an additional pass necessary.
 	maxPasses = 5
+	// maxRestarts limits how often a pass starts again because a replica or its leader changed.
+	maxRestarts  = 4
+	restartDelay = 250 * time.Millisecond
 )
 
 // Cluster gives a Checker access to the nodes.
@@ -83,8 +86,8 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 	var repaired check.Report
 	minFaults := uint64(math.MaxUint64)
 	for attempt := 1; ; attempt++ {
-		c := &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
-		if err := c.run(ctx, progress); err != nil {
+		c, err := k.runPass(ctx, progress)
+		if err != nil {
 			return c.report, err
 		}
 		if c.report.Faults < minFaults && attempt > 1 {
@@ -104,6 +107,22 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 		}
 		c.report.Repaired, c.report.RepairedFaults = repaired.Repaired[:min(len(repaired.Repaired), check.MaxFindings)], repaired.RepairedFaults
 		return c.report, nil
+	}
+}
+
+// runPass checks the cluster once. The cluster moves and rebuilds replicas on its own, so runPass
+// starts again with the new topology if a replica disappears while it is being read.
+func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*pass, error) {
+	for restarts := 0; ; restarts++ {
+		c := &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
+		err := c.run(ctx, progress)
+		interrupted := graph.IsWrongReplica(err) || errors.Is(err, graph.ErrReplicaBehind)
+		if !interrupted || restarts == maxRestarts {
+			return c, err
+		}
+		if sleep(ctx, restartDelay); ctx.Err() != nil {
+			return c, err
+		}
 	}
 }
 

@@ -2,11 +2,15 @@ package clustercheck
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -92,5 +96,50 @@ func TestRepairsLeaveAMajority(t *testing.T) {
 		if got := fmt.Sprint(c.replicasToRebuild()); got != want {
 			t.Errorf("replicasToRebuild(%v) = %s, want %s", corrupt, got, want)
 		}
+	}
+}
+
+// flakyCluster has one node, whose local check returns the errors in order and then succeeds.
+type flakyCluster struct {
+	Shards
+	errs []error
+}
+
+type flakyNode struct {
+	peer.Checker
+	cluster *flakyCluster
+}
+
+func (c *flakyCluster) Topology(context.Context) Topology {
+	return Topology{Map: &catalog.Map{Nodes: []catalog.Node{{ID: "a"}}}}
+}
+
+func (c *flakyCluster) Checker(string) (peer.Checker, error) { return flakyNode{cluster: c}, nil }
+
+func (n flakyNode) Check(context.Context, func(check.Progress)) (r check.Report, err error) {
+	if c := n.cluster; len(c.errs) > 0 {
+		err, c.errs = c.errs[0], c.errs[1:]
+	}
+	return check.Report{Lists: 7}, err
+}
+
+func TestCheckRestartsWhenAReplicaMoves(t *testing.T) {
+	behind := graph.ErrReplicaBehind
+	for name, c := range map[string]struct {
+		errs []error
+		want error
+	}{
+		"replica closed during the scan": {[]error{behind}, nil},
+		"replica closed before the scan": {[]error{kv.ErrStopped, kv.ErrNotLeader}, nil},
+		"replicas keep moving":           {[]error{behind, behind, behind, behind, behind}, behind},
+		"other errors are final":         {[]error{graph.ErrLoading}, graph.ErrLoading},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := &flakyCluster{errs: c.errs}
+			report, err := New(cluster, cluster).Check(t.Context(), false, nil)
+			if !errors.Is(err, c.want) || err == nil && report.Lists != 7 {
+				t.Errorf("%s: got %d lists and error %v, want error %v", name, report.Lists, err, c.want)
+			}
+		})
 	}
 }
