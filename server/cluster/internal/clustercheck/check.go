@@ -34,7 +34,7 @@ const (
 	// faults. Normally one pass repairs edges, one repairs counters and one verifies the result.
 	// Concurrent writes can make an additional pass necessary.
 	maxPasses = 5
-	// maxRestarts limits how often a pass starts again because a replica or its leader changed.
+	// maxRestarts limits how often a pass starts again after a transient failure.
 	maxRestarts  = 4
 	restartDelay = 250 * time.Millisecond
 )
@@ -111,12 +111,13 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 }
 
 // runPass checks the cluster once. The cluster moves and rebuilds replicas on its own, so runPass
-// starts again with the new topology if a replica disappears while it is being read.
+// starts again with the new topology if a replica disappears while it is being read. It also starts
+// again if a node is unreachable, because a busy node can miss a single status poll.
 func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*pass, error) {
 	for restarts := 0; ; restarts++ {
 		c := &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
 		err := c.run(ctx, progress)
-		interrupted := graph.IsWrongReplica(err) || errors.Is(err, graph.ErrReplicaBehind)
+		interrupted := graph.IsWrongReplica(err) || errors.Is(err, graph.ErrReplicaBehind) || errors.Is(err, graph.ErrUnreachable)
 		if !interrupted || restarts == maxRestarts {
 			return c, err
 		}

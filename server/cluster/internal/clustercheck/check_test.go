@@ -131,6 +131,7 @@ func TestCheckRestartsWhenAReplicaMoves(t *testing.T) {
 	}{
 		"replica closed during the scan": {[]error{behind}, nil},
 		"replica closed before the scan": {[]error{kv.ErrStopped, kv.ErrNotLeader}, nil},
+		"node briefly unreachable":       {[]error{graph.ErrUnreachable}, nil},
 		"replicas keep moving":           {[]error{behind, behind, behind, behind, behind}, behind},
 		"other errors are final":         {[]error{graph.ErrLoading}, graph.ErrLoading},
 	} {
