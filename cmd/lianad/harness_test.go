@@ -282,15 +282,32 @@ func (d *daemon) retryWrite(call func(context.Context) error) {
 	}
 }
 
+// retryRead runs a read. In a cluster it retries errors that a leader change can cause, because an
+// election on a busy machine can take longer than the server waits for a leader.
+func retryRead[Req, Resp any](d *daemon, call func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) (Resp, error) {
+	for retries := 0; ; retries++ {
+		resp, err := call(testCtx(d.t), req)
+		if r := reason(err); r != "NO_LEADER" && r != "UNREACHABLE" && r != "CONNECTION_LOST" || !d.clustered || retries == 10 {
+			return resp, err
+		}
+	}
+}
+
 // countLikes returns the number of likes of a note, using a linearizable read.
 func (d *daemon) countLikes(id uint64) uint64 {
 	d.t.Helper()
-	resp, err := d.graph.CountEdges(testCtx(d.t), &pb.CountEdgesRequest{
-		Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(id)}, Type: "like", Direction: pb.Direction_IN,
+	return d.countEdges(note(id), pb.Direction_IN)
+}
+
+// countEdges returns the number of like edges of a vertex, using a linearizable read.
+func (d *daemon) countEdges(v *pb.Vertex, dir pb.Direction) uint64 {
+	d.t.Helper()
+	resp, err := retryRead(d, d.graph.CountEdges, &pb.CountEdgesRequest{
+		Vertex: v, Type: "like", Direction: dir,
 		Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
 	})
 	if err != nil {
-		d.t.Fatal(err)
+		d.t.Fatalf("count of %v: %v", v, err)
 	}
 	return resp.Count
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"math/rand"
 	"slices"
@@ -155,7 +154,7 @@ func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
 			out := uint64(0)
 			for n := range uint64(toggledEdges) {
 				e := s.edge(n)
-				r, err := tc.node(i).graph.HasEdge(testCtx(tc.t), &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable})
+				r, err := retryRead(tc.node(i), tc.node(i).graph.HasEdge, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst, Consistency: linearizable})
 				if err != nil || r.GetExists() != s.present[n] {
 					tc.t.Errorf("node %d: edge %d of writer %d: got %v, %v; want %v", i, n, s.id, r.GetExists(), err, s.present[n])
 				}
@@ -185,13 +184,7 @@ func verifyTogglers(tc *testCluster, togglers []*edgeToggler) {
 
 func (tc *testCluster) count(node int, v *pb.Vertex, dir pb.Direction) uint64 {
 	tc.t.Helper()
-	r, err := tc.node(node).graph.CountEdges(testCtx(tc.t), &pb.CountEdgesRequest{
-		Vertex: v, Type: "like", Direction: dir, Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
-	})
-	if err != nil {
-		tc.t.Fatal(fmt.Errorf("count of %v: %w", v, err))
-	}
-	return r.GetCount()
+	return tc.node(node).countEdges(v, dir)
 }
 
 // The peer port rejects new requests while it drains. Shards that the node still led during that

@@ -246,7 +246,7 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 	tc.t.Helper()
 	for i := range tc.nodes {
 		d, linearizable := tc.node(i), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
-		r, err := d.counters.Get(testCtx(tc.t), &pb.GetCounterRequest{Counter: l.counter(), Consistency: linearizable})
+		r, err := retryRead(d, d.counters.Get, &pb.GetCounterRequest{Counter: l.counter(), Consistency: linearizable})
 		if err != nil {
 			tc.t.Fatal(err)
 		}
@@ -261,7 +261,7 @@ func (l *sequenceWriter) verify(tc *testCluster) {
 		if len(srcs) == 0 {
 			continue
 		}
-		has, err := d.graph.HasEdges(testCtx(tc.t), &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts), Consistency: linearizable})
+		has, err := retryRead(d, d.graph.HasEdges, &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs), DstIds: pb.FormatIDs(dsts), Consistency: linearizable})
 		if err != nil {
 			tc.t.Fatal(err)
 		}
