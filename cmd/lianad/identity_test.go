@@ -9,7 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/freeport"
 )
 
@@ -277,6 +281,22 @@ func (tc *testCluster) corruptMap(i int) {
 	overwriteFile(tc.t, path, b)
 }
 
+// waitForReplicaDeletion waits until the node stores no replicas. A replica is deleted some time
+// after its move has finished, and the cluster status does not show a leftover catalog replica.
+func (p *clusterNode) waitForReplicaDeletion() {
+	t := p.cluster.t
+	t.Helper()
+	conn, err := grpc.NewClient(p.peer, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	waitFor(t, "the node has deleted its replicas", func() bool {
+		report, err := peerv1.NewClusterClient(conn).GetReplicas(testCtx(t), &peerv1.GetReplicasRequest{})
+		return err == nil && len(report.GetReplicas()) == 0
+	})
+}
+
 // The first node loses its saved cluster map after some, and later all, of its replicas have moved
 // away. It must not recreate them as empty shards.
 func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
@@ -308,6 +328,7 @@ func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 		return err
 	})
 	tc.await("the first node has no replicas", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, firstNode) && isStable(a) })
+	tc.nodes[0].waitForReplicaDeletion()
 	tc.corruptMap(0)
 	launchWith(t, tc.proxy.env("0"), startArgs(tc.nodes[0].dir, "--peer-addr", tc.nodes[0].peer)...).
 		wantExit(exitFailed, "start it with --join")
