@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -196,10 +197,12 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 		tc.node(0).addLike(i+1, i%3+1)
 	}
 	lost := tc.id(2)
+	original := []string{tc.id(0), tc.id(1), lost}
 	tc.nodes[2].destroy()
 	// The wiped node joins under a new ID while the other two have a majority.
 	tc.nodes[2].start("--peer-addr", tc.nodes[2].peer, "--join", tc.nodes[0].peer)
-	// Pausing a second node leaves one of the three original voters.
+	// Pausing a second node leaves one of the three original voters. A shard keeps its quorum only
+	// if the balancer has already moved one of its replicas to the new ID.
 	gone := tc.nodes[1].markDown()
 	gone.pause()
 	time.Sleep(2 * time.Second) // Let the leader leases expire.
@@ -207,12 +210,13 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_, err := tc.node(0).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1000, 1)})
 		cancel()
-		if err == nil {
+		if err == nil && !tc.hasNewVoter(shardOf(1000), original) {
 			t.Fatal("a write was acknowledged by one of three voters")
 		}
 	}
 	gone.signal(syscall.SIGCONT)
 	tc.nodes[1].up = true
+	tc.await("the catalog and all shards have leaders", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) })
 	tc.retryWhileRejected("the lost node is removed", func() error {
 		_, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 		return err
@@ -221,6 +225,17 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	if got := tc.node(2).countLikes(2); got != 10 {
 		t.Errorf("note 2 has %d likes, want 10", got)
 	}
+}
+
+// hasNewVoter reports whether a shard has a voter on a node that is not one of the given nodes.
+func (tc *testCluster) hasNewVoter(shard uint32, nodes []string) bool {
+	tc.t.Helper()
+	a := tc.await("the shard has a leader", func(a *pb.GetClusterResponse) bool { return leaders(a)[shard] != "" })
+	return slices.ContainsFunc(a.GetShards(), func(s *pb.ClusterShard) bool {
+		return s.GetId() == shard && slices.ContainsFunc(s.GetReplicas(), func(r *pb.ClusterReplica) bool {
+			return r.GetVoter() && !slices.Contains(nodes, r.GetNode())
+		})
+	})
 }
 
 func TestMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
