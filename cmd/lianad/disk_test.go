@@ -167,20 +167,21 @@ func TestLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 	tc := startThreeNodes(t)
 	low := tc.busiestLeader()
 	id := tc.id(low)
-	leads := func() bool {
+	// leads reports whether one of the given nodes leads a shard. A shard without a leader matches "".
+	leads := func(nodes ...string) bool {
 		return slices.ContainsFunc(tc.overview().GetShards(), func(s *pb.ClusterShard) bool {
-			return s.GetId() < graph.MaxShards && (s.GetLeader() == id || s.GetLeader() == "")
+			return s.GetId() < graph.MaxShards && slices.Contains(nodes, s.GetLeader())
 		})
 	}
 	setDiskFree(t, tc.nodes[low].dir, 400<<20)
-	waitFor(t, "the node leads no shard", func() bool { return !leads() })
+	waitFor(t, "the node leads no shard", func() bool { return !leads(id, "") })
 	// The writes span several rounds of the balancer and go through every node.
 	for i, deadline := uint64(1), time.Now().Add(3*time.Second); i < 50 || time.Now().Before(deadline); i++ {
 		_, err := tc.node(int(i%3)).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(i, i)})
-		if back := leads(); (err != nil || back) && !tc.leaderLostQuorum() {
+		if back := leads(id); (err != nil || back) && !tc.leaderLostQuorum() {
 			t.Fatalf("write %d: error %v, the node leads again: %t", i, err, back)
 		}
 	}
 	setDiskFree(t, tc.nodes[low].dir, 1<<40)
-	waitFor(t, "the node leads again", leads)
+	waitFor(t, "the node leads again", func() bool { return leads(id) })
 }
