@@ -193,13 +193,12 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 			t.Fatalf("edge %d: %v, %v", i, r.GetExists(), err)
 		}
 	}
-	a = tc.await("all replicas are rebuilt", func(a *pb.GetClusterResponse) bool {
+	// The warnings come from the last reconciliation round, so they can lag behind the replicas.
+	tc.await("all replicas are rebuilt and no warnings remain", func(a *pb.GetClusterResponse) bool {
 		after := replicasOn(a, tc.id(victim))
-		return isStable(a) && after[0] != before[0] && after[1] != before[1] && after[2] != before[2] && after[3] != before[3]
+		return isStable(a) && len(a.GetWarnings()) == 0 &&
+			after[0] != before[0] && after[1] != before[1] && after[2] != before[2] && after[3] != before[3]
 	})
-	if len(a.GetWarnings()) > 0 {
-		t.Errorf("got warnings %q, want none", a.GetWarnings())
-	}
 	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the partial snapshot was not removed: %v", err)
 	}
