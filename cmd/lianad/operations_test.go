@@ -35,16 +35,31 @@ func (tc *testCluster) await(what string, wanted func(*pb.GetClusterResponse) bo
 	return nil
 }
 
-// retryWhileRejected retries an admin request while it fails with FailedPrecondition. The cluster
-// needs a moment to notice that a new node is reachable.
+// retryWhileRejected retries an admin request while it fails with FailedPrecondition or
+// Unavailable. The cluster needs a moment to notice that a new node is reachable, and to elect a
+// catalog leader after a restart.
 func (tc *testCluster) retryWhileRejected(what string, call func() error) {
 	tc.t.Helper()
 	waitFor(tc.t, what, func() bool {
 		err := call()
-		if err != nil && status.Code(err) != codes.FailedPrecondition {
+		if err != nil && status.Code(err) != codes.FailedPrecondition && status.Code(err) != codes.Unavailable {
 			tc.t.Fatal(err)
 		}
 		return err == nil
+	})
+}
+
+// awaitRejection repeats an admin request until it is rejected with the given text. The request
+// must never succeed. It can be rejected for another reason, because a running node that misses one
+// status poll counts as unreachable.
+func (tc *testCluster) awaitRejection(text string, call func() error) {
+	tc.t.Helper()
+	waitFor(tc.t, fmt.Sprintf("a rejection with %q", text), func() bool {
+		err := call()
+		if status.Code(err) != codes.FailedPrecondition {
+			tc.t.Fatalf("got %v, want a rejection with %q", err, text)
+		}
+		return strings.Contains(err.Error(), text)
 	})
 }
 
@@ -88,20 +103,15 @@ func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	}
 	lost := tc.id(2)
 	operator := tc.node(0).cluster
-	_, err := operator.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
-	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "Drain it first") {
-		t.Errorf("RemoveNode of a running node: got %v, want a rejection", err)
-	}
-	tc.nodes[2].destroy()
-	_, err = operator.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
-	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "Add a storage node first") {
-		t.Errorf("RemoveNode without a spare node: got %v, want a rejection", err)
-	}
-	fourth := tc.join().daemon()
-	tc.retryWhileRejected("the lost node is removed", func() error {
+	remove := func() error {
 		_, err := operator.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 		return err
-	})
+	}
+	tc.awaitRejection("Drain it first", remove)
+	tc.nodes[2].destroy()
+	tc.awaitRejection("Add a storage node first", remove)
+	fourth := tc.join().daemon()
+	tc.retryWhileRejected("the lost node is removed", remove)
 	a := tc.await("the node is removed", func(a *pb.GetClusterResponse) bool {
 		return hasNoReplicas(a, lost) && nodeState(a, lost) == "removed"
 	})
@@ -117,7 +127,7 @@ func TestLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	// Without a majority, the request is rejected with an explanation.
 	tc.nodes[1].destroy()
 	tc.node(0).pause()
-	_, err = fourth.cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: nodeAt(a, tc.nodes[1].peer).GetId()})
+	_, err := fourth.cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: nodeAt(a, tc.nodes[1].peer).GetId()})
 	tc.node(0).signal(syscall.SIGCONT)
 	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "needs 2 to elect a leader") {
 		t.Errorf("RemoveNode without a majority: got %v, want a rejection", err)

@@ -31,9 +31,10 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		}
 		return len(leaders(a)) == len(a.GetShards())
 	})
-	if _, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost}); err != nil {
-		t.Fatal(err)
-	}
+	tc.retryWhileRejected("the removal is accepted", func() error {
+		_, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
+		return err
+	})
 	removed := func(a *pb.GetClusterResponse) bool {
 		for _, n := range a.GetNodes() {
 			if n.GetId() == lost {
