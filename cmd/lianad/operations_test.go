@@ -375,6 +375,7 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	for i := range uint64(50) {
 		tc.node(0).addLike(i+1, i%5+1)
 	}
+	tc.waitForBalance()
 	tc.waitForCatchUp()
 	lost := tc.findShardOnlyMajority()
 	var left []*clusterNode
@@ -462,6 +463,24 @@ func (tc *testCluster) findShardOnlyMajority() []int {
 	}
 	tc.t.Fatalf("no two nodes form a majority of a data shard only: %v", a.GetShards())
 	return nil
+}
+
+// waitForBalance waits until no replica move is running or planned. A cluster is also stable before
+// and between the moves.
+func (tc *testCluster) waitForBalance() {
+	tc.t.Helper()
+	tc.await("no replica move remains", func(a *pb.GetClusterResponse) bool {
+		// The plan omits moves to unreachable nodes.
+		if !isStable(a) || slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return !n.GetReachable() }) {
+			return false
+		}
+		stream, err := tc.node(0).cluster.Rebalance(testCtx(tc.t), &pb.RebalanceRequest{DryRun: true})
+		if err != nil {
+			return false
+		}
+		plan, err := stream.Recv()
+		return err == nil && plan.GetMovesLeft() == 0
+	})
 }
 
 // waitForCatchUp waits until no replica lags behind its leader.
