@@ -68,8 +68,11 @@ func TestShardsAreSplitUnderLoad(t *testing.T) {
 		}
 	}
 	awaitWrites()
+	shards := len(tc.overview().GetShards())
 	tc.split(0, 0)
-	before := tc.overview()
+	before := tc.await("every shard has a leader after the split", func(a *pb.GetClusterResponse) bool {
+		return len(a.GetShards()) == shards+1 && isStable(a)
+	})
 	victim := tc.leaderOfShard(before, 1)
 	done := make(chan struct{})
 	go func() {
