@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -257,31 +260,49 @@ func (tc *testCluster) withShortTimeout(do func(context.Context)) {
 func testReadIndexBatching(t *testing.T, tc *testCluster) {
 	const readers, delay = 200, 100 * time.Millisecond
 	tr := &trackedCounter{key: "shared"}
-	retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), tr.incr)
+	const want = 1
+	retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, d *daemon) error {
+		// The request ID keeps an attempt that timed out from changing the counter later.
+		_, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
+			Increment: &pb.Increment{Counter: &pb.CounterRef{Key: tr.key}, Delta: want}, RequestId: tr.key,
+		})
+		return err
+	})
 	for i := range tc.nodes {
 		for j := range tc.nodes {
 			tc.proxy.set(tc.nodes[i].name, tc.nodes[j].name, linkFault{delay: delay})
 		}
 	}
 	// The first read finds the leader and measures the duration of one ReadIndex round.
-	first := time.Now()
-	if _, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil {
-		t.Fatal(err)
-	}
-	one := time.Since(first)
-	want := tr.last(time.Now()).value
+	var one time.Duration
+	waitFor(t, "the first read", func() bool {
+		start := time.Now()
+		_, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE})
+		if err != nil && status.Code(err) != codes.Unavailable {
+			t.Fatal(err)
+		}
+		one = time.Since(start)
+		return err == nil
+	})
 	// Retry, because a busy machine can slow down one attempt. Without batching, every attempt is too slow.
 	waitFor(t, "concurrent reads share their quorum rounds", func() bool {
 		start := time.Now()
 		var wg sync.WaitGroup
+		var unavailable atomic.Bool // A leader change invalidates the attempt.
 		for range readers {
 			wg.Go(func() {
-				if got, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}); err != nil || got != want {
+				got, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE})
+				if status.Code(err) == codes.Unavailable {
+					unavailable.Store(true)
+				} else if err != nil || got != want {
 					t.Errorf("got %d, %v; want %d", got, err, want)
 				}
 			})
 		}
 		wg.Wait()
+		if unavailable.Load() {
+			return false
+		}
 		elapsed := time.Since(start)
 		t.Logf("one read took %v, and %d concurrent reads took %v", one, readers, elapsed)
 		if elapsed < 2*delay {

@@ -3,6 +3,9 @@ package main
 import (
 	"testing"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -33,7 +36,12 @@ func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 			read.Consistency = &pb.Consistency{Token: resp.GetToken()}
 			return err == nil && len(resp.GetErrors()) == 0
 		})
-		resp, err := tc.node((round+1)%3).graph.CountEdgesBatch(testCtx(t), read)
+		var resp *pb.CountEdgesBatchResponse
+		var err error
+		waitFor(t, "an available replica", func() bool {
+			resp, err = tc.node((round+1)%3).graph.CountEdgesBatch(testCtx(t), read)
+			return status.Code(err) != codes.Unavailable
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

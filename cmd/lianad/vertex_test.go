@@ -1,10 +1,14 @@
 package main
 
 import (
+	"context"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -125,13 +129,15 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	d := tc.node(0)
 	d.addLikers(likers, note)
 	author := &pb.Vertex{Type: "user", Id: pb.FormatID(99_999)}
-	if _, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: &pb.Edge{Src: author, Type: "published", Dst: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}}}); err != nil {
-		t.Fatal(err)
-	}
 	v := &pb.Vertex{Type: "note", Id: pb.FormatID(note)}
-	if _, err := d.graph.HideVertex(testCtx(t), &pb.HideVertexRequest{Vertex: v}); err != nil {
-		t.Fatal(err)
-	}
+	d.retryWrite(func(ctx context.Context) error {
+		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: author, Type: "published", Dst: v}})
+		return err
+	})
+	d.retryWrite(func(ctx context.Context) error {
+		_, err := d.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: v})
+		return err
+	})
 	lost := tc.busiestLeader()
 	tc.nodes[lost].kill()
 	d = tc.node((lost + 1) % 3)
@@ -148,9 +154,12 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 		if n := d.countLikes(note); n != uint64(want) {
 			t.Errorf("%d likes, want %d", n, want)
 		}
-		var got int64
+		got := int64(-1)
 		for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(20 * time.Millisecond) {
 			resp, err := d.counters.Get(testCtx(t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: author, Metric: "likes_received"}})
+			if status.Code(err) == codes.Unavailable { // The author's shard may still be electing a leader.
+				continue
+			}
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -163,9 +172,10 @@ func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	waitForState(pb.VertexState_VERTEX_HIDDEN)
 	likes(0)
 	tc.restart(lost)
-	if _, err := d.graph.RestoreVertex(testCtx(t), &pb.RestoreVertexRequest{Vertex: v}); err != nil {
-		t.Fatal(err)
-	}
+	d.retryWrite(func(ctx context.Context) error {
+		_, err := d.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v})
+		return err
+	})
 	waitForState(pb.VertexState_VERTEX_ACTIVE)
 	for start := time.Now(); d.countLikes(note) != likers && time.Since(start) < time.Minute; time.Sleep(20 * time.Millisecond) {
 	}
