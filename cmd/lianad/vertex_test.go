@@ -23,10 +23,19 @@ func (d *daemon) addLikers(n int, note uint64) {
 				ms = append(ms, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(u)), DstId: pb.FormatID(dst)})
 			}
 		}
-		resp, err := d.graph.MutateEdges(testCtx(d.t), &pb.MutateEdgesRequest{Mutations: ms})
-		if err != nil || len(resp.Errors) > 0 {
-			d.t.Fatal(err, resp.GetErrors())
-		}
+		waitFor(d.t, "a batch of likes is acknowledged", func() bool {
+			resp, err := d.graph.MutateEdges(testCtx(d.t), &pb.MutateEdgesRequest{Mutations: ms})
+			if err != nil && (!d.clustered || status.Code(err) != codes.Unavailable) {
+				d.t.Fatal(err)
+			}
+			for _, e := range resp.GetErrors() {
+				// A slow machine can delay the inverse edges, and a cluster can change its leaders.
+				if e.Reason != "INVERSE_PENDING" && (!d.clustered || !e.Retryable && e.Reason != "OUTCOME_UNKNOWN") {
+					d.t.Fatal(e)
+				}
+			}
+			return err == nil && len(resp.Errors) == 0
+		})
 	}
 }
 
