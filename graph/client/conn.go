@@ -115,11 +115,12 @@ func (c *Conn) newCall(name string, opts []grpc.CallOption) call {
 
 // send selects the gRPC channel for this RPC and passes it to try. try must report whether its
 // request may have reached a node.
-func (c *call) send(try func(*channel) (sent bool)) (sent bool) {
+func (c *call) send(ctx context.Context, try func(*channel) (sent bool)) (sent bool) {
 	if c.balanced {
 		// If no node is ready, fall back to any reachable node. That node may still serve some shards,
-		// or can at least return a more specific error.
-		sent = try(c.conn.ready) || c.conn.ready.GetState() == connectivity.TransientFailure && try(c.conn.all)
+		// or can at least return a more specific error. gRPC fails the waiting calls before it changes
+		// the channel's state, so the state may still be Connecting instead of TransientFailure.
+		sent = try(c.conn.ready) || ctx.Err() == nil && c.conn.ready.GetState() != connectivity.Ready && try(c.conn.all)
 	} else {
 		sent = try(c.conn.first)
 	}
@@ -160,7 +161,7 @@ func (c *call) invokeMultiplexed(ctx context.Context, req, reply any) (sent bool
 }
 
 func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err error) {
-	sent = c.send(func(ch *channel) bool {
+	sent = c.send(ctx, func(ch *channel) bool {
 		ch.beginCall()
 		defer ch.endCall()
 		var p peer.Peer // gRPC sets it only if the call was assigned to a socket.

@@ -35,7 +35,7 @@ type stream struct {
 func (s *stream) open() error {
 	for {
 		var err error
-		opened := s.call.send(func(ch *channel) bool {
+		opened := s.call.send(s.ctx, func(ch *channel) bool {
 			var next grpc.ClientStream
 			ch.beginCall()
 			if next, err = ch.NewStream(s.ctx, s.desc, s.call.name, s.call.opts...); err != nil {
