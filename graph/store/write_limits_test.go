@@ -117,7 +117,13 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 		func() { setHidden(graph.VertexHide, graph.VertexHidden) },
 		node.Reopen,
 		func() { setHidden(graph.VertexRestore, graph.VertexActive) },
-		func() { node.SplitRandomShard(rng, 4); node.SplitRandomShard(rng, 5) },
+		func() {
+			// The writes may not touch the children, but the check and the backup need them.
+			for _, child := range []uint32{4, 5} {
+				node.SplitRandomShard(rng, child)
+				storetest.Eventually(t, "the child has a leader", func() bool { return node.Store.IsLeader(child) })
+			}
+		},
 		func() {
 			for _, r := range node.Store.Replicas.All() {
 				storetest.Eventually(t, "the shard knows of the splits", func() bool { return !r.Views.Routes().OlderThan(node.Store.Meta().Owners()) })
