@@ -30,14 +30,16 @@ func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d, timeline: d.meta
 // create, Resolve also adds an unknown string to the dictionary.
 func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
 	id := b.dict.StringID(t, text)
-	v, cached := b.cached(id)
-	internal := v.ID
-	if !cached || create {
-		internal = id.Placeholder().ID
+	v, cached := graph.Vertex{}, false
+	if !create {
+		v, cached = b.cached(id)
+	}
+	if !cached {
+		v = id.Placeholder()
 		b.misses = append(b.misses, miss{id, len(b.internal), create})
 	}
-	b.internal = append(b.internal, internal)
-	return internal
+	b.internal = append(b.internal, v.ID)
+	return v.ID
 }
 
 // cached finds the vertex of a string ID in the cache.
