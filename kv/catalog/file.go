@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 )
 
@@ -22,9 +23,11 @@ const (
 
 // File stores a node's last known map, so that the node can start while the catalog has no leader.
 // The file has mode 0600, because the map contains the secret key that signs pagination tokens. A
-// File is not safe for concurrent use.
+// File is safe for concurrent use.
 type File struct {
-	path    string
+	path string
+
+	mu      sync.Mutex
 	version uint64 // version of the stored map, or 0 if unknown
 }
 
@@ -34,6 +37,8 @@ func NewFile(path string) *File { return &File{path: path} }
 // Load returns the stored map, or a map of version 0 if the file does not exist. If the error
 // matches kv.ErrCorruption, the node can fetch the map from the catalog instead.
 func (f *File) Load() (*Map, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	b, err := readBounded(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &Map{}, nil
@@ -73,8 +78,15 @@ func readBounded(path string) ([]byte, error) {
 }
 
 // Save writes m atomically and durably if m is newer than the last map loaded or saved.
-func (f *File) Save(m *Map) error {
-	if m.Version <= f.version {
+func (f *File) Save(m *Map) error { return f.saveIfOlderThan(m.Version, m) }
+
+// SaveKeys is like Save, but does nothing if the stored map already has the API keys of m.
+func (f *File) SaveKeys(m *Map) error { return f.saveIfOlderThan(m.KeysVersion, m) }
+
+func (f *File) saveIfOlderThan(version uint64, m *Map) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if version <= f.version {
 		return nil
 	}
 	body := m.Encode()

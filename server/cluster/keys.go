@@ -12,6 +12,7 @@ import (
 // authenticator. The last known keys remain valid while the catalog's Raft group has no leader.
 type keyManager struct {
 	catalog *catalogClient
+	file    *catalog.File
 	auth    *auth.Authenticator
 	log     *slog.Logger
 }
@@ -43,7 +44,12 @@ func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth
 	})
 }
 
+// applyKeys saves the keys of mp and then enforces them. In the opposite order, a crash could bring
+// back a revoked key or anonymous access until the node hears from the catalog again.
 func (k *keyManager) applyKeys(mp *catalog.Map) {
+	if err := k.file.SaveKeys(mp); err != nil {
+		k.log.Error("failed to save the API keys; a restart may briefly restore the previous keys", "error", err)
+	}
 	if err := k.auth.UpdateKeys(mp.KeysVersion, mp.Keys); err != nil {
 		k.log.Error("cannot parse the API keys; rejecting all clients", "error", err)
 	}

@@ -107,7 +107,7 @@ func (m *Member) Attach(shards Shards) {
 	m.api = adminAPI{
 		admin:         &admin{catalog: m.catalog, nodes: nodes},
 		schemaManager: &schemaManager{catalog: m.catalog, shards: shards, log: cfg.Log},
-		keyManager:    &keyManager{catalog: m.catalog, auth: cfg.Guard, log: cfg.Log},
+		keyManager:    &keyManager{catalog: m.catalog, file: cfg.File, auth: cfg.Guard, log: cfg.Log},
 		healthPoller:  &healthPoller{catalog: m.catalog, nodes: nodes},
 		Checker:       checker,
 		Scrubber:      clustercheck.NewScrubber(checker, cfg.ScrubInterval, m.catalog.replica.isLeader, cfg.Log),
