@@ -111,11 +111,20 @@ func (c *Cache) partitionLimit() int {
 // Get returns a page for a reader whose snapshot has the given generation number. It returns (nil,
 // false) on a miss and (nil, true) if the page is known not to exist.
 func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) {
+	return c.get(k, generation, true)
+}
+
+// GetForWrite is like Get, but does not affect WasRead. Only the shard's state machine calls it.
+func (c *Cache) GetForWrite(k Key, generation uint64) (page *edgelist.Page, known bool) {
+	return c.get(k, generation, false)
+}
+
+func (c *Cache) get(k Key, generation uint64, markRead bool) (page *edgelist.Page, known bool) {
 	// Allocating can block on the garbage collector, so the page is decoded after unlocking.
 	var buf [maxEncoded]byte
 	n := 0
 	p, hash := c.lockPartition(k)
-	if e, ok := p.get(k, hash, c.partitionLimit()); ok && visible(e.generation, generation) {
+	if e, ok := p.get(k, hash, markRead, c.partitionLimit()); ok && visible(e.generation, generation) {
 		page, n, known = e.page, copy(buf[:], e.encoded), true
 	} else {
 		known = k.isHead() && c.isAbsent(k, generation)
@@ -136,17 +145,27 @@ func (c *Cache) Get(k Key, generation uint64) (page *edgelist.Page, known bool) 
 // Fill caches a page that was read from the snapshot with the given generation number. It does
 // nothing if the shard has written a newer generation since, because the page may then be stale.
 func (c *Cache) Fill(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
-	p, hash := c.lockPartition(k)
+	c.fill(entry{key: k, generation: generation, wasRead: true}, page, latest)
+}
+
+// FillForWrite is like Fill, but WasRead remains false. Only the shard's state machine calls it.
+func (c *Cache) FillForWrite(k Key, page *edgelist.Page, generation uint64, latest *atomic.Uint64) {
+	c.fill(entry{key: k, generation: generation}, page, latest)
+}
+
+func (c *Cache) fill(e entry, page *edgelist.Page, latest *atomic.Uint64) {
+	p, hash := c.lockPartition(e.key)
 	defer p.mu.Unlock()
-	if latest.Load() == generation {
-		p.putPage(k, hash, page, generation, c.partitionLimit())
+	if latest.Load() == e.generation {
+		p.putPage(e, hash, page, c.partitionLimit())
 	}
 }
 
 // Replace caches a page that was written at the given generation. Only the shard's state machine calls it.
 func (c *Cache) Replace(k Key, page *edgelist.Page, generation uint64) {
 	p, hash := c.lockPartition(k)
-	p.putPage(k, hash, page, generation, c.partitionLimit())
+	old, _ := p.peek(k, hash)
+	p.putPage(entry{key: k, generation: generation, wasRead: old.wasRead}, hash, page, c.partitionLimit())
 	p.mu.Unlock()
 	if k.isHead() {
 		c.replaceCount(k, page, generation)
@@ -164,16 +183,13 @@ func (c *Cache) Drop(k Key) {
 	}
 }
 
-// Contains reports whether the page has a cache entry whose generation is in the same epoch as the
-// given one. See SameEpoch.
-func (c *Cache) Contains(k Key, generation uint64) bool {
+// WasRead reports whether the page is cached in the epoch of the given generation, and a reader has
+// used it since it entered the cache. It is false for a page that only writes have used.
+func (c *Cache) WasRead(k Key, generation uint64) bool {
 	p, hash := c.lockPartition(k)
 	defer p.mu.Unlock()
-	e, ok := p.young.get(k, hash)
-	if !ok {
-		e, ok = p.old.get(k, hash)
-	}
-	return ok && SameEpoch(e.generation, generation)
+	e, ok := p.peek(k, hash)
+	return ok && e.wasRead && SameEpoch(e.generation, generation)
 }
 
 // CacheStats holds the size and hit counts of a Cache.

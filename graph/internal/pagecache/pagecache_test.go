@@ -30,8 +30,31 @@ func TestEpochsIsolatePages(t *testing.T) {
 			t.Errorf("%s: known = %v, want the opposite", v.what, known)
 		}
 	}
-	if c.Contains(k, next) || !c.Contains(l, other) {
-		t.Error("Contains must be true only in the page's own epoch")
+	if c.WasRead(k, next) || !c.WasRead(l, other) {
+		t.Error("WasRead must be true only in the page's own epoch")
+	}
+}
+
+func TestWasReadIgnoresWrites(t *testing.T) {
+	c, k := New(1<<20), Key{id: 1}
+	var latest atomic.Uint64
+	for _, step := range []struct {
+		name string
+		do   func()
+		want bool
+	}{
+		{"FillForWrite", func() { c.FillForWrite(k, nil, 0, &latest) }, false},
+		{"GetForWrite", func() { c.GetForWrite(k, 0) }, false},
+		{"Replace of an unread page", func() { c.Replace(k, nil, 0) }, false},
+		{"Get", func() { c.Get(k, 0) }, true},
+		{"Replace of a read page", func() { c.Replace(k, nil, 0) }, true},
+		{"Drop", func() { c.Drop(k) }, false},
+		{"Replace after Drop", func() { c.Replace(k, nil, 0) }, false},
+		{"Fill", func() { c.Fill(k, nil, 0, &latest) }, true},
+	} {
+		if step.do(); c.WasRead(k, 0) != step.want {
+			t.Errorf("after %s: WasRead = %t, want %t", step.name, !step.want, step.want)
+		}
 	}
 }
 

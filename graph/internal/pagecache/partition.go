@@ -17,19 +17,26 @@ type partition struct {
 }
 
 // get returns the entry for k and marks it as recently used. limit is the partition's memory limit.
-func (p *partition) get(k Key, hash uint32, limit int) (entry, bool) {
-	e, ok := p.young.get(k, hash)
+func (p *partition) get(k Key, hash uint32, markRead bool, limit int) (entry, bool) {
+	e, ok := p.young.get(k, hash, markRead)
 	if !ok {
-		if e, ok = p.old.get(k, hash); ok {
+		if e, ok = p.old.get(k, hash, markRead); ok {
 			p.put(hash, &e, limit)
 		}
 	}
 	return e, ok
 }
 
-// putPage caches a page. A nil page records that the page does not exist.
-func (p *partition) putPage(k Key, hash uint32, page *edgelist.Page, generation uint64, limit int) {
-	e := entry{key: k, generation: generation}
+// peek is like get, but changes nothing.
+func (p *partition) peek(k Key, hash uint32) (entry, bool) {
+	if e, ok := p.young.get(k, hash, false); ok {
+		return e, true
+	}
+	return p.old.get(k, hash, false)
+}
+
+// putPage caches e with the given page. A nil page records that the page does not exist.
+func (p *partition) putPage(e entry, hash uint32, page *edgelist.Page, limit int) {
 	if page != nil {
 		if e.encoded = p.encoder.EncodeSmall(page, maxEncoded); e.encoded == nil {
 			e.page = page

@@ -9,7 +9,7 @@ import (
 // segment is a set of cache entries that are evicted together. It stores them as records in large
 // byte slices, which the garbage collector does not scan. The zero value is empty.
 //
-//	record := key [24] | generation [8] | form [4] | encoded page
+//	record := key [24] | generation [8] | form [4] | was read [1] | encoded page
 //
 // For a page that is cached in encoded form, the field form holds its length. For a decoded page,
 // it holds decodedFlag plus an index into the slice pages.
@@ -24,7 +24,8 @@ type segment struct {
 }
 
 const (
-	recordHeader = 36
+	recordHeader = 37
+	wasReadAt    = 36
 	decodedFlag  = 1 << 31
 	// maxEncoded is the size in bytes up to which a list is cached in encoded form. Each hit copies
 	// and decodes such a list, which would be too slow for a large one.
@@ -45,6 +46,7 @@ type entry struct {
 	generation uint64
 	page       *edgelist.Page
 	encoded    []byte
+	wasRead    bool // a reader has used this page or an earlier version of it
 }
 
 func recordUnits(encodedBytes int) int {
@@ -55,20 +57,27 @@ func (s *segment) record(addr uint32) []byte {
 	return s.chunks[addr/chunkUnits][addr%chunkUnits*unitBytes:]
 }
 
-// get returns the entry for k. Its encoded page is valid until the next put.
-func (s *segment) get(k Key, hash uint32) (entry, bool) {
+// get returns the entry for k. Its encoded page is valid until the next put. If markRead is true,
+// get also sets the entry's wasRead field.
+func (s *segment) get(k Key, hash uint32, markRead bool) (entry, bool) {
 	addr, ok := s.index[hash]
 	if !ok {
 		return entry{}, false
 	}
 	b, le := s.record(addr), binary.LittleEndian
 	e := entry{key: Key{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}, generation: le.Uint64(b[24:])}
+	if e.key != k {
+		return entry{}, false
+	}
+	if e.wasRead = b[wasReadAt] != 0; markRead && !e.wasRead {
+		e.wasRead, b[wasReadAt] = true, 1
+	}
 	if form := le.Uint32(b[32:]); form >= decodedFlag {
 		e.page = s.pages[form-decodedFlag]
 	} else {
 		e.encoded = b[recordHeader:][:form]
 	}
-	return e, e.key == k
+	return e, true
 }
 
 // put stores a copy of e. It replaces any entry with the same hash.
@@ -96,6 +105,9 @@ func (s *segment) put(hash uint32, e *entry) {
 	le.PutUint64(b[16:], e.key.page)
 	le.PutUint64(b[24:], e.generation)
 	le.PutUint32(b[32:], form)
+	if b[wasReadAt] = 0; e.wasRead {
+		b[wasReadAt] = 1
+	}
 	copy(b[recordHeader:], e.encoded)
 }
 

@@ -209,7 +209,8 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 		return false
 	}
 	key := headKey(&rec.List)
-	if ls.opened[key] != nil || ls.discarded[rec.List] || ls.cache.Contains(key, ls.views.Generation()) {
+	// A blind add evicts the list from the page cache, which is a loss only if readers use the list.
+	if ls.opened[key] != nil || ls.discarded[rec.List] || ls.cache.WasRead(key, ls.views.Generation()) {
 		return false
 	}
 	if rec.List.Dir == graph.Out {

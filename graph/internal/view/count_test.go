@@ -155,7 +155,7 @@ func TestCountsNeedFewLookupsAndNoPages(t *testing.T) {
 	v := f.views.Peek()
 	for _, l := range f.lists {
 		f.checkCount(v, l, f.model[l])
-		if f.cache.Contains(pagecache.MakeKey(&l, edgelist.PageID{}), v.generation) {
+		if f.cache.WasRead(pagecache.MakeKey(&l, edgelist.PageID{}), v.generation) {
 			t.Fatalf("counting list %v cached its page", l)
 		}
 	}

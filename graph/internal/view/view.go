@@ -252,13 +252,17 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 
 func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	k := pagecache.MakeKey(&s.key, id)
-	if page, known := s.cache.Get(k, s.generation); known {
+	get, fill := (*pagecache.Cache).Get, (*pagecache.Cache).Fill
+	if s.view == nil {
+		get, fill = (*pagecache.Cache).GetForWrite, (*pagecache.Cache).FillForWrite
+	}
+	if page, known := get(s.cache, k, s.generation); known {
 		return page, nil
 	}
 	page, err := codec.ReadPage(s.read, codec.AppendPageKey(s.buf[:0], s.key, id))
 	if err != nil {
 		return nil, err
 	}
-	s.cache.Fill(k, page, s.generation, s.latest)
+	fill(s.cache, k, page, s.generation, s.latest)
 	return page, nil
 }
