@@ -57,7 +57,7 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag(&c.LogFormat, "log-format", "log format: text or json")
 	stringFlag(&c.LogLevel, "log-level", "minimum log level: debug, info, warn or error")
 	set.TextVar(&c.Memory, "memory", c.Memory,
-		"total memory `size` of the process, such as 8GiB; auto is half of the machine's or container's memory")
+		"total memory `size` of the process, such as 8GiB (at least 256MiB); auto is half of the machine's or container's memory")
 	set.IntVar(&c.Shards, "shards", c.Shards, "initial shard count of a new cluster (default: one per core, from 2 to 32)")
 	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
 		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")

@@ -110,5 +110,6 @@ func TestCacheCommands(t *testing.T) {
 	if m := runJSON(t, new(lianav1.GetCacheStatsResponse), "cache", "stats", "--addr", addr); len(m.GetNodes()) != 2 {
 		t.Errorf("stats as JSON: %v", m)
 	}
+	liana("cache", "warm", "--addr", addr, "--top", "1").expect(t, 1, "check that Redis is reachable")
 	liana("cache", "drop", "--addr", addr, "seven").expect(t, exitUsage, "VERTEX: want type:id")
 }
