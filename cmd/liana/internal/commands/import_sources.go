@@ -127,7 +127,10 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
 	addMappingFlags(&f.Mapping, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.Table, "table", "", "table name, such as likes or shop.likes")
+	flags.StringVar(&f.Table, "table", "", "table or view, such as likes or shop.likes")
+	flags.StringVar(&f.Where, "where", "", `SQL condition that selects the rows, such as "score = 1 AND deleted_at IS NULL" (default: all rows)`)
+	flags.StringSliceVar(&f.KeyColumns, "key-columns", nil,
+		"comma-separated columns that identify a row; required for a view (default: the primary key or another unique key)")
 	flags.StringSliceVar(&f.Columns, "columns", nil,
 		"comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
 	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone to assume for date columns that do not store one, such as +05:30 (default: the database server's)")
@@ -146,6 +149,10 @@ Rows are read in pages of --batch rows, ordered by the primary key or another un
 key. No locks or transactions are held. Rows that are appended during the import are included.
 If the database becomes unavailable, the import retries for two minutes.
 
+--where selects the rows that are edges, for example if the table also holds downvotes or deleted
+rows. A view has no primary key, so name its unique, indexed columns with --key-columns. If a
+column holds the content type, give it the role dst_type and map its values in --to.
+
 Provide the password in $` + migrate.PasswordEnv + ` or with --password-file, not in the URL.
 
 Dates without a time zone use --time-zone. NULL and invalid dates, such as '0000-00-00', are
@@ -155,7 +162,11 @@ See "liana import edges --help" for the summary, rejected rows and resuming.`,
 		Example: fmt.Sprintf(`  liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
     --type like --from user --to note
   liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client \
-    --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv`, scheme),
+    --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv
+  liana import %[1]s %[1]s://app@db.example/shop --table votes --columns src=user_id,dst=target_id,dst_type=target_type \
+    --type like --from user --to note=Post,comment=Comment --where 'score = 1 AND deleted_at IS NULL'
+  liana import %[1]s %[1]s://app@db.example/shop --table post_likes --key-columns id --columns src=user_id,dst=target_id \
+    --type like --from user --to note`, scheme),
 	}
 	addTableFlags(flags, cmd)
 	configureImport(env, cmd, "TABLE", func(ctx context.Context, url string) (migrate.Source, error) {

@@ -63,7 +63,8 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 		Use:   scheme + " URL",
 		Short: "Compare Liana's edges with a table",
 		Long: "Compare Liana's edges with a table. Specify the table as for \"liana import " + scheme + "\".\n\n" + verifyHelp +
-			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column.",
+			"\n\nRechecks look up single rows, so the table should have an index on the src or dst column." +
+			"\nRows that do not satisfy --where count as absent, so --repair deletes their edges.",
 		Example: fmt.Sprintf(`  liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,time=created_at \
     --type like --from user --to note
   liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id \

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"time"
+	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
@@ -196,8 +197,9 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 		src, dst = dst, src
 	}
 	timestamp := []byte(item.Value)
-	if score, err := strconv.ParseFloat(item.Value, 64); err == nil && r.opts.scoreMicros != 0 && math.Abs(score) < 1e18/r.opts.scoreMicros {
-		timestamp = strconv.AppendInt(nil, int64(math.Round(score*r.opts.scoreMicros)), 10)
+	if score, err := strconv.ParseFloat(item.Value, 64); err == nil && !math.IsNaN(score) {
+		const limit = 9e18 // This fits in an int64, and is rejected as a time in the future.
+		timestamp = strconv.AppendInt(nil, int64(math.Round(min(max(score*r.opts.scoreMicros, -limit), limit))), 10)
 	}
 	if item.Value == "" || r.opts.scoreMicros == 0 {
 		timestamp = strconv.AppendInt(nil, r.opts.defaultTime, 10)
@@ -216,6 +218,13 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 		out.Field = item.Member
 	}
 	if k.vertex == "" {
+		// One invalid key would make the server reject a whole batch of counters.
+		if len(item.Key) > graph.MaxCounterKey {
+			return nil, rejectf("the key is %d bytes long; the limit is %d", len(item.Key), graph.MaxCounterKey)
+		}
+		if !utf8.ValidString(item.Key) {
+			return nil, rejectf("the key is not valid UTF-8")
+		}
 		return out, nil
 	}
 	id, err := cli.CanonicalID(item.ID, k.AnyText)

@@ -20,11 +20,13 @@ import (
 // "liana import mysql".
 type TableOptions struct {
 	Credentials
-	Mapping  Mapping
-	Table    string
-	Columns  []string
-	TimeZone string
-	NoTime   string
+	Mapping    Mapping
+	Table      string
+	Columns    []string
+	Where      string
+	KeyColumns []string
+	TimeZone   string
+	NoTime     string
 
 	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
 	sqlColumns []sqltable.Column
@@ -85,8 +87,9 @@ func OpenTable(ctx context.Context, scheme, address string, opts *TableOptions, 
 	if err != nil {
 		return nil, err
 	}
+	selection := sqltable.Selection{Table: opts.Table, Columns: opts.sqlColumns, Where: opts.Where, KeyColumns: opts.KeyColumns}
 	s := &tableSource{database: database, opts: opts, address: u.Host + u.Path}
-	if s.Table, err = database.Table(ctx, opts.Table, opts.sqlColumns); err != nil {
+	if s.Table, err = database.Table(ctx, selection); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	if len(s.Zoneless) > 0 {
@@ -105,7 +108,7 @@ func (s *tableSource) info() sourceInfo {
 	opts := s.opts
 	return sourceInfo{
 		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row", progressFile: opts.Table + ".liana-progress",
-		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime},
+		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
 		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping},
 	}
 }

@@ -1,7 +1,9 @@
 // Package sqltable reads tables from live MySQL, MariaDB and PostgreSQL servers.
 //
-// It uses keyset pagination on the primary key or another unique NOT NULL key. Each page is a
-// separate query, so no locks or transactions are held, and a server restart repeats only one page.
+// It uses keyset pagination on the primary key, another unique NOT NULL key, or columns that the
+// caller names. Each page is a separate query, so no locks or transactions are held, and a server
+// restart repeats only one page.
+//
 // A new row is missed if the scan has already passed its key; "liana verify" finds such rows. The
 // server converts dates to timestamps, because it knows the time zone rules.
 package sqltable
@@ -99,7 +101,7 @@ func (d *Database) Zone(ctx context.Context) (string, error) {
 
 // queryValue runs a statement that returns a single value.
 func (d *Database) queryValue(ctx context.Context, statement string, args ...any) (text string, err error) {
-	each := func(values []sql.RawBytes) error { text = string(values[0]); return nil }
+	each := func(values [][]byte) error { text = string(values[0]); return nil }
 	err = d.query(ctx, func() { text = "" }, each, statement, args...)
 	return text, err
 }
@@ -107,9 +109,9 @@ func (d *Database) queryValue(ctx context.Context, statement string, args ...any
 // Close closes all connections.
 func (d *Database) Close() error { return d.db.Close() }
 
-// query runs a statement and passes every row to a callback. The values are valid only during that
-// call. A retry starts again at the first row, so reset is called before each attempt.
-func (d *Database) query(ctx context.Context, reset func(), each func([]sql.RawBytes) error, statement string, args ...any) error {
+// query runs a statement and passes every row to a callback. A value is nil if and only if it is
+// NULL. A retry starts again at the first row, so reset is called before each attempt.
+func (d *Database) query(ctx context.Context, reset func(), each func([][]byte) error, statement string, args ...any) error {
 	policy := retry.Policy{Retryable: d.isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
 		d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)
 	}}
@@ -119,7 +121,7 @@ func (d *Database) query(ctx context.Context, reset func(), each func([]sql.RawB
 	})
 }
 
-func (d *Database) queryOnce(ctx context.Context, each func([]sql.RawBytes) error, statement string, args ...any) error {
+func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, statement string, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	rows, err := d.db.QueryContext(ctx, statement, args...)
@@ -131,12 +133,12 @@ func (d *Database) queryOnce(ctx context.Context, each func([]sql.RawBytes) erro
 	if err != nil {
 		return err
 	}
-	values := make([]sql.RawBytes, len(columns))
 	dest := make([]any, len(columns))
-	for i := range values {
-		dest[i] = &values[i]
-	}
 	for rows.Next() {
+		values := make([][]byte, len(columns))
+		for i := range values {
+			dest[i] = &values[i]
+		}
 		if err := rows.Scan(dest...); err != nil {
 			return err
 		}

@@ -2,7 +2,6 @@ package sqltable
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"maps"
@@ -22,7 +21,7 @@ func (t *Table) Find(ctx context.Context, filters []Filter) ([]Row, error) {
 	if err != nil || where == "" {
 		return nil, err
 	}
-	return t.read(ctx, " WHERE "+where+" ORDER BY "+strings.Join(t.key, ", "), args)
+	return t.read(ctx, where, t.orderBy(), args)
 }
 
 // Count returns the number of distinct values of a column in the rows that match filter.
@@ -31,8 +30,8 @@ func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, e
 	if err != nil || where == "" {
 		return 0, err
 	}
-	text, err := t.db.queryValue(ctx, fmt.Sprintf("SELECT COUNT(DISTINCT %s) FROM %s WHERE %s",
-		t.db.bytewise(t.names[column], t.types[column]), t.qualifiedName(), where), args...)
+	text, err := t.db.queryValue(ctx, fmt.Sprintf("SELECT COUNT(DISTINCT %s)%s",
+		t.db.bytewise(t.names[column], t.types[column]), t.from(where)), args...)
 	if err != nil {
 		return 0, fmt.Errorf("counting rows in table %s: %w", t.name, err)
 	}
@@ -46,9 +45,9 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 		return nil, err
 	}
 	var values []string
-	each := func(row []sql.RawBytes) error { values = append(values, string(row[0])); return nil }
-	statement := fmt.Sprintf("SELECT DISTINCT %s FROM %s WHERE %s AND %s IS NOT NULL LIMIT %d",
-		t.db.bytewise(t.names[column], t.types[column]), t.qualifiedName(), where, t.names[column], limit)
+	each := func(row [][]byte) error { values = append(values, string(row[0])); return nil }
+	statement := fmt.Sprintf("SELECT DISTINCT %s%s AND %s IS NOT NULL LIMIT %d",
+		t.db.bytewise(t.names[column], t.types[column]), t.from(where), t.names[column], limit)
 	if err := t.db.query(ctx, func() { values = nil }, each, statement, args...); err != nil {
 		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
 	}
@@ -91,8 +90,11 @@ func (t *Table) Sample(ctx context.Context, limit int) ([]Row, error) {
 	if err != nil || start == nil {
 		return t.Page(ctx, nil, limit)
 	}
-	return t.read(ctx, fmt.Sprintf(" WHERE %s >= %s ORDER BY %s LIMIT %d",
-		t.key[0], t.db.placeholder(1), strings.Join(t.key, ", "), limit), []any{start})
+	rows, err := t.read(ctx, t.key[0]+" >= "+t.db.placeholder(1), t.orderBy()+fmt.Sprintf(" LIMIT %d", limit), []any{start})
+	if err == nil && len(rows) == 0 { // The random key is greater than that of every selected row.
+		return t.Page(ctx, nil, limit)
+	}
+	return rows, err
 }
 
 // randomStart returns a random value for the first key column: a number between its minimum and
@@ -108,7 +110,7 @@ func (t *Table) randomStart(ctx context.Context) (any, error) {
 	}
 	var bounds [2]float64
 	for i, order := range []string{"", " DESC"} {
-		text, err := t.db.queryValue(ctx, "SELECT "+t.key[0]+" FROM "+t.qualifiedName()+" ORDER BY "+t.key[0]+order+" LIMIT 1")
+		text, err := t.db.queryValue(ctx, "SELECT "+t.key[0]+t.from("")+" ORDER BY "+t.key[0]+order+" LIMIT 1")
 		if err != nil {
 			return nil, err
 		}

@@ -3,6 +3,7 @@ package sqltable
 import (
 	"database/sql"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/url"
@@ -45,12 +46,15 @@ func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {
 }
 
 // toMicros returns a SQL expression that converts the column to Unix microseconds. Values without a
-// time zone use the session's time zone, and infinity becomes NULL.
+// time zone use the session's time zone, and infinity becomes NULL. Extreme dates are clamped,
+// because one value that overflows the conversion would fail the query for the whole page.
 func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
 	switch sqlType {
 	case "TIMESTAMP", "TIMESTAMPTZ", "DATE":
-		return "CASE WHEN isfinite(" + column + ") THEN (extract(epoch FROM " + column + "::timestamptz) * 1000000)::bigint END",
-			sqlType != "TIMESTAMPTZ"
+		return fmt.Sprintf(`CASE WHEN NOT isfinite(%[1]s) THEN NULL
+			WHEN %[1]s < '1900-01-01' THEN 0
+			WHEN %[1]s >= '10000-01-01' THEN 253402300800000000
+			ELSE (extract(epoch FROM %[1]s::timestamptz) * 1000000)::bigint END`, column), sqlType != "TIMESTAMPTZ"
 	}
 	return column, false
 }

@@ -1,11 +1,12 @@
 package sqltable
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -30,31 +31,52 @@ type Row struct {
 // Key holds the values of a row's unique key.
 type Key [][]byte
 
-// Table reads selected columns of a SQL table. Rows are ordered by the primary key, or else by the
-// first unique key whose columns are NOT NULL.
+// Selection describes what to read from a table or view.
+type Selection struct {
+	// Table is "name" or "schema.name".
+	Table   string
+	Columns []Column
+	// Where, if not empty, is an SQL condition. Every method of Table ignores the rows that do not
+	// satisfy it.
+	Where string
+	// KeyColumns, if not empty, names the columns to paginate by. Together they must be unique and
+	// not NULL in the selected rows. The default is the primary key, or else the first unique key
+	// whose columns are NOT NULL.
+	KeyColumns []string
+}
+
+// Table reads selected rows and columns of a SQL table or view, in key order.
 type Table struct {
 	db     *Database
 	schema sql.NullString
 	name   string
+	// condition is Selection.Where.
+	condition string
 	// These are the quoted names, plain names and types of the key columns.
 	key, keyNames, keyTypes []string
+	// uncheckedKey is true if no constraint guarantees that the key is unique and not NULL.
+	uncheckedKey bool
 	// These are the quoted names, types and SELECT expressions of the requested columns.
 	names, types, expressions []string
 	// Zoneless lists the time columns whose type has no time zone.
 	Zoneless []string
 }
 
-// Table opens the table "name" or "schema.name" for reading the given columns.
-func (d *Database) Table(ctx context.Context, name string, columns []Column) (*Table, error) {
-	t := &Table{db: d, name: name}
-	if schema, rest, found := strings.Cut(name, "."); found {
+// Table opens a table or view for reading.
+func (d *Database) Table(ctx context.Context, s Selection) (*Table, error) {
+	t := &Table{db: d, name: s.Table, condition: s.Where}
+	if schema, rest, found := strings.Cut(s.Table, "."); found {
 		t.schema, t.name = sql.NullString{String: schema, Valid: true}, rest
 	}
-	if err := t.findColumns(ctx, columns); err != nil {
-		return nil, fmt.Errorf("table %s: %w", name, err)
+	err := t.findColumns(ctx, s.Columns)
+	if err == nil {
+		err = t.checkCondition(ctx)
 	}
-	if err := t.findKey(ctx); err != nil {
-		return nil, fmt.Errorf("table %s: %w", name, err)
+	if err == nil {
+		err = t.chooseKey(ctx, s.KeyColumns)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("table %s: %w", s.Table, err)
 	}
 	return t, nil
 }
@@ -66,102 +88,103 @@ func (t *Table) qualifiedName() string {
 	return t.db.quote(t.name)
 }
 
-// findColumns checks that the columns exist and records their types.
-func (t *Table) findColumns(ctx context.Context, columns []Column) error {
-	quoted := make([]string, len(columns))
-	for i, column := range columns {
-		quoted[i] = t.db.quote(column.Name)
+// from returns the FROM and WHERE clauses for the selected rows that also satisfy condition, which
+// may be empty.
+func (t *Table) from(condition string) string {
+	// The line break ends a trailing SQL comment in the user's condition.
+	return " FROM " + t.qualifiedName() + " WHERE (" + cmp.Or(t.condition, "1 = 1") + "\n) AND (" + cmp.Or(condition, "1 = 1") + ")"
+}
+
+func (t *Table) orderBy() string { return " ORDER BY " + strings.Join(t.key, ", ") }
+
+// checkCondition has the server parse the user's condition. It tries the condition without
+// parentheses too, because text such as "a) OR (b" would escape from them and break pagination.
+func (t *Table) checkCondition(ctx context.Context) error {
+	if t.condition == "" {
+		return nil
+	}
+	for _, from := range []string{" FROM " + t.qualifiedName() + " WHERE " + t.condition + "\n", t.from("")} {
+		if _, err := t.db.queryValue(ctx, "SELECT 1"+from+" LIMIT 0"); err != nil {
+			return fmt.Errorf("--where: want an SQL condition, such as \"deleted_at IS NULL\": %w", err)
+		}
+	}
+	return nil
+}
+
+// describeColumns checks that the columns exist, and returns their quoted names and their types.
+func (t *Table) describeColumns(ctx context.Context, names []string) (quoted, types []string, err error) {
+	for _, name := range names {
+		quoted = append(quoted, t.db.quote(name))
 	}
 	rows, err := t.db.db.QueryContext(ctx, "SELECT "+strings.Join(quoted, ", ")+" FROM "+t.qualifiedName()+" WHERE 1 = 0")
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	defer rows.Close()
-	types, err := rows.ColumnTypes()
+	columns, err := rows.ColumnTypes()
 	if err != nil {
+		return nil, nil, err
+	}
+	for _, column := range columns {
+		types = append(types, column.DatabaseTypeName())
+	}
+	return quoted, types, rows.Close()
+}
+
+// findColumns records the names, types and SELECT expressions of the requested columns.
+func (t *Table) findColumns(ctx context.Context, columns []Column) (err error) {
+	names := make([]string, len(columns))
+	for i, column := range columns {
+		names[i] = column.Name
+	}
+	if t.names, t.types, err = t.describeColumns(ctx, names); err != nil {
 		return err
 	}
-	t.names = quoted
 	for i, column := range columns {
-		t.types = append(t.types, types[i].DatabaseTypeName())
-		expression := quoted[i]
+		expression := t.names[i]
 		if column.IsTime {
 			var zoneless bool
-			if expression, zoneless = t.db.toMicros(quoted[i], t.types[i]); zoneless {
+			if expression, zoneless = t.db.toMicros(t.names[i], t.types[i]); zoneless {
 				t.Zoneless = append(t.Zoneless, column.Name)
 			}
 		}
 		t.expressions = append(t.expressions, expression)
 	}
-	return rows.Close()
-}
-
-// findKey selects the key to paginate by: the first unique key whose columns are NOT NULL and
-// support exact comparison. With any other key, pagination could skip rows.
-func (t *Table) findKey(ctx context.Context) error {
-	type part struct{ name, kind string }
-	keys := make(map[string][]part)
-	var order []string
-	unusable := make(map[string]bool)
-	reset := func() { clear(keys); clear(unusable); order = nil }
-	each := func(v []sql.RawBytes) error {
-		index := string(v[0])
-		if _, known := keys[index]; !known {
-			order = append(order, index)
-		}
-		keys[index] = append(keys[index], part{string(v[1]), string(v[2])})
-		_, err := t.db.argument(string(v[2]), []byte("1"))
-		nullable := string(v[3]) == "1" || string(v[3]) == "true"
-		if nullable || len(v[1]) == 0 || errors.Is(err, errInexactType) {
-			unusable[index] = true
-		}
-		return nil
-	}
-	if err := t.db.query(ctx, reset, each, t.db.uniqueKeysQuery(), t.schema, t.name); err != nil {
-		return err
-	}
-	for _, index := range order {
-		if unusable[index] {
-			continue
-		}
-		for _, p := range keys[index] {
-			t.key = append(t.key, t.db.quote(p.name))
-			t.keyNames, t.keyTypes = append(t.keyNames, p.name), append(t.keyTypes, p.kind)
-		}
-		return nil
-	}
-	return errors.New("a primary key, or a unique key whose columns are all NOT NULL, is required for pagination, but the table has no usable one")
+	return nil
 }
 
 // Page returns up to limit rows after a key, or from the start if after is nil. A short page marks
-// the end of the table.
+// the end of the table. Page fails instead of skipping rows if Selection.KeyColumns turn out to be
+// NULL or not unique.
 func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
-	where, args := "", []any(nil)
+	condition, args := "", []any(nil)
 	if after != nil {
 		key, err := t.arguments(after)
+		if err == nil && t.uncheckedKey {
+			err = t.checkPageBoundary(ctx, key)
+		}
 		if err != nil {
 			return nil, err
 		}
-		where, args = t.db.keyAfter(t.key, key)
-		where = " WHERE " + where
+		condition, args = t.db.keyAfter(t.key, key)
 	}
-	return t.read(ctx, where+" ORDER BY "+strings.Join(t.key, ", ")+fmt.Sprintf(" LIMIT %d", limit), args)
+	rows, err := t.read(ctx, condition, t.orderBy()+fmt.Sprintf(" LIMIT %d", limit), args)
+	if err == nil && t.uncheckedKey {
+		err = t.checkKeys(rows)
+	}
+	return rows, err
 }
 
-// read selects the key and the requested columns. tail is the SQL that follows the FROM clause.
-func (t *Table) read(ctx context.Context, tail string, args []any) ([]Row, error) {
-	columns := strings.Join(append(t.key[:len(t.key):len(t.key)], t.expressions...), ", ")
+// read returns the selected rows that satisfy condition. tail is the SQL after the WHERE clause.
+func (t *Table) read(ctx context.Context, condition, tail string, args []any) ([]Row, error) {
+	columns := strings.Join(slices.Concat(t.key, t.expressions), ", ")
 	var rows []Row
 	reset := func() { rows = rows[:0] }
-	each := func(values []sql.RawBytes) error {
-		all := make([][]byte, len(values))
-		for i, v := range values {
-			all[i] = bytes.Clone(v)
-		}
-		rows = append(rows, Row{Key: all[:len(t.key):len(t.key)], Values: all[len(t.key):]})
+	each := func(values [][]byte) error {
+		rows = append(rows, Row{Key: values[:len(t.key):len(t.key)], Values: values[len(t.key):]})
 		return nil
 	}
-	err := t.db.query(ctx, reset, each, "SELECT "+columns+" FROM "+t.qualifiedName()+tail, args...)
+	err := t.db.query(ctx, reset, each, "SELECT "+columns+t.from(condition)+tail, args...)
 	if err != nil {
 		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
 	}
@@ -184,6 +207,9 @@ func (t *Table) arguments(key Key) ([]any, error) {
 
 // Estimate returns the approximate number of rows, or 0 if it is unknown.
 func (t *Table) Estimate(ctx context.Context) (uint64, error) {
+	if t.condition != "" {
+		return 0, nil // The server's statistics describe the whole table.
+	}
 	text, err := t.db.queryValue(ctx, t.db.rowEstimateQuery(), t.schema, t.name)
 	if err != nil {
 		return 0, fmt.Errorf("table %s: %w", t.name, err)

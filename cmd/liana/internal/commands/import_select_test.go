@@ -1,0 +1,138 @@
+package commands
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// votesTable mixes posts and comments, upvotes and downvotes, and withdrawn votes. Only row 1 is a
+// like of post 9.
+var votesTable = []string{
+	`CREATE TABLE votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT, score INT,
+		deleted_at DATE, ref INT, label VARCHAR(9), weight FLOAT8)`,
+	`INSERT INTO votes (id, user_id, target_type, target_id, score, deleted_at, ref, label) VALUES
+		(1, 91, 'Post', 9, 1, NULL, 1, ''), (2, 92, 'Comment', 9, 1, NULL, 2, 'b'), (3, 93, 'Post', 9, -1, NULL, 3, 'c'),
+		(4, 94, 'Post', 9, 1, '2024-01-05', NULL, 'd'), (5, 91, 'Post', 8, 1, NULL, 5, 'e')`,
+	`CREATE VIEW post_likes AS SELECT * FROM votes WHERE target_type = 'Post' AND score = 1 AND deleted_at IS NULL`,
+}
+
+func TestImportAndVerifySelectedRows(t *testing.T) {
+	t.Parallel()
+	for scheme, start := range databases {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			s := start(t)
+			s.exec("root", "shop", votesTable...)
+			t.Run("where", func(t *testing.T) { testWhere(t, s) })
+			t.Run("key columns", func(t *testing.T) { testKeyColumns(t, s) })
+			if scheme == "postgres" {
+				t.Run("extreme dates", func(t *testing.T) { testExtremeDates(t, s) })
+			}
+		})
+	}
+}
+
+// votesArgs returns the arguments that import or verify the table "votes". An import reads one row
+// per page.
+func votesArgs(t *testing.T, s *databaseServer, command, addr string, more ...string) []string {
+	args := tableArgs(s, command, addr, "--table", "votes", "--to", "note=Post,comment=Comment",
+		"--columns", "src=user_id,dst=target_id,dst_type=target_type")
+	if command == "import" {
+		args = append(args, "--batch", "1", "--progress-file", filepath.Join(t.TempDir(), "progress"))
+	}
+	return append(args, more...)
+}
+
+func testWhere(t *testing.T, s *databaseServer) {
+	node := startLianad(t)
+	node.awaitReady()
+	// The OR and the comment must not affect the conditions that the import adds.
+	const where = "score > 5 OR score = 1 AND deleted_at IS NULL AND target_type NOT LIKE '%?%' -- upvotes"
+	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.addr, "--where", where)...)
+	if out := node.run("edge count note:9 like --in --linearizable"); !slices.Contains(strings.Fields(out), "1") {
+		t.Errorf("the post must have 1 like, got:\n%s", out)
+	}
+	verify := votesArgs(t, s, "verify", node.addr, "--where", where)
+	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
+	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
+	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
+		votesArgs(t, s, "verify", node.addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post", "--full")...)
+
+	node.run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
+	wantOutput(t, 0, "1 repaired", append(verify, "--full", "--repair", "--save-dir", t.TempDir())...)
+
+	for _, bad := range []string{"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id"} {
+		liana(votesArgs(t, s, "import", node.addr, "--where", bad)...).expect(t, exitFailed, "--where: want an SQL condition")
+	}
+
+	// A checkpoint is valid only for the selection that produced it.
+	posts := votesArgs(t, s, "import", node.addr, "--to", "note=Post")
+	liana(posts...).expect(t, exitFailed, `"Comment" is not listed in --to`)
+	liana(append(posts, "--where", "id = 1")...).expect(t, 0, "starting from the beginning")
+}
+
+func testKeyColumns(t *testing.T, s *databaseServer) {
+	_, addr := startFake(t)
+	run := func(flags string) result {
+		return liana(votesArgs(t, s, "import", addr, append(strings.Fields(flags), "--policy", "skip")...)...)
+	}
+	for flags, want := range map[string]string{
+		"--table post_likes --key-columns id":                           "read 2 ",
+		"--table post_likes --key-columns label":                        "read 2 ", // An empty string is not NULL.
+		"--table post_likes --key-columns user_id,target_id":            "read 2 ",
+		"--where target_type='Post' --key-columns target_id,user_id,id": "read 4 ",
+	} {
+		if r := run("--to note=Post " + flags); r.code != 0 || !strings.HasPrefix(r.stdout, want) {
+			t.Errorf("%s: exit code %d, want 0 and %q in:\n%s%s", flags, r.code, want, r.stdout, r.stderr)
+		}
+	}
+	for flags, want := range map[string]string{
+		"--table post_likes":                "with --key-columns",
+		"--key-columns nothing":             "--key-columns:",
+		"--key-columns weight":              "cannot be used for pagination",
+		"--key-columns user_id":             "several rows have user_id=91",
+		"--key-columns user_id --batch 100": "several rows have user_id=91",
+		"--key-columns ref":                 "column ref is NULL",
+		"--key-columns ref --batch 100":     "column ref is NULL",
+		"--key-columns target_id,ref":       "column ref is NULL",
+	} {
+		if r := run("--to note=Post " + flags); r.code != exitFailed || !strings.Contains(r.stderr, want) {
+			t.Errorf("%s: exit code %d, want %d and %q in:\n%s", flags, r.code, exitFailed, want, r.stderr)
+		}
+	}
+}
+
+// A date that overflows the conversion to microseconds must affect only its own row.
+func testExtremeDates(t *testing.T, s *databaseServer) {
+	s.exec("root", "shop", "CREATE TABLE likes (id INT PRIMARY KEY, day DATE, at TIMESTAMP)",
+		`INSERT INTO likes VALUES (1, '5874897-12-31', '294276-12-31'), (2, '4714-11-24 BC', '4714-11-24 BC'), (3, '2020-01-01', '2020-01-01')`)
+	_, addr := startFake(t)
+	for _, column := range []string{"day", "at"} {
+		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--no-time", "reject", "--policy", "skip",
+			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)
+		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") || !strings.HasSuffix(r.stdout, "rejected 2\n") {
+			t.Errorf("%s: exit code %d, want 2 of 3 rows rejected:\n%s%s", column, r.code, r.stdout, r.stderr)
+		}
+	}
+}
+
+func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("SET quota:good 1", "ZADD likes:1 1378036800 1",
+		"SET quota:\xff 1", "SET quota:"+strings.Repeat("k", 600)+" 1", "SET quota:float 1.5", "SET quota:big 9223372036854775808",
+		"SADD quota:set 1", "SET views:99999999999999999999 1", "SET likes:2 text",
+		"ZADD likes:1 1378036800000 2 +inf 3 -inf 4 0 5 1378036800 \xff", "HSET follows:1 2 yesterday 3 NaN")
+	node := startLianad(t)
+	node.awaitReady()
+	keys := []string{"--counter", "quota:*", "--counter", "views:{note}=note:views", "--zset", "likes:{user}=user:like:note",
+		"--hash", "follows:{src}=user:follow:user"}
+	r := liana(redisArgs(t, "import", s, node.addr, append(keys, "--policy", "skip")...)...)
+	r.expect(t, exitPartial, "the key is not valid UTF-8", "the key is 606 bytes long", "is in the future")
+	if r.stdout != "read 16 = created 2 + existing 0 + rejected 14\n" || strings.Count(r.stderr, "member ") != 14 {
+		t.Errorf("got %s%s", r.stdout, r.stderr)
+	}
+	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.addr, append(keys, "--full")...)...)
+}
