@@ -102,6 +102,9 @@ func (f *feed) run(ctx context.Context) {
 func (f *feed) update(b *changeBatch, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if err == nil {
+		f.dropTrimmed(b.floor)
+	}
 	switch {
 	case err != nil:
 		f.err = err
@@ -122,6 +125,16 @@ func (f *feed) update(b *changeBatch, err error) {
 		return // There is nothing new to wake subscribers for.
 	}
 	f.changed.Notify()
+}
+
+// dropTrimmed removes the batches that the change log no longer holds. Otherwise an old resume
+// token could read deleted data from the buffer of a quiet shard long after the log's age limit.
+func (f *feed) dropTrimmed(floor uint64) {
+	for len(f.batches) > 0 && f.batches[0].through <= floor {
+		f.size -= f.batches[0].size
+		f.batches[0] = nil
+		f.batches = f.batches[1:]
+	}
 }
 
 // next returns the batch that holds the first change with a sequence number > after. It blocks

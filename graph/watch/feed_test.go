@@ -21,3 +21,17 @@ func TestConversionErrorIsNotCached(t *testing.T) {
 		t.Errorf("second conversion = %v, %v; want one result", converted, err)
 	}
 }
+
+// A quiet shard never fills the buffer, so only trimming removes its old changes.
+func TestFeedDropsTrimmedChanges(t *testing.T) {
+	f := &feed{started: true}
+	f.update(&changeBatch{after: 0, through: 5, size: 1}, nil)
+	f.update(&changeBatch{after: 5, through: 9, size: 1}, nil)
+	f.update(&changeBatch{after: 9, through: 9, floor: 5}, nil)
+	if b, behind, err := f.lookup(0); b != nil || !behind || err != nil {
+		t.Errorf("lookup of a trimmed change = %v, %t, %v; want no buffered batch", b, behind, err)
+	}
+	if b, _, err := f.lookup(5); b == nil || err != nil || f.size != 1 {
+		t.Errorf("lookup of a retained change = %v, %v with %d bytes buffered; want a batch of 1 byte", b, err, f.size)
+	}
+}
