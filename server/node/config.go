@@ -165,6 +165,7 @@ func DefaultConfig() Config {
 			RaftLogBytes:      256 << 20,
 			ChangeLogEntries:  1 << 20,
 			ChangeLogBytes:    256 << 20,
+			ChangeLogAge:      7 * 24 * time.Hour,
 			JobEdgesPerSecond: 5_000,
 		},
 		Cache: CacheConfig{Staleness: time.Second, MemoryPercent: 6, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},

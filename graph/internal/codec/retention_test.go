@@ -42,3 +42,21 @@ func TestTrimmingAChangeLogAlwaysMakesProgress(t *testing.T) {
 		}
 	}
 }
+
+// An idle shard applies an entry only at NextTrimTime. That must be enough to trim its last change
+// within the bound that docs/erasure.md gives.
+func TestIdleLogIsTrimmedSoonAfterAgeLimit(t *testing.T) {
+	const age = 7 * 24 * time.Hour
+	for _, written := range []time.Duration{0, time.Hour, 30 * 24 * time.Hour} {
+		r := LogRetention{Bounds: graph.Retention{Entries: 1 << 20, Age: age}, Marks: []LogMark{{}}}
+		now := written.Microseconds()
+		r.Advance(1, now)
+		for step := 0; step < 2 && r.Marks[0].Pos == 0; step++ {
+			now = r.NextTrimTime(1)
+			r.Advance(1, now)
+		}
+		if kept := time.Duration(now)*time.Microsecond - written; r.Marks[0].Pos != 1 || kept < age || kept > age+age/64 {
+			t.Errorf("change written at %v: floor = %d after %v, want 1 after %v to %v", written, r.Marks[0].Pos, kept, age, age+age/64)
+		}
+	}
+}
