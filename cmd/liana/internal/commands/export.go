@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/export"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 type exportFlags struct {
@@ -38,7 +40,7 @@ func newExportCommand(env *cli.Env) *cobra.Command {
 }
 
 func newExportEdgesCommand(env *cli.Env) *cobra.Command {
-	flags, edgeType := new(exportFlags), ""
+	flags, edgeType, vertexName := new(exportFlags), "", ""
 	cmd := &cobra.Command{
 		Use:   "edges",
 		Short: "Export edges as CSV, JSON Lines or Parquet",
@@ -51,15 +53,30 @@ func newExportEdgesCommand(env *cli.Env) *cobra.Command {
 
 An edge of a symmetric type appears once, with the smaller ID as its source if IDs are integers.
 The edges of hidden vertices are not exported; only a backup keeps them.
-` + exportHelp,
+` + exportHelp + `
+
+--vertex exports the outgoing and incoming edges of one vertex, with that vertex as the source of
+symmetric edges. It reads only the lists of that vertex and needs only the read role, but it is
+not a snapshot. It fails if the vertex is hidden, and omits edges to or from other hidden vertices.`,
 		Example: `  liana export edges --output edges.csv
   liana export edges --type like --format parquet --output likes.parquet
-  liana export edges --type like --format jsonl | gzip > likes.jsonl.gz`,
+  liana export edges --type like --format jsonl | gzip > likes.jsonl.gz
+  liana export edges --vertex user:42 --output user-42.csv`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			read := exportReader(env).Edges
+			if cmd.Flags().Changed("vertex") { // An empty value must not export everyone's edges.
+				v, err := cli.ParseVertex("--vertex", vertexName)
+				if err != nil {
+					return err
+				}
+				read = func(ctx context.Context, edgeType string, fn func(*lianav1.Edge) error) (uint64, error) {
+					return exportReader(env).VertexEdges(ctx, v, edgeType, fn)
+				}
+			}
 			return runExport(env, flags, "edge", func(w io.Writer) (uint64, error) {
 				rows := export.NewEdgeWriter(flags.format, w)
-				n, err := exportReader(env).Edges(cmd.Context(), edgeType, rows.Write)
+				n, err := read(cmd.Context(), edgeType, rows.Write)
 				if err != nil {
 					return n, err
 				}
@@ -68,6 +85,7 @@ The edges of hidden vertices are not exported; only a backup keeps them.
 		},
 	}
 	cmd.Flags().StringVar(&edgeType, "type", "", "export only edges of this type (default: all types)")
+	cmd.Flags().StringVar(&vertexName, "vertex", "", "export only the edges from and to this vertex, such as user:42")
 	flags.register(cmd)
 	return cmd
 }
@@ -107,7 +125,7 @@ They can lag behind their edges by up to a second.
 }
 
 func exportReader(env *cli.Env) export.Reader {
-	return export.Reader{Admin: env.Admin(), StallTimeout: env.StallTimeout, Console: env.Console}
+	return export.Reader{Admin: env.Admin(), Graph: env.Graph(), StallTimeout: env.StallTimeout, Console: env.Console}
 }
 
 // runExport calls write with the output file or stdout, and prints the number of rows written.

@@ -60,7 +60,9 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		newVertexGetCommand(env),
 		startJob("delete", "Delete all edges and counters of a vertex",
 			"Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.\n"+
-				"New edges to or from the vertex are rejected until the job finishes.",
+				"New edges to or from the vertex are rejected until the job finishes.\n\n"+
+				"The deleted data remains in the change log (7 days by default), in backups and elsewhere.\n"+
+				"See docs/erasure.md.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 			}),

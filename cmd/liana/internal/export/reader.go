@@ -17,6 +17,8 @@ const defaultExportStall = 2 * time.Minute
 // Reader streams all edges or counters of a cluster.
 type Reader struct {
 	Admin lianav1.AdminClient
+	// Graph is needed only by VertexEdges.
+	Graph lianav1.GraphClient
 	// StallTimeout limits the wait for each message. Zero means two minutes.
 	StallTimeout time.Duration
 	// Console shows the progress.

@@ -1,0 +1,53 @@
+package commands
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+)
+
+func TestExportVertex(t *testing.T) {
+	t.Parallel()
+	s, _ := startWithMixedIDs(t)
+	for _, edge := range []string{"a like note:1 --prop k=v", "a like comment:c", "a follow user:a", "b follow user:a --prop k=w",
+		"b friend user:a", "a friend user:c", "hidden follow user:a", "b like note:1", "b friend user:c"} {
+		s.run("edge add user:" + edge + " --time 1378036800s")
+	}
+	s.run("vertex hide user:hidden --wait")
+	for flags, want := range map[string][]string{
+		"user:a": {"user:a,follow,user:a,T,", "user:a,friend,user:b,T,", "user:a,friend,user:c,T,", "user:a,like,comment:c,T,",
+			`user:a,like,note:1,T,"{""k"":""v""}"`, `user:b,follow,user:a,T,"{""k"":""w""}"`},
+		"user:c --type friend": {"user:c,friend,user:a,T,", "user:c,friend,user:b,T,"},
+		"note:001":             {`user:a,like,note:1,T,"{""k"":""v""}"`, "user:b,like,note:1,T,"},
+		"user:unknown":         nil,
+	} {
+		got := strings.Fields(strings.ReplaceAll(s.run("export edges --vertex "+flags), "1378036800000000", "T"))[1:]
+		if slices.Sort(got); !slices.Equal(got, want) {
+			t.Errorf("--vertex %s:\ngot  %q\nwant %q", flags, got, want)
+		}
+	}
+	for flags, want := range map[string]string{
+		"--vertex user:hidden":          "liana vertex restore user:hidden",
+		"--vertex=":                     "--vertex: want type:id",
+		"--vertex nothing:1":            "nothing",
+		"--vertex note:1 --type follow": `has no edge type "follow"`,
+	} {
+		r := liana(strings.Fields("export edges --addr " + s.addr + " " + flags)...)
+		if r.code == 0 || r.stdout != "" || !strings.Contains(r.stderr, want) {
+			t.Errorf("%s: exit code %d, want a failure with %q:\n%s%s", flags, r.code, want, r.stdout, r.stderr)
+		}
+	}
+
+	const edges = graph.MaxPageSize + 1
+	var file strings.Builder
+	for i := range edges {
+		fmt.Fprintf(&file, "many,%d\n", i)
+	}
+	s.run("import edges " + writeTempFile(t, file.String()) + " --type like --from user --to video")
+	if got := strings.Count(s.run("export edges --vertex user:many"), "user:many"); got != edges {
+		t.Errorf("exported %d edges of a list with several pages, want %d", got, edges)
+	}
+}
