@@ -23,7 +23,7 @@ func remedy(err error) string {
 		return "; stop that process, or choose another directory"
 	case errors.Is(err, ErrFormat):
 		return "; nothing was changed: use the version of Liana that created it, or start with a new directory " +
-			"(`liana export` and `liana import` can copy visible edges, one type at a time, but not counters)"
+			"(`liana export` and `liana import` can copy visible edges and counters)"
 	case errors.Is(err, ErrNotDataDir):
 		return "; choose a new or empty directory"
 	case errors.Is(err, ErrNotExist):

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -28,6 +30,7 @@ func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(
 	flags.StringVar(&f.Mode, "mode", "auto",
 		"online (ordinary writes), bulk (much faster; needs an empty edge type), or auto (bulk for files of 8 MiB or more, if possible)")
 	flags.StringVar(&f.TempDir, "temp-dir", "", "directory in which a bulk load sorts the edges (default: $TMPDIR or /tmp)")
+	dryRun := flags.Bool("dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	resume := flags.Bool("resume", true, "resume an interrupted import of the same source")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 	cmd.MarkFlagsMutuallyExclusive("resume", "no-resume")
@@ -46,6 +49,9 @@ func configureImport(env *cli.Env, cmd *cobra.Command, source string, open func(
 			return err
 		}
 		defer src.Close()
+		if *dryRun {
+			return previewImport(cmd.Context(), env, src)
+		}
 		return runImport(cmd.Context(), env, src, f)
 	}
 }
@@ -64,6 +70,41 @@ func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts mi
 	return err
 }
 
+func previewImport(ctx context.Context, env *cli.Env, source migrate.Source) error {
+	preview, err := migrate.Preview(ctx, source, migrationTarget(env))
+	if err != nil {
+		return err
+	}
+	err = env.Out.Value(preview, func(w io.Writer) {
+		if preview.Format != "" {
+			fmt.Fprintf(w, "format: %s\n", cli.Escape(preview.Format))
+		}
+		for _, row := range preview.Rows {
+			fmt.Fprintf(w, "%s %d\t%s\n", preview.RowNoun, row.Number, describePreviewRow(row))
+		}
+		fmt.Fprintln(w, "dry run: nothing was imported")
+	})
+	if err == nil && slices.ContainsFunc(preview.Rows, func(row migrate.PreviewRow) bool { return row.Rejected != "" }) {
+		return &cli.ExitError{Code: exitPartial}
+	}
+	return err
+}
+
+func describePreviewRow(row migrate.PreviewRow) string {
+	var parts []string
+	switch {
+	case row.Rejected != "":
+		return "rejected: " + row.Rejected
+	case row.Edge != "":
+		parts = []string{row.Edge, cmp.Or(row.Time, "(time of the import)"), cli.FormatProperties(row.Properties)}
+	case row.Time != "":
+		parts = []string{fmt.Sprintf("%s = %d", row.Counter, *row.Value), "expires " + row.Time}
+	default:
+		parts = []string{fmt.Sprintf("%s = %d", row.Counter, *row.Value)}
+	}
+	return strings.Join(slices.DeleteFunc(append(parts, row.Warning), func(part string) bool { return part == "" }), "  ")
+}
+
 func migrationTarget(env *cli.Env) migrate.Target {
 	env.UseBulkMode()
 	return migrate.Target{Graph: env.Graph(), Counters: env.Counters(), Admin: env.Admin(), Addr: env.Conn.Addr,
@@ -72,6 +113,7 @@ func migrationTarget(env *cli.Env) migrate.Target {
 
 func newImportCommand(env *cli.Env) *cobra.Command {
 	return newGroup("import", "Import data from a file, MySQL, PostgreSQL or Redis",
-		newImportFileCommand(env), newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
+		newImportEdgesCommand(env), newImportCountersCommand(env),
+		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
 		newImportStatusCommand(env), newImportAbortCommand(env))
 }

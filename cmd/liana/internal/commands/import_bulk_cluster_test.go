@@ -155,8 +155,9 @@ const bulkModelColumns = "src,dst_type,dst,time_s"
 func loadWithHook(t *testing.T, addr, rows string, hook func()) {
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr}}
 	defer env.Conn.Close()
-	mapping := migrate.Mapping{Type: "like", From: "user", To: "note,clip", Columns: bulkModelColumns, Delimiter: ","}
-	source, err := migrate.OpenFile("-", strings.NewReader(rows), migrate.FileOptions{Mapping: mapping})
+	file := migrate.EdgeFileOptions{Mapping: migrate.Mapping{Type: "like", From: "user", To: "note,clip"}}
+	file.Columns = bulkModelColumns
+	source, err := migrate.OpenEdgeFile("-", strings.NewReader(rows), file, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -75,7 +75,8 @@ func TestImportChoosesMode(t *testing.T) {
 	friends := func(text string) result {
 		return lianaWith(Config{Stdin: strings.NewReader(text)}, importArgs(addr, "-", "--type", "friend", "--to", "user", "--mode", "bulk")...)
 	}
-	friends("1,2\n\"3").expect(t, 1, "aborted and imported nothing")
+	truncated := gzipText(t, "1,2\n1,3\n")
+	friends(truncated[:len(truncated)-4]).expect(t, 1, "aborted and imported nothing")
 	n.want("import status", "no bulk load")
 	friends("1,9\n1,3\n1,5\nbad\n1,4\n").expect(t, 1, "all earlier rows were imported")
 	n.want("edge list user:1 friend --oldest", `(?s)user:9.*user:3.*user:5`)
@@ -103,8 +104,8 @@ func loadParts(t *testing.T, addr string, n, parts int) error {
 	}
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr}}
 	defer env.Conn.Close()
-	mapping := migrate.Mapping{Type: "like", From: "user", To: "note", Columns: "src,dst", Delimiter: ","}
-	source, err := migrate.OpenFile("-", strings.NewReader(text.String()), migrate.FileOptions{Mapping: mapping})
+	mapping := migrate.Mapping{Type: "like", From: "user", To: "note"}
+	source, err := migrate.OpenEdgeFile("-", strings.NewReader(text.String()), migrate.EdgeFileOptions{Mapping: mapping}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

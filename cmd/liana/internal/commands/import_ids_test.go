@@ -71,7 +71,7 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--type follow --to user").expect(t, exitFailed, "bad row", "later rows", "line 4:", "max_out_degree")
 	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
 	importText(copied.addr, s.run("export edges"), flags+" --to video,comment,note").
-		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "export edges --type like")
+		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --type")
 }
 
 func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {

@@ -16,54 +16,6 @@ func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
 		"file that contains the password of the source database (default: the password in $"+migrate.PasswordEnv+")")
 }
 
-func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command) {
-	addMappingFlags(&f.Mapping, cmd)
-	flags := cmd.Flags()
-	flags.StringVar(&f.Mapping.Columns, "columns", "src,dst", "comma-separated role of each column: "+migrate.FileColumnRoles)
-	flags.StringVar(&f.Mapping.Delimiter, "delimiter", ",",
-		`column separator; \t is a tab, and a multi-character separator such as "::" disables CSV quoting`)
-	flags.BoolVar(&f.Mapping.Header, "header", false, "skip the first row")
-	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect it automatically)")
-}
-
-func newImportFileCommand(env *cli.Env) *cobra.Command {
-	flags := new(migrate.FileOptions)
-	cmd := &cobra.Command{
-		Use:   "edges FILE",
-		Short: "Import edges from a CSV or other delimited file",
-		Long: `Import edges from a file with one edge per row. If FILE is "-", standard input is read.
-
-String IDs are imported exactly as they are, including spaces and leading zeros. If the rows have
-several destination types, list them in --to and add a dst_type column. If --columns has type but
-not dst_type, the file is read as an export, in which src and dst have the form type:id.
-
-The summary counts each row as created, existing or rejected. Rejected rows are reported with
-their line numbers. With --policy stop, the import exits with code 1 at the first bad row, after
-importing all earlier rows. If the server rejects the row, for example because of max_out_degree,
-later rows that were already sent are imported too. With --policy skip, the import continues and
-exits with code 3.
-
-To resume an interrupted import, run the same command again. Rows that were written after the
-last checkpoint then count as existing. The progress file is deleted when the import completes.
-
-A file of 8 MiB or more is loaded in bulk if the edge type is empty (see --mode). A bulk load needs
-the admin role and about 70 bytes per edge in --temp-dir. Until it ends, the edge type reads as empty
-and rejects writes. It produces no change events, so watchers and sinks must resynchronize. A resumed
-bulk load sorts the input again and uploads what is missing. "liana import abort" cancels it.`,
-		Example: `  liana import edges ratings.dat --type like --from user --to note \
-    --columns src,dst,-,time_s --delimiter '::'
-  liana import edges likes.csv.gz --type like --from user --to note \
-    --columns src,dst,time --header --policy skip --rejects bad.csv
-  liana import edges edges.csv --type like --from user --to note,comment \
-    --columns src,type,dst,time,properties --header`,
-	}
-	addFileFlags(flags, cmd)
-	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
-		return migrate.OpenFile(name, env.Stdin, *flags)
-	})
-	return cmd
-}
-
 func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")

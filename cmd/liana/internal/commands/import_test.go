@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -118,10 +119,10 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{" 1,1,5,", "not an unsigned decimal number"},
 		{",1,5,", "src: the id is empty"},
 		{"note:1,1,5,", "not an unsigned decimal number"},
-		{"1,2,0,", "not after 1970"},
+		{"1,2,0,", "the time is NULL, empty or zero"},
 		{"1,2,-5,", "not after 1970"},
-		{"1,2,,", `"" is not a 64-bit integer`},
-		{"1,2,1.5,", "not a 64-bit integer"},
+		{"1,2,,", "use --no-time"},
+		{"1,2,1.5x,", "nor a decimal number of seconds"},
 		{"1,2,9223372036854775807,", "out of range"},
 		{"1,2,9000000000,", "is in the future"},
 		{fmt.Sprintf("1,2,%d,", future/1e6), "more than 5 minutes ahead"},
@@ -135,7 +136,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 	for _, r := range rows {
 		text.WriteString(r.row + "\n")
 	}
-	args := importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device", "--policy", "skip")
+	args := importArgs(addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s,prop:device", "--allow-1970", "--policy", "skip")
 	r := liana(args...)
 	r.expect(t, exitPartial)
 	if want := fmt.Sprintf("read %d = created 2 + existing 0 + rejected %d\n", len(rows), len(rows)-2); r.stdout != want {
@@ -164,17 +165,17 @@ func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 	}
 	// This quote is not closed within MaxRecordBytes.
 	filler := "1,2," + strings.Repeat("b", 1000) + "\n"
-	text = "1,1,\"a\n" + strings.Repeat(filler, migrate.MaxRecordBytes/1000) + "1,3,c\"\n"
+	text = "1,1,\"a\n" + strings.Repeat(filler, datafile.MaxRecordBytes/1000) + "1,3,c\"\n"
 	r = liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 1: a quoted field is not closed within", `a quote inside a field`)
-	if want := fmt.Sprintf("read %d = ", migrate.MaxRecordBytes/1000+2); !strings.HasPrefix(r.stdout, want) {
+	if want := fmt.Sprintf("read %d = ", datafile.MaxRecordBytes/1000+2); !strings.HasPrefix(r.stdout, want) {
 		t.Errorf("got %q", r.stdout)
 	}
 }
 
 func TestImportOverlongLine(t *testing.T) {
 	_, addr := startFake(t)
-	text := "1,1\n1," + strings.Repeat("2", 3*migrate.MaxRecordBytes) + "\n1,3\n"
+	text := "1,1\n1," + strings.Repeat("2", 3*datafile.MaxRecordBytes) + "\n1,3\n"
 	r := liana(importArgs(addr, writeTempFile(t, text), "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 2: the line is longer than")
 	if r.stdout != "read 3 = created 2 + existing 0 + rejected 1\n" {
@@ -215,7 +216,7 @@ func TestImportPolicyStopRecordsRejectedRowOnce(t *testing.T) {
 func TestImportPolicyStopOnServerRejection(t *testing.T) {
 	f, addr := startFake(t)
 	text := fmt.Sprintf("1,1,5\n1,2,5\n1,3,%d\n1,4,5\n", time.Now().Add(time.Hour).Unix())
-	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,time_s")...)
+	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,time_s", "--allow-1970")...)
 	r.expect(t, exitFailed, "stopped at a bad row", "line 3: ")
 	if r.stdout != "read 4 = created 3 + existing 0 + rejected 1\n" || f.size() != 3 {
 		t.Errorf("got %q, %d edges", r.stdout, f.size())
@@ -301,11 +302,14 @@ func TestImportGzip(t *testing.T) {
 }
 
 func TestImportTruncatedQuotedField(t *testing.T) {
-	for _, policy := range []string{"stop", "skip"} {
+	for policy, want := range map[string]result{
+		"stop": {code: exitFailed, stdout: "read 3 = created 2 + existing 0 + rejected 1\n"},
+		"skip": {code: exitPartial, stdout: "read 4 = created 3 + existing 0 + rejected 1\n"},
+	} {
 		_, addr := startFake(t)
-		r := liana(importArgs(addr, writeTempFile(t, "1,1\n1,2\n1,\"3\n\n"), "--policy", policy)...)
-		r.expect(t, exitFailed, "line 3: a quoted field is not closed before the end of the file")
-		if r.stdout != "read 2 = created 2 + existing 0 + rejected 0\n" {
+		r := liana(importArgs(addr, writeTempFile(t, "1,1\n1,2\n1,\"3\n\n1,4\n"), "--policy", policy)...)
+		r.expect(t, want.code, "line 3: a quoted field is not closed before the end of the file")
+		if r.stdout != want.stdout {
 			t.Errorf("%s: got %q", policy, r.stdout)
 		}
 	}
@@ -330,6 +334,8 @@ func TestImportUsage(t *testing.T) {
 		"--columns src,dst,when":        `got "when"`,
 		"--columns src,dst,prop:":       `got "prop:"`,
 		"--delimiter \"":                "--delimiter: want",
+		"--to a,b":                      "require a dst_type column",
+		"--type=":                       "--type is required",
 		"--policy maybe":                "--policy: want stop or skip",
 		"--batch 0":                     "--batch: want 1 to 10000",
 		"--batch 10001":                 "--batch: want 1 to 10000",
@@ -344,7 +350,7 @@ func TestImportUsage(t *testing.T) {
 		expect(t, exitFailed, "--type like --from note --to user: like goes from user to note")
 	liana("import", "edges", name, "--addr", addr, "--type", "love", "--from", "user", "--to", "note").
 		expect(t, exitFailed, `unknown edge type "love"`)
-	liana(importArgs(addr, writeTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us")...).
+	liana(importArgs(addr, writeTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us", "--allow-1970")...).
 		expect(t, 0, "warning: the earliest time is 1970-01-01T00:22:45.029107Z")
 }
 

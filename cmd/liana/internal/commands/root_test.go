@@ -57,8 +57,7 @@ func TestUsageErrors(t *testing.T) {
 		"edge add user:1 like":       "accepts 3 arg(s)",
 		"edge add user:1 like note:": `DST: want type:id, such as user:42, got "note:"`,
 		"edge add user:1 like note:1 --time 1378036800": "1378036800s",
-		"backup prune dir": `"keep" not set`,
-		"import edges f --type like --from user --to a,b":      "require a dst_type column",
+		"backup prune dir":                                     `"keep" not set`,
 		"edge add user:1 like note:1 --time soon":              "--time: want RFC 3339",
 		"edge add user:1 like note:1 --time 0":                 "must be after 1970",
 		"edge add user:1 like note:1 --time -1":                "must be after 1970",
@@ -90,7 +89,7 @@ func TestUsageErrors(t *testing.T) {
 		"check --data-dir d --addr 127.0.0.1:1":                "cannot be used together",
 		"export edges --format xml":                            "--format: want csv, jsonl or parquet",
 		"demo --likes 0":                                       "--likes: want",
-		"import edges f":                                       "is required",
+		"import edges f --time-zone Mars":                      "--time-zone: want",
 	} {
 		r := liana(strings.Fields(line)...)
 		if r.code != exitUsage || !strings.Contains(r.stderr, text) || !strings.Contains(r.stderr, "--help' for usage") {

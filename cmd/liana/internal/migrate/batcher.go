@@ -32,6 +32,20 @@ type row struct {
 	after any
 }
 
+// rowError reports an invalid row. Reading can continue after it.
+type rowError struct{ reason string }
+
+func (e *rowError) Error() string { return e.reason }
+
+func rejectf(format string, args ...any) error {
+	return &rowError{fmt.Sprintf(format, args...)}
+}
+
+func isRowError(err error) bool {
+	_, ok := errors.AsType[*rowError](err)
+	return ok
+}
+
 // rowReader returns rows until io.EOF. A row is valid until the next call. If next returns a
 // *rowError, the row's number, text and position are still set.
 type rowReader interface {
@@ -76,8 +90,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 	var size int
 	for len(b.Mutations) < s.batchRows && len(b.Counters) < s.batchRows && len(b.Rejected) < s.batchRows && size < load.MaxBatchBytes {
 		row, err := s.rows.next(ctx)
-		var bad *rowError
-		if err != nil && !errors.As(err, &bad) {
+		if err != nil && !isRowError(err) {
 			s.err = err
 			break
 		}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -16,11 +15,16 @@ import (
 // newTestBatcher returns a batcher for a file with the columns src,dst,-,time_s.
 func newTestBatcher(t testing.TB, file io.Reader, delimiter string, batchRows int) *batcher {
 	t.Helper()
-	m := &Mapping{Type: "like", From: "user", To: "note", Columns: "src,dst,-,time_s", Delimiter: delimiter}
-	if err := m.compile(testNow); err != nil {
+	opts := EdgeFileOptions{Mapping: Mapping{Type: "like", From: "user", To: "note"}}
+	opts.Columns, opts.Delimiter = "src,dst,-,time_s", delimiter
+	source, err := OpenEdgeFile("-", file, opts, t.Logf)
+	if err != nil {
 		t.Fatal(err)
 	}
-	rows := fileRows{newRecordReader(newLineReader(file, filePosition{}), delimiter), m, new(inputFile)}
+	rows, err := source.rows(t.Context(), nil, batchRows)
+	if err != nil {
+		t.Fatal(err)
+	}
 	return &batcher{rows: rows, batchRows: batchRows}
 }
 
@@ -89,12 +93,10 @@ func BenchmarkBatcher(b *testing.B) {
 	}
 }
 
-var testNow = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-
 func TestBatchWithLongIDsFitsMessageLimit(t *testing.T) {
 	id := strings.Repeat("x", 256)
 	source := newTestBatcher(t, &repeatReader{row: id + "," + id + ",,1364690142\n", n: 10_000}, ",", 10_000)
-	columns := &source.rows.(fileRows).mapping.vertices
+	columns := &source.rows.(*edgeRows).source.mapping.vertices
 	columns.from.stringIDs, columns.to[0].stringIDs = true, true
 	b, err := source.Next(t.Context())
 	if err != nil {

@@ -32,6 +32,10 @@ type checkpoint struct {
 	// Position is where to resume reading, in a format specific to the source. Nil means the start.
 	Position json.RawMessage `json:"position,omitempty"`
 	Counts   Counts          `json:"counts"`
+	// Types, if not nil, lists the edge types for which the source is read in separate passes. Pass
+	// is the index of the type to which Position refers.
+	Types []string `json:"types,omitempty"`
+	Pass  int      `json:"pass,omitempty"`
 	// LastRow is the number of the last row before Position.
 	LastRow  uint64            `json:"last_row"`
 	Warnings map[string]uint64 `json:"warnings,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -64,7 +65,7 @@ type Target struct {
 	StallTimeout time.Duration
 }
 
-// Source is data to import. See OpenFile, OpenTable and OpenRedis.
+// Source is data to import. See OpenEdgeFile, OpenCounterFile, OpenTable and OpenRedis.
 type Source interface {
 	io.Closer
 	info() sourceInfo
@@ -90,6 +91,12 @@ type sourceInfo struct {
 	// defaultTime is the timestamp for rows that have none, in Unix microseconds. Zero means no default.
 	defaultTime int64
 	mappings    []*Mapping
+	// byType is true if each row names its edge type. mappings is then empty.
+	byType bool
+	// mustImportRows makes it an error if every row is rejected.
+	mustImportRows bool
+	// format describes the format and columns of a file.
+	format string
 	// bind, if non-nil, receives the schema before any row is read.
 	bind func(*graph.Schema)
 	// readCounters sets each row to its counter's current value in the source. It is nil if the
@@ -128,7 +135,10 @@ func Import(ctx context.Context, source Source, target Target, opts ImportOption
 	if err := r.openRejects(opts.RejectsFile); err != nil {
 		return nil, err
 	}
-	err = r.finish(r.loadRows(ctx, source, opts))
+	err = r.finish(r.loadSource(ctx, source, opts))
+	if err == nil && info.mustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
+		err = errors.New("nothing was imported, because every row was rejected; use --dry-run to see how the rows are read")
+	}
 	return &Summary{r.counts, r.checkpoint.Warnings}, err
 }
 
@@ -142,6 +152,9 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 	rows, err := source.rows(ctx, r.checkpoint.Position, batchRows)
 	if err != nil {
 		return err
+	}
+	if edgeType := r.checkpoint.currentType(); edgeType != "" {
+		rows = typeFilter{rows, edgeType, r.checkpoint.Pass == 0}
 	}
 	batches := &batcher{rows: rows, stopAtBadRow: r.stopAtBadRow, batchRows: batchRows, throttle: load.NewThrottle(opts.Rate)}
 	session, err := r.beginBulk(ctx, opts)

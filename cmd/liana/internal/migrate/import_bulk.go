@@ -27,18 +27,26 @@ const (
 	bulkAbortTimeout = 10 * time.Second
 )
 
+// wantsBulk reports whether the import should try a bulk load.
+func (r *importer) wantsBulk(opts ImportOptions) bool {
+	return opts.Mode == "bulk" || opts.Mode != "online" && r.source.size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Position == nil
+}
+
 // beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.
 func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*bulkload.Session, error) {
 	auto := opts.Mode != "bulk"
-	if opts.Mode == "online" || auto && (r.source.size < minAutoBulkBytes || opts.Rate > 0 || r.checkpoint.Position != nil) {
+	edgeType := r.checkpoint.currentType()
+	if !r.wantsBulk(opts) || r.source.byType && edgeType == "" { // The file has no row of a known type.
 		return nil, nil
 	}
-	if len(r.source.mappings) != 1 || r.source.readCounters != nil {
-		return nil, cli.Usagef("--mode: a bulk load can read only a file or an SQL table; use --mode online")
+	if edgeType == "" {
+		if len(r.source.mappings) != 1 || r.source.readCounters != nil {
+			return nil, cli.Usagef("--mode: a bulk load can read only a file or an SQL table; use --mode online")
+		}
+		edgeType = r.source.mappings[0].Type
 	}
 	source := fnv.New64a()
 	fmt.Fprintf(source, "%q %q", r.checkpoint.Source, r.checkpoint.Mapping)
-	edgeType := r.source.mappings[0].Type
 	session, err := bulkload.Begin(ctx, bulkload.Options{
 		Client: r.target.BulkLoad, Type: edgeType, Source: source.Sum64(),
 		KeepLast: opts.Duplicates == "last", TempDir: opts.TempDir, Logf: r.logf,

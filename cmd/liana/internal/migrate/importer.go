@@ -63,6 +63,10 @@ func (r *importer) resume(ctx context.Context) error {
 		return nil
 	}
 	r.checkpoint, r.counts, r.bar.Resumed = *earlier, earlier.Counts, earlier.Counts.Read
+	if edgeType := r.checkpoint.currentType(); edgeType != "" {
+		r.logf("resuming with edge type %q (%s already read)", edgeType, cli.Plural(r.counts.Read, "row"))
+		return nil
+	}
 	r.logf("resuming after %s %d (%s already read)", r.source.rowNoun, r.checkpoint.LastRow, cli.Plural(r.counts.Read, "row"))
 	return nil
 }
@@ -207,6 +211,9 @@ func (r *importer) save() error {
 func (r *importer) finish(err error) error {
 	r.bar.Clear()
 	imported := "all earlier rows were imported"
+	if edgeType := r.checkpoint.currentType(); edgeType != "" {
+		imported = fmt.Sprintf("all earlier rows of edge type %q were imported", edgeType)
+	}
 	if r.stopped { // The server rejected the row, but applied the other rows that it had received.
 		imported += ", and so were any valid later rows in the batches already sent"
 	}

@@ -1,11 +1,8 @@
 package migrate
 
 import (
-	"bytes"
 	"encoding/json"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -27,13 +24,12 @@ type columnParser func(m *lianav1.Mutation, field []byte) error
 // Mapping converts rows to mutations. Its exported fields are saved in checkpoints, so that an
 // import restarts from the beginning if they change.
 type Mapping struct {
-	Type      string `json:"type"`
-	From      string `json:"from"`
-	To        string `json:"to"` // comma-separated TYPE or TYPE=VALUE entries
-	Columns   string `json:"columns"`
-	Delimiter string `json:"delimiter"`
-	Header    bool   `json:"header"`
+	Type    string `json:"type"`
+	From    string `json:"from"`
+	To      string `json:"to"` // comma-separated TYPE or TYPE=VALUE entries
+	Columns string `json:"columns"`
 
+	zone      *time.Location // see timeParser.zone
 	vertices  vertexColumns
 	symmetric bool // set by bindSchema
 	columns   []columnParser
@@ -42,20 +38,14 @@ type Mapping struct {
 }
 
 // FileColumnRoles lists the valid entries of Mapping.Columns, for help and error messages.
-const FileColumnRoles = "src, dst, dst_type, time_s, time_ms, time_us, time, type, properties, prop:NAME or - (ignore)"
+const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type, src_type, dst_type, properties, prop:NAME or - (ignore)"
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
-	for flag, value := range map[string]string{"--type": m.Type, "--from": m.From, "--to": m.To} {
-		if value == "" {
-			return cli.Usagef("%s is required: specify the edge type with --type, and its vertex types with --from and --to", flag)
+	for _, flag := range [][2]string{{"--type", m.Type}, {"--from", m.From}, {"--to", m.To}} {
+		if flag[1] == "" {
+			return cli.Usagef("%s is required: specify the edge type with --type, and its vertex types with --from and --to", flag[0])
 		}
-	}
-	if unescaped, ok := strings.CutSuffix(m.Delimiter, `\t`); ok {
-		m.Delimiter = unescaped + "\t"
-	}
-	if m.Delimiter == "" || strings.ContainsAny(m.Delimiter, "\"\r\n") || !utf8.ValidString(m.Delimiter) {
-		return cli.Usagef("--delimiter: want one or more characters other than quotes and line breaks, got %q", m.Delimiter)
 	}
 	m.maxTime = now.Add(maxFutureTime).UnixMicro()
 	names := strings.Split(m.Columns, ",")
@@ -90,16 +80,13 @@ func (m *Mapping) parserFor(name string) columnParser {
 	switch name {
 	case "-", "src", "dst", "dst_type", "type": // The apply method reads the vertices and the type.
 		return func(*lianav1.Mutation, []byte) error { return nil }
-	case "time_s":
-		return m.timeColumn(name, 1_000_000)
-	case "time_ms":
-		return m.timeColumn(name, 1000)
-	case "time_us":
-		return m.timeColumn(name, 1)
-	case "time":
-		return m.anyTimeColumn()
+	case "src_type":
+		return m.checkSourceType
 	case "properties":
 		return propertiesColumn
+	}
+	if unit, ok := timeUnits[name]; ok {
+		return m.timeColumn(name, unit)
 	}
 	if property, ok := strings.CutPrefix(name, "prop:"); ok && property != "" && utf8.ValidString(property) {
 		return propertyColumn(property)
@@ -120,31 +107,22 @@ func rejectNull(name string, c columnParser) columnParser {
 	}
 }
 
-// timeColumn returns a parser for integer timestamps. scale is the number of microseconds per unit.
-func (m *Mapping) timeColumn(name string, scale int64) columnParser {
-	return func(mutation *lianav1.Mutation, field []byte) error {
-		n, err := strconv.ParseInt(string(field), 10, 64)
-		if err != nil {
-			return rejectf("%s: %q is not a 64-bit integer", name, field)
-		}
-		if n > math.MaxInt64/scale {
-			return rejectf("%s: %d is out of range", name, n)
-		}
-		return m.setTime(mutation, name, max(n, 0)*scale)
+func (m *Mapping) checkSourceType(_ *lianav1.Mutation, field []byte) error {
+	if string(field) != m.From {
+		return rejectf("src_type: want %s, got %q", m.From, field)
 	}
+	return nil
 }
 
-// anyTimeColumn parses RFC 3339 or microseconds since 1970.
-func (m *Mapping) anyTimeColumn() columnParser {
-	micros := m.timeColumn("time", 1)
+// timeColumn returns a parser for dates, and for numbers in the given unit.
+func (m *Mapping) timeColumn(name string, unit timeUnit) columnParser {
+	parser := &timeParser{unit: unit, zone: m.zone}
 	return func(mutation *lianav1.Mutation, field []byte) error {
-		if t, err := time.Parse(time.RFC3339Nano, string(field)); err == nil {
-			return m.setTime(mutation, "time", t.UnixMicro())
+		micros, err := parser.parse(field)
+		if err != nil {
+			return rejectf("%s: %v", name, err)
 		}
-		if len(bytes.Trim(field, "-0123456789")) > 0 {
-			return rejectf("time: %q is neither RFC 3339 nor microseconds since 1970", field)
-		}
-		return micros(mutation, field)
+		return m.setTime(mutation, name, micros)
 	}
 }
 
@@ -155,7 +133,7 @@ func (m *Mapping) setTime(mutation *lianav1.Mutation, name string, micros int64)
 		return rejectf("%s: the time is not after 1970-01-01T00:00:00Z", name)
 	}
 	if micros > m.maxTime {
-		return rejectf("%s: the time %s is in the future", name, cli.FormatTime(micros))
+		return rejectf("%s: the time %s is in the future; check the unit (time_s, time_ms, time_us or time_ns)", name, cli.FormatTime(micros))
 	}
 	mutation.Time = micros
 	return nil
@@ -212,7 +190,7 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	err := m.vertices.apply(mutation, fields)
 	// Another edge type usually has other vertex types too, so its error takes precedence.
 	if m.typeIndex >= 0 && string(fields[m.typeIndex]) != m.Type {
-		return rejectf("type: want %[1]s, got %[2]q; an import reads one edge type, so create the file with `liana export edges --type %[1]s`",
+		return rejectf("type: want %s, got %q; to import all edge types of a file, omit --type, --from and --to",
 			m.Type, fields[m.typeIndex])
 	}
 	if err != nil {

@@ -49,6 +49,8 @@ type vertexColumns struct {
 	src, dst, dstType int
 	// prefixed is true if vertices are written as type:id, as they are in exported files.
 	prefixed bool
+	// hasSrcType is true if the types have their own columns, so a prefix must be part of the ID.
+	hasSrcType bool
 }
 
 // newVertexColumns parses --from and --to. roles must contain "src" and "dst".
@@ -56,6 +58,7 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 	c := vertexColumns{from: endpoint{name: from},
 		src: slices.Index(roles, "src"), dst: slices.Index(roles, "dst"), dstType: slices.Index(roles, "dst_type")}
 	c.prefixed = c.dstType < 0 && slices.Contains(roles, "type")
+	c.hasSrcType = slices.Contains(roles, "src_type")
 	for entry := range strings.SplitSeq(to, ",") {
 		name, label, labeled := strings.Cut(entry, "=")
 		e := endpoint{name: name, label: cmp.Or(label, name)}
@@ -123,7 +126,7 @@ func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, 
 // warning returns a warning if a string ID in m still begins with "type:", which suggests that an
 // exported file is being read with the wrong --columns. Otherwise it returns "".
 func (c *vertexColumns) warning(m *lianav1.Mutation) string {
-	if c.prefixed || !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, func(e endpoint) bool { return e.looksPrefixed(m.DstId) }) {
+	if c.prefixed || c.hasSrcType || !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, func(e endpoint) bool { return e.looksPrefixed(m.DstId) }) {
 		return ""
 	}
 	return `a "type:" prefix was kept as part of a string ID; to import an export, include type in --columns`
@@ -148,19 +151,25 @@ func bindSchema(ctx context.Context, target Target, info sourceInfo) error {
 }
 
 func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *graph.Schema) error {
-	m.vertices.from.stringIDs = cli.HasStringIDs(schema, m.From)
-	for i, to := range m.vertices.to {
+	for _, to := range m.vertices.to {
 		if err := CheckEdgeType(ctx, client, m.From, m.Type, to.name); err != nil {
 			return err
 		}
-		m.vertices.to[i].stringIDs = cli.HasStringIDs(schema, to.name)
 	}
 	def, ok := schema.EdgeType(m.Type)
 	if !ok {
 		return fmt.Errorf("--type: %q is not the name of an edge type; an inverse name, such as liked_by for like, cannot be imported or verified", m.Type)
 	}
-	m.symmetric = def.Symmetric
+	m.useSchema(schema, def)
 	return nil
+}
+
+func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
+	m.symmetric = def.Symmetric
+	m.vertices.from.stringIDs = cli.HasStringIDs(schema, m.From)
+	for i, to := range m.vertices.to {
+		m.vertices.to[i].stringIDs = cli.HasStringIDs(schema, to.name)
+	}
 }
 
 // CheckEdgeType verifies that the server's schema allows edgeType between the two vertex types. Mutations

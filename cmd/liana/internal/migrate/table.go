@@ -59,7 +59,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
 		return cli.Usagef("--columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
 	}
-	o.Mapping.Columns, o.Mapping.Delimiter = strings.Join(roles, ","), ","
+	o.Mapping.Columns = strings.Join(roles, ",")
 	if o.NoTime != "reject" {
 		var err error
 		if o.defaultTime, err = cli.ParseEdgeTime("--no-time", o.NoTime, now); err != nil {

@@ -59,8 +59,8 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 		}
 		v.report.Saved = append(v.report.Saved, name)
 		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+
-			"  liana import edges '%s' --addr %s --type %s --from %s --to %s --columns %s --header --duplicates last",
-			cli.Plural(len(edges), "edge"), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr, m.name, m.from.name, m.to.name, export.EdgeColumns)
+			"  liana import edges '%s' --addr %s --duplicates last",
+			cli.Plural(len(edges), "edge"), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr)
 	}
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
@@ -72,7 +72,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 }
 
 // saveEdges writes edges to a new, synced file in the CSV format of an export, and returns its
-// path. Each file holds a single edge type, because an import accepts only one type at a time.
+// path.
 func saveEdges(dir, edgeType string, edges []*lianav1.Edge) (string, error) {
 	name := filepath.Join(dir, fmt.Sprintf("liana-repair-%s-%s-%.8s.csv", edgeType, time.Now().UTC().Format("20060102T150405Z"), rand.Text()))
 	return name, cli.WriteFileAtomic(name, func(w io.Writer) error {

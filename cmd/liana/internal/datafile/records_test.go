@@ -1,4 +1,4 @@
-package migrate
+package datafile
 
 import (
 	"bytes"
@@ -12,34 +12,37 @@ import (
 )
 
 // readAll reads file from the given position, and returns a description and the end position of
-// each record. If the file is truncated, the last description is the error.
-func readAll(file string, at filePosition, delimiter string) (texts []string, ends []filePosition) {
-	r := newRecordReader(newLineReader(strings.NewReader(file[at.Offset:]), at), delimiter)
+// each record.
+func readAll(file string, at Position, delimiter string) (texts []string, ends []Position) {
+	d := dialect{terminator: '\n', delimiter: delimiter, quoting: quoteCSV}
+	switch delimiter {
+	case "::":
+		d.quoting = quoteNone
+	case "\t":
+		d.quoting = quoteBackslash
+	}
+	r := newRecordReader(strings.NewReader(file[at.Offset:]), d, at)
 	for {
-		row, err := r.next()
-		var bad *rowError
+		var row Record
+		err := r.next(&row)
+		var bad *RecordError
 		switch {
 		case errors.Is(err, io.EOF):
 			return texts, ends
 		case errors.As(err, &bad):
-			texts = append(texts, fmt.Sprintf("%d bad: %v", row.line, err))
-		case err != nil:
-			return append(texts, err.Error()), append(ends, filePosition{})
+			texts = append(texts, fmt.Sprintf("%d bad: %v", row.Number, err))
 		default:
-			texts = append(texts, fmt.Sprintf("%d: %q", row.line, row.fields))
+			texts = append(texts, fmt.Sprintf("%d: %q", row.Number, row.Fields))
 		}
-		ends = append(ends, row.after)
+		ends = append(ends, row.After)
 	}
 }
 
 // checkResume verifies that reading can resume after any record with the same results.
 func checkResume(t *testing.T, file, delimiter string) {
 	t.Helper()
-	texts, ends := readAll(file, filePosition{}, delimiter)
+	texts, ends := readAll(file, Position{}, delimiter)
 	for i, end := range ends {
-		if end == (filePosition{}) {
-			continue
-		}
 		if rest, _ := readAll(file, end, delimiter); fmt.Sprint(rest) != fmt.Sprint(texts[i+1:]) {
 			t.Fatalf("file %q after record %d (%+v): got\n%s\nwant\n%s", file, i, end, rest, texts[i+1:])
 		}
@@ -48,7 +51,7 @@ func checkResume(t *testing.T, file, delimiter string) {
 
 // randomFile returns random text that is dense in quotes, delimiters and line breaks.
 func randomFile(rng *rand.Rand, n int) string {
-	pieces := []string{",", "\"", "\"\"", "\n", "\r\n", "\r", "a", "12", "\ufeff", "::", "\n\n", ",\"x\",", "\"a\nb\""}
+	pieces := []string{",", "\"", "\"\"", "\n", "\r\n", "\r", "a", "12", "\ufeff", "::", "\n\n", " ", "\t", `\`, ",\"x\",", "\"a\nb\""}
 	var file strings.Builder
 	for range rng.IntN(n) {
 		file.WriteString(pieces[rng.IntN(len(pieces))])
@@ -64,6 +67,8 @@ func TestResumeAfterAnyRecord(t *testing.T) {
 		file := randomFile(rng, 40)
 		checkResume(t, file, ",")
 		checkResume(t, file, "::")
+		checkResume(t, file, "\t")
+		checkResume(t, file, whitespace)
 	}
 }
 
@@ -77,7 +82,7 @@ func FuzzRecords(f *testing.F) {
 	f.Add("1::2\n", "::")
 	f.Add("\ufeff\"\n\"\n\"x", ",")
 	f.Fuzz(func(t *testing.T, file, delimiter string) {
-		if (&Mapping{Type: "a", From: "b", To: "c", Columns: "src,dst", Delimiter: delimiter}).compile(testNow) == nil {
+		if delimiter != "" && (&Options{Delimiter: delimiter}).validate() == nil {
 			checkResume(t, file, delimiter)
 		}
 	})
@@ -100,7 +105,7 @@ func TestReadsEncodingCSVOutput(t *testing.T) {
 		if err := w.WriteAll(want); err != nil {
 			t.Fatal(err)
 		}
-		texts, _ := readAll(file.String(), filePosition{}, ",")
+		texts, _ := readAll(file.String(), Position{}, ",")
 		if len(texts) != len(want) {
 			t.Fatalf("%q: got %q", file.String(), texts)
 		}

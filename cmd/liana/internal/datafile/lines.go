@@ -1,4 +1,4 @@
-package migrate
+package datafile
 
 import (
 	"bufio"
@@ -10,21 +10,16 @@ import (
 // MaxRecordBytes is the maximum size of a record in an input file. It bounds memory use.
 const MaxRecordBytes = 1 << 20
 
-// filePosition is a line boundary in the decompressed file.
-type filePosition struct {
-	// Offset and Line count the bytes and lines before the position.
-	Offset int64  `json:"offset"`
-	Line   uint64 `json:"line"`
-}
+const byteOrderMark = "\ufeff"
 
 // line is one line of the file. Its text excludes the terminator.
 type line struct {
 	text []byte
-	// ending is "\n", "\r\n", or empty at the end of the file.
-	ending string
+	// ending is the terminator and any carriage returns before it.
+	ending []byte
 	number uint64
 	// after holds the file position at which the next line starts.
-	after filePosition
+	after Position
 	// tooLong is set if the line exceeds MaxRecordBytes. The text is then incomplete.
 	tooLong bool
 }
@@ -32,13 +27,14 @@ type line struct {
 // lineReader reads lines and tracks their positions.
 type lineReader struct {
 	r          *bufio.Reader
-	pos        filePosition
+	terminator byte
+	pos        Position
 	pushedBack []line // stack of lines passed to unread
 	buf        []byte
 }
 
-func newLineReader(r io.Reader, at filePosition) *lineReader {
-	return &lineReader{r: bufio.NewReaderSize(r, 1<<16), pos: at}
+func newLineReader(r io.Reader, terminator byte, at Position) *lineReader {
+	return &lineReader{r: bufio.NewReaderSize(r, 1<<16), terminator: terminator, pos: at}
 }
 
 // next returns the next line, or io.EOF. Its text is valid until the following call.
@@ -53,30 +49,27 @@ func (l *lineReader) next() (line, error) {
 		return line{}, err
 	}
 	l.pos.Line++
-	out := line{text: text, number: l.pos.Line, after: l.pos, tooLong: tooLong}
-	switch {
-	case bytes.HasSuffix(text, []byte("\r\n")):
-		out.ending = "\r\n"
-	case bytes.HasSuffix(text, []byte("\n")):
-		out.ending = "\n"
+	end := len(text)
+	for end > 0 && (text[end-1] == l.terminator || text[end-1] == '\r') {
+		end--
 	}
-	out.text = text[:len(text)-len(out.ending)]
+	out := line{text: text[:end], ending: text[end:], number: l.pos.Line, after: l.pos, tooLong: tooLong}
 	if out.number == 1 {
-		out.text = bytes.TrimPrefix(out.text, []byte("\ufeff")) // byte order mark
+		out.text = bytes.TrimPrefix(out.text, []byte(byteOrderMark))
 	}
 	return out, nil
 }
 
-// read consumes input through the next '\n'. It discards data beyond MaxRecordBytes.
+// read consumes input through the next terminator. It discards data beyond MaxRecordBytes.
 func (l *lineReader) read() (text []byte, tooLong bool, err error) {
-	text, err = l.r.ReadSlice('\n')
+	text, err = l.r.ReadSlice(l.terminator)
 	l.pos.Offset += int64(len(text))
 	if !errors.Is(err, bufio.ErrBufferFull) {
 		return text, false, err
 	}
 	l.buf = append(l.buf[:0], text...)
 	for errors.Is(err, bufio.ErrBufferFull) {
-		text, err = l.r.ReadSlice('\n')
+		text, err = l.r.ReadSlice(l.terminator)
 		l.pos.Offset += int64(len(text))
 		if len(l.buf)+len(text) > MaxRecordBytes {
 			tooLong = true
@@ -96,6 +89,6 @@ func (l *lineReader) unread(lines []line) {
 
 // clone copies the line's text out of the reader's buffer.
 func (l line) clone() line {
-	l.text = bytes.Clone(l.text)
+	l.text, l.ending = bytes.Clone(l.text), bytes.Clone(l.ending)
 	return l
 }

@@ -1,0 +1,125 @@
+package commands
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+)
+
+// addFileFlags adds the flags that describe a file. Call the returned function after they are parsed.
+func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (finish func()) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.Columns, "columns", "",
+		"comma-separated ROLE=NAME pairs, or the role of each field in order (default: from the column names); the roles are "+roles)
+	header := flags.Bool("header", false, "whether the first row holds the column names (default: detect it)")
+	flags.StringVar(&f.Delimiter, "delimiter", "",
+		`text between fields, such as ';', '\t' or '::', or whitespace for any run of spaces and tabs (default: detect it)`)
+	flags.StringVar(&f.Quoting, "quoting", "",
+		"csv, backslash (PostgreSQL COPY and MySQL INTO OUTFILE) or none (default: csv, or none for a delimiter such as '::')")
+	flags.StringVar(&f.Comment, "comment", "", "prefix of comment lines, or none (default: # or %, if the file starts with such a line)")
+	flags.StringSliceVar(&f.Nulls, "null", []string{`\N`, "NULL"}, "unquoted values that mean NULL in delimited text; '' for none")
+	flags.StringVar(&f.Encoding, "encoding", "", "text encoding, such as windows-1252 or shift_jis (default: UTF-8, or UTF-16 with a byte order mark)")
+	flags.StringVar(&f.TimeZone, "time-zone", "UTC", "time zone of dates that do not have one, such as Europe/Berlin or +05:30")
+	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
+	return func() {
+		if flags.Changed("header") {
+			f.Header = header
+		}
+	}
+}
+
+const importEdgesHelp = `Import edges from a file with one edge per row. If FILE is "-", standard input is read.
+
+The format (delimited text, JSON Lines or Parquet), compression, delimiter, comments and header are
+detected. Use --dry-run to see how the first rows are interpreted.
+
+A file from "liana export edges" needs no flags. For other files, give --type, --from and --to.
+Columns with common names, such as src, target or user_id, are found automatically. Otherwise select
+them by name (--columns src=who,dst=post.id) or list the role of each field (--columns src,dst,-,time_s).
+
+A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may have a fraction. The
+role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns. If that unit puts the
+first rows in January 1970, nothing is imported.
+
+String IDs are imported exactly as they are, including spaces and leading zeros. If the rows have
+several destination types, list them in --to and add a dst_type column. If there is a type column
+but no dst_type column, src and dst have the form type:id.
+
+The summary counts each row as created, existing or rejected. Rejected rows are reported with
+their line numbers. With --policy stop, the import exits with code 1 at the first bad row, after
+importing all earlier rows. If the server rejects the row, for example because of max_out_degree,
+later rows that were already sent are imported too. With --policy skip, the import continues and
+exits with code 3, or with code 1 if every row of the file is rejected.
+
+To resume an interrupted import, run the same command again. Rows that were written after the
+last checkpoint then count as existing. The progress file is deleted when the import completes.
+
+A file of 8 MiB or more is loaded in bulk if the edge type is empty (see --mode). A bulk load needs
+the admin role and about 70 bytes per edge in --temp-dir. Until it ends, the edge type reads as empty
+and rejects writes. It produces no change events, so watchers and sinks must resynchronize. A resumed
+bulk load sorts the input again and uploads what is missing. "liana import abort" cancels it. A file
+with several edge types is loaded one type at a time.`
+
+func newImportEdgesCommand(env *cli.Env) *cobra.Command {
+	opts := new(migrate.EdgeFileOptions)
+	cmd := &cobra.Command{
+		Use:   "edges FILE",
+		Short: "Import edges from a CSV, JSON Lines or Parquet file",
+		Long:  importEdgesHelp,
+		Example: `  liana import edges export.parquet
+  liana import edges likes.csv.gz --type like --from user --to note \
+    --columns src=user_id,dst=photo_id,time=created_at --time-zone Europe/Berlin --dry-run
+  liana import edges ratings.dat --type like --from user --to note --columns src,dst,-,time_s
+  liana import edges events.jsonl --type like --from user --to note \
+    --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,
+	}
+	addMappingFlags(&opts.Mapping, cmd)
+	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
+	cmd.Flags().StringVar(&opts.NoTime, "no-time", "",
+		"time for rows that have none (default: reject a NULL time, and use the current time if there is no time column)")
+	cmd.Flags().BoolVar(&opts.Allow1970, "allow-1970", false, "import the file even if its times are in January 1970")
+	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
+		finish()
+		return migrate.OpenEdgeFile(name, env.Stdin, *opts, env.Logf)
+	})
+	return cmd
+}
+
+func newImportCountersCommand(env *cli.Env) *cobra.Command {
+	opts := new(migrate.CounterFileOptions)
+	cmd := &cobra.Command{
+		Use:   "counters FILE",
+		Short: "Import counters from a CSV, JSON Lines or Parquet file",
+		Long: `Set counters to the values in a file. If FILE is "-", standard input is read.
+
+A file from "liana export counters" needs no flags. In other files, each row has a value and either
+a key or a vertex and metric. expire_at is a date or microseconds since 1970.
+
+A counter that already has the value counts as existing, so it is safe to run the import again.
+Expired counters are skipped. So are derived counters, because Liana computes them from the edges.
+
+See "liana import edges --help" for the formats, the summary, rejected rows and resuming.`,
+		Example: `  liana import counters counters.parquet
+  liana import counters views.csv --columns vertex_id=note_id,value=views --vertex-type note --metric views`,
+	}
+	finish := addFileFlags(&opts.FileOptions, cmd, migrate.CounterColumnRoles)
+	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
+	cmd.Flags().StringVar(&opts.Metric, "metric", "", "metric of all rows, such as views, if the file has no metric column")
+	edgeFlags := []string{"mode", "temp-dir", "duplicates", "wait"}
+	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
+		for _, flag := range edgeFlags {
+			if cmd.Flags().Changed(flag) {
+				return nil, cli.Usagef("--%s applies only to edges", flag)
+			}
+		}
+		finish()
+		return migrate.OpenCounterFile(name, env.Stdin, *opts, env.Logf)
+	})
+	for _, flag := range edgeFlags {
+		cmd.Flags().Lookup(flag).Hidden = true
+	}
+	return cmd
+}

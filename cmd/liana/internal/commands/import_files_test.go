@@ -1,0 +1,153 @@
+package commands
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/server/node"
+)
+
+func TestImportInterpretsColumns(t *testing.T) {
+	f, addr := startFake(t)
+	const edge = "user:5 like note:9  "
+	for _, c := range []struct {
+		text, flags string
+		code        int
+		want        string // in stdout or stderr
+	}{
+		{"dst,src\n9,5\n", "", 0, "line 2  " + edge + "(time of the import)"},
+		{"dst,src\n9,5\n", "--header", 0, edge},
+		{"dst,src\n9,5\n", "--header --columns src,dst", exitUsage, `the header calls it "dst"`},
+		{"dst,src\n5,9\n", "--columns src=dst,dst=src", 0, edge},
+		{"id,noteId,User_ID,created_at\n1,9,5,2022-02-03 04:05:06\n", "--time-zone +01:00", 0, edge + "2022-02-03T03:05:06Z"},
+		{"user_id,photo_id\n5,9\n", "", exitUsage, `which of the columns "user_id", "photo_id" is dst`},
+		{"user_id,photo_id\n5,9\n", "--columns src,dst", 0, "skipping the header"},
+		{"user_id,photo_id\n5,9\n", "--columns src,dst --header=false", exitPartial, "line 1  rejected: src"},
+		{"user_id,note_id,source\n5,9,web\n", "", exitUsage, "could be src"},
+		{"a,b\n5,9\n", "--columns src=A,dst=c", exitUsage, `no column "c"; its columns are "a", "b"`},
+		{"a,a\n5,9\n", "--columns src=a,dst=a", exitUsage, "several columns"},
+		{"5,9\n", "--header --columns src,dst", exitFailed, "no rows were read"},
+		{"5,9,\\N\n", "--columns src,dst,time", exitPartial, "use --no-time"},
+		{"5,9,0000-00-00 00:00:00\n", "--columns src,dst,time_s --no-time 2001-02-03", 0, edge + "2001-02-03T00:00:00Z"},
+		{"5 9\n", "--no-time 2001-02-03", 0, edge + "2001-02-03T00:00:00Z"},
+		{`{"by":{"id":5},"post":"9","at":1500000001.25,"via":"web"}`, "--columns src=by.id,dst=post,time_s=at,prop:via", 0,
+			edge + `2017-07-14T02:40:01.25Z  {"via":"web"}`},
+		{`{"user":{"id":5},"note_id":9}`, "", 0, edge},
+	} {
+		r := liana(importArgs(addr, writeTempFile(t, c.text), strings.Fields(c.flags+" --dry-run")...)...)
+		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
+			t.Errorf("%q %s: exit code %d, want %d and %q\n%s%s", c.text, c.flags, r.code, c.code, c.want, r.stdout, r.stderr)
+		}
+	}
+	if f.size() != 0 {
+		t.Errorf("--dry-run wrote %d edges", f.size())
+	}
+}
+
+func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
+	f, addr := startFake(t)
+	for _, c := range [][3]string{
+		{"src,dst,timestamp\n1,2,1500000001.25\n", "", "--columns src=src,dst=dst,time_s=timestamp"},
+		{"1,2,1330837567089000\nbad\n1,3,1330837567089\n1,4,1330837567089\n", "--columns src,dst,time", "--columns src,dst,time_ms"},
+		{"1,2,45000.5\n", "--columns src,dst,time_s", "if these times are correct, use --allow-1970"},
+	} {
+		args := importArgs(addr, "-", strings.Fields(c[1]+" --batch 1 --policy skip")...)
+		lianaWith(Config{Stdin: strings.NewReader(c[0])}, args...).expect(t, exitFailed, "January 1970", c[2])
+	}
+	if f.size() != 0 {
+		t.Errorf("%d edges were written", f.size())
+	}
+}
+
+func TestImportFailsIfEveryRowIsRejected(t *testing.T) {
+	_, addr := startFake(t)
+	liana(importArgs(addr, writeTempFile(t, "1,2,3\n4,5,6\n"), "--policy", "skip")...).expect(t, exitFailed, "every row was rejected")
+}
+
+func TestImportCountersSkipsBadRows(t *testing.T) {
+	_, addr := startFake(t)
+	name := writeTempFile(t, "vertex,metric,key,value,expire_at\nnote:7,views,,5,\nnote:x,views,,5,\nnote:7,nope,,5,\nnope:7,views,,5,\n"+
+		"note:7,views,k,5,\n,,k,x,\n,,\xff,1,\n,,"+strings.Repeat("k", 513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n")
+	r := liana("import", "counters", name, "--addr", addr, "--policy", "skip")
+	r.expect(t, exitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either", "line 7: value", "line 8: key",
+		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter")
+	if r.stdout != "read 9 = created 1 + existing 0 + rejected 8\n" {
+		t.Errorf("got %q", r.stdout)
+	}
+	wantOutput(t, 0, "note:8 views = 6", "import", "counters", writeTempFile(t, "note,n\n8,6\n"), "--addr", addr, "--dry-run",
+		"--columns", "vertex_id=note,value=n", "--vertex-type", "note", "--metric", "views")
+}
+
+func TestEveryExportImportsWithoutFlags(t *testing.T) {
+	t.Parallel()
+	schema := writeTempFile(t, `
+vertices:
+  - {name: user, ids: string, metrics: [{name: visits}, {name: liked, derived: {sum: like, over: wrote}}]}
+  - {name: note}
+  - {name: comment, ids: string}
+edges:
+  - {name: like, from: user, to: [note, comment]}
+  - {name: wrote, from: user, to: note}
+  - {name: friend, from: user, to: user, symmetric: true}
+`)
+	start := func() (*schemaNode, func(...string) string) {
+		n := startSchemaNode(t, func(c *node.Config) { c.Schema = schema })
+		return n, func(args ...string) string { return mustRun(t, append(args, "--addr", n.Info().GRPCAddr)...) }
+	}
+	_, from := start()
+	dir, formats := t.TempDir(), []string{"csv", "jsonl", "parquet"}
+	export := func(kind, format string) string {
+		name := filepath.Join(dir, kind+format)
+		from("export", kind, "--format", format, "--output", name)
+		return name
+	}
+	for _, format := range formats {
+		from("import", "edges", export("edges", format))
+		from("import", "counters", export("counters", format))
+	}
+	for _, id := range []string{"NULL", `\N`, "#a", "user:7", " a,\"b\"\r\n\t|"} {
+		from("edge", "add", "user:"+id, "like", "comment:"+id, "--time", "1970-01-02", "--prop", "p="+id, "--prop", "empty=")
+		from("edge", "add", "user:"+id, "like", "note:0", "--time", "1970-01-02")
+		from("counter", "set", "user:"+id, "visits", "0")
+		from("counter", "set", "--key", id, "-3", "--expire-at", "2113-09-01T12:00:00Z")
+	}
+	from("edge", "add", "user:a", "wrote", "note:0")
+	from("edge", "add", "user:a", "friend", "user:#a")
+	dump := func(run func(...string) string) []string {
+		text := run("export", "edges", "--format", "jsonl") + run("export", "counters", "--format", "jsonl")
+		// A symmetric edge with string IDs may be exported in either direction. Derived counters may lag.
+		text = strings.ReplaceAll(text, `"a"},"type":"friend","dst":{"type":"user","id":"#a"`, `"#a"},"type":"friend","dst":{"type":"user","id":"a"`)
+		return slices.DeleteFunc(slices.Sorted(strings.Lines(text)), func(line string) bool { return strings.Contains(line, `"liked"`) })
+	}
+	for format, mode := range map[string]string{"csv": "auto", "jsonl": "bulk", "parquet": "auto"} {
+		n, to := start()
+		for range 2 {
+			to("import", "edges", export("edges", format), "--mode", mode)
+			to("import", "counters", export("counters", format))
+			mode = "auto"
+		}
+		if got, want := dump(to), dump(from); !slices.Equal(got, want) || len(want) != 22 {
+			t.Errorf("%s: got\n%s\nwant\n%s", format, got, want)
+		}
+		n.await("counter get user:a liked", `\b5\b`)
+	}
+}
+
+func TestBulkImportOfSeveralTypesResumes(t *testing.T) {
+	t.Parallel()
+	n := startBulkNode(t)
+	name := writeTempFile(t, "src,type,dst\nuser:1,like,note:1\nbad\nuser:1,pin,note:1\nuser:1,friend,user:2\nuser:x,friend,user:2\n"+
+		"user:1,love,note:1\nuser:2,like,note:1\n")
+	run := func(mode string) result {
+		return liana(strings.Fields(fmt.Sprintf("import edges %s --policy skip --mode %s --addr %s", name, mode, n.Info().GRPCAddr))...)
+	}
+	run("bulk").expect(t, exitFailed, `edge type "like" rejects writes`, "line 3: ", "line 7: ", "max_out_degree")
+	r := run("auto")
+	r.expect(t, exitPartial, "resuming", "line 6: ")
+	if r.stdout != "read 7 = created 4 + existing 0 + rejected 3\n" {
+		t.Errorf("got %q\n%s", r.stdout, r.stderr)
+	}
+}

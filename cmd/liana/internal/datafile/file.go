@@ -1,0 +1,237 @@
+// Package datafile reads records from delimited text, JSON Lines and Parquet files.
+//
+// [Open] detects the compression, encoding and format from the content, never from the file name.
+// It recognizes common formats that it cannot read, and returns an error that names them. Every
+// value is returned as text, so that callers need only one parser for all formats.
+package datafile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// Format is the name of a supported file format.
+type Format string
+
+// These are the supported formats.
+const (
+	Delimited Format = "delimited text"
+	JSONLines Format = "JSON Lines"
+	Parquet   Format = "Parquet"
+)
+
+// Options override what Open detects. The fields correspond to the flags of "liana import edges".
+// An empty string selects detection or the default.
+type Options struct {
+	// Delimiter is the text between two fields, or "whitespace" for any run of spaces and tabs.
+	Delimiter string
+	// Quoting is "csv" (RFC 4180), "backslash" or "none".
+	Quoting string
+	// Comment is the prefix of comment lines, or "none".
+	Comment string
+	// Encoding is a label from the WHATWG Encoding Standard, such as "windows-1252".
+	Encoding string
+	// Nulls lists the unquoted values that mean NULL in delimited text.
+	Nulls []string
+	// Gzip rejects input that is not compressed with gzip.
+	Gzip bool
+}
+
+// Position is a boundary between two records.
+type Position struct {
+	// Offset counts the bytes of decompressed UTF-8 text before the position. It is 0 for Parquet.
+	Offset int64 `json:"offset"`
+	// Line counts the lines or Parquet rows before the position.
+	Line uint64 `json:"line"`
+}
+
+// Record is one row of a file.
+type Record struct {
+	// Number is the number of the record's first line or of its Parquet row, starting at 1.
+	Number uint64
+	// Fields holds the selected values. A nil value is NULL.
+	Fields [][]byte
+	// Text identifies the record in error reports.
+	Text []byte
+	// After is the position at which the next record starts.
+	After Position
+}
+
+// RecordError reports an invalid record. Reading can continue after it.
+type RecordError struct{ reason string }
+
+func (e *RecordError) Error() string { return e.reason }
+
+func rejectf(format string, args ...any) error { return &RecordError{fmt.Sprintf(format, args...)} }
+
+// Reader reads records in order.
+type Reader interface {
+	// Next reads a record, which is valid until the next call, or returns io.EOF. If the error is a
+	// *RecordError, all of the record except for Fields is still set.
+	Next(*Record) error
+}
+
+// Column identifies a value to read.
+type Column struct {
+	// Name is the column's name in JSON Lines and Parquet. Dots separate the names of nested values.
+	Name string
+	// Index is the column's position in delimited text, starting at 0.
+	Index int
+	// Nested allows the value to be a JSON object or array.
+	Nested bool
+}
+
+// Selection describes what to read. All fields except for Columns apply only to delimited text.
+type Selection struct {
+	Columns []Column
+	// Width is the number of fields that each record must have.
+	Width int
+	// Header skips the first record.
+	Header bool
+	// Verbatim disables NULL markers and the check for a wrong encoding.
+	Verbatim bool
+}
+
+// File is an open data file.
+type File struct {
+	Format Format
+	// Names lists the columns. For JSON Lines, these are the keys in the first records. For
+	// delimited text, these are the fields of the first record, which may or may not be a header.
+	Names []string
+	// Empty is true if the file is text that has only blank lines.
+	Empty bool
+
+	in      *input
+	dialect dialect
+	parquet *parquetFile
+	started bool // Read has been called
+}
+
+// Open opens a file, or stdin if name is "-".
+func Open(name string, stdin io.Reader, opts Options) (*File, error) {
+	if err := opts.validate(); err != nil {
+		return nil, err
+	}
+	in, err := openInput(name, stdin, opts)
+	if err != nil {
+		return nil, err
+	}
+	f := &File{in: in}
+	if err := f.detect(opts); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+func (f *File) detect(opts Options) (err error) {
+	if f.in.isParquet {
+		f.Format = Parquet
+		if f.parquet, err = openParquet(f.in); err == nil {
+			f.Names = f.parquet.names()
+		}
+		return err
+	}
+	head := bytes.TrimPrefix(f.in.head, []byte(byteOrderMark))
+	if err := checkTextFormat(f.in.name, head); err != nil {
+		return err
+	}
+	if jsonLinesStart.Match(head) {
+		f.Format, f.Names = JSONLines, jsonNames(f.in.sample('\n'))
+		return nil
+	}
+	f.Format, f.Empty = Delimited, len(bytes.TrimSpace(head)) == 0
+	if f.dialect, err = detectDialect(head, opts); err != nil {
+		return err
+	}
+	d := f.dialect
+	d.nulls = nil
+	var first Record
+	err = newRecordReader(f.in.sample(d.terminator), d, Position{}).next(&first)
+	if errors.Is(err, io.EOF) && f.in.complete && !f.Empty {
+		return fmt.Errorf("no rows were read from %s, because each line is a comment or has no values; "+
+			"if the comments are data, use --comment none", f.in.name)
+	}
+	for _, field := range first.Fields {
+		f.Names = append(f.Names, strings.TrimSpace(string(field)))
+	}
+	return nil
+}
+
+// Sample returns a reader for the start of the file. Unlike Read, it does not consume standard
+// input. The reader may or may not end before the file does.
+func (f *File) Sample(s Selection) (Reader, error) {
+	if f.Format == Parquet {
+		return f.parquet.read(s.Columns, 0)
+	}
+	return f.textReader(f.in.sample(f.terminator()), s, Position{}), nil
+}
+
+// Read returns a reader that starts at the given position, and invalidates earlier readers. Unless
+// the file is seekable, Read may be called only once, with the zero position.
+func (f *File) Read(s Selection, at Position) (Reader, error) {
+	if f.Format == Parquet {
+		return f.parquet.read(s.Columns, at.Line)
+	}
+	if f.started || at.Offset > 0 {
+		if err := f.in.seek(at.Offset); err != nil {
+			return nil, err
+		}
+	}
+	f.started = true
+	return f.textReader(f.in.data, s, at), nil
+}
+
+func (f *File) terminator() byte {
+	if f.Format == JSONLines {
+		return '\n'
+	}
+	return f.dialect.terminator
+}
+
+func (f *File) textReader(data io.Reader, s Selection, at Position) Reader {
+	if f.Format == JSONLines {
+		return newJSONReader(newLineReader(data, '\n', at), s.Columns, f.in.encoding)
+	}
+	return newDelimitedReader(data, f.dialect, s, at, f.in)
+}
+
+// Seekable reports whether the file can be read more than once.
+func (f *File) Seekable() bool { return f.in.seekable }
+
+// Size returns the size of the file in bytes, or 0 if it is unknown.
+func (f *File) Size() int64 { return f.in.size }
+
+// Identity returns a string that changes if the file is modified. It is empty for standard input.
+func (f *File) Identity() string { return f.in.identity }
+
+// Fraction returns how much of the file has been read, from 0 to 1, or -1 if that is unknown.
+func (f *File) Fraction() float64 {
+	switch {
+	case f.Format == Parquet:
+		return f.parquet.fraction()
+	case f.in.size == 0:
+		return -1
+	}
+	return float64(f.in.raw.n) / float64(f.in.size)
+}
+
+// Describe returns what was detected, such as `delimited text, gzip, delimiter ","`.
+func (f *File) Describe() string {
+	parts := []string{string(f.Format), f.in.compression, f.in.encoding}
+	if f.Format == Delimited {
+		parts = append(parts, f.dialect.describe()...)
+	}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ", ")
+}
+
+// Close closes the file. It does not close standard input.
+func (f *File) Close() error {
+	if f.parquet != nil {
+		f.parquet.closeReader()
+	}
+	return f.in.close()
+}

@@ -1,0 +1,228 @@
+package datafile
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/deprecated"
+	"golang.org/x/text/encoding/unicode"
+)
+
+func openTemp(t *testing.T, content string, opts Options) (*File, error) {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "data")
+	if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	opts.Nulls = []string{`\N`, "NULL"}
+	f, err := Open(name, nil, opts)
+	if err == nil {
+		t.Cleanup(func() { _ = f.Close() })
+	}
+	return f, err
+}
+
+// readFile describes the records after a position. It selects the named columns, or all of them.
+func readFile(t *testing.T, f *File, at Position, names ...string) (records []string, ends []Position) {
+	t.Helper()
+	s := Selection{Width: len(f.Names)}
+	if names == nil {
+		names = f.Names
+	}
+	for i, name := range names {
+		s.Columns = append(s.Columns, Column{Name: name, Index: i})
+	}
+	r, err := f.Read(s, at)
+	if err != nil {
+		return []string{err.Error()}, nil
+	}
+	for {
+		var record Record
+		err := r.Next(&record)
+		if errors.Is(err, io.EOF) {
+			return records, ends
+		}
+		var fields []string
+		if bad, ok := errors.AsType[*RecordError](err); ok {
+			fields, record.Fields = []string{"rejected: " + bad.Error()}, nil
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		for _, field := range record.Fields {
+			if field == nil {
+				field = []byte("<null>")
+			}
+			fields = append(fields, string(field))
+		}
+		records, ends = append(records, strings.Join(fields, "+")), append(ends, record.After)
+	}
+}
+
+// checkRecords also verifies that reading can resume after each record.
+func checkRecords(t *testing.T, f *File, want []string, names ...string) {
+	t.Helper()
+	matches := func(got, want string) bool {
+		return got == want || strings.HasPrefix(want, "rejected: ") && strings.HasPrefix(got, "rejected: ") && strings.Contains(got, want[10:])
+	}
+	got, ends := readFile(t, f, Position{}, names...)
+	if !slices.EqualFunc(got, want, matches) {
+		t.Fatalf("got  %q\nwant %q", got, want)
+	}
+	for i, end := range ends {
+		if rest, _ := readFile(t, f, end, names...); !slices.Equal(rest, got[i+1:]) {
+			t.Errorf("after record %d: got %q, want %q", i+1, rest, got[i+1:])
+		}
+	}
+}
+
+func gzipText(text string) string {
+	var out bytes.Buffer
+	w := gzip.NewWriter(&out)
+	_, _ = w.Write([]byte(text))
+	_ = w.Close()
+	return out.String()
+}
+
+func TestDelimitedConventions(t *testing.T) {
+	utf16 := func(order unicode.Endianness, bom unicode.BOMPolicy) string {
+		text, _ := unicode.UTF16(order, bom).NewEncoder().String("1\t2\r\n3\t4\r\n")
+		return text
+	}
+	bzip2Data, _ := base64.StdEncoding.DecodeString("QlpoMTFBWSZTWZO3DQwAAAJYAAAQAAQ8ACAAMMAIabKIIyeLuSKcKEhJ24aGAA==")
+	encoder, _ := zstd.NewWriter(nil)
+	defer encoder.Close()
+	twoRows := []string{"1+2", "3+4"}
+	for name, c := range map[string]struct {
+		text string
+		opts Options
+		want []string
+	}{
+		"SNAP":                   {text: "# Nodes: 4, Edges: 2\n# From\tTo\n1\t2\n# more\n#\n3\t4\n", want: twoRows},
+		"KONECT":                 {text: "% sym \"unweighted\n%1 2\n 1  2 \n  \n3 \t4\n", want: twoRows},
+		"spaces and tabs":        {text: "1 2\t3\n", want: []string{"1+2+3"}},
+		"quotes and spaces":      {text: "\"a b\"  \"c,d\" \n", want: []string{"a b+c,d"}},
+		"MovieLens":              {text: "1::2\n3::4", want: twoRows},
+		"decimal comma":          {text: "1;2,5\n3;4\n5;6\n", want: []string{"1+2,5", "3+4", "5+6"}},
+		"bad first row":          {text: "1\n1|2\n3|4\n", want: []string{"1", "rejected: 2 fields", "rejected: 2 fields"}},
+		"Excel":                  {text: "\ufeffsep=;\r\n1;2\r\n;\r\n3;4\r\n", want: twoRows},
+		"CR":                     {text: "1,2\r\r3,4\r", want: twoRows},
+		"CR CR LF":               {text: "1,2\r\r\n3,4\r\r\n", want: twoRows},
+		"quoted CR":              {text: "\"a\rb\",2\n3,4\n", want: []string{"a\rb+2", "3+4"}},
+		"hashtag after comment":  {text: "# tags\na,1\n#go,2\n", want: []string{"a+1", "#go+2"}},
+		"hashtag first":          {text: "#go,1\na,2\n", opts: Options{Comment: "none"}, want: []string{"#go+1", "a+2"}},
+		"other comments":         {text: "//a\n1,2\n//b\n3,4\n", opts: Options{Comment: "//"}, want: twoRows},
+		"GUID":                   {text: "{3f2b},1\n", want: []string{"{3f2b}+1"}},
+		"NULL":                   {text: "\\N,NULL,\n\"NULL\",NULL,\"\"\n", want: []string{"<null>+<null>+", "NULL+<null>+"}},
+		"ambiguous backslash":    {text: "1\t\\N\na\\\\b\t2\n", want: []string{"1+<null>", "rejected: --quoting backslash"}},
+		"backslash escapes":      {text: "a\\tb\\\\\t\\N\n\"c\\\nd\\\te\t\\\\N\n1\t\\", opts: Options{Quoting: "backslash"}, want: []string{"a\tb\\+<null>", "\"c\nd\te+\\N", "rejected: truncated"}},
+		"UTF-16LE":               {text: utf16(unicode.LittleEndian, unicode.UseBOM), want: twoRows},
+		"compressed UTF-16BE":    {text: gzipText(utf16(unicode.BigEndian, unicode.UseBOM)), want: twoRows},
+		"UTF-16 without mark":    {text: utf16(unicode.LittleEndian, unicode.IgnoreBOM), opts: Options{Encoding: "utf-16le"}, want: twoRows},
+		"Latin-1":                {text: "caf\xe9,1\n\xe9,2\n", opts: Options{Encoding: "latin1"}, want: []string{"café+1", "é+2"}},
+		"undeclared Latin-1":     {text: "caf\xe9,1\n", want: []string{"rejected: --encoding"}},
+		"invalid in an encoding": {text: "a,1\nb,\x81\n", opts: Options{Encoding: "shift_jis"}, want: []string{"a+1", "rejected: not valid shift_jis"}},
+		"bzip2":                  {text: string(bzip2Data), want: twoRows},
+		"zstd":                   {text: string(encoder.EncodeAll([]byte("1,2\n3,4\n"), nil)), want: twoRows},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, err := openTemp(t, c.text, c.opts)
+			if err != nil {
+				t.Fatal(err)
+			}
+			checkRecords(t, f, c.want)
+		})
+	}
+}
+
+func TestUnsupportedFilesAreNamed(t *testing.T) {
+	for text, want := range map[string]string{
+		"\xfd7zXZ\x00\x00": "compressed with xz",
+		"PK\x03\x04\x14":   "ZIP archive",
+		gzipText("a" + strings.Repeat("\x00", 256) + "ustar\x0000"): "tar archive",
+		"\xff\xfe\x00\x001\x00\x00\x00":                             "UTF-32",
+		"1\x00,\x002\x00":                                           "--encoding utf-16le",
+		"ORC\x11\x00\x00":                                           "binary data",
+		"-- MySQL dump\n\n/*!40101 SET x */;\nDROP TABLE likes;\n":  "SQL dump",
+		"--\n-- PostgreSQL\n--\n\nSET statement_timeout = 0;\n":     "SQL dump",
+		"[\n {\"src\": 1}\n]\n":                                     "JSON document",
+		"%%MatrixMarket matrix coordinate pattern general\n3 3 1\n": "Matrix Market",
+		"*Vertices 3\n":                                             "Pajek",
+		" a | b \n---+---\n 1 | 2\n":                                "formatted for a terminal",
+		"PAR1\x15\x00\x00\x00\x00\x00\x00\x00\x00":                  "truncated or corrupt Parquet",
+		gzipText("PAR1\x15"):                                        "cannot be read as a stream",
+		"auth0|1,2\nauth0|3,4\n":                                    "choose one with --delimiter",
+		"#go,1\na,2\n":                                              "may be a comment or a row",
+		"#go,1\n#rust,2\n":                                          "no rows were read",
+	} {
+		if _, err := openTemp(t, text, Options{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got error %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestJSONLines(t *testing.T) {
+	f, err := openTemp(t, `{"a": {"id": 18446744073709551614}, "b.c": "x\ty"}
+
+{"a": null, "b.c": ""}
+{"a": {"id": {"$oid": "1"}}}
+{"a":
+[1]
+{"b.c": "`+"\xff"+`"}
+{"b": {"c": true}}`, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := []string{"a", "a.id", "a.id.$oid", "b", "b.c"}; !slices.Equal(f.Names, want) {
+		t.Errorf("got names %q, want %q", f.Names, want)
+	}
+	checkRecords(t, f, []string{"18446744073709551614+x\ty", "<null>+", "rejected: a.id.KEY", "rejected: invalid JSON",
+		"rejected: not a JSON object", "rejected: not valid UTF-8", "<null>+true"}, "a.id", "b.c")
+}
+
+func TestParquetTypes(t *testing.T) {
+	type author struct {
+		ID uint64 `parquet:"id"`
+	}
+	type record struct {
+		Tags    []string         `parquet:"tags,list"`
+		Author  *author          `parquet:"author,optional"`
+		UUID    [16]byte         `parquet:"uuid,uuid"`
+		Float   float64          `parquet:"float"`
+		Decimal int64            `parquet:"decimal,decimal(2:18)"`
+		UTC     int64            `parquet:"utc,timestamp(millisecond)"`
+		Local   int64            `parquet:"local,timestamp(nanosecond:local)"`
+		Date    int32            `parquet:"date,date"`
+		Spark   deprecated.Int96 `parquet:"spark"`
+	}
+	full := record{Tags: []string{"a", "b"}, Author: &author{1 << 63}, UUID: [16]byte{0: 0xab, 15: 1}, Float: 51, Decimal: -150,
+		UTC: 1500000001250, Local: 1500000001250e6, Date: 17361, Spark: deprecated.Int96{1e9, 0, unixEpochJulianDay + 17361}}
+	var data bytes.Buffer
+	if err := parquet.Write(&data, []record{full, {Float: 1 << 60}, full}, parquet.MaxRowsPerRowGroup(2)); err != nil {
+		t.Fatal(err)
+	}
+	f, err := openTemp(t, data.String(), Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkRecords(t, f, []string{"9223372036854775808+51", "<null>+1.152921504606847e+18", "9223372036854775808+51"}, "author.id", "float")
+	for name, want := range map[string]string{
+		"uuid": "ab000000-0000-0000-0000-000000000001", "decimal": "-1.50", "utc": "2017-07-14T02:40:01.25Z",
+		"local": "2017-07-14T02:40:01.25", "date": "2017-07-14", "spark": "2017-07-14T00:00:01Z",
+		"tags.list.element": fmt.Sprintf("column %q is part of a list or map, which is not supported; flatten it first", "tags.list.element"),
+	} {
+		if got, _ := readFile(t, f, Position{}, name); got[0] != want {
+			t.Errorf("%s: got %q, want %q", name, got[0], want)
+		}
+	}
+}

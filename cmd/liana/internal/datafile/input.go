@@ -1,0 +1,213 @@
+package datafile
+
+import (
+	"bufio"
+	"bytes"
+	"compress/bzip2"
+	"compress/gzip"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/klauspost/compress/zstd"
+	"golang.org/x/text/encoding/htmlindex"
+)
+
+// headBytes is the length of the prefix from which the format is detected. The same length of the
+// raw file is hashed to detect a change.
+const headBytes = 256 << 10
+
+// input is the byte stream of an open file.
+type input struct {
+	name     string
+	opts     Options
+	file     *os.File // nil for standard input
+	seekable bool
+	size     int64  // bytes on disk
+	identity string // size, modification time and prefix hash
+
+	// The remaining fields are set by start.
+	raw *stream // counts bytes before decompression
+	// compression and encoding are empty for uncompressed data and for UTF-8.
+	compression, encoding string
+	zstd                  *zstd.Decoder
+	isParquet             bool
+	// data returns decompressed UTF-8 text. head is a copy of its first bytes.
+	data io.Reader
+	head []byte
+	// complete is true if head holds all of the text.
+	complete bool
+}
+
+// stream counts bytes and explains errors. It repeats its first error, because bufio.Reader.Peek
+// would otherwise consume it.
+type stream struct {
+	r                 io.Reader
+	name, compression string
+	n                 int64
+	err               error
+}
+
+func (s *stream) Read(p []byte) (n int, err error) {
+	if s.err != nil {
+		return 0, s.err
+	}
+	n, s.err = s.r.Read(p)
+	s.n += int64(n)
+	switch {
+	case s.compression != "" && errors.Is(s.err, io.ErrUnexpectedEOF):
+		s.err = fmt.Errorf("reading %s: the %s data is truncated: %w", s.name, s.compression, s.err)
+	case s.err != nil && !errors.Is(s.err, io.EOF):
+		s.err = fmt.Errorf("reading %s: %w", s.name, s.err)
+	}
+	return n, s.err
+}
+
+func openInput(name string, stdin io.Reader, opts Options) (*input, error) {
+	if name == "-" {
+		in := &input{name: "standard input", opts: opts}
+		if err := in.start(stdin); err != nil {
+			return nil, errors.Join(err, in.close())
+		}
+		return in, nil
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	in := &input{name: name, opts: opts, file: file}
+	if err = in.fingerprint(); err == nil {
+		err = in.start(file)
+	}
+	if err != nil {
+		return nil, errors.Join(err, in.close())
+	}
+	return in, nil
+}
+
+func (in *input) fingerprint() error {
+	info, err := in.file.Stat()
+	if err != nil {
+		return err
+	}
+	if info.IsDir() {
+		return fmt.Errorf("%s is a directory", in.name)
+	}
+	if in.seekable = info.Mode().IsRegular(); !in.seekable {
+		return nil
+	}
+	hash := sha256.New()
+	if _, err := io.Copy(hash, io.NewSectionReader(in.file, 0, headBytes)); err != nil {
+		return fmt.Errorf("reading %s: %w", in.name, err)
+	}
+	in.size = info.Size()
+	in.identity = fmt.Sprintf("size=%d mtime=%d prefix_sha256=%x", in.size, info.ModTime().UnixNano(), hash.Sum(nil))
+	return nil
+}
+
+// peek returns a buffered reader for r, and its first bytes. An error is returned again when the
+// reader gets to it, so the rows before the error can still be read.
+func peek(r io.Reader) (*bufio.Reader, []byte, error) {
+	buffered := bufio.NewReaderSize(r, headBytes)
+	head, err := buffered.Peek(headBytes)
+	return buffered, head, err
+}
+
+// start sets up decompression and decoding for r, which must be at the start of the file.
+func (in *input) start(r io.Reader) error {
+	in.raw = &stream{r: r, name: in.name}
+	data, head, readErr := peek(in.raw)
+	decompressed, err := in.decompress(data, head)
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", in.name, err)
+	}
+	if in.opts.Gzip && in.compression != "gzip" {
+		return fmt.Errorf("--gzip is set, but %s is not gzip data", in.name)
+	}
+	if decompressed != nil {
+		data, head, readErr = peek(&stream{r: decompressed, name: in.name, compression: in.compression})
+	}
+	if in.isParquet = hasParquetMagic(head); in.isParquet {
+		return nil
+	}
+	if in.encoding, err = detectEncoding(in.name, head, in.opts.Encoding); err != nil {
+		return err
+	}
+	if in.encoding != "" {
+		encoding, err := htmlindex.Get(in.encoding)
+		if err != nil {
+			return err
+		}
+		data, head, readErr = peek(encoding.NewDecoder().Reader(data))
+	}
+	in.data, in.head, in.complete = data, bytes.Clone(head), errors.Is(readErr, io.EOF)
+	if len(head) == 0 && !in.complete {
+		return readErr
+	}
+	return nil
+}
+
+// decompress returns a reader for the decompressed data, or nil if the data is not compressed.
+func (in *input) decompress(r io.Reader, head []byte) (_ io.Reader, err error) {
+	switch {
+	case hasPrefix(head, "\x1f\x8b"):
+		in.compression = "gzip"
+		return gzip.NewReader(r)
+	case hasPrefix(head, "BZh") && len(head) > 4 && (hasPrefix(head[4:], "1AY&SY") || hasPrefix(head[4:], "\x17rE8P")):
+		in.compression = "bzip2"
+		return bzip2.NewReader(r), nil
+	case hasPrefix(head, "\x28\xb5\x2f\xfd"), hasPrefix(head, "\x50\x2a\x4d\x18"): // pzstd starts with a skippable frame.
+		in.compression = "zstd"
+		in.closeDecoder()
+		in.zstd, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1))
+		return in.zstd, err
+	}
+	return nil, nil
+}
+
+// sample returns a reader for the complete lines in head, or for all of head if it has none.
+func (in *input) sample(terminator byte) io.Reader {
+	if end := bytes.LastIndexByte(in.head, terminator); end >= 0 && !in.complete {
+		return bytes.NewReader(in.head[:end+1])
+	}
+	return bytes.NewReader(in.head)
+}
+
+// seek moves to an offset in the text.
+func (in *input) seek(offset int64) error {
+	if !in.seekable {
+		return fmt.Errorf("%s can be read only once", in.name)
+	}
+	if in.compression == "" && in.encoding == "" {
+		in.raw = &stream{r: in.file, name: in.name, n: offset}
+		in.data = in.raw
+		_, err := in.file.Seek(offset, io.SeekStart)
+		return err
+	}
+	if _, err := in.file.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	if err := in.start(in.file); err != nil {
+		return err
+	}
+	if _, err := io.CopyN(io.Discard, in.data, offset); err != nil {
+		return fmt.Errorf("reading %s up to byte %d: %w", in.name, offset, err)
+	}
+	return nil
+}
+
+func (in *input) closeDecoder() {
+	if in.zstd != nil {
+		in.zstd.Close()
+	}
+}
+
+func (in *input) close() error {
+	in.closeDecoder()
+	if in.file == nil {
+		return nil
+	}
+	return in.file.Close()
+}

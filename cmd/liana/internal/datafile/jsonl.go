@@ -1,0 +1,120 @@
+package datafile
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// maxNameDepth limits how many levels of nested keys File.Names lists.
+const maxNameDepth = 4
+
+type jsonObject = map[string]json.RawMessage
+
+// jsonNames returns the sorted keys of the objects in sample, including nested keys.
+func jsonNames(sample io.Reader) []string {
+	names := make(map[string]bool)
+	var add func(prefix string, text []byte, depth int)
+	add = func(prefix string, text []byte, depth int) {
+		var object jsonObject
+		if depth == maxNameDepth || !hasPrefix(text, "{") || json.Unmarshal(text, &object) != nil {
+			return
+		}
+		for key, value := range object {
+			names[prefix+key] = true
+			add(prefix+key+".", value, depth+1)
+		}
+	}
+	for lines := newLineReader(sample, '\n', Position{}); ; {
+		next, err := lines.next()
+		if err != nil {
+			return slices.Sorted(maps.Keys(names))
+		}
+		add("", bytes.TrimSpace(next.text), 0)
+	}
+}
+
+// jsonReader reads one JSON object per line. A missing key is NULL. Numbers keep their text, so
+// large IDs are not rounded.
+type jsonReader struct {
+	lines    *lineReader
+	columns  []Column
+	encoding string
+	// object holds the current line. Nested values are added under their dotted names on demand.
+	object jsonObject
+	fields [][]byte
+}
+
+func newJSONReader(lines *lineReader, columns []Column, encoding string) *jsonReader {
+	return &jsonReader{lines: lines, columns: columns, encoding: encoding, object: jsonObject{}, fields: make([][]byte, len(columns))}
+}
+
+func (r *jsonReader) Next(out *Record) error {
+	for {
+		next, err := r.lines.next()
+		if err != nil {
+			return err
+		}
+		*out = Record{Number: next.number, After: next.after, Text: bytes.TrimSpace(next.text)}
+		switch {
+		case next.tooLong:
+			return rejectf("the line is longer than %d bytes", MaxRecordBytes)
+		case len(out.Text) == 0:
+			continue
+		case !isDecoded(out.Text, r.encoding):
+			return rejectf("the line is %s", encodingProblem(r.encoding))
+		case out.Text[0] != '{':
+			return rejectf("the line is not a JSON object")
+		}
+		return r.parse(out)
+	}
+}
+
+func (r *jsonReader) parse(out *Record) error {
+	clear(r.object)
+	if err := json.Unmarshal(out.Text, &r.object); err != nil {
+		return rejectf("invalid JSON: %v", err)
+	}
+	for i, column := range r.columns {
+		value := r.lookup(column.Name)
+		switch {
+		case value == nil || string(value) == "null":
+			value = nil
+		case value[0] == '"' && bytes.IndexByte(value, '\\') < 0:
+			value = value[1 : len(value)-1]
+		case value[0] == '"':
+			var text string
+			if err := json.Unmarshal(value, &text); err != nil {
+				return rejectf("%s: %v", column.Name, err)
+			}
+			value = []byte(text)
+		case (value[0] == '{' || value[0] == '[') && !column.Nested:
+			return rejectf("%[1]s: want a string or a number, got an object or array; select a nested value as %[1]s.KEY", column.Name)
+		}
+		r.fields[i] = value
+	}
+	out.Fields = r.fields
+	return nil
+}
+
+// lookup returns the value with a dotted name, or nil.
+func (r *jsonReader) lookup(name string) []byte {
+	if value, ok := r.object[name]; ok {
+		return value
+	}
+	dot := strings.LastIndexByte(name, '.')
+	if dot < 0 {
+		return nil
+	}
+	var parent jsonObject
+	if text := r.lookup(name[:dot]); !hasPrefix(text, "{") || json.Unmarshal(text, &parent) != nil {
+		return nil
+	}
+	for key, value := range parent {
+		r.object[name[:dot+1]+key] = value
+	}
+	return r.object[name]
+}

@@ -1,0 +1,268 @@
+package datafile
+
+import (
+	"bytes"
+	"errors"
+	"io"
+)
+
+// recordReader splits lines into records. It skips blank lines and comments. Unlike encoding/csv,
+// it limits the record size, continues with the next line after a stray quote, and distinguishes
+// NULL from "NULL".
+type recordReader struct {
+	dialect
+	lines     *lineReader
+	separator []byte // the delimiter, or nil for runs of whitespace
+	// startsNull is true for the first byte of each NULL marker. It keeps the common case fast.
+	startsNull [256]bool
+	fields     [][]byte
+	// scratch holds the contents of fields after unescaping. The current field is scratch[start:].
+	// It is never nil, because a nil field is NULL.
+	scratch []byte
+	start   int
+}
+
+func newRecordReader(data io.Reader, d dialect, at Position) *recordReader {
+	r := &recordReader{dialect: d, lines: newLineReader(data, d.terminator, at), scratch: []byte{}}
+	if d.delimiter != whitespace {
+		r.separator = []byte(d.delimiter)
+	}
+	for _, marker := range d.nulls {
+		if marker != "" {
+			r.startsNull[marker[0]] = true
+		}
+	}
+	return r
+}
+
+// next reads the next record with all of its fields into out, or returns io.EOF.
+func (r *recordReader) next(out *Record) error {
+	for {
+		first, err := r.lines.next()
+		if err != nil {
+			return err
+		}
+		if r.separator == nil {
+			first.text = bytes.TrimLeft(first.text, blanks)
+		}
+		*out = Record{Number: first.number, After: first.after, Text: first.text}
+		switch {
+		case first.tooLong:
+			return rejectf("the line is longer than %d bytes", MaxRecordBytes)
+		case first.number <= r.preamble || r.isIgnored(first.text):
+			continue
+		case r.quoting == quoteCSV && bytes.IndexByte(first.text, '"') >= 0:
+			return r.readQuoted(first, out)
+		case r.quoting == quoteBackslash && bytes.IndexByte(first.text, '\\') >= 0:
+			return r.readEscaped(first, out)
+		}
+		out.Fields = r.split(first.text)
+		return nil
+	}
+}
+
+// isIgnored reports whether a line is blank, a comment, or an empty spreadsheet row such as ",,".
+func (r *recordReader) isIgnored(text []byte) bool {
+	switch {
+	case len(text) == 0:
+		return true
+	case r.separator != nil && text[0] == r.separator[0]:
+		return len(text) == bytes.Count(text, r.separator)*len(r.separator)
+	case r.comment != "" && text[0] == r.comment[0]:
+		return bytes.HasPrefix(text, []byte(r.comment)) || string(text)+" " == r.comment
+	}
+	return false
+}
+
+// cut slices text around the first delimiter.
+func (r *recordReader) cut(text []byte) (field, rest []byte, found bool) {
+	if r.separator != nil {
+		return bytes.Cut(text, r.separator)
+	}
+	end := bytes.IndexAny(text, blanks)
+	if end < 0 {
+		return text, nil, false
+	}
+	rest = bytes.TrimLeft(text[end:], blanks)
+	return text[:end], rest, len(rest) > 0
+}
+
+// isNull reports whether an unquoted field is a NULL marker.
+func (r *recordReader) isNull(field []byte) bool {
+	if len(field) == 0 || !r.startsNull[field[0]] {
+		return false
+	}
+	for _, marker := range r.nulls {
+		if string(field) == marker {
+			return true
+		}
+	}
+	return false
+}
+
+// split splits text at the delimiters, ignoring quotes.
+func (r *recordReader) split(text []byte) [][]byte {
+	r.fields = r.fields[:0]
+	for {
+		field, rest, found := r.cut(text)
+		if r.isNull(field) {
+			field = nil
+		}
+		r.fields = append(r.fields, field)
+		if !found {
+			return r.fields
+		}
+		text = rest
+	}
+}
+
+// readQuoted reads a record that contains quotes and may span lines. If the quoting is invalid, it
+// rejects only the first line, so that a stray quote does not swallow the following rows.
+func (r *recordReader) readQuoted(first line, out *Record) error {
+	first = first.clone()
+	out.Text = first.text
+	r.fields, r.scratch = r.fields[:0], r.scratch[:0]
+	open, err := r.scan(first.text, false)
+	var more []line
+	for ending := first.ending; open && err == nil; {
+		next, readErr := r.lines.next()
+		if errors.Is(readErr, io.EOF) {
+			err = rejectf("a quoted field is not closed before the end of the file; the file may be truncated")
+			break
+		}
+		if readErr != nil {
+			return readErr
+		}
+		next = next.clone()
+		more = append(more, next)
+		r.scratch = append(r.scratch, ending...)
+		ending = next.ending
+		if len(r.scratch)+len(next.text) > MaxRecordBytes || next.tooLong {
+			err = rejectf("a quoted field is not closed within %d bytes", MaxRecordBytes)
+			break
+		}
+		open, err = r.scan(next.text, true)
+	}
+	if err != nil {
+		r.lines.unread(more)
+		return err
+	}
+	if len(more) > 0 {
+		out.After = more[len(more)-1].after
+	}
+	out.Fields = r.fields
+	return nil
+}
+
+// scan appends the fields of one line to r.fields. open indicates that the line starts inside a
+// quoted field, and the result indicates that it ends inside one.
+func (r *recordReader) scan(text []byte, open bool) (bool, error) {
+	for {
+		if !open && (len(text) == 0 || text[0] != '"') {
+			field, rest, found := r.cut(text)
+			if bytes.IndexByte(field, '"') >= 0 {
+				return false, rejectf("field %d: a quote inside a field that is not quoted (see --quoting)", len(r.fields)+1)
+			}
+			if r.isNull(field) {
+				field = nil
+			}
+			r.fields = append(r.fields, field)
+			if !found {
+				return false, nil
+			}
+			text = rest
+			continue
+		}
+		if !open {
+			r.start, text = len(r.scratch), text[1:]
+		}
+		rest, closed := r.unquote(text)
+		if !closed {
+			return true, nil
+		}
+		extra, rest, found := r.cut(rest)
+		if len(extra) > 0 {
+			return false, rejectf("field %d: text after the closing quote; want a delimiter or the end of the line", len(r.fields))
+		}
+		if !found {
+			return false, nil
+		}
+		text, open = rest, false
+	}
+}
+
+// unquote appends text to the current quoted field, up to the closing quote. It returns the text
+// after that quote, and whether the quote was found.
+func (r *recordReader) unquote(text []byte) (rest []byte, closed bool) {
+	for {
+		quote := bytes.IndexByte(text, '"')
+		if quote < 0 {
+			r.scratch = append(r.scratch, text...)
+			return nil, false
+		}
+		r.scratch = append(r.scratch, text[:quote]...)
+		text = text[quote+1:]
+		if len(text) > 0 && text[0] == '"' {
+			r.scratch = append(r.scratch, '"')
+			text = text[1:]
+			continue
+		}
+		r.fields = append(r.fields, r.scratch[r.start:len(r.scratch):len(r.scratch)])
+		return text, true
+	}
+}
+
+// readEscaped reads a record with backslash escapes, as written by PostgreSQL's COPY and MySQL's
+// SELECT INTO OUTFILE. MySQL escapes a line break with a backslash at the end of the line.
+func (r *recordReader) readEscaped(first line, out *Record) error {
+	text := bytes.Clone(first.text)
+	out.Text = text
+	for last := first; (len(last.text)-len(bytes.TrimRight(last.text, `\`)))%2 == 1; {
+		var err error
+		if last, err = r.lines.next(); errors.Is(err, io.EOF) {
+			return rejectf("the file ends with a backslash; it may be truncated")
+		} else if err != nil {
+			return err
+		}
+		out.After = last.after
+		if len(text) <= MaxRecordBytes {
+			text = append(append(text, '\n'), last.text...)
+		}
+		if last.tooLong {
+			return rejectf("the record is longer than %d bytes", MaxRecordBytes)
+		}
+	}
+	if len(text) > MaxRecordBytes {
+		return rejectf("the record is longer than %d bytes", MaxRecordBytes)
+	}
+	r.fields, r.scratch = r.fields[:0], r.scratch[:0]
+	for more := true; more; {
+		text, more = r.unescape(text)
+	}
+	out.Fields = r.fields
+	return nil
+}
+
+// unescape appends the first field of text to r.fields. It returns the text after the delimiter, and
+// whether there was one.
+func (r *recordReader) unescape(text []byte) (rest []byte, found bool) {
+	const letters, controls = "0bfnrtvZ", "\x00\b\f\n\r\t\v\x1a"
+	start, end := len(r.scratch), 0
+	for ; end < len(text) && !bytes.HasPrefix(text[end:], r.separator); end++ {
+		c := text[end]
+		if c == '\\' && end+1 < len(text) {
+			end++
+			c = text[end]
+			if i := bytes.IndexByte([]byte(letters), c); i >= 0 {
+				c = controls[i]
+			}
+		}
+		r.scratch = append(r.scratch, c)
+	}
+	field := r.scratch[start:len(r.scratch):len(r.scratch)]
+	if r.isNull(text[:end]) {
+		field = nil
+	}
+	r.fields = append(r.fields, field)
+	return bytes.CutPrefix(text[end:], r.separator)
+}

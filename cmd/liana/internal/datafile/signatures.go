@@ -1,0 +1,128 @@
+package datafile
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+
+	"golang.org/x/text/encoding/htmlindex"
+)
+
+func hasPrefix(data []byte, prefix string) bool { return bytes.HasPrefix(data, []byte(prefix)) }
+
+// hasParquetMagic also checks for a control character, because a text file could start with "PAR1".
+func hasParquetMagic(head []byte) bool {
+	return hasPrefix(head, "PAR1") && len(head) > 4 && head[4] < ' ' && head[4] != '\t'
+}
+
+const (
+	convertRemedy = "convert it to CSV, JSON Lines or Parquet"
+	dumpRemedy    = "load it into a database and use `liana import mysql` or `liana import postgres`"
+	edgeRemedy    = "convert it to a list with one edge per line"
+)
+
+func pipeRemedy(command string) string {
+	return "run `" + command + "` and pipe its output to this command, with - as the file"
+}
+
+// binaryFormats lists the unsupported formats that have a magic number.
+var binaryFormats = []struct {
+	offset              int
+	magic, name, remedy string
+}{
+	{0, "\xfd7zXZ\x00", "compressed with xz", pipeRemedy("xz -dc FILE")},
+	{0, "\x04\x22\x4d\x18", "compressed with LZ4", pipeRemedy("lz4 -dc FILE")},
+	{0, "\x1f\x9d", "compressed with compress (.Z)", pipeRemedy("gzip -dc FILE")},
+	{0, "\x1f\x8b", "compressed twice", pipeRemedy("gzip -dc FILE")},
+	{0, "\xff\x06\x00\x00sNaPpY", "compressed with Snappy", "decompress it first"},
+	{0, "PK\x03\x04", "a ZIP archive or a spreadsheet (.xlsx, .ods)", "extract the data file, or save the sheet as CSV"},
+	{0, "7z\xbc\xaf\x27\x1c", "a 7-Zip archive", "extract the data file"},
+	{0, "Rar!\x1a\x07", "a RAR archive", "extract the data file"},
+	{257, "ustar\x00", "a tar archive", pipeRemedy("tar -xOf FILE MEMBER")},
+	{257, "ustar  \x00", "a tar archive", pipeRemedy("tar -xOf FILE MEMBER")},
+	{0, "\xd0\xcf\x11\xe0", "an Excel workbook (.xls)", "save the sheet as CSV"},
+	{0, "SQLite format 3\x00", "an SQLite database", pipeRemedy("sqlite3 -csv -header FILE QUERY")},
+	{0, "PGDMP\x01", "a pg_dump archive", dumpRemedy},
+	{0, "PGCOPY\n\xff", "PostgreSQL's binary COPY format", "run COPY with FORMAT csv"},
+	{0, "REDIS00", "a Redis RDB file", "load it into Redis and use `liana import redis`"},
+	{0, "Obj\x01", "an Avro file", convertRemedy},
+	{0, "ARROW1\x00", "an Arrow or Feather file", convertRemedy},
+	{0, "\x93NUMPY", "a NumPy array", convertRemedy},
+	{0, "\x89HDF", "an HDF5 file", convertRemedy},
+	{0, "\xff\xfe\x00\x00", "encoded as UTF-32", pipeRemedy("iconv -f UTF-32 -t UTF-8 FILE")},
+	{0, "\x00\x00\xfe\xff", "encoded as UTF-32", pipeRemedy("iconv -f UTF-32 -t UTF-8 FILE")},
+}
+
+// textFormats lists the unsupported formats that could be mistaken for delimited text.
+var textFormats = []struct {
+	start        *regexp.Regexp
+	name, remedy string
+}{
+	{regexp.MustCompile(`^(\s*(--|/\*|\\restrict ).*\n)*\s*` +
+		`(?i:INSERT INTO |CREATE (TABLE|DATABASE) |DROP TABLE |SET \w+ ?=|BEGIN( TRANSACTION)?;|PRAGMA \w+=|COPY .* FROM stdin)`),
+		"an SQL dump", dumpRemedy},
+	{regexp.MustCompile(`^\s*(\[\s*[\[{\]]|\{[ \t\r]*\n)`), "a JSON document instead of JSON Lines", pipeRemedy("jq -c '.[]' FILE")},
+	{regexp.MustCompile(`^\s*<(\?xml|(?i:!doctype|html)|graphml|gexf)`), "XML or HTML", convertRemedy},
+	{regexp.MustCompile(`^%%?MatrixMarket`), "a Matrix Market file, whose first row is not an edge",
+		pipeRemedy("grep -v ^% FILE | tail -n +2")},
+	{regexp.MustCompile(`^(%.*\n)*\*(?i:vertices|network)\s`), "a Pajek file", edgeRemedy},
+	{regexp.MustCompile(`^(Creator .*\n)?\s*graph\s*\[`), "a GML file", edgeRemedy},
+	{regexp.MustCompile(`^(c( .*)?\n)*p [a-z]+ \d+ \d+\s`), "a DIMACS file", edgeRemedy},
+	{regexp.MustCompile(`^(.*\n)?[-+]*-\+-[-+]*\r?\n`), "a table that is formatted for a terminal", "use `psql --csv` or `mysql --batch`"},
+	{regexp.MustCompile(`^version https://git-lfs`), "a Git LFS pointer", "run `git lfs pull`"},
+	{regexp.MustCompile(`^[^\n"]*\x00`), "binary data of an unknown format", convertRemedy},
+}
+
+// jsonLinesStart requires a key, because the first value of a CSV file could be a GUID in braces.
+var jsonLinesStart = regexp.MustCompile(`^\s*\{\s*["}]`)
+
+func unsupported(file, format, remedy string) error {
+	return fmt.Errorf("%s is %s, which is not supported; %s", file, format, remedy)
+}
+
+func checkTextFormat(file string, head []byte) error {
+	for _, f := range textFormats {
+		if f.start.Match(head) {
+			return unsupported(file, f.name, f.remedy)
+		}
+	}
+	return nil
+}
+
+// detectEncoding returns the name of the text encoding, or "" for UTF-8. A byte order mark takes
+// precedence over label. It returns an error for a known binary format.
+func detectEncoding(file string, head []byte, label string) (string, error) {
+	for _, f := range binaryFormats {
+		if len(head) > f.offset && hasPrefix(head[f.offset:], f.magic) {
+			return "", unsupported(file, f.name, f.remedy)
+		}
+	}
+	switch {
+	case hasPrefix(head, byteOrderMark):
+		return "", nil
+	case hasPrefix(head, "\xff\xfe"):
+		return "utf-16le", nil
+	case hasPrefix(head, "\xfe\xff"):
+		return "utf-16be", nil
+	case label != "":
+		return encodingName(label)
+	case len(head) >= 4 && head[0] != 0 && head[1] == 0 && head[2] != 0 && head[3] == 0:
+		return "", fmt.Errorf("%s appears to be UTF-16 without a byte order mark; use --encoding utf-16le", file)
+	case len(head) >= 4 && head[0] == 0 && head[1] != 0 && head[2] == 0 && head[3] != 0:
+		return "", fmt.Errorf("%s appears to be UTF-16 without a byte order mark; use --encoding utf-16be", file)
+	}
+	return "", nil
+}
+
+// encodingName returns the canonical name of an encoding, or "" for UTF-8.
+func encodingName(label string) (string, error) {
+	encoding, err := htmlindex.Get(label)
+	if err != nil {
+		return "", err
+	}
+	name, err := htmlindex.Name(encoding)
+	if name == "utf-8" {
+		name = ""
+	}
+	return name, err
+}

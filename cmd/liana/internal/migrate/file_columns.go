@@ -1,0 +1,292 @@
+package migrate
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+)
+
+// recordKind describes the columns of either edge files or counter files.
+type recordKind struct {
+	// exports holds the --columns value that reads each format of "liana export".
+	exports map[datafile.Format]string
+	// aliases maps each role to the normalized column names that select it if --columns is omitted.
+	aliases map[string][]string
+	// required lists the roles that must be found among the column names.
+	required []string
+	// withoutHeader is the default of --columns for delimited text that has no header.
+	withoutHeader string
+	example       string
+}
+
+// edgeKind returns the columns of an edge file. from and to are the values of --from and --to.
+func edgeKind(from, to string) recordKind {
+	src := []string{"src", "srcid", "source", "sourceid", "from", "fromid", "fromnodeid", "follower", "followerid"}
+	dst := []string{"dst", "dstid", "destination", "target", "targetid", "to", "toid", "tonodeid", "followee", "followeeid"}
+	// A vertex type identifies a column only if it occurs at one end of the edges.
+	var toNames []string
+	for entry := range strings.SplitSeq(to, ",") {
+		name, _, _ := strings.Cut(entry, "=")
+		toNames = append(toNames, normalizeName(name))
+	}
+	if from = normalizeName(from); from != "" && !slices.Contains(toNames, from) {
+		src = append(src, from, from+"id")
+		if len(toNames) == 1 {
+			dst = append(dst, toNames[0], toNames[0]+"id")
+		}
+	}
+	return recordKind{
+		exports: map[datafile.Format]string{
+			datafile.Delimited: export.EdgeColumns,
+			datafile.JSONLines: "src_type=src.type,src=src.id,type,dst_type=dst.type,dst=dst.id,time,properties",
+			datafile.Parquet:   "src_type,src=src_id,type,dst_type,dst=dst_id,time,properties",
+		},
+		aliases: map[string][]string{
+			"src": src, "dst": dst, "type": {"type", "edgetype"}, "properties": {"properties"},
+			"src_type": {"srctype"}, "dst_type": {"dsttype", "targettype"},
+			"time":   {"time", "timestamp", "ts", "date", "datetime", "created", "createdat", "creationdate"},
+			"time_s": {"times"}, "time_ms": {"timems"}, "time_us": {"timeus"}, "time_ns": {"timens"},
+		},
+		required: []string{"src", "dst"}, withoutHeader: "src,dst", example: "src=NAME,dst=NAME,time=NAME",
+	}
+}
+
+var counterKind = recordKind{
+	exports: map[datafile.Format]string{
+		datafile.Delimited: "vertex,metric,key,value,expire_at",
+		datafile.JSONLines: "vertex_type=vertex.type,vertex_id=vertex.id,metric,key,binary_key,value,expire_at",
+		datafile.Parquet:   "vertex_type,vertex_id,metric,key,binary_key,value,expire_at",
+	},
+	aliases: map[string][]string{
+		"vertex": {"vertex"}, "vertex_type": {"vertextype"}, "vertex_id": {"vertexid"}, "metric": {"metric"},
+		"key": {"key"}, "binary_key": {"binarykey"}, "value": {"value", "count"}, "expire_at": {"expireat"},
+	},
+	required: []string{"value"}, withoutHeader: "key,value", example: "key=NAME,value=NAME",
+}
+
+// normalizeName makes user_id, userId and User.id equal.
+func normalizeName(name string) string {
+	return strings.NewReplacer("_", "", ".", "", " ", "").Replace(strings.ToLower(name))
+}
+
+// roleOf returns the role that a column name suggests, or "".
+func (k recordKind) roleOf(name string) (found string) {
+	name = normalizeName(name)
+	for role, aliases := range k.aliases {
+		if slices.Contains(aliases, name) {
+			if found != "" { // A vertex type has a name such as "target".
+				return ""
+			}
+			found = role
+		}
+	}
+	return found
+}
+
+// idColumnName matches names such as id, user_id, Person.id and userId.
+var idColumnName = regexp.MustCompile(`^([A-Za-z_. ]*([_. ](?i:id)|[a-z]I[dD])|(?i:id))$`)
+
+// looksLikeHeader reports whether at least two values are column names, and none is a number.
+// Otherwise a header would be imported as an edge if the IDs are strings. If roles is not nil, only
+// the columns that never hold a type name are considered.
+func (k recordKind) looksLikeHeader(values, roles []string) bool {
+	var names int
+	for i, value := range values {
+		if i < len(roles) && (roles[i] == "-" || strings.HasSuffix(roles[i], "type")) {
+			continue
+		}
+		if k.roleOf(value) != "" || idColumnName.MatchString(value) {
+			names++
+		}
+	}
+	return names >= 2 && !slices.ContainsFunc(values, isNumber)
+}
+
+func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789.") == "" }
+
+// isExport reports whether the file has the columns that "liana export" writes.
+func (k recordKind) isExport(file *datafile.File) bool {
+	entries := strings.Split(k.exports[file.Format], ",")
+	if file.Format != datafile.JSONLines && len(entries) != len(file.Names) {
+		return false
+	}
+	return !slices.ContainsFunc(entries, func(entry string) bool {
+		_, name := splitColumn(entry)
+		if parent, _, _ := strings.Cut(name, "."); parent == "vertex" { // It is null if the counter has a key.
+			name = parent
+		}
+		return !slices.Contains(file.Names, name)
+	})
+}
+
+// splitColumn splits ROLE=NAME. Without a name, the column is named after its role or property.
+func splitColumn(entry string) (role, name string) {
+	role, name, found := strings.Cut(entry, "=")
+	if !found {
+		name = strings.TrimPrefix(role, "prop:")
+	}
+	return role, name
+}
+
+// fileColumns assigns roles to the columns of a file.
+type fileColumns struct {
+	// roles has one element for each selected column.
+	roles     []string
+	selection datafile.Selection
+	// spec is a --columns value that selects the same columns.
+	spec []string
+	// isExport is true if the file has the columns of "liana export".
+	isExport bool
+	// notices describe the decisions that the user did not make explicitly.
+	notices []string
+}
+
+// resolveColumns interprets --columns and --header for a file. header is nil if the flag is omitted.
+func resolveColumns(file *datafile.File, kind recordKind, spec string, header *bool) (*fileColumns, error) {
+	c := &fileColumns{isExport: kind.isExport(file) || file.Empty && spec == ""}
+	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
+	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
+	var entries []string
+	if spec != "" {
+		entries = strings.Split(spec, ",")
+	}
+	if header != nil {
+		c.selection.Header = *header
+	} else {
+		c.selection.Header = named || c.isExport || kind.looksLikeHeader(file.Names, entries)
+	}
+	switch hasNames := c.selection.Header || file.Format != datafile.Delimited; {
+	case named && !hasNames:
+		return nil, cli.Usagef("--columns: ROLE=NAME requires a header, but --header is false")
+	case spec == "" && c.isExport:
+		return c, c.byName(file, strings.Split(kind.exports[file.Format], ","))
+	case spec == "" && hasNames:
+		return c, c.infer(file, kind)
+	case named:
+		return c, c.byName(file, entries)
+	}
+	if header == nil && c.selection.Header {
+		c.notices = append(c.notices, fmt.Sprintf("skipping the header %q (use --header=false if it is data)", file.Names))
+	}
+	return c, c.byPosition(file, kind, strings.Split(cmp.Or(spec, kind.withoutHeader), ","))
+}
+
+func (c *fileColumns) add(role, name string, index int) {
+	c.roles = append(c.roles, role)
+	nested := role == "properties" || strings.HasPrefix(role, "prop:")
+	c.selection.Columns = append(c.selection.Columns, datafile.Column{Name: name, Index: index, Nested: nested})
+}
+
+// byPosition assigns one role to each field. It rejects a header that has src and dst the other way around.
+func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []string) error {
+	c.spec, c.selection.Width = roles, len(roles)
+	for i, role := range roles {
+		if role == "-" {
+			continue
+		}
+		c.add(role, "", i)
+		if !c.selection.Header || i >= len(file.Names) {
+			continue
+		}
+		name := file.Names[i]
+		if suggested := kind.roleOf(name); role == "src" && suggested == "dst" || role == "dst" && suggested == "src" {
+			return cli.Usagef("--columns: column %d is read as %s, but the header calls it %q; "+
+				"omit --columns, or select the columns by name, as in %s", i+1, role, name, kind.example)
+		}
+	}
+	if c.selection.Header && slices.ContainsFunc(file.Names, isNumber) {
+		c.notices = append(c.notices, fmt.Sprintf("warning: the header %q looks like data, but --header skips it", file.Names))
+	}
+	return nil
+}
+
+// byName selects columns by ROLE=NAME entries. An exact match takes precedence over one that ignores case.
+func (c *fileColumns) byName(file *datafile.File, entries []string) error {
+	c.spec = entries
+	for _, entry := range entries {
+		role, name := splitColumn(entry)
+		matches := func(other string) bool { return other == name }
+		if !slices.Contains(file.Names, name) {
+			matches = func(other string) bool { return strings.EqualFold(other, name) }
+		}
+		index := slices.IndexFunc(file.Names, matches)
+		switch {
+		case index >= 0 && slices.ContainsFunc(file.Names[index+1:], matches):
+			return cli.Usagef("--columns: several columns are named %q; list the roles by position instead, as in src,dst,-,time", name)
+		case index >= 0:
+			name = file.Names[index]
+		case file.Empty, file.Format == datafile.JSONLines && c.isExport && slices.Contains(file.Names, strings.Split(name, ".")[0]):
+		case file.Format == datafile.JSONLines && strings.HasPrefix(role, "prop:"):
+			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
+		default:
+			return cli.Usagef("--columns: the file has no column %q; its columns are %s", name, quoteAll(file.Names))
+		}
+		c.add(role, name, index)
+	}
+	return nil
+}
+
+// infer selects the columns whose names suggest a role.
+func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
+	var ignored []string
+	for i, name := range file.Names {
+		role := kind.roleOf(name)
+		isParent := slices.ContainsFunc(file.Names, func(other string) bool { return strings.HasPrefix(other, name+".") })
+		switch {
+		case isParent && file.Format == datafile.JSONLines && role != "properties", strings.HasPrefix(name, "properties."):
+		case role == "":
+			ignored = append(ignored, name)
+		case slices.ContainsFunc(c.roles, func(other string) bool { return other == role || isTimeRole(other) && isTimeRole(role) }):
+			return cli.Usagef("several of the columns %s could be %s; choose with --columns %s", quoteAll(file.Names), role, kind.example)
+		default:
+			c.add(role, name, i)
+			c.spec = append(c.spec, role+"="+name)
+		}
+	}
+	for _, role := range kind.required {
+		if !slices.Contains(c.roles, role) {
+			return cli.Usagef("cannot tell which of the columns %s is %s; choose with --columns %s", quoteAll(file.Names), role, kind.example)
+		}
+	}
+	notice := "reading the columns " + cli.Escape(strings.Join(c.spec, ","))
+	if len(ignored) > 0 {
+		notice += " and ignoring " + quoteAll(ignored)
+	}
+	c.notices = append(c.notices, notice)
+	return nil
+}
+
+func isTimeRole(role string) bool { return timeUnits[role].nanos != 0 }
+
+// withRole returns the --columns value in which one role is replaced by another.
+func (c *fileColumns) withRole(old, replacement string) string {
+	entries := slices.Clone(c.spec)
+	for i, entry := range entries {
+		if role, name := splitColumn(entry); role == old && c.selection.Columns[0].Name != "" {
+			entries[i] = replacement + "=" + name
+		} else if role == old {
+			entries[i] = replacement
+		}
+	}
+	return strings.Join(entries, ",")
+}
+
+// quoteAll formats column names for a message.
+func quoteAll(names []string) string {
+	const limit = 30
+	var quoted []string
+	for _, name := range names[:min(len(names), limit)] {
+		quoted = append(quoted, strconv.Quote(name[:min(len(name), maxRowTextBytes)]))
+	}
+	if len(names) > limit {
+		quoted = append(quoted, "...")
+	}
+	return strings.Join(quoted, ", ")
+}

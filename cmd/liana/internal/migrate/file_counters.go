@@ -1,0 +1,184 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// CounterColumnRoles lists the valid roles in a counter file, for help and error messages.
+const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, value, expire_at or - (ignore)"
+
+// CounterFileOptions configure OpenCounterFile. The fields correspond to the flags of "liana import
+// counters".
+type CounterFileOptions struct {
+	FileOptions
+	// VertexType and Metric apply to all rows of a file that has no such columns.
+	VertexType, Metric string
+}
+
+// counterFile is a Source of counters.
+type counterFile struct {
+	*dataFile
+	opts   CounterFileOptions
+	schema *graph.Schema
+	logf   func(string, ...any)
+}
+
+// OpenCounterFile is like OpenEdgeFile, but for counters. Importing the source sets each counter to
+// the value in the file. It skips derived counters and counters that have expired.
+func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf func(string, ...any)) (Source, error) {
+	file, err := openDataFile(name, stdin, opts.FileOptions, counterKind)
+	if err != nil {
+		return nil, err
+	}
+	if err := opts.validate(file.columns.roles); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	file.logNotices(logf)
+	return &counterFile{dataFile: file, opts: opts, logf: logf}, nil
+}
+
+func (o *CounterFileOptions) validate(roles []string) error {
+	for i, role := range roles {
+		if counterKind.aliases[role] == nil {
+			return cli.Usagef("--columns: want roles among %s; got %q", CounterColumnRoles, role)
+		}
+		if slices.Contains(roles[:i], role) {
+			return cli.Usagef("--columns: %q is given twice", role)
+		}
+	}
+	has := func(role string) bool { return slices.Contains(roles, role) }
+	hasVertex := has("vertex") || has("vertex_id")
+	switch {
+	case !has("value") || !hasVertex && !has("key") || has("vertex") && has("vertex_id"):
+		return cli.Usagef("--columns: want value, and vertex, vertex_id or key; got %q", strings.Join(roles, ","))
+	case has("vertex_id") != (has("vertex_type") || o.VertexType != ""), has("vertex_type") && o.VertexType != "":
+		return cli.Usagef("--columns: vertex_id must be used together with either a vertex_type column or --vertex-type")
+	case hasVertex != (has("metric") || o.Metric != ""), has("metric") && o.Metric != "":
+		return cli.Usagef("--columns: vertex or vertex_id must be used together with either a metric column or --metric")
+	}
+	return nil
+}
+
+func (s *counterFile) info() sourceInfo {
+	info := s.baseInfo(&s.opts)
+	info.bind = func(schema *graph.Schema) { s.schema = schema }
+	info.readCounters = func(_ context.Context, rows []*load.CounterRow) error {
+		now := time.Now().UnixMicro()
+		for _, row := range rows {
+			row.Vanished = row.ExpireAt != 0 && row.ExpireAt <= now
+		}
+		return nil
+	}
+	return info
+}
+
+func (s *counterFile) rows(_ context.Context, after json.RawMessage, _ int) (rowReader, error) {
+	records, err := s.records(after)
+	return &counterRows{fileRecords: records, source: s, expiry: timeParser{unit: timeUnits["time_us"], zone: s.zone}}, err
+}
+
+type counterRows struct {
+	fileRecords
+	source  *counterFile
+	expiry  timeParser
+	derived uint64 // number of derived counters that were skipped
+}
+
+// errDerived marks a counter that Liana computes from edges. Exports include such counters.
+var errDerived = errors.New("derived counter")
+
+func (r *counterRows) next(context.Context) (out row, err error) {
+	for {
+		if err = r.read(&out); err == nil {
+			out.counter, err = r.parse()
+		}
+		if errors.Is(err, errDerived) {
+			r.derived++
+			continue
+		}
+		if errors.Is(err, io.EOF) && r.derived > 0 {
+			r.source.logf("skipped %s; Liana computes them from the edges", cli.Plural(r.derived, "derived counter"))
+		}
+		return out, err
+	}
+}
+
+// field returns the current record's value for a role. It is empty if there is no such column.
+func (r *counterRows) field(role string) string {
+	if i := slices.Index(r.source.columns.roles, role); i >= 0 {
+		return string(r.record.Fields[i])
+	}
+	return ""
+}
+
+// parse checks everything for which the server would reject a whole batch.
+func (r *counterRows) parse() (*load.CounterRow, error) {
+	ref, err := r.parseRef()
+	if err != nil {
+		return nil, err
+	}
+	out := &load.CounterRow{Ref: ref, Key: string(truncateRow(r.record.Text))}
+	if out.Value, err = strconv.ParseInt(r.field("value"), 10, 64); err != nil {
+		return nil, rejectf("value: %q is not a 64-bit integer", r.field("value"))
+	}
+	if expiry := []byte(r.field("expire_at")); !isMissingTime(expiry) {
+		if out.ExpireAt, err = r.expiry.parse(expiry); err != nil {
+			return nil, rejectf("expire_at: %v", err)
+		}
+		if out.ExpireAt < endOfJanuary1970 {
+			return nil, rejectf("expire_at: %s is before February 1970; want a date or microseconds since 1970", expiry)
+		}
+	}
+	return out, nil
+}
+
+func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
+	key, vertexType, id := r.field("key"), cmp.Or(r.field("vertex_type"), r.source.opts.VertexType), r.field("vertex_id")
+	if vertex := r.field("vertex"); vertex != "" {
+		var found bool
+		if vertexType, id, found = strings.Cut(vertex, ":"); !found {
+			return nil, rejectf("vertex: want type:id, such as note:7, got %q", vertex)
+		}
+	}
+	switch {
+	case r.field("binary_key") != "" || !utf8.ValidString(key):
+		return nil, rejectf("key: not valid UTF-8; such a key can be written only through the Redis protocol")
+	case (key == "") == (id == ""):
+		return nil, rejectf("want either a key or a vertex")
+	case len(key) > graph.MaxCounterKey:
+		return nil, rejectf("the key is %d bytes long; the limit is %d", len(key), graph.MaxCounterKey)
+	case key != "":
+		return &lianav1.CounterRef{Key: key}, nil
+	}
+	schema, metric := r.source.schema, cmp.Or(r.field("metric"), r.source.opts.Metric)
+	t, ok := schema.VertexType(vertexType)
+	if !ok {
+		return nil, rejectf("vertex: the schema has no vertex type %q", vertexType)
+	}
+	def, ok := schema.Metric(t, metric)
+	if !ok {
+		return nil, rejectf("metric: vertex type %s has no metric %q", vertexType, metric)
+	}
+	if def.Derived {
+		return nil, errDerived
+	}
+	id, err := cli.CanonicalID(id, schema.StringIDs(t))
+	if err != nil {
+		return nil, rejectf("vertex: %v", err)
+	}
+	return &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: vertexType, Id: id}, Metric: metric}, nil
+}

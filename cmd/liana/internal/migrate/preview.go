@@ -1,0 +1,105 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// previewRows is the number of rows that Preview reads.
+const previewRows = 10
+
+// PreviewResult shows how an import would interpret the start of its source.
+type PreviewResult struct {
+	// Format describes the format and columns of a file. It is empty for other sources.
+	Format string `json:"format,omitempty"`
+	// RowNoun is the word for a row of the source, such as "line".
+	RowNoun string       `json:"-"`
+	Rows    []PreviewRow `json:"rows"`
+}
+
+// PreviewRow is one row of a source. Exactly one of Edge, Counter and Rejected is set.
+type PreviewRow struct {
+	Number  uint64 `json:"number"`
+	Edge    string `json:"edge,omitempty"`
+	Counter string `json:"counter,omitempty"`
+	// Rejected is the reason that the row is invalid.
+	Rejected string `json:"rejected,omitempty"`
+	// Time is the time of an edge or the expiration time of a counter, in RFC 3339. An edge without
+	// one gets the time of the import.
+	Time       string            `json:"time,omitempty"`
+	Properties map[string]string `json:"properties,omitempty"`
+	Value      *int64            `json:"value,omitempty"`
+	Warning    string            `json:"warning,omitempty"`
+}
+
+// Preview converts the first rows of source as Import would. It reads the schema from target, but
+// writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree.
+func Preview(ctx context.Context, source Source, target Target) (*PreviewResult, error) {
+	info := source.info()
+	if err := bindSchema(ctx, target, info); err != nil {
+		return nil, err
+	}
+	rows, err := source.rows(ctx, nil, previewRows)
+	if err != nil {
+		return nil, err
+	}
+	result := &PreviewResult{Format: info.format, RowNoun: info.rowNoun, Rows: []PreviewRow{}}
+	for len(result.Rows) < previewRows {
+		next, err := rows.next(ctx)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		out := PreviewRow{Number: next.number, Warning: next.warning}
+		switch {
+		case err != nil:
+		case next.vanished:
+			continue
+		case next.counter != nil:
+			err = out.setCounter(ctx, info, next.counter)
+		default:
+			err = out.setEdge(next)
+		}
+		if isRowError(err) {
+			out.Rejected = err.Error()
+		} else if err != nil {
+			return nil, err
+		}
+		result.Rows = append(result.Rows, out)
+	}
+	return result, nil
+}
+
+func (p *PreviewRow) setEdge(r row) error {
+	m := new(lianav1.Mutation)
+	if err := r.mapping.apply(m, r.fields); err != nil {
+		return err
+	}
+	src, dst := &lianav1.Vertex{Type: r.mapping.From, Id: m.SrcId}, &lianav1.Vertex{Type: m.DstType, Id: m.DstId}
+	p.Edge, p.Properties = cli.FormatVertex(src)+" "+m.Type+" "+cli.FormatVertex(dst), m.Properties
+	if m.Time != 0 {
+		p.Time = cli.FormatTime(m.Time)
+	}
+	return nil
+}
+
+func (p *PreviewRow) setCounter(ctx context.Context, info sourceInfo, c *load.CounterRow) error {
+	if err := info.readCounters(ctx, []*load.CounterRow{c}); err != nil {
+		return err
+	}
+	if c.Err != nil {
+		return rejectf("%v", c.Err)
+	}
+	p.Counter, p.Value = cli.FormatCounter(c.Ref), &c.Value
+	if c.ExpireAt != 0 {
+		p.Time = cli.FormatTime(c.ExpireAt)
+	}
+	if c.Vanished {
+		p.Warning = load.ReasonVanished
+	}
+	return nil
+}
