@@ -55,6 +55,28 @@ func TestGoldenKeysFormat(t *testing.T) {
 	}
 }
 
+func TestGoldenLastBackupFormat(t *testing.T) {
+	edit := RecordBackup{Time: 1_797_487_262}
+	w := newState(*sample())
+	for _, e := range []Edit{RecordBackup{Time: edit.Time + 1}, edit, SetReplication{Replicas: 5}} {
+		if changed, err := w.apply(AnyVersion, e); !changed || err != nil {
+			t.Fatalf("%+v: changed = %v, %v", e, changed, err)
+		}
+	}
+	delta := w.m.Since(sample().Version).Encode()
+	mustBeGolden(t, "lastbackup.v2", slices.Concat(delta, mustCommand(t, 5, edit)))
+	d, err := DecodeDelta(delta)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m, err := sample().Advance(d); err != nil || m.LastBackup != edit.Time || m.Replication != 5 {
+		t.Errorf("map = %+v, %v; want the last backup at %d", m, err, edit.Time)
+	}
+	if RequiredLevel(edit) <= 13 {
+		t.Error("RecordBackup may be proposed to nodes that cannot decode it")
+	}
+}
+
 // withKeys returns the sample map with API keys added.
 func withKeys() *Map {
 	m := sample()
@@ -162,7 +184,7 @@ func TestEncodeCommandRejectsInvalidEdits(t *testing.T) {
 		RegisterNode{}, RegisterNode{ID: strings.Repeat("x", 65)}, RegisterNode{ID: "a", Zone: strings.Repeat("x", 65)},
 		SetNodeState{ID: "a", State: 9}, SetReplicas{Replicas: []Replica{{Node: "a", ID: "a-1"}}}, SetReplicas{Replicas: make([]Replica, 8)},
 		SetReplicaID{Node: "a", ID: "b-0000000000000001"}, SetReplication{Replicas: -1}, SetReplication{Replicas: 8},
-		SetSchema{Text: make([]byte, MaxSchema+1)}, FinishSplit{At: 4096},
+		SetSchema{Text: make([]byte, MaxSchema+1)}, FinishSplit{At: 4096}, RecordBackup{}, RecordBackup{Time: -1},
 	} {
 		if _, err := EncodeCommand(1, e); !errors.Is(err, ErrRejected) {
 			t.Errorf("%T: %v", e, err)
@@ -293,7 +315,7 @@ func FuzzDecodeDelta(f *testing.F) {
 // Any accepted command must be canonical and must leave the map valid.
 func FuzzParseCommand(f *testing.F) {
 	var seeds [][]byte
-	for _, e := range append(goldenEdits(), SetKeys{Text: []byte("hashes")}) {
+	for _, e := range append(goldenEdits(), SetKeys{Text: []byte("hashes")}, RecordBackup{Time: 1}) {
 		seeds = append(seeds, mustCommand(f, AnyVersion, e))
 	}
 	fuzzDecoder(f, seeds, func(b []byte) ([]byte, error) {

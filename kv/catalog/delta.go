@@ -3,6 +3,7 @@ package catalog
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/lianadb/liana/kv"
@@ -177,9 +178,11 @@ func (d Delta) Encode() []byte {
 	return e.b
 }
 
-// bootstrappingFlag is the bit that encodes Map.Bootstrapping. It is packed into the same value as
-// the replication factor.
-const bootstrappingFlag = 8
+// These flags are packed into the same value as the replication factor.
+const (
+	bootstrappingFlag = 8  // encodes Map.Bootstrapping
+	lastBackupFlag    = 16 // the header ends with Map.LastBackup
+)
 
 func (e *encoder) header(m *Map) {
 	e.uvarint(m.Version)
@@ -191,8 +194,14 @@ func (e *encoder) header(m *Map) {
 	if m.Bootstrapping {
 		replication |= bootstrappingFlag
 	}
+	if m.LastBackup != 0 {
+		replication |= lastBackupFlag
+	}
 	e.uvarint(replication)
 	e.bytes(m.PageKey)
+	if m.LastBackup != 0 {
+		e.uvarint(uint64(m.LastBackup))
+	}
 }
 
 func (e *encoder) keys(m *Map) {
@@ -209,10 +218,19 @@ func (d *decoder) header() Map {
 	m := Map{Version: d.uvarint(maxVersion), ClusterID: d.string(MaxClusterID), Timeline: d.uint64()}
 	m.Level = d.level()
 	m.SettingsVersion = d.uvarint(maxVersion)
-	replication := d.uvarint(MaxReplication | bootstrappingFlag)
-	m.Replication, m.Bootstrapping = int(replication&^bootstrappingFlag), replication&bootstrappingFlag != 0
+	replication := d.uvarint(MaxReplication | bootstrappingFlag | lastBackupFlag)
+	m.Replication, m.Bootstrapping = int(replication&^(bootstrappingFlag|lastBackupFlag)), replication&bootstrappingFlag != 0
 	m.PageKey = d.bytes(MaxPageKey)
+	if replication&lastBackupFlag != 0 {
+		m.LastBackup = d.backupTime()
+	}
 	return m
+}
+
+func (d *decoder) backupTime() int64 {
+	seconds := d.uvarint(math.MaxInt64)
+	d.require(seconds != 0, "backup time is 0")
+	return int64(seconds)
 }
 
 // DecodeDelta decodes the output of Delta.Encode. Errors match kv.ErrCorruption. It does not check

@@ -34,8 +34,8 @@
 // They are built from these parts:
 //
 //	header   uvarint version | bytes cluster ID | [8] timeline | uvarint feature level
-//	         | uvarint settings version | uvarint replication, plus 8 while bootstrapping
-//	         | bytes page key
+//	         | uvarint settings version | uvarint replication, plus 8 while bootstrapping,
+//	         plus 16 after a backup | bytes page key | uvarint last backup time, after a backup
 //	node     id | uvarint changed | [8] incarnation | [1] roles: 1 gateway, 2 storage
 //	         | [1] NodeState | uvarint feature level
 //	         | bytes peer address | bytes gRPC address | bytes zone

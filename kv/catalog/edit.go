@@ -60,6 +60,7 @@ const (
 	kindStartSplit
 	kindSetKeys
 	kindFastForward
+	kindRecordBackup
 )
 
 // EditName describes the kind of an edit for logs and error messages.
@@ -71,6 +72,7 @@ func EditName(e Edit) string {
 		kindStartMove: "start the move", kindFinishMove: "finish the move", kindCancelMove: "cancel the move",
 		kindStartSplit: "start the split", kindFinishSplit: "finish the split",
 		kindSetSchema: "set the schema", kindSetKeys: "set the API keys", kindSetReplication: "set the replication factor",
+		kindRecordBackup: "record the backup",
 	}[e.kind()]
 }
 
@@ -162,6 +164,10 @@ type FinishSplit struct {
 // support Level, and has no effect if the cluster has already reached Level.
 type RaiseLevel struct{ Level uint32 }
 
+// RecordBackup sets Map.LastBackup to Time, which must be positive. An earlier time replaces a later
+// one, so that a wrong clock cannot hide missing backups permanently.
+type RecordBackup struct{ Time int64 }
+
 func (Initialize) kind() editKind     { return kindInitialize }
 func (RegisterNode) kind() editKind   { return kindRegisterNode }
 func (SetNodeState) kind() editKind   { return kindSetNodeState }
@@ -177,6 +183,7 @@ func (RaiseLevel) kind() editKind     { return kindRaiseLevel }
 func (StartSplit) kind() editKind     { return kindStartSplit }
 func (FastForward) kind() editKind    { return kindFastForward }
 func (SetKeys) kind() editKind        { return kindSetKeys }
+func (RecordBackup) kind() editKind   { return kindRecordBackup }
 
 func (c Initialize) encode(e *encoder) { e.bytes(c.Map.Encode()) }
 
@@ -226,6 +233,8 @@ func (c FinishSplit) encode(e *encoder) {
 func (c StartSplit) encode(e *encoder) { FinishSplit(c).encode(e) }
 
 func (c RaiseLevel) encode(e *encoder) { e.uvarint(uint64(c.Level)) }
+
+func (c RecordBackup) encode(e *encoder) { e.uvarint(uint64(c.Time)) }
 
 // EncodeCommand encodes an edit for the catalog's Raft log. The catalog rejects the command with
 // ErrStale if the edited node, shard or setting changed after the expected map version.
@@ -311,6 +320,8 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 		return StartSplit{Shard: d.shardID(), At: uint16(d.uvarint(kv.NumSlots - 1)), New: d.shardID()}, nil
 	case kindRaiseLevel:
 		return RaiseLevel{Level: uint32(d.uvarint(MaxLevel))}, nil
+	case kindRecordBackup:
+		return RecordBackup{Time: d.backupTime()}, nil
 	}
 	return nil, corruptf("command of unknown kind %d", kind)
 }

@@ -347,3 +347,7 @@ func (c FinishSplit) evaluate(w *state) (change, error) {
 	s.Last, s.Gen, s.Splitting = c.At-1, s.Gen+1, nil
 	return change{shards: []Shard{s, child}}, nil
 }
+
+func (c RecordBackup) targetVersion(*state) uint64 { return 0 }
+
+func (c RecordBackup) evaluate(*state) (change, error) { return change{lastBackup: c.Time}, nil }

@@ -11,11 +11,19 @@ const (
 	// used lower levels.
 	MinLevel = 13
 	// CurrentLevel is the highest feature level that this binary supports.
-	CurrentLevel = MinLevel
+	CurrentLevel = recordBackupLevel
 	// MaxLevel is the largest level that can be encoded.
 	MaxLevel = 1<<31 - 1
+
+	// recordBackupLevel adds RecordBackup and Map.LastBackup.
+	recordBackupLevel = 14
 )
 
 // RequiredLevel returns the feature level that the cluster must reach before an edit may be
-// proposed. All existing edits are available at MinLevel.
-func RequiredLevel(Edit) uint32 { return MinLevel }
+// proposed.
+func RequiredLevel(e Edit) uint32 {
+	if e.kind() == kindRecordBackup {
+		return recordBackupLevel
+	}
+	return MinLevel
+}

@@ -54,6 +54,9 @@ type Map struct {
 	KeysVersion uint64
 	Keys        []byte // hashed API keys; opaque to this package
 
+	// LastBackup is the Unix time in seconds at which the last backup was completed, or 0.
+	LastBackup int64
+
 	// Level is the cluster's feature level, which never decreases. A binary that supports this level
 	// can decode all of the cluster's log entries and messages.
 	Level uint32

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -19,12 +20,13 @@ type state struct {
 
 // change holds the new values that one Edit assigns to the cluster map.
 type change struct {
-	newMap   *Map
-	settings *settings
-	keys     *SetKeys
-	node     *Node
-	shards   []Shard
-	level    uint32 // 0 if unchanged
+	newMap     *Map
+	settings   *settings
+	keys       *SetKeys
+	node       *Node
+	shards     []Shard
+	level      uint32 // 0 if unchanged
+	lastBackup int64  // 0 if unchanged
 }
 
 type settings struct {
@@ -89,7 +91,7 @@ func (w *state) isNoOp(c change) bool {
 	if c.keys != nil && string(c.keys.Text) != string(w.m.Keys) {
 		return false
 	}
-	if c.level > w.m.Level {
+	if c.level > w.m.Level || c.lastBackup != 0 && c.lastBackup != w.m.LastBackup {
 		return false
 	}
 	if c.node != nil {
@@ -135,6 +137,7 @@ func (w *state) commit(c change) {
 		w.keysDirty = true
 	}
 	w.m.Level = max(w.m.Level, c.level)
+	w.m.LastBackup = cmp.Or(c.lastBackup, w.m.LastBackup)
 	if c.node != nil {
 		c.node.Changed = w.m.Version
 		w.m.Nodes = putNode(w.m.Nodes, *c.node)

@@ -36,7 +36,7 @@ func (m *Map) Validate() error {
 
 func (m *Map) validateUninitialized() error {
 	if m.ClusterID != "" || m.Timeline != 0 || len(m.PageKey) != 0 || m.Level != 0 || m.SettingsVersion != 0 || m.Replication != 0 || m.Bootstrapping ||
-		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
+		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || m.LastBackup != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
 		m.Catalog.ID != 0 || m.Catalog.Changed != 0 || m.Catalog.Replicas != nil || m.Catalog.Moving != nil {
 		return errors.New("cluster map has version 0 (uninitialized) but is not empty")
 	}
