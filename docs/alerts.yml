@@ -143,6 +143,13 @@ groups:
         annotations:
           summary: 'The last scrub found {{ $value }} faults that it could not repair.'
           description: 'The log of {{ $labels.instance }} lists the faults.'
+      - alert: LianaBackupTooOld
+        expr: 'time() - max by (job) (liana_backup_last_success_timestamp_seconds) > 25 * 3600'
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cluster has no successful backup from the last 25 hours.'
+          description: 'Check the job that runs liana backup create. This alert also fires if the cluster has never been backed up.'
       - alert: LianaCacheMismatch
         expr: 'increase(liana_cache_audit_mismatches_total[10m]) > 0'
         for: 0m

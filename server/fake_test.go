@@ -377,6 +377,7 @@ type fakeCluster struct{ backend.Cluster }
 
 func (fakeCluster) Bootstrapped() error       { return nil }
 func (fakeCluster) LastPoll() *health.Cluster { return nil }
+func (fakeCluster) LastBackup() int64         { return 0 }
 func (fakeCluster) ScrubStats() backend.ScrubStats {
 	return backend.ScrubStats{EndTime: time.Unix(1, 0)}
 }

@@ -32,7 +32,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
-			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup
+			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
 			Backup/BeginRestore Backup/StageRestore Backup/CommitRestore Backup/GetRestore Backup/DropRestore
 			BulkLoad/BeginLoad BulkLoad/InternLoadIds BulkLoad/IngestLoad BulkLoad/CommitLoad BulkLoad/AbortLoad BulkLoad/GetLoad`,
 	} {

@@ -187,7 +187,7 @@ func loadMethods() map[string]method {
 	// Counters.Set and Counters.Delete are not listed, because a retry could erase concurrent increments.
 	idempotent := []protoreflect.Name{
 		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex",
-		"KeepBackup", "StageRestore", "BeginLoad", "InternLoadIds", "IngestLoad", "CommitLoad", "AbortLoad",
+		"KeepBackup", "RecordBackup", "StageRestore", "BeginLoad", "InternLoadIds", "IngestLoad", "CommitLoad", "AbortLoad",
 	}
 	methods := map[string]method{}
 	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {

@@ -23,6 +23,14 @@ type admin struct {
 // Bootstrapped implements backend.Cluster.
 func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 
+// RecordBackup implements backend.Cluster.
+func (a *admin) RecordBackup(ctx context.Context) error {
+	return a.catalog.editForOperator(ctx, catalog.AnyVersion, catalog.RecordBackup{Time: time.Now().Unix()})
+}
+
+// LastBackup implements backend.Cluster.
+func (a *admin) LastBackup() int64 { return a.catalog.maps.Map().LastBackup }
+
 // Overview polls all nodes. It returns the cluster's layout and the input for health checks.
 func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.Cluster) {
 	mp := a.nodes.Map()

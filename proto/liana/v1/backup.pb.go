@@ -1048,6 +1048,78 @@ func (*KeepBackupResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_backup_proto_rawDescGZIP(), []int{17}
 }
 
+type RecordBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordBackupRequest) Reset() {
+	*x = RecordBackupRequest{}
+	mi := &file_liana_v1_backup_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordBackupRequest) ProtoMessage() {}
+
+func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_backup_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
+func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{18}
+}
+
+type RecordBackupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordBackupResponse) Reset() {
+	*x = RecordBackupResponse{}
+	mi := &file_liana_v1_backup_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordBackupResponse) ProtoMessage() {}
+
+func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_backup_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
+func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_backup_proto_rawDescGZIP(), []int{19}
+}
+
 var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
@@ -1119,13 +1191,16 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x11KeepBackupRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"\x14\n" +
-	"\x12KeepBackupResponse2\xbb\x05\n" +
+	"\x12KeepBackupResponse\"\x15\n" +
+	"\x13RecordBackupRequest\"\x16\n" +
+	"\x14RecordBackupResponse2\x94\x06\n" +
 	"\x06Backup\x12T\n" +
 	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
 	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
 	"\n" +
 	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
+	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
 	"\fBeginRestore\x12\x1d.liana.v1.BeginRestoreRequest\x1a\x1e.liana.v1.BeginRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
 	"\fStageRestore\x12\x1d.liana.v1.StageRestoreRequest\x1a\x1e.liana.v1.StageRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Z\n" +
 	"\rCommitRestore\x12\x1e.liana.v1.CommitRestoreRequest\x1a\x1f.liana.v1.CommitRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
@@ -1146,7 +1221,7 @@ func file_liana_v1_backup_proto_rawDescGZIP() []byte {
 	return file_liana_v1_backup_proto_rawDescData
 }
 
-var file_liana_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_liana_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_liana_v1_backup_proto_goTypes = []any{
 	(*BeginRestoreRequest)(nil),   // 0: liana.v1.BeginRestoreRequest
 	(*BeginRestoreResponse)(nil),  // 1: liana.v1.BeginRestoreResponse
@@ -1166,6 +1241,8 @@ var file_liana_v1_backup_proto_goTypes = []any{
 	(*ReadBackupResponse)(nil),    // 15: liana.v1.ReadBackupResponse
 	(*KeepBackupRequest)(nil),     // 16: liana.v1.KeepBackupRequest
 	(*KeepBackupResponse)(nil),    // 17: liana.v1.KeepBackupResponse
+	(*RecordBackupRequest)(nil),   // 18: liana.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),  // 19: liana.v1.RecordBackupResponse
 }
 var file_liana_v1_backup_proto_depIdxs = []int32{
 	2,  // 0: liana.v1.BeginRestoreResponse.shards:type_name -> liana.v1.RestoreShard
@@ -1174,21 +1251,23 @@ var file_liana_v1_backup_proto_depIdxs = []int32{
 	11, // 3: liana.v1.Backup.BeginBackup:input_type -> liana.v1.BeginBackupRequest
 	14, // 4: liana.v1.Backup.ReadBackup:input_type -> liana.v1.ReadBackupRequest
 	16, // 5: liana.v1.Backup.KeepBackup:input_type -> liana.v1.KeepBackupRequest
-	0,  // 6: liana.v1.Backup.BeginRestore:input_type -> liana.v1.BeginRestoreRequest
-	3,  // 7: liana.v1.Backup.StageRestore:input_type -> liana.v1.StageRestoreRequest
-	5,  // 8: liana.v1.Backup.CommitRestore:input_type -> liana.v1.CommitRestoreRequest
-	7,  // 9: liana.v1.Backup.GetRestore:input_type -> liana.v1.GetRestoreRequest
-	9,  // 10: liana.v1.Backup.DropRestore:input_type -> liana.v1.DropRestoreRequest
-	12, // 11: liana.v1.Backup.BeginBackup:output_type -> liana.v1.BeginBackupResponse
-	15, // 12: liana.v1.Backup.ReadBackup:output_type -> liana.v1.ReadBackupResponse
-	17, // 13: liana.v1.Backup.KeepBackup:output_type -> liana.v1.KeepBackupResponse
-	1,  // 14: liana.v1.Backup.BeginRestore:output_type -> liana.v1.BeginRestoreResponse
-	4,  // 15: liana.v1.Backup.StageRestore:output_type -> liana.v1.StageRestoreResponse
-	6,  // 16: liana.v1.Backup.CommitRestore:output_type -> liana.v1.CommitRestoreResponse
-	8,  // 17: liana.v1.Backup.GetRestore:output_type -> liana.v1.GetRestoreResponse
-	10, // 18: liana.v1.Backup.DropRestore:output_type -> liana.v1.DropRestoreResponse
-	11, // [11:19] is the sub-list for method output_type
-	3,  // [3:11] is the sub-list for method input_type
+	18, // 6: liana.v1.Backup.RecordBackup:input_type -> liana.v1.RecordBackupRequest
+	0,  // 7: liana.v1.Backup.BeginRestore:input_type -> liana.v1.BeginRestoreRequest
+	3,  // 8: liana.v1.Backup.StageRestore:input_type -> liana.v1.StageRestoreRequest
+	5,  // 9: liana.v1.Backup.CommitRestore:input_type -> liana.v1.CommitRestoreRequest
+	7,  // 10: liana.v1.Backup.GetRestore:input_type -> liana.v1.GetRestoreRequest
+	9,  // 11: liana.v1.Backup.DropRestore:input_type -> liana.v1.DropRestoreRequest
+	12, // 12: liana.v1.Backup.BeginBackup:output_type -> liana.v1.BeginBackupResponse
+	15, // 13: liana.v1.Backup.ReadBackup:output_type -> liana.v1.ReadBackupResponse
+	17, // 14: liana.v1.Backup.KeepBackup:output_type -> liana.v1.KeepBackupResponse
+	19, // 15: liana.v1.Backup.RecordBackup:output_type -> liana.v1.RecordBackupResponse
+	1,  // 16: liana.v1.Backup.BeginRestore:output_type -> liana.v1.BeginRestoreResponse
+	4,  // 17: liana.v1.Backup.StageRestore:output_type -> liana.v1.StageRestoreResponse
+	6,  // 18: liana.v1.Backup.CommitRestore:output_type -> liana.v1.CommitRestoreResponse
+	8,  // 19: liana.v1.Backup.GetRestore:output_type -> liana.v1.GetRestoreResponse
+	10, // 20: liana.v1.Backup.DropRestore:output_type -> liana.v1.DropRestoreResponse
+	12, // [12:21] is the sub-list for method output_type
+	3,  // [3:12] is the sub-list for method input_type
 	3,  // [3:3] is the sub-list for extension type_name
 	3,  // [3:3] is the sub-list for extension extendee
 	0,  // [0:3] is the sub-list for field type_name
@@ -1206,7 +1285,7 @@ func file_liana_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_backup_proto_rawDesc), len(file_liana_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

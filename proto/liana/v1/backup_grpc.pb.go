@@ -22,6 +22,7 @@ const (
 	Backup_BeginBackup_FullMethodName   = "/liana.v1.Backup/BeginBackup"
 	Backup_ReadBackup_FullMethodName    = "/liana.v1.Backup/ReadBackup"
 	Backup_KeepBackup_FullMethodName    = "/liana.v1.Backup/KeepBackup"
+	Backup_RecordBackup_FullMethodName  = "/liana.v1.Backup/RecordBackup"
 	Backup_BeginRestore_FullMethodName  = "/liana.v1.Backup/BeginRestore"
 	Backup_StageRestore_FullMethodName  = "/liana.v1.Backup/StageRestore"
 	Backup_CommitRestore_FullMethodName = "/liana.v1.Backup/CommitRestore"
@@ -43,6 +44,9 @@ type BackupClient interface {
 	ReadBackup(ctx context.Context, in *ReadBackupRequest, opts ...grpc.CallOption) (*ReadBackupResponse, error)
 	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(ctx context.Context, in *KeepBackupRequest, opts ...grpc.CallOption) (*KeepBackupResponse, error)
+	// Reports that a backup is now stored completely. The cluster saves the current time and exports
+	// it as the metric liana_backup_last_success_timestamp_seconds.
+	RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error)
 	// Starts staging a backup while the cluster serves its current data. It discards any uncommitted
 	// earlier restore.
 	BeginRestore(ctx context.Context, in *BeginRestoreRequest, opts ...grpc.CallOption) (*BeginRestoreResponse, error)
@@ -89,6 +93,16 @@ func (c *backupClient) KeepBackup(ctx context.Context, in *KeepBackupRequest, op
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(KeepBackupResponse)
 	err := c.cc.Invoke(ctx, Backup_KeepBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *backupClient) RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecordBackupResponse)
+	err := c.cc.Invoke(ctx, Backup_RecordBackup_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -159,6 +173,9 @@ type BackupServer interface {
 	ReadBackup(context.Context, *ReadBackupRequest) (*ReadBackupResponse, error)
 	// Keeps the snapshot for another minute, or releases it.
 	KeepBackup(context.Context, *KeepBackupRequest) (*KeepBackupResponse, error)
+	// Reports that a backup is now stored completely. The cluster saves the current time and exports
+	// it as the metric liana_backup_last_success_timestamp_seconds.
+	RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error)
 	// Starts staging a backup while the cluster serves its current data. It discards any uncommitted
 	// earlier restore.
 	BeginRestore(context.Context, *BeginRestoreRequest) (*BeginRestoreResponse, error)
@@ -189,6 +206,9 @@ func (UnimplementedBackupServer) ReadBackup(context.Context, *ReadBackupRequest)
 }
 func (UnimplementedBackupServer) KeepBackup(context.Context, *KeepBackupRequest) (*KeepBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method KeepBackup not implemented")
+}
+func (UnimplementedBackupServer) RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordBackup not implemented")
 }
 func (UnimplementedBackupServer) BeginRestore(context.Context, *BeginRestoreRequest) (*BeginRestoreResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginRestore not implemented")
@@ -276,6 +296,24 @@ func _Backup_KeepBackup_Handler(srv interface{}, ctx context.Context, dec func(i
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(BackupServer).KeepBackup(ctx, req.(*KeepBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Backup_RecordBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordBackupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServer).RecordBackup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Backup_RecordBackup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServer).RecordBackup(ctx, req.(*RecordBackupRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -388,6 +426,10 @@ var Backup_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "KeepBackup",
 			Handler:    _Backup_KeepBackup_Handler,
+		},
+		{
+			MethodName: "RecordBackup",
+			Handler:    _Backup_RecordBackup_Handler,
 		},
 		{
 			MethodName: "BeginRestore",

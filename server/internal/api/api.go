@@ -134,7 +134,7 @@ func (s *Services) Attach(d Dependencies) {
 	s.cluster = clusterService{cluster: d.Cluster, nodeHealth: d.Node.Health}
 	s.cache = cacheService{ids: ids, cache: d.Cache}
 	s.auth = authService{schema: schema, cluster: d.Cluster, keys: d.Keys}
-	s.backup = backupService{backup: d.Backup}
+	s.backup = backupService{backup: d.Backup, cluster: d.Cluster}
 	s.load = loadService{schema: schema, ids: ids, loader: d.Loader, maxMessageBytes: d.MaxMessageBytes}
 	s.activity = activityService{local: &s.localActivity, peers: d.ActivityPeers}
 	s.localActivity.deps.Store(&activityDeps{ids: ids, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})

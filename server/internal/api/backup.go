@@ -10,7 +10,8 @@ import (
 // backupService implements liana.v1.Backup.
 type backupService struct {
 	pb.UnimplementedBackupServer
-	backup backend.Backup
+	backup  backend.Backup
+	cluster backend.Cluster
 }
 
 func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
@@ -23,6 +24,10 @@ func (s *backupService) ReadBackup(ctx context.Context, req *pb.ReadBackupReques
 
 func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupRequest) (*pb.KeepBackupResponse, error) {
 	return &pb.KeepBackupResponse{}, s.backup.KeepBackup(ctx, req)
+}
+
+func (s *backupService) RecordBackup(ctx context.Context, _ *pb.RecordBackupRequest) (*pb.RecordBackupResponse, error) {
+	return &pb.RecordBackupResponse{}, s.cluster.RecordBackup(ctx)
 }
 
 func (s *backupService) BeginRestore(ctx context.Context, req *pb.BeginRestoreRequest) (*pb.BeginRestoreResponse, error) {

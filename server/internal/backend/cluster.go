@@ -40,6 +40,10 @@ type Cluster interface {
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
 	// ScrubStats returns the results of the background checks that this node has run.
 	ScrubStats() ScrubStats
+	// RecordBackup saves the current time in the cluster map as the time of the last backup.
+	RecordBackup(ctx context.Context) error
+	// LastBackup returns the Unix time in seconds that RecordBackup last saved, or 0.
+	LastBackup() int64
 	// EditSchema replaces the schema with the result of edit. Nothing changes if edit fails or returns
 	// current. If the schema is updated concurrently, EditSchema calls edit again with the new schema.
 	EditSchema(ctx context.Context, edit func(current *graph.Schema) (*graph.Schema, error)) error
