@@ -44,7 +44,22 @@ require (
 	google.golang.org/protobuf v1.36.12
 )
 
-require github.com/redis/rueidis v1.0.72
+require (
+	github.com/minio/minio-go/v7 v7.0.99
+	github.com/redis/rueidis v1.0.72
+)
+
+require (
+	github.com/go-ini/ini v1.67.0 // indirect
+	github.com/klauspost/cpuid/v2 v2.4.0 // indirect
+	github.com/klauspost/crc32 v1.3.0 // indirect
+	github.com/minio/crc64nvme v1.1.1 // indirect
+	github.com/minio/md5-simd v1.1.2 // indirect
+	github.com/philhofer/fwd v1.2.0 // indirect
+	github.com/rs/xid v1.6.0 // indirect
+	github.com/tinylib/msgp v1.6.1 // indirect
+	golang.org/x/crypto v0.58.0 // indirect
+)
 
 require (
 	filippo.io/edwards25519 v1.2.0 // indirect

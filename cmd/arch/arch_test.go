@@ -206,6 +206,7 @@ var owners = []owner{
 	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
 	{"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},
+	{"github.com/minio/minio-go/v7", []string{"cmd/liana/internal/s3storage/..."}, []string{"cmd/liana/..."}},
 	{"github.com/redis/rueidis", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},

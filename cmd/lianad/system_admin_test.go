@@ -37,7 +37,7 @@ func systemAdminOps() []adminOp {
 	type s = systemRun
 	cluster := systemConfig{cluster: true}
 	return []adminOp{
-		{name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup", run: (*s).backup},
+		{name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup", run: (*s).backup},
 		{name: "restore", rpcs: "Backup.BeginRestore Backup.StageRestore Backup.CommitRestore Backup.GetRestore", before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true},
 		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
 		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},

@@ -223,14 +223,14 @@ func TestIncompleteRestoreIsNotCommitted(t *testing.T) {
 type backupFiles struct {
 	t    *testing.T
 	path string
-	dir  *backup.Dir
+	dir  *backup.Repository
 	rand *rand.Rand
 }
 
 func newBackupFiles(t *testing.T, r *rand.Rand) *backupFiles {
 	s := &backupFiles{t: t, path: t.TempDir(), rand: r}
 	var err error
-	s.dir, err = backup.Create(s.path)
+	s.dir, err = backup.OpenDir(s.path, backup.Create)
 	graphtest.Must(t, err)
 	t.Cleanup(func() { graphtest.Must(t, s.dir.Close()) })
 	return s
@@ -245,7 +245,7 @@ func (s *backupFiles) roundTrip(id uint64, shards []savedShard) []savedShard {
 	for _, sh := range shards {
 		kept := backup.Shard{ID: sh.ID, FirstSlot: uint16(sh.First), LastSlot: uint16(sh.Last), Time: sh.Time}
 		for _, content := range sh.blocks {
-			stored, _, err := s.dir.Put(content)
+			stored, _, err := s.dir.Put(s.t.Context(), content)
 			graphtest.Must(s.t, err)
 			b := backup.Block{Digest: backup.DigestOf(content), Bytes: len(content), StoredBytes: stored}
 			kept.Blocks = append(kept.Blocks, b)
@@ -253,7 +253,7 @@ func (s *backupFiles) roundTrip(id uint64, shards []savedShard) []savedShard {
 		}
 		m.Shards = append(m.Shards, kept)
 	}
-	graphtest.Must(s.t, s.dir.Commit(m))
+	graphtest.Must(s.t, s.dir.Commit(s.t.Context(), m))
 	for _, corrupt := range []func(good []byte, at int) []byte{
 		func(good []byte, at int) []byte { good[at] ^= 1 << s.rand.Intn(8); return good },
 		func(good []byte, at int) []byte { return slices.Delete(good, at, at+1) },
@@ -275,14 +275,14 @@ func (s *backupFiles) roundTrip(id uint64, shards []savedShard) []savedShard {
 }
 
 func (s *backupFiles) read(name string) (out []savedShard, err error) {
-	m, err := s.dir.Load(name)
+	m, err := s.dir.Load(s.t.Context(), name)
 	if err != nil {
 		return nil, err
 	}
 	for _, sh := range m.Shards {
 		saved := savedShard{Shard: archive.Shard{ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time}}
 		for _, b := range sh.Blocks {
-			content, err := s.dir.Read(&b)
+			content, err := s.dir.Read(s.t.Context(), &b)
 			if err != nil {
 				return nil, err
 			}

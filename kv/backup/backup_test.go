@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -42,12 +43,12 @@ func makeRows(n int, changed ...int) (rows []kv.Row) {
 }
 
 // save stores rows as a single-shard backup and returns the size of the new blocks.
-func save(t testing.TB, d *Dir, name string, rows []kv.Row) (added int64) {
+func save(t testing.TB, d *Repository, name string, rows []kv.Row) (added int64) {
 	t.Helper()
 	m := &Manifest{Name: name, ClusterID: "test", FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
 	b := Builder{}
 	flush := func() {
-		stored, isNew, err := d.Put(b.Content)
+		stored, isNew, err := d.Put(t.Context(), b.Content)
 		must(t, err)
 		if isNew {
 			added += stored
@@ -62,30 +63,27 @@ func save(t testing.TB, d *Dir, name string, rows []kv.Row) (added int64) {
 		b.Add(r.Key, r.Value)
 	}
 	flush()
-	must(t, d.Commit(m))
+	must(t, d.Commit(t.Context(), m))
 	return added
 }
 
 // load returns the rows of a backup.
-func load(d *Dir, name string) (rows []kv.Row, err error) {
-	m, err := d.Load(name)
+func load(ctx context.Context, d *Repository, name string) (rows []kv.Row, err error) {
+	m, err := d.Load(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	for _, b := range m.Shards[0].Blocks {
-		content, err := d.Read(&b)
-		if err != nil {
-			return nil, err
-		}
-		err = EachRow(content, func(k, v []byte) error {
+	err = d.ReadEach(ctx, m.Shards[0].Blocks, func(_ *Block, content []byte) error {
+		return EachRow(content, func(k, v []byte) error {
 			rows = append(rows, kv.Row{Key: bytes.Clone(k), Value: bytes.Clone(v)})
 			return nil
 		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return rows, nil
+	})
+	return rows, err
+}
+
+func blockPath(d *Repository, digest Digest) string {
+	return filepath.Join(d.location, blockName(digest))
 }
 
 func equalRows(a, b []kv.Row) bool {
@@ -97,7 +95,7 @@ func backupName(i int) string { return NameAt(time.Unix(int64(i), 0)) }
 // Backups share unchanged blocks, and Prune keeps the blocks that retained backups need.
 func TestBackupsShareBlocksAndSurvivePrune(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new")
-	d, err := Create(path)
+	d, err := OpenDir(path, Create)
 	must(t, err)
 	states := [][]kv.Row{makeRows(8000), makeRows(8000, 3000), slices.Concat(makeRows(8000, 3000)[:3], makeRows(8000, 3000)[10:])}
 	first := save(t, d, backupName(1), states[0])
@@ -106,22 +104,22 @@ func TestBackupsShareBlocksAndSurvivePrune(t *testing.T) {
 			t.Errorf("backup %d added %d bytes, want a small fraction of %d", i+2, more, first)
 		}
 	}
-	if err := d.Commit(&Manifest{Name: backupName(1)}); !errors.Is(err, fs.ErrExist) {
+	if err := d.Commit(t.Context(), &Manifest{Name: backupName(1)}); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("Commit with a duplicate name: got %v, want ErrExist", err)
 	}
 	for i, want := range states {
-		got, err := load(d, backupName(i+1))
+		got, err := load(t.Context(), d, backupName(i+1))
 		must(t, err)
 		if !equalRows(got, want) {
 			t.Errorf("rows of backup %d differ from those saved", i+1)
 		}
 	}
-	p, err := d.Prune(1)
+	p, err := d.Prune(t.Context(), 1)
 	must(t, err)
 	if len(p.Backups) != 2 || p.Blocks == 0 {
 		t.Errorf("Prune = %+v, want 2 backups and some blocks", p)
 	}
-	got, err := load(d, backupName(3))
+	got, err := load(t.Context(), d, backupName(3))
 	must(t, err)
 	if !equalRows(got, states[2]) {
 		t.Error("Prune changed a retained backup")
@@ -132,13 +130,13 @@ func TestBackupsShareBlocksAndSurvivePrune(t *testing.T) {
 // Reading a backup fails if any file is modified, truncated, extended or missing.
 func TestCorruptionIsDetected(t *testing.T) {
 	path := t.TempDir()
-	d, err := Create(path)
+	d, err := OpenDir(path, Create)
 	must(t, err)
 	defer d.Close()
 	save(t, d, backupName(1), makeRows(400))
 	var files []string
 	must(t, filepath.WalkDir(path, func(p string, e fs.DirEntry, err error) error {
-		if !e.IsDir() && e.Name() != lockName {
+		if !e.IsDir() && e.Name() != LockName {
 			files = append(files, p)
 		}
 		return err
@@ -152,7 +150,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		wantRejected := func(what string, bad []byte) {
 			t.Helper()
 			must(t, os.WriteFile(name, bad, 0o600))
-			if _, err := load(d, backupName(1)); err == nil {
+			if _, err := load(t.Context(), d, backupName(1)); err == nil {
 				t.Errorf("%s: %s: corruption was not detected", name, what)
 			}
 		}
@@ -167,12 +165,12 @@ func TestCorruptionIsDetected(t *testing.T) {
 		wantRejected("empty", nil)
 		wantRejected("byte appended", append(bytes.Clone(good), 0))
 		must(t, os.Remove(name))
-		if _, err := load(d, backupName(1)); err == nil {
+		if _, err := load(t.Context(), d, backupName(1)); err == nil {
 			t.Errorf("%s: missing file was not detected", name)
 		}
 		must(t, os.WriteFile(name, good, 0o600))
 	}
-	_, err = load(d, backupName(1))
+	_, err = load(t.Context(), d, backupName(1))
 	must(t, err)
 }
 
@@ -180,37 +178,37 @@ func TestCorruptionIsDetected(t *testing.T) {
 // block.
 func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	path := t.TempDir()
-	d, err := Create(path)
+	d, err := OpenDir(path, Create)
 	must(t, err)
 	save(t, d, backupName(1), makeRows(300))
-	if _, err := Open(path, ReadWrite); !errors.Is(err, kv.ErrLocked) {
+	if _, err := OpenDir(path, ReadWrite); !errors.Is(err, kv.ErrLocked) {
 		t.Errorf("second writer: got %v, want ErrLocked", err)
 	}
 	must(t, d.Close())
-	part := filepath.Join(path, blocksName, "half"+partSuffix)
+	part := filepath.Join(path, BlocksDir, "half"+partSuffix)
 	must(t, os.WriteFile(part, []byte("half"), 0o600))
 	must(t, os.WriteFile(filepath.Join(path, backupName(2)+partSuffix), []byte("half"), 0o600))
-	d, err = Open(path, ReadOnly)
+	d, err = OpenDir(path, ReadOnly)
 	must(t, err)
-	if names, err := d.Names(); err != nil || len(names) != 1 {
+	if names, err := d.Names(t.Context()); err != nil || len(names) != 1 {
 		t.Errorf("Names = %q, %v; want one backup", names, err)
 	}
 	must(t, d.Close())
-	d, err = Open(path, ReadWrite)
+	d, err = OpenDir(path, ReadWrite)
 	must(t, err)
 	defer d.Close()
 	if _, err := os.Stat(part); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("stat of the partial file: got %v, want ErrNotExist", err)
 	}
-	m, err := d.Load(backupName(1))
+	m, err := d.Load(t.Context(), backupName(1))
 	must(t, err)
 	b := &m.Shards[0].Blocks[0]
-	content, err := d.Read(b)
+	content, err := d.Read(t.Context(), b)
 	must(t, err)
-	must(t, os.WriteFile(d.blockPath(b.Digest), []byte("corrupt"), 0o600))
-	_, added, err := d.Put(content)
+	must(t, os.WriteFile(blockPath(d, b.Digest), []byte("corrupt"), 0o600))
+	_, added, err := d.Put(t.Context(), content)
 	must(t, err)
-	if _, err := d.Read(b); err != nil || !added {
+	if _, err := d.Read(t.Context(), b); err != nil || !added {
 		t.Errorf("corrupt block was not replaced: %v", err)
 	}
 }
@@ -218,10 +216,10 @@ func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 func TestUnrelatedDirectoryIsRejected(t *testing.T) {
 	path := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(path, "notes.txt"), nil, 0o600))
-	if _, err := Create(path); err == nil {
+	if _, err := OpenDir(path, Create); err == nil {
 		t.Error("Create accepted a directory with unrelated files")
 	}
-	if _, err := Open(path, ReadOnly); err == nil {
+	if _, err := OpenDir(path, ReadOnly); err == nil {
 		t.Error("Open accepted a directory with unrelated files")
 	}
 }
@@ -229,21 +227,21 @@ func TestUnrelatedDirectoryIsRejected(t *testing.T) {
 // Prune must not delete unrelated files, even if it is run on the wrong directory.
 func TestPruneRemovesBlocksOnly(t *testing.T) {
 	path := t.TempDir()
-	must(t, os.MkdirAll(filepath.Join(path, blocksName, "ab"), 0o700))
-	unrelated, block := filepath.Join(path, blocksName, "notes.txt"), filepath.Join(path, blocksName, "ab", DigestOf(nil).String())
+	must(t, os.MkdirAll(filepath.Join(path, BlocksDir, "ab"), 0o700))
+	unrelated, block := filepath.Join(path, BlocksDir, "notes.txt"), filepath.Join(path, BlocksDir, "ab", DigestOf(nil).String())
 	for _, name := range []string{unrelated, block} {
 		must(t, os.WriteFile(name, []byte("text"), 0o600))
 	}
-	d, err := Open(path, ReadWrite)
+	d, err := OpenDir(path, ReadWrite)
 	must(t, err)
 	defer d.Close()
-	if _, err := d.Prune(1); err == nil {
+	if _, err := d.Prune(t.Context(), 1); err == nil {
 		t.Error("Prune succeeded in a directory without backups")
 	}
 	_, err = os.Stat(block)
 	must(t, err)
 	save(t, d, backupName(1), makeRows(10))
-	p, err := d.Prune(1)
+	p, err := d.Prune(t.Context(), 1)
 	must(t, err)
 	if _, err := os.Stat(unrelated); err != nil || p.Blocks != 1 {
 		t.Errorf("Prune removed %d blocks, want 1; stat of the unrelated file: %v", p.Blocks, err)
@@ -252,17 +250,17 @@ func TestPruneRemovesBlocksOnly(t *testing.T) {
 
 // Reading a named pipe or a device might never finish.
 func TestOnlyRegularFilesAreRead(t *testing.T) {
-	d, err := Create(t.TempDir())
+	d, err := OpenDir(t.TempDir(), Create)
 	must(t, err)
 	defer d.Close()
-	must(t, syscall.Mkfifo(filepath.Join(d.path, backupName(1)), 0o600))
-	if _, err := d.Load(backupName(1)); !errors.Is(err, kv.ErrCorruption) {
+	must(t, syscall.Mkfifo(filepath.Join(d.location, backupName(1)), 0o600))
+	if _, err := d.Load(t.Context(), backupName(1)); !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("Load of a named pipe: got %v, want ErrCorruption", err)
 	}
 	content := []byte("some rows")
-	must(t, os.MkdirAll(filepath.Dir(d.blockPath(DigestOf(content))), 0o700))
-	must(t, os.Symlink("/dev/zero", d.blockPath(DigestOf(content))))
-	if _, err := d.Read(&Block{Digest: DigestOf(content), StoredBytes: 50}); !errors.Is(err, kv.ErrCorruption) {
+	must(t, os.MkdirAll(filepath.Dir(blockPath(d, DigestOf(content))), 0o700))
+	must(t, os.Symlink("/dev/zero", blockPath(d, DigestOf(content))))
+	if _, err := d.Read(t.Context(), &Block{Digest: DigestOf(content), StoredBytes: 50}); !errors.Is(err, kv.ErrCorruption) {
 		t.Errorf("Read of a device: got %v, want ErrCorruption", err)
 	}
 }
@@ -271,18 +269,35 @@ func TestOnlyRegularFilesAreRead(t *testing.T) {
 func TestPutSyncsDirectoryOfExistingBlock(t *testing.T) {
 	path := t.TempDir()
 	for range 2 {
-		d, err := Create(path)
+		d, err := OpenDir(path, Create)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := d.Put([]byte("content")); err != nil {
+		if _, _, err := d.Put(t.Context(), []byte("content")); err != nil {
 			t.Fatal(err)
 		}
-		if !d.dirty[filepath.Dir(d.blockPath(DigestOf([]byte("content"))))] {
+		if !d.storage.(*dirStorage).dirty[filepath.Dir(blockPath(d, DigestOf([]byte("content"))))] {
 			t.Error("the block's directory is not marked for syncing")
 		}
 		if err := d.Close(); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// unreachableStorage fails every read with a transient error.
+type unreachableStorage struct{ Storage }
+
+func (unreachableStorage) Read(context.Context, string, int64) ([]byte, error) {
+	return nil, os.ErrDeadlineExceeded
+}
+
+func TestPutKeepsBlockAfterTransientReadError(t *testing.T) {
+	d, err := OpenDir(t.TempDir(), Create)
+	must(t, err)
+	defer d.Close()
+	d.storage = unreachableStorage{d.storage}
+	if _, added, err := d.Put(t.Context(), []byte("content")); added || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("Put = %v, %v; want the read error and no write", added, err)
 	}
 }

@@ -41,7 +41,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// blockCodec compresses and decompresses blocks. It is not safe for concurrent use.
+// blockCodec compresses and decompresses blocks. It is safe for concurrent use.
 type blockCodec struct {
 	encoder *zstd.Encoder
 	decoder *zstd.Decoder

@@ -1,8 +1,8 @@
-// Package backup stores incremental backups in a directory. Rows are grouped into content-addressed
-// blocks that backups share, and each backup has a manifest that lists its blocks. No backup
-// depends on another, and the directory can be copied with ordinary tools.
+// Package backup stores incremental backups in a directory or another [Storage]. Rows are grouped
+// into content-addressed blocks that backups share, and each backup has a manifest that lists its
+// blocks. No backup depends on another, and the files can be copied with ordinary tools.
 //
-//	LOCK                      exclusive for a writer, shared for readers
+//	LOCK*                     lock files, which depend on the Storage
 //	2026-12-17T06-01-02.345Z  manifest, named after the backup's start time
 //	blocks/3f/3f9a…           block, named after the SHA-256 of its content
 //	*.part                    temporary file

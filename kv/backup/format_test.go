@@ -88,17 +88,17 @@ func FuzzManifest(f *testing.F) {
 }
 
 func TestOlderFormatIsRejected(t *testing.T) {
-	d, err := Create(t.TempDir())
+	d, err := OpenDir(t.TempDir(), Create)
 	must(t, err)
 	defer d.Close()
-	_, _, err = d.Put(goldenContent)
+	_, _, err = d.Put(t.Context(), goldenContent)
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(d.path, goldenManifest.Name), golden(t, "manifest.v2"), 0o600))
-	_, err = d.Load(goldenManifest.Name)
+	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v2"), 0o600))
+	_, err = d.Load(t.Context(), goldenManifest.Name)
 	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 2, written by an older") {
 		t.Errorf("Load: got %v, want ErrFormat for an older version", err)
 	}
-	if p, err := d.Prune(1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {
+	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {
 		t.Errorf("Prune = %+v, %v; want ErrFormat and no blocks removed", p, err)
 	}
 }

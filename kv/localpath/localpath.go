@@ -1,6 +1,6 @@
 // Package localpath rejects URLs in arguments and settings that take a local path.
 //
-// "s3://bucket/x" is a valid relative path, so a backup to it would silently go to a local
+// "s3://bucket/x" is a valid relative path, so an export to it would silently go to a local
 // directory named "s3:". Commands call Check while validating their arguments, before they create
 // any files.
 package localpath

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
@@ -50,47 +52,52 @@ func newBackupCreateCommand(env *cli.Env) *cobra.Command {
 	var rateMiB int
 	var full bool
 	cmd := &cobra.Command{
-		Use:   "create DIR",
-		Short: "Back up a running cluster to a local directory",
-		Long: `Back up a running cluster to a local directory.
+		Use:   "create LOCATION",
+		Short: "Back up a running cluster to a directory or S3",
+		Long: `Back up a running cluster to a directory or S3.
 
 A backup is a consistent snapshot of all shards. It contains every write that was acknowledged
-before it started. Backups are incremental: blocks that are already in DIR are not transferred
-again. If the command is interrupted, no backup is recorded.`,
+before it started. Backups are incremental: blocks that are already in LOCATION are not
+transferred again. If the command is interrupted, no backup is recorded.`,
 		Example: `  liana backup create /backup/liana
-  liana backup create /backup/liana --rate 20 -o json`,
+  liana backup create /backup/liana --rate 20 -o json
+  liana backup create s3://backups/liana
+  liana backup create s3://backups/liana --s3-endpoint http://127.0.0.1:9000`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if rateMiB < 0 {
 				return cli.Usagef("--rate: want 0 or more, got %d", rateMiB)
 			}
-			dir, err := backup.Create(args[0])
+			repo, err := openRepository(cmd, env, args[0], backup.Create)
 			if err != nil {
 				return err
 			}
-			defer dir.Close()
+			defer unlockRepository(env, repo)
 			env.UseBulkMode()
-			s := backupWriter{client: env.Backup(), dir: dir, throttle: load.NewThrottle(rateMiB << 20),
-				known: map[string]backup.Block{}, bar: env.NewProgress("MiB")}
+			s := backupWriter{client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20),
+				known: map[string]*backup.Block{}, bar: env.NewProgress("MiB")}
 			if !full {
-				s.loadKnownBlocks()
+				s.loadKnownBlocks(cmd.Context())
 			}
 			m, err := s.run(cmd.Context())
 			s.bar.Clear()
 			if err != nil {
 				return fmt.Errorf("backup failed: %w", err)
 			}
-			info := newBackupInfo(m)
-			info.WrittenBytes = &s.bytesWritten
+			if _, err := s.client.RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{}); err != nil {
+				env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated: %v", err)
+			}
+			info, written := newBackupInfo(m), s.bytesWritten.Load()
+			info.WrittenBytes = &written
 			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n",
-					info.Name, info.Shards, info.Rows, formatSize(info.StoredBytes), formatSize(s.bytesWritten))
+					info.Name, info.Shards, info.Rows, formatSize(info.StoredBytes), formatSize(written))
 			})
 		},
 	}
 	cmd.Flags().IntVar(&rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
-	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in the backup directory")
-	return cmd
+	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in LOCATION")
+	return withLocation(cmd)
 }
 
 func formatSize(n int64) string {
@@ -103,37 +110,41 @@ func formatSize(n int64) string {
 	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
 }
 
-// backupWriter copies a cluster snapshot into a backup directory.
+// backupWriter copies a cluster snapshot into a repository.
 type backupWriter struct {
 	client   lianav1.BackupClient
-	dir      *backup.Dir
+	repo     *backup.Repository
 	throttle load.Throttle // limits the bytes transferred per second
 	bar      *cli.Progress
-	known    map[string]backup.Block // blocks of the previous backup, by blockKey
+	known    map[string]*backup.Block // blocks of the previous backup, by blockKey
 
 	bytesRead    int
 	slotsDone    int // number of hash slots in the shards copied so far
-	bytesWritten int64
+	bytesWritten atomic.Int64
 }
 
 func blockKey(shard uint32, after []byte) string { return fmt.Sprintf("%d/%s", shard, after) }
 
 // loadKnownBlocks records the blocks of the latest backup, so that the new backup can reuse them.
 // It ignores errors, because a backup without reuse is only slower.
-func (s *backupWriter) loadKnownBlocks() {
-	names, err := s.dir.Names()
+func (s *backupWriter) loadKnownBlocks(ctx context.Context) {
+	names, err := s.repo.Names(ctx)
 	if err != nil || len(names) == 0 {
 		return
 	}
-	m, err := s.dir.Load(names[len(names)-1])
+	m, err := s.repo.Load(ctx, names[len(names)-1])
+	if err != nil {
+		return
+	}
+	sizes, err := s.repo.BlockSizes(ctx)
 	if err != nil {
 		return
 	}
 	for _, sh := range m.Shards {
 		var after []byte
-		for _, b := range sh.Blocks {
-			if s.dir.Has(&b) {
-				s.known[blockKey(sh.ID, after)] = b
+		for i, b := range sh.Blocks {
+			if sizes[b.Digest] == b.StoredBytes {
+				s.known[blockKey(sh.ID, after)] = &sh.Blocks[i]
 			}
 			after = b.LastKey
 		}
@@ -177,28 +188,50 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		})
 		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
 	}
-	return m, s.dir.Commit(m)
+	return m, s.repo.Commit(ctx, m)
 }
 
-func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *lianav1.BackupShard) (blocks []backup.Block, err error) {
+// copyShard stores the blocks of a shard and returns their manifest entries.
+func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *lianav1.BackupShard) ([]backup.Block, error) {
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.SetLimit(1 + backup.Concurrency)
+	var pending []*backup.Block
+	tasks.Go(func() (err error) {
+		pending, err = s.readShard(ctx, tasks, backupID, sh)
+		return err
+	})
+	if err := tasks.Wait(); err != nil {
+		return nil, err
+	}
+	blocks := make([]backup.Block, len(pending))
+	for i, b := range pending {
+		blocks[i] = *b
+	}
+	return blocks, nil
+}
+
+// readShard reads the blocks of a shard and starts a task to store each new one. The StoredBytes
+// field of a block is valid only after its task has finished.
+func (s *backupWriter) readShard(ctx context.Context, tasks *errgroup.Group, backupID uint64, sh *lianav1.BackupShard) (blocks []*backup.Block, err error) {
 	var after []byte
 	for {
-		known, isKnown := s.known[blockKey(sh.GetId(), after)]
+		b := s.known[blockKey(sh.GetId(), after)]
 		req := &lianav1.ReadBackupRequest{Backup: backupID, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
-		if isKnown {
-			req.KnownChecksum = known.Digest[:]
+		if b != nil {
+			req.KnownChecksum = b.Digest[:]
 		}
 		resp, err := s.client.ReadBackup(ctx, req)
 		if err != nil || resp.GetRows() == 0 {
 			return blocks, err
 		}
-		b := known
-		if len(resp.GetContent()) > 0 {
-			if b, err = s.storeBlock(resp); err != nil {
-				return nil, err
+		if content := resp.GetContent(); len(content) > 0 {
+			b = &backup.Block{Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content), LastKey: resp.GetLast()}
+			if string(b.Digest[:]) != string(resp.GetChecksum()) {
+				return nil, errors.New("checksum mismatch in a block received from the server")
 			}
-		} else if !isKnown || string(resp.GetChecksum()) != string(known.Digest[:]) {
-			return nil, errors.New("the server skipped a data block that should already be in the backup directory, but the directory has no matching block")
+			tasks.Go(func() error { return s.storeBlock(ctx, b, content) })
+		} else if b == nil || string(resp.GetChecksum()) != string(b.Digest[:]) {
+			return nil, errors.New("the server skipped a data block that should already be in the backup location, but the location has no matching block")
 		}
 		blocks, after = append(blocks, b), b.LastKey
 		s.updateProgress(sh, int(resp.GetBytes()), after)
@@ -208,19 +241,14 @@ func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *liana
 	}
 }
 
-// storeBlock verifies a received block and writes it to the directory.
-func (s *backupWriter) storeBlock(resp *lianav1.ReadBackupResponse) (backup.Block, error) {
-	content := resp.GetContent()
-	b := backup.Block{Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content), LastKey: resp.GetLast()}
-	if string(b.Digest[:]) != string(resp.GetChecksum()) {
-		return b, errors.New("checksum mismatch in a block received from the server")
-	}
-	stored, added, err := s.dir.Put(content)
+// storeBlock writes the content of b to the repository and sets b.StoredBytes.
+func (s *backupWriter) storeBlock(ctx context.Context, b *backup.Block, content []byte) error {
+	stored, added, err := s.repo.Put(ctx, content)
 	if added {
-		s.bytesWritten += stored
+		s.bytesWritten.Add(stored)
 	}
 	b.StoredBytes = stored
-	return b, err
+	return err
 }
 
 func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []byte) {
@@ -234,24 +262,28 @@ func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []
 }
 
 func newBackupListCommand(env *cli.Env) *cobra.Command {
-	return &cobra.Command{
-		Use:     "list DIR",
-		Short:   "List the backups in a directory",
-		Example: `  liana backup list /backup/liana`,
-		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			dir, err := backup.Open(args[0], backup.ReadOnly)
+	return withLocation(&cobra.Command{
+		Use:   "list LOCATION",
+		Short: "List backups",
+		Example: `  liana backup list /backup/liana
+  liana backup list s3://backups/liana`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			repo, err := openRepository(cmd, env, args[0], backup.ReadOnly)
 			if err != nil {
 				return err
 			}
-			defer dir.Close()
-			names, err := dir.Names()
+			defer repo.Close()
+			names, err := repo.Names(cmd.Context())
 			if err != nil {
 				return err
 			}
 			infos := make([]backupInfo, 0, len(names))
 			for _, name := range names {
-				m, err := dir.Load(name)
+				m, err := repo.Load(cmd.Context(), name)
+				if err := cmd.Context().Err(); err != nil {
+					return err
+				}
 				if err != nil {
 					infos = append(infos, backupInfo{Name: name, Error: err.Error()})
 					continue
@@ -269,28 +301,29 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 				}
 			})
 		},
-	}
+	})
 }
 
 func newBackupPruneCommand(env *cli.Env) *cobra.Command {
 	var keep int
 	cmd := &cobra.Command{
-		Use:   "prune DIR --keep N",
+		Use:   "prune LOCATION --keep N",
 		Short: "Delete old backups",
-		Long: `Delete all but the newest N backups in a directory, and the blocks that only they use.
-The remaining backups stay complete.`,
-		Example: `  liana backup prune /backup/liana --keep 14`,
-		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
+		Long: `Delete all but the newest N backups, and the blocks that only they use. The command also deletes
+the blocks that interrupted backups left behind. The remaining backups stay complete.`,
+		Example: `  liana backup prune /backup/liana --keep 14
+  liana backup prune s3://backups/liana --keep 14`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
 			if keep < 1 {
 				return cli.Usagef("--keep: want 1 or more, got %d", keep)
 			}
-			dir, err := backup.Open(args[0], backup.ReadWrite)
+			repo, err := openRepository(cmd, env, args[0], backup.ReadWrite)
 			if err != nil {
 				return err
 			}
-			defer dir.Close()
-			p, err := dir.Prune(keep)
+			defer unlockRepository(env, repo)
+			p, err := repo.Prune(cmd.Context(), keep)
 			if err != nil {
 				return err
 			}
@@ -301,5 +334,5 @@ The remaining backups stay complete.`,
 	}
 	cmd.Flags().IntVar(&keep, "keep", 0, "number of most recent backups to keep")
 	_ = cmd.MarkFlagRequired("keep")
-	return cmd
+	return withLocation(cmd)
 }

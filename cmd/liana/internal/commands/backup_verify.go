@@ -19,36 +19,38 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 )
 
-// openScratchStore opens a store for the rows of a backup.
+// openScratchStore opens a store for the rows of a backup. Its caches are small, so that the
+// command can run in a container with little memory.
 func openScratchStore(dir string) (kv.Store, error) {
-	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()})
+	return pebblekv.Open(dir, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: 16 << 20, MemTableBytes: 8 << 20})
 }
 
 func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
 	var scratch string
 	var quick bool
 	cmd := &cobra.Command{
-		Use:   "verify DIR [BACKUP]",
+		Use:   "verify LOCATION [BACKUP]",
 		Short: "Verify a backup without a server",
-		Long: `Verify a backup without a server. BACKUP defaults to the newest backup in DIR.
+		Long: `Verify a backup without a server. BACKUP defaults to the newest backup.
 
 The command verifies every checksum. It then loads the data into a temporary store under
 --scratch and runs the same checks as "liana check". Use --quick to skip the second step.`,
 		Example: `  liana backup verify /backup/liana
+  liana backup verify s3://backups/liana
   liana backup verify /backup/liana 2026-12-17T06-01-02.345Z --quick`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			dir, m, err := openBackup(args)
+			repo, m, err := openBackup(cmd, env, args)
 			if err != nil {
 				return err
 			}
-			defer dir.Close()
+			defer repo.Close()
 			info := newBackupInfo(m)
 			if quick {
-				err = verifyChecksums(cmd.Context(), env, dir, m)
+				err = verifyChecksums(cmd.Context(), env, repo, m)
 			} else {
 				var a *unpackedBackup
-				if a, err = unpackBackup(cmd.Context(), env, dir, m, scratch); err == nil {
+				if a, err = unpackBackup(cmd.Context(), env, repo, m, scratch); err == nil {
 					info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
 					err = a.close()
 				}
@@ -67,36 +69,38 @@ The command verifies every checksum. It then loads the data into a temporary sto
 	}
 	addScratchFlag(cmd, &scratch)
 	cmd.Flags().BoolVar(&quick, "quick", false, "verify only the checksums, not the consistency of edges and counts")
-	return cmd
+	return withLocation(cmd)
 }
 
 func addScratchFlag(cmd *cobra.Command, scratch *string) {
 	cmd.Flags().StringVar(scratch, "scratch", os.TempDir(), "directory for temporary files; needs space for the uncompressed backup")
 }
 
-// openBackup opens the backup named by the arguments DIR [BACKUP]. The default is the newest.
-func openBackup(args []string) (*backup.Dir, *backup.Manifest, error) {
-	dir, err := backup.Open(args[0], backup.ReadOnly)
+// openBackup opens the backup named by the arguments LOCATION [BACKUP]. The default is the newest.
+func openBackup(cmd *cobra.Command, env *cli.Env, args []string) (*backup.Repository, *backup.Manifest, error) {
+	repo, err := openRepository(cmd, env, args[0], backup.ReadOnly)
 	if err != nil {
 		return nil, nil, err
 	}
 	name := ""
 	if len(args) > 1 {
 		name = args[1]
-	} else if names, err := dir.Names(); err != nil || len(names) == 0 {
-		return nil, nil, errors.Join(fmt.Errorf("no backups found in %s", args[0]), err, dir.Close())
+	} else if names, err := repo.Names(cmd.Context()); err != nil {
+		return nil, nil, errors.Join(err, repo.Close())
+	} else if len(names) == 0 {
+		return nil, nil, errors.Join(fmt.Errorf("no backups found in %s", args[0]), repo.Close())
 	} else {
 		name = names[len(names)-1]
 	}
-	m, err := dir.Load(name)
+	m, err := repo.Load(cmd.Context(), name)
 	if err == nil && m.FeatureLevel > catalog.CurrentLevel {
 		err = fmt.Errorf("backup %s requires feature level %d, but this binary supports level %d; upgrade liana",
 			name, m.FeatureLevel, catalog.CurrentLevel)
 	}
 	if err != nil {
-		return nil, nil, errors.Join(err, dir.Close())
+		return nil, nil, errors.Join(err, repo.Close())
 	}
-	return dir, m, nil
+	return repo, m, nil
 }
 
 // blockReader reads the blocks of a backup and shows the progress.
@@ -111,36 +115,29 @@ func newBlockReader(env *cli.Env, m *backup.Manifest) *blockReader {
 	return r
 }
 
-// read passes each row of a block to add, and checks the block against its manifest entry.
-func (r *blockReader) read(ctx context.Context, dir *backup.Dir, b *backup.Block, add func(key, value []byte) error) error {
-	if err := ctx.Err(); err != nil {
+// read passes each row of the blocks to add, and checks each block against its manifest entry.
+func (r *blockReader) read(ctx context.Context, repo *backup.Repository, blocks []backup.Block, add func(key, value []byte) error) error {
+	return repo.ReadEach(ctx, blocks, func(b *backup.Block, content []byte) error {
+		rows, last := 0, []byte(nil)
+		err := backup.EachRow(content, func(key, value []byte) error {
+			rows, last = rows+1, key
+			return add(key, value)
+		})
+		if err == nil && (rows != b.Rows || string(last) != string(b.LastKey)) {
+			err = kv.Corruptionf("the rows in backup block %s do not match the manifest", b.Digest)
+		}
+		r.done += uint64(len(content))
+		r.bar.Update(r.done>>20, cli.Fraction(r.done, r.size))
 		return err
-	}
-	content, err := dir.Read(b)
-	if err != nil {
-		return err
-	}
-	rows, last := 0, []byte(nil)
-	err = backup.EachRow(content, func(key, value []byte) error {
-		rows, last = rows+1, key
-		return add(key, value)
 	})
-	if err == nil && (rows != b.Rows || string(last) != string(b.LastKey)) {
-		err = kv.Corruptionf("the rows in backup block %s do not match the manifest", b.Digest)
-	}
-	r.done += uint64(len(content))
-	r.bar.Update(r.done>>20, cli.Fraction(r.done, r.size))
-	return err
 }
 
-func verifyChecksums(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.Manifest) error {
+func verifyChecksums(ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest) error {
 	r := newBlockReader(env, m)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		for i := range s.Blocks {
-			if err := r.read(ctx, dir, &s.Blocks[i], func(_, _ []byte) error { return nil }); err != nil {
-				return err
-			}
+		if err := r.read(ctx, repo, s.Blocks, func(_, _ []byte) error { return nil }); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -164,7 +161,7 @@ func (a *unpackedBackup) close() error {
 
 // unpackBackup loads a backup into a temporary store and verifies it, so that a corrupt backup
 // never reaches a cluster.
-func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.Manifest, scratch string) (a *unpackedBackup, err error) {
+func unpackBackup(ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest, scratch string) (a *unpackedBackup, err error) {
 	a = &unpackedBackup{}
 	defer func() {
 		if err != nil {
@@ -183,12 +180,7 @@ func unpackBackup(ctx context.Context, env *cli.Env, dir *backup.Dir, m *backup.
 	for _, s := range m.Shards {
 		shard := archive.Shard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
-			for i := range s.Blocks {
-				if err := r.read(ctx, dir, &s.Blocks[i], add); err != nil {
-					return err
-				}
-			}
-			return nil
+			return r.read(ctx, repo, s.Blocks, add)
 		})
 		if err != nil {
 			return a, err

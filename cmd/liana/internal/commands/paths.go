@@ -2,22 +2,30 @@ package commands
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/lianadb/liana/cmd/liana/internal/s3storage"
 	"github.com/lianadb/liana/kv/localpath"
 )
 
 // checkLocalPaths returns an error if cmd was given a URL instead of a local path. It checks the
-// path flags and the arguments named DIR or FILE in the usage line.
+// path flags and the arguments named DIR, FILE or LOCATION in the usage line. A LOCATION may also be
+// an S3 URL.
 func checkLocalPaths(cmd *cobra.Command, args []string) error {
 	var errs []error
 	for i, name := range strings.Fields(cmd.Use)[1:] {
 		if i < len(args) && (name == "DIR" || name == "FILE") {
 			errs = append(errs, localpath.Check(name, args[i]))
+		}
+		if i < len(args) && name == "LOCATION" && !s3storage.IsURL(args[i]) {
+			if err := localpath.Check(name, args[i]); err != nil {
+				errs = append(errs, fmt.Errorf("%w, or s3://BUCKET/PREFIX", err))
+			}
 		}
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {

@@ -17,8 +17,8 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 		"export edges --output URL", "export counters --output URL", "watch --resume-file URL", "check --data-dir URL",
 		"status --key-file URL", "status --ca URL", "status --cert URL", "status --cert-key URL",
 	} {
-		r := liana(strings.Fields(strings.Replace(line, "URL", "s3://bucket/x", 1) + " --addr " + addr)...)
-		if r.code != exitUsage || !strings.Contains(r.stderr, "s3:// URLs are not supported") {
+		r := liana(strings.Fields(strings.Replace(line, "URL", "gs://bucket/x", 1) + " --addr " + addr)...)
+		if r.code != exitUsage || !strings.Contains(r.stderr, "gs:// URLs are not supported") {
 			t.Errorf("%s: exit code %d: %s", line, r.code, r.stderr)
 		}
 	}
@@ -35,7 +35,8 @@ func TestFlagsWithoutEffectAreRejected(t *testing.T) {
 		verify + "--full --samples 5":    "samples",
 		verify + "--full --dry-run":      "--repair",
 		verify + "--full --save-dir dir": "--repair",
-		"schema show --cert-key key.pem": "--cert",
+		"backup list dir --s3-endpoint http://127.0.0.1:1":                   "starts with s3://",
+		"schema show --cert-key key.pem":                                     "--cert",
 		"import edges - --progress-file p --type like --from user --to note": "standard input",
 	} {
 		liana(strings.Fields(line+" --addr "+addr)...).expect(t, exitUsage, want)

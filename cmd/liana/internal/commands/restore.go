@@ -22,10 +22,10 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 	var scratch string
 	var yes, skipSpaceCheck bool
 	cmd := &cobra.Command{
-		Use:   "restore DIR [BACKUP]",
+		Use:   "restore LOCATION [BACKUP]",
 		Short: "Replace the cluster's data with a backup",
-		Long: `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup in
-DIR. It may come from a cluster with a different number of nodes or shards.
+		Long: `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup.
+It may come from a cluster with a different number of nodes or shards.
 
 The backup is first verified, as by "liana backup verify". It is then uploaded while the cluster
 serves its current data. Finally, all shards switch over together; during the switch, requests
@@ -37,18 +37,19 @@ not respond. The error says how much space each node needs.
 
 The current data is lost unless you have backed it up. Use --yes to confirm.`,
 		Example: `  liana restore /backup/liana --yes
+  liana restore s3://backups/liana --yes
   liana restore /backup/liana 2026-12-17T06-01-02.345Z --yes --addr 127.0.0.1:7400`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
 				return cli.Usagef("a restore replaces all edges and counters in the cluster at %s; add --yes to confirm", env.Conn.Addr)
 			}
-			dir, m, err := openBackup(args)
+			repo, m, err := openBackup(cmd, env, args)
 			if err != nil {
 				return err
 			}
-			defer dir.Close()
-			a, err := unpackBackup(cmd.Context(), env, dir, m, scratch)
+			defer repo.Close()
+			a, err := unpackBackup(cmd.Context(), env, repo, m, scratch)
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", m.Name, err)
 			}
@@ -67,7 +68,7 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the cluster's current data will be replaced")
 	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false,
 		"do not check free disk space; a node whose disk fills up cannot start until its disk is enlarged")
-	return cmd
+	return withLocation(cmd)
 }
 
 const (

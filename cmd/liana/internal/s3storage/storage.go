@@ -1,0 +1,228 @@
+// Package s3storage stores backups in Amazon S3 or a compatible service.
+//
+// The objects under a prefix have the same names and content as the files of a backup directory.
+// Each object is uploaded with a single PUT request, which is atomic. An interrupted backup
+// therefore leaves neither partial objects nor incomplete multipart uploads.
+//
+// The service must provide read-after-write consistency for objects and listings.
+package s3storage
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+)
+
+// maxReadAttempts limits the downloads of one object. The client library retries failed requests,
+// but not a response that ends early.
+const maxReadAttempts = 3
+
+// storage implements backup.Storage.
+type storage struct {
+	location  Location
+	client    *minio.Client
+	transport *http.Transport
+	creds     *credentials.Credentials
+	timeout   time.Duration
+	lock      *lock // nil in mode backup.ReadOnly
+}
+
+// Open opens the repository at a location. The bucket must exist. The timeout applies to each
+// request, including its retries, and is capped at five minutes.
+//
+// Writers exclude each other, so Open fails if another one is active. Readers take no lock, so that
+// they need no permission to write.
+func Open(ctx context.Context, location Location, mode backup.Mode, timeout time.Duration) (*backup.Repository, error) {
+	s, err := connect(location, timeout)
+	if err != nil {
+		return nil, err
+	}
+	if err = s.checkContents(ctx, mode); err == nil && mode != backup.ReadOnly {
+		s.lock, err = acquireLock(ctx, s, lockLease)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return backup.NewRepository(s, location.String())
+}
+
+func connect(location Location, timeout time.Duration) (*storage, error) {
+	s := &storage{location: location, timeout: min(timeout, lockLease/2)}
+	var err error
+	if s.creds, err = findCredentials(); err != nil {
+		return nil, err
+	}
+	secure := location.endpoint.Scheme == "https"
+	if s.transport, err = minio.DefaultTransport(secure); err != nil {
+		return nil, err
+	}
+	s.client, err = minio.New(location.endpoint.Host, &minio.Options{
+		Creds: s.creds, Secure: secure, Transport: s.transport,
+		Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+	})
+	return s, err
+}
+
+// checkContents verifies that the prefix holds a repository. In mode backup.Create, it may be empty.
+func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
+	found, unrelated := false, false
+	err := s.listObjects(ctx, "", false, func(name string, _ minio.ObjectInfo) error {
+		found = found || name == backup.BlocksDir+"/"
+		// The empty name is the marker that web consoles create for a folder.
+		unrelated = unrelated || name != "" && !strings.HasPrefix(name, backup.LockName)
+		return nil
+	})
+	switch {
+	case err != nil || found:
+		return err
+	case mode != backup.Create:
+		return fmt.Errorf("%s is not a backup location: it has no objects under %s/", s.location, backup.BlocksDir)
+	case unrelated:
+		return fmt.Errorf("%s contains unrelated objects; use an empty prefix or an existing backup location", s.location)
+	}
+	return nil
+}
+
+func (s *storage) Close() error {
+	defer s.transport.CloseIdleConnections()
+	if s.lock == nil {
+		return nil
+	}
+	return s.lock.release()
+}
+
+// Sync only verifies the lock, because S3 makes each change durable before it responds.
+func (s *storage) Sync() error { return s.lock.check() }
+
+func (s *storage) Read(ctx context.Context, name string, maxBytes int64) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	for attempt := 1; ; attempt++ {
+		body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.location.bucket, s.location.prefix+name, minio.GetObjectOptions{})
+		if err != nil {
+			return nil, s.wrapError(ctx, "read", name, err)
+		}
+		if info.Size < 0 || info.Size > maxBytes {
+			body.Close()
+			return nil, kv.Corruptionf("%s%s has %d bytes, expected at most %d", s.location, name, info.Size, maxBytes)
+		}
+		content := make([]byte, info.Size)
+		_, err = io.ReadFull(body, content)
+		body.Close()
+		if err == nil {
+			return content, nil
+		}
+		if attempt == maxReadAttempts {
+			return nil, s.wrapError(ctx, "read", name, err)
+		}
+	}
+}
+
+func (s *storage) Write(ctx context.Context, name string, content []byte) error {
+	if err := s.lock.check(); err != nil {
+		return err
+	}
+	return s.putObject(ctx, name, content)
+}
+
+func (s *storage) putObject(ctx context.Context, name string, content []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	_, err := s.client.PutObject(ctx, s.location.bucket, s.location.prefix+name, bytes.NewReader(content), int64(len(content)),
+		minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true})
+	return s.wrapError(ctx, "write", name, err)
+}
+
+func (s *storage) Remove(ctx context.Context, name string) error {
+	if err := s.lock.check(); err != nil {
+		return err
+	}
+	return s.removeObject(ctx, name)
+}
+
+func (s *storage) removeObject(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	err := s.client.RemoveObject(ctx, s.location.bucket, s.location.prefix+name, minio.RemoveObjectOptions{})
+	return s.wrapError(ctx, "delete", name, err)
+}
+
+func (s *storage) List(ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error) error {
+	if dir != "" {
+		dir += "/"
+	}
+	return s.listObjects(ctx, dir, recursive, func(name string, info minio.ObjectInfo) error {
+		if name == "" || strings.HasSuffix(name, "/") {
+			return nil
+		}
+		return visit(name, info.Size)
+	})
+}
+
+// listObjects visits the objects whose names start with prefix. The timeout applies to the wait for
+// each object, because a listing can consist of many requests.
+func (s *storage) listObjects(ctx context.Context, prefix string, recursive bool, visit func(name string, info minio.ObjectInfo) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timer := time.AfterFunc(s.timeout, func() { cancel(context.DeadlineExceeded) })
+	defer timer.Stop()
+	options := minio.ListObjectsOptions{Prefix: s.location.prefix + prefix, Recursive: recursive}
+	for info := range s.client.ListObjectsIter(ctx, s.location.bucket, options) {
+		if info.Err != nil {
+			return s.wrapError(ctx, "list", prefix, info.Err)
+		}
+		timer.Stop()
+		if err := visit(strings.TrimPrefix(info.Key, s.location.prefix), info); err != nil {
+			return err
+		}
+		timer.Reset(s.timeout)
+	}
+	// The iterator can end without an error if ctx is canceled.
+	return s.wrapError(ctx, "list", prefix, ctx.Err())
+}
+
+// wrapError describes a failed request. It returns nil if err is nil.
+func (s *storage) wrapError(ctx context.Context, operation, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	code := minio.ToErrorResponse(err).Code
+	switch cause := context.Cause(ctx); {
+	case errors.Is(cause, context.DeadlineExceeded):
+		err = fmt.Errorf("no response from %s within %v", s.location.endpoint, s.timeout)
+	case cause != nil:
+		err = cause
+	case code == "NoSuchKey":
+		err = fs.ErrNotExist
+	case code != "":
+		err = errors.New(s.redact(fmt.Sprintf("%s: %v", code, err)))
+	default:
+		err = errors.New(s.redact(err.Error()))
+	}
+	return fmt.Errorf("%s %s%s: %w", operation, s.location, name, err)
+}
+
+// redact removes the credentials from text, because a server or proxy may quote the request.
+func (s *storage) redact(text string) string {
+	v, _ := s.creds.GetWithContext(nil) // If this fails, the request had no credentials either.
+	for _, secret := range []string{v.SecretAccessKey, v.SessionToken} {
+		if secret != "" {
+			text = strings.ReplaceAll(text, secret, "[redacted]")
+		}
+	}
+	return text
+}

@@ -1,0 +1,295 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/lianadb/liana/kv"
+)
+
+const (
+	// BlocksDir is the directory that contains the blocks of a repository.
+	BlocksDir = "blocks"
+	// LockName is the start of the name of every lock file.
+	LockName = "LOCK"
+	// Concurrency is the number of blocks to transfer at a time. Blocks are small, so the latency of
+	// object storage would otherwise limit the throughput.
+	Concurrency = 8
+
+	// maxStored limits the size of a block file. Incompressible content grows slightly.
+	maxStored  = maxContent + 1<<20
+	nameLayout = "2006-01-02T15-04-05.000Z"
+)
+
+// Storage holds the files of a Repository. Names are relative paths that are separated by slashes.
+// Implementations must be safe for concurrent use. A Storage that is open for writing must exclude
+// all other writers, so that Prune cannot remove blocks that a concurrent backup is reusing.
+type Storage interface {
+	// Read returns the content of a file. The error matches fs.ErrNotExist if the file is missing,
+	// and kv.ErrCorruption if it is damaged or larger than maxBytes.
+	Read(ctx context.Context, name string, maxBytes int64) ([]byte, error)
+	// Write creates or replaces a file atomically.
+	Write(ctx context.Context, name string, content []byte) error
+	// Remove deletes a file.
+	Remove(ctx context.Context, name string) error
+	// List calls visit with the name and size of each file in dir, which is "" for the root. It
+	// returns nil only if the listing was complete.
+	List(ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error) error
+	// Sync makes all removals durable, and all files that have been written or read.
+	Sync() error
+	// Close releases the lock.
+	Close() error
+}
+
+// Mode is the access mode of a Storage.
+type Mode int
+
+// These are the access modes. Create is like ReadWrite, but also accepts an empty location.
+const (
+	ReadOnly Mode = iota
+	ReadWrite
+	Create
+)
+
+// Repository is a set of backups that share blocks. Put and Read may be called concurrently.
+type Repository struct {
+	storage  Storage
+	location string
+	codec    *blockCodec
+}
+
+// NewRepository returns the repository in storage and takes ownership of storage, even if it fails.
+// The location is the path or URL to show in errors.
+func NewRepository(storage Storage, location string) (*Repository, error) {
+	codec, err := newBlockCodec()
+	if err != nil {
+		return nil, errors.Join(err, storage.Close())
+	}
+	return &Repository{storage: storage, location: strings.TrimSuffix(location, "/"), codec: codec}, nil
+}
+
+// Close releases the lock.
+func (r *Repository) Close() error { return r.storage.Close() }
+
+func blockName(digest Digest) string {
+	text := digest.String()
+	return path.Join(BlocksDir, text[:2], text)
+}
+
+// listBlocks calls visit for each block file. It ignores files that are not named like blocks.
+func (r *Repository) listBlocks(ctx context.Context, visit func(name string, digest Digest, size int64) error) error {
+	return r.storage.List(ctx, BlocksDir, true, func(name string, size int64) error {
+		var digest Digest
+		if digest.UnmarshalText([]byte(path.Base(name))) != nil {
+			return nil
+		}
+		return visit(name, digest, size)
+	})
+}
+
+// BlockSizes returns the file size of each stored block. It does not read the files.
+func (r *Repository) BlockSizes(ctx context.Context) (map[Digest]int64, error) {
+	sizes := map[Digest]int64{}
+	err := r.listBlocks(ctx, func(name string, digest Digest, size int64) error {
+		if name == blockName(digest) {
+			sizes[digest] = size
+		}
+		return nil
+	})
+	return sizes, err
+}
+
+// Put stores a block unless an intact copy exists. It returns the file size and whether it wrote
+// the file.
+func (r *Repository) Put(ctx context.Context, content []byte) (stored int64, added bool, err error) {
+	digest := DigestOf(content)
+	file, err := r.storage.Read(ctx, blockName(digest), maxStored)
+	if err == nil && r.matchesDigest(file, digest) {
+		return int64(len(file)), false, nil
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, kv.ErrCorruption) {
+		// The file may be intact, and a new copy could differ from the size in older manifests.
+		return 0, false, err
+	}
+	file = r.codec.encode(content)
+	return int64(len(file)), true, r.storage.Write(ctx, blockName(digest), file)
+}
+
+func (r *Repository) matchesDigest(file []byte, digest Digest) bool {
+	content, err := r.codec.decode(file)
+	return err == nil && DigestOf(content) == digest
+}
+
+// Read returns the content of b after verifying its size, checksum and digest.
+func (r *Repository) Read(ctx context.Context, b *Block) ([]byte, error) {
+	name := blockName(b.Digest)
+	file, err := r.storage.Read(ctx, name, min(b.StoredBytes, maxStored))
+	if err != nil {
+		return nil, fmt.Errorf("backup: %w", err)
+	}
+	var content []byte
+	if int64(len(file)) != b.StoredBytes {
+		err = kv.Corruptionf("file size is %d bytes, expected %d", len(file), b.StoredBytes)
+	} else if content, err = r.codec.decode(file); err == nil && (len(content) != b.Bytes || DigestOf(content) != b.Digest) {
+		err = kv.Corruptionf("content does not match its SHA-256 digest")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("backup: block %s/%s: %w", r.location, name, err)
+	}
+	return content, nil
+}
+
+// ReadEach reads blocks concurrently and calls visit with the content of each, in order.
+func (r *Repository) ReadEach(ctx context.Context, blocks []Block, visit func(b *Block, content []byte) error) error {
+	for batch := range slices.Chunk(blocks, Concurrency) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		contents := make([][]byte, len(batch))
+		reads, ctx := errgroup.WithContext(ctx)
+		for i := range batch {
+			reads.Go(func() (err error) {
+				contents[i], err = r.Read(ctx, &batch[i])
+				return err
+			})
+		}
+		if err := reads.Wait(); err != nil {
+			return err
+		}
+		for i := range batch {
+			if err := visit(&batch[i], contents[i]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// NameAt returns the name of a backup that started at t.
+func NameAt(t time.Time) string { return t.UTC().Format(nameLayout) }
+
+// Commit completes a backup. It makes the blocks durable and then writes the manifest.
+func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
+	names, err := r.Names(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(names, m.Name) {
+		return fmt.Errorf("cannot create backup %s/%s: %w", r.location, m.Name, fs.ErrExist)
+	}
+	file, err := m.encode()
+	if err == nil && len(file) > maxManifest {
+		err = fmt.Errorf("backup manifest has %d bytes, limit is %d", len(file), maxManifest)
+	}
+	if err == nil {
+		err = r.storage.Sync()
+	}
+	if err == nil {
+		err = r.storage.Write(ctx, m.Name, file)
+	}
+	if err == nil {
+		err = r.storage.Sync()
+	}
+	return err
+}
+
+// Names returns the names of the backups, oldest first.
+func (r *Repository) Names(ctx context.Context) ([]string, error) {
+	var names []string
+	err := r.storage.List(ctx, "", false, func(name string, _ int64) error {
+		if _, err := time.Parse(nameLayout, name); err == nil {
+			names = append(names, name)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// Load reads the manifest of a backup. It returns ErrFormat for a backup from an incompatible
+// version, and kv.ErrCorruption for a malformed one.
+func (r *Repository) Load(ctx context.Context, name string) (*Manifest, error) {
+	if _, err := time.Parse(nameLayout, name); err != nil {
+		return nil, fmt.Errorf("invalid backup name %q: expected a timestamp such as %s", name, nameLayout)
+	}
+	file, err := r.storage.Read(ctx, name, maxManifest)
+	if err != nil {
+		return nil, fmt.Errorf("backup: %w", err)
+	}
+	m, err := decodeManifest(file)
+	if err == nil && m.Name != name {
+		err = kv.Corruptionf("manifest belongs to backup %q", m.Name)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("backup %s/%s: %w", r.location, name, err)
+	}
+	return m, nil
+}
+
+// PruneResult describes what Prune removed.
+type PruneResult struct {
+	Backups []string `json:"backups"`
+	Blocks  int      `json:"blocks"`
+	Bytes   int64    `json:"bytes"`
+}
+
+// Prune removes old backups and the blocks that no remaining backup uses, including those of
+// interrupted backups. The keep parameter is the number of most recent backups to retain; a value
+// below 1 is treated as 1. Prune fails without removing anything if there are no backups or if a
+// retained manifest is unreadable.
+func (r *Repository) Prune(ctx context.Context, keep int) (p PruneResult, err error) {
+	names, err := r.Names(ctx)
+	if err != nil {
+		return p, err
+	}
+	if len(names) == 0 {
+		return p, fmt.Errorf("%s contains no complete backup; to free its space, delete everything in it", r.location)
+	}
+	old := max(0, len(names)-max(1, keep))
+	needed := map[Digest]bool{}
+	for _, name := range names[old:] {
+		m, err := r.Load(ctx, name)
+		if err != nil {
+			return p, err
+		}
+		for _, s := range m.Shards {
+			for _, b := range s.Blocks {
+				needed[b.Digest] = true
+			}
+		}
+	}
+	for _, name := range names[:old] {
+		if err := r.storage.Remove(ctx, name); err != nil {
+			return p, err
+		}
+		p.Backups = append(p.Backups, name)
+	}
+	// Sync the manifest deletions first, so that a crash cannot bring back a manifest whose blocks are gone.
+	if err := r.storage.Sync(); err != nil {
+		return p, err
+	}
+	removals, ctx := errgroup.WithContext(ctx)
+	removals.SetLimit(Concurrency)
+	err = r.listBlocks(ctx, func(name string, digest Digest, size int64) error {
+		if !needed[digest] {
+			p.Blocks, p.Bytes = p.Blocks+1, p.Bytes+size
+			removals.Go(func() error { return r.storage.Remove(ctx, name) })
+		}
+		return ctx.Err()
+	})
+	if err := removals.Wait(); err != nil {
+		return p, err
+	}
+	return p, err
+}
