@@ -65,7 +65,7 @@ func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 		r.indexes, r.formatters = append(r.indexes, index), append(r.formatters, formatter)
 	}
 	f.closeReader()
-	f.reader, r.rows = r, parquet.NewReader(f.file)
+	f.reader, r.rows = r, parquet.NewGenericReader[any](f.file)
 	if skip > 0 && skip < r.total {
 		if err := r.rows.SeekToRow(int64(skip)); err != nil {
 			return nil, fmt.Errorf("reading %s: %w", f.name, err)
@@ -90,7 +90,7 @@ func (f *parquetFile) fraction() float64 {
 
 type parquetReader struct {
 	name          string
-	rows          *parquet.Reader
+	rows          *parquet.GenericReader[any]
 	number, total uint64 // rows returned, and rows in the file
 	// indexes and formatters have one element for each selected column.
 	indexes    []int
