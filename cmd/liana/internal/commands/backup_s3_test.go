@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 
@@ -43,7 +44,12 @@ func TestLastBackupTimeSurvivesRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = startSchemaNode(t, func(c *node.Config) { c.DataDir = n.cfg.DataDir })
-	if after := n.lastBackupMetric(); before == "0" || after != before {
+	// The node may be ready before it has the latest cluster map.
+	after := n.lastBackupMetric()
+	for end := time.Now().Add(time.Minute); after != before && time.Now().Before(end); after = n.lastBackupMetric() {
+		time.Sleep(20 * time.Millisecond)
+	}
+	if before == "0" || after != before {
 		t.Errorf("the last backup time is %s before a restart and %s after it, want equal times that are not 0", before, after)
 	}
 }

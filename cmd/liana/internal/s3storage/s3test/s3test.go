@@ -75,7 +75,8 @@ func Start(t *testing.T) *minio.Client {
 	}
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		err := client.MakeBucket(t.Context(), Bucket, minio.MakeBucketOptions{})
-		if err == nil {
+		// An earlier attempt may have created the bucket even though it failed.
+		if err == nil || minio.ToErrorResponse(err).Code == "BucketAlreadyOwnedByYou" {
 			return client
 		}
 		if time.Now().After(deadline) {
