@@ -254,7 +254,8 @@ func (r *Repository) Prune(ctx context.Context, keep int) (p PruneResult, err er
 		return p, err
 	}
 	if len(names) == 0 {
-		return p, fmt.Errorf("%s contains no complete backup; to free its space, delete everything in it", r.location)
+		return p, fmt.Errorf("%s contains no complete backup, so nothing was removed; "+
+			"if its %s directory holds only interrupted backups, delete that directory to free the space", r.location, BlocksDir)
 	}
 	old := max(0, len(names)-max(1, keep))
 	needed := map[Digest]bool{}
