@@ -102,7 +102,8 @@ func (s *edgeFile) bind(schema *graph.Schema) {
 }
 
 // checkTimeUnit returns an error if most numeric times at the start of the file are in January
-// 1970. An export is exempt, because its unit is known and --no-time defaults to that month.
+// 1970. An export is exempt, because its unit is known and because a database import dates rows
+// without a time to 1970-01-02 by default.
 func (s *edgeFile) checkTimeUnit() error {
 	const sampleRows = 1000
 	index := slices.IndexFunc(s.columns.roles, isTimeRole)

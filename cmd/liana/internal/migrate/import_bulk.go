@@ -36,7 +36,8 @@ func (r *importer) wantsBulk(opts ImportOptions) bool {
 func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*bulkload.Session, error) {
 	auto := opts.Mode != "bulk"
 	edgeType := r.checkpoint.currentType()
-	if !r.wantsBulk(opts) || r.source.byType && edgeType == "" { // The file has no row of a known type.
+	noKnownType := r.source.byType && edgeType == ""
+	if !r.wantsBulk(opts) || noKnownType {
 		return nil, nil
 	}
 	if edgeType == "" {
