@@ -28,7 +28,6 @@ func (m *Machine) Epoch() uint64                                { return m.resto
 func (m *Machine) RestorePhase() graph.RestorePhase             { return m.restore.phase }
 func (m *Machine) RestoreRow() []byte                           { return m.restore.encode() }
 func (m *Machine) ApplyCommand(cmd []byte) (any, error)         { return m.applyCommand(cmd) }
-func (m *Machine) CountList(l graph.ListKey) (uint64, error)    { return m.lists.count(l) }
 
 // HasBlindAdds reports whether the current batch has added to a list without reading it.
 func (m *Machine) HasBlindAdds(key graph.ListKey) bool {

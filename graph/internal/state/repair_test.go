@@ -126,8 +126,8 @@ func TestDuplicateAddInOneBatch(t *testing.T) {
 	graphtest.Commit(t, m)
 }
 
-// Only a replica that has the list cached detects a duplicate add. It must still reach the same
-// state as a replica that adds the edge blindly.
+// Only a replica whose readers have cached the list detects a duplicate add. It must still reach the
+// same state as a replica that adds the edge blindly.
 func TestReplicasAgreeAfterMismatch(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
 	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
@@ -141,9 +141,9 @@ func TestReplicasAgreeAfterMismatch(t *testing.T) {
 			}
 			graphtest.MustApply(t, m, int64(i+2), d.Encode())
 			if warm {
-				_, err := m.CountList(list)
-				graphtest.Must(t, err)
 				graphtest.Commit(t, m)
+				_, err := m.Views().Peek().List(list)
+				graphtest.Must(t, err)
 			}
 		}
 		if got := m.Views().Mismatches.Load() > 0; got != warm {
