@@ -42,7 +42,7 @@ them by name (--columns src=who,dst=post.id) or list the role of each field (--c
 
 A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may have a fraction. The
 role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns. If that unit puts the
-first rows in January 1970, nothing is imported.
+first rows in 1970, nothing is imported.
 
 String IDs are imported exactly as they are, including spaces and leading zeros. If the rows have
 several destination types, list them in --to and add a dst_type column. If there is a type column
@@ -80,7 +80,7 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
 	cmd.Flags().StringVar(&opts.NoTime, "no-time", "",
 		"time for rows that have none (default: reject a NULL time, and use the current time if there is no time column)")
-	cmd.Flags().BoolVar(&opts.Allow1970, "allow-1970", false, "import the file even if its times are in January 1970")
+	cmd.Flags().BoolVar(&opts.Allow1970, "allow-1970", false, "import the file even if its times are in 1970")
 	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
 		finish()
 		return migrate.OpenEdgeFile(name, env.Stdin, *opts, env.Logf)

@@ -52,10 +52,11 @@ func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
 	for _, c := range [][3]string{
 		{"src,dst,timestamp\n1,2,1500000001.25\n", "", "--columns src=src,dst=dst,time_s=timestamp"},
 		{"1,2,1330837567089000\nbad\n1,3,1330837567089\n1,4,1330837567089\n", "--columns src,dst,time", "--columns src,dst,time_ms"},
+		{"1,2,20240607\n", "--columns src,dst,time_s", "if these times are correct, use --allow-1970"},
 		{"1,2,45000.5\n", "--columns src,dst,time_s", "if these times are correct, use --allow-1970"},
 	} {
 		args := importArgs(addr, "-", strings.Fields(c[1]+" --batch 1 --policy skip")...)
-		lianaWith(Config{Stdin: strings.NewReader(c[0])}, args...).expect(t, exitFailed, "January 1970", c[2])
+		lianaWith(Config{Stdin: strings.NewReader(c[0])}, args...).expect(t, exitFailed, "are in 1970", c[2])
 	}
 	if f.size() != 0 {
 		t.Errorf("%d edges were written", f.size())

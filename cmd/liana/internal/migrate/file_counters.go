@@ -139,8 +139,8 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 		if out.ExpireAt, err = r.expiry.parse(expiry); err != nil {
 			return nil, rejectf("expire_at: %v", err)
 		}
-		if out.ExpireAt < endOfJanuary1970 {
-			return nil, rejectf("expire_at: %s is before February 1970; want a date or microseconds since 1970", expiry)
+		if out.ExpireAt < endOf1970 {
+			return nil, rejectf("expire_at: %s is before 1971; want a date or microseconds since 1970", expiry)
 		}
 	}
 	return out, nil

@@ -22,7 +22,7 @@ type EdgeFileOptions struct {
 	Mapping Mapping
 	// NoTime is the time for rows that have none. If it is empty, a NULL time is rejected.
 	NoTime string
-	// Allow1970 accepts a file whose numeric times are in January 1970.
+	// Allow1970 accepts a file whose numeric times are in 1970.
 	Allow1970 bool
 }
 
@@ -101,8 +101,8 @@ func (s *edgeFile) bind(schema *graph.Schema) {
 	}
 }
 
-// checkTimeUnit returns an error if most numeric times at the start of the file are in January
-// 1970. An export is exempt, because its unit is known and because a database import dates rows
+// checkTimeUnit returns an error if most numeric times at the start of the file are in 1970.
+// An export is exempt, because its unit is known and because a database import dates rows
 // without a time to 1970-01-02 by default.
 func (s *edgeFile) checkTimeUnit() error {
 	const sampleRows = 1000
@@ -126,7 +126,7 @@ func (s *edgeFile) checkTimeUnit() error {
 		if err != nil || micros <= 0 {
 			continue
 		}
-		if total++; micros < endOfJanuary1970 {
+		if total++; micros < endOf1970 {
 			early, example = early+1, string(record.Fields[index])
 		}
 	}
@@ -146,7 +146,7 @@ func (s *edgeFile) timeUnitError(role, example string) error {
 		}
 	}
 	micros, _ := parseEpoch([]byte(example), timeUnits[role])
-	return fmt.Errorf("nothing was imported, because the times are in January 1970: %s as %s is %s; %s",
+	return fmt.Errorf("nothing was imported, because the times are in 1970: %s as %s is %s; %s",
 		example, timeUnits[role].name, cli.FormatTime(micros), remedy)
 }
 

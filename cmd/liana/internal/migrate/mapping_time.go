@@ -28,9 +28,9 @@ var timeUnits = map[string]timeUnit{
 	"time":    {"microseconds", 1e3},
 }
 
-// endOfJanuary1970 is in microseconds. A present-day timestamp is earlier than this if it is read
-// in a unit that is 1,000 times too small.
-const endOfJanuary1970 = int64(31 * 24 * time.Hour / time.Microsecond)
+// endOf1970 is in microseconds. A present-day timestamp is earlier than this if it is read in a unit
+// that is 1,000 times too small. So is a compact date, such as 20240607, that is read as seconds.
+const endOf1970 = int64(365 * 24 * time.Hour / time.Microsecond)
 
 // dateLayouts lists the accepted forms of a date. Package time also accepts a fraction after the
 // seconds.
@@ -83,10 +83,11 @@ func (p *timeParser) parse(field []byte) (int64, error) {
 }
 
 func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
-	if strings.HasSuffix(text, "]") { // Java's ZonedDateTime appends the zone name to the offset.
+	layout, zone := dateLayouts[layoutIndex], p.zone
+	// Java's ZonedDateTime appends the zone name to the offset. Without an offset, it must not be ignored.
+	if strings.HasSuffix(text, "]") && strings.Contains(layout, "07") {
 		text, _, _ = strings.Cut(text, "[")
 	}
-	layout, zone := dateLayouts[layoutIndex], p.zone
 	if zone == nil {
 		zone = time.UTC
 	}
