@@ -65,6 +65,7 @@ func (s *Shard) supervise() {
 	var wg sync.WaitGroup
 	wg.Go(s.proposer.run)
 	reason := s.serve()
+	s.proposer.closing.Store(true)
 	s.queue.close(reason)
 	s.readIndex.close(reason)
 	if s.fault.get() == nil {

@@ -53,6 +53,7 @@ type proposer struct {
 	inflight []atomic.Pointer[inflightEntry] // the current entry of each worker
 	awaiting sync.WaitGroup
 	futures  atomic.Int64 // number of Raft futures being awaited
+	closing  atomic.Bool  // the replica is stopping, so it must not start a term
 
 	entriesProposed, commandsProposed atomic.Uint64
 	latency                           latencyRecorder
@@ -149,6 +150,13 @@ func (p *proposer) handleClockSample(sample clockSample) {
 // proposeOpenTerm proposes a new leader's first command entry, which is empty. Until that entry is
 // applied, the state may lack acknowledged writes from earlier terms.
 func (p *proposer) proposeOpenTerm(offset int64) {
+	// Raft never completes an entry that is in flight when it shuts down. Count the entry before
+	// checking closing, so that either Shard.drain waits for it or it is not proposed.
+	p.futures.Add(1)
+	defer p.futures.Add(-1)
+	if p.closing.Load() {
+		return
+	}
 	p.termClock = newLeaderClock(p.clock, offset)
 	wall, _ := p.termClock.timestamp()
 	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
