@@ -226,11 +226,15 @@ func (s *Shard) WaitForLeadership(ctx context.Context) error {
 		select {
 		case <-t.C:
 		case <-s.fault.ch:
-			return fmt.Errorf("shard %v: %w: %w", ids.Shard(s.id), kv.ErrReplicaFailed, s.fault.err)
 		case <-s.done:
-			return fmt.Errorf("shard %v: %w", ids.Shard(s.id), kv.ErrStopped)
+			if s.fault.get() == nil { // A failed replica also stops.
+				return fmt.Errorf("shard %v: %w", ids.Shard(s.id), kv.ErrStopped)
+			}
 		case <-ctx.Done():
 			return fmt.Errorf("shard %v: wait for leadership: %w", ids.Shard(s.id), ctx.Err())
+		}
+		if err := s.fault.get(); err != nil {
+			return fmt.Errorf("shard %v: %w: %w", ids.Shard(s.id), kv.ErrReplicaFailed, err)
 		}
 	}
 	return nil
