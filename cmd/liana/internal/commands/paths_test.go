@@ -17,9 +17,15 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 		"export edges --output URL", "export counters --output URL", "watch --resume-file URL", "check --data-dir URL",
 		"status --key-file URL", "status --ca URL", "status --cert URL", "status --cert-key URL",
 	} {
-		r := liana(strings.Fields(strings.Replace(line, "URL", "gs://bucket/x", 1) + " --addr " + addr)...)
-		if r.code != exitUsage || !strings.Contains(r.stderr, "gs:// URLs are not supported") {
-			t.Errorf("%s: exit code %d: %s", line, r.code, r.stderr)
+		schemes := []string{"gs://", "s3://"}
+		if isLocation := strings.HasPrefix(line, "backup") || strings.HasPrefix(line, "restore"); isLocation && !strings.Contains(line, "--scratch") {
+			schemes = schemes[:1] // A backup location may be in S3.
+		}
+		for _, scheme := range schemes {
+			r := liana(strings.Fields(strings.Replace(line, "URL", scheme+"bucket/x", 1) + " --addr " + addr)...)
+			if r.code != exitUsage || !strings.Contains(r.stderr, scheme+" URLs are not supported") {
+				t.Errorf("%s with %s: exit code %d: %s", line, scheme, r.code, r.stderr)
+			}
 		}
 	}
 	if left, err := os.ReadDir("."); err != nil || len(left) > 0 {

@@ -43,16 +43,16 @@ func (r *delimitedReader) Next(out *Record) error {
 		return err
 	}
 	if len(out.Fields) != r.selection.Width {
-		return rejectf("the row has %s, want %d (see --columns and --delimiter)", cli.Plural(len(out.Fields), "field"), r.selection.Width)
+		return Rejectf("the row has %s, want %d (see --columns and --delimiter)", cli.Plural(len(out.Fields), "field"), r.selection.Width)
 	}
 	for i := range r.selection.Columns {
 		index := r.selection.Columns[i].Index
 		field := out.Fields[index]
 		if r.checkText && !isDecoded(field, r.encoding) {
-			return rejectf("field %d: %s", index+1, encodingProblem(r.encoding))
+			return Rejectf("field %d: %s", index+1, encodingProblem(r.encoding))
 		}
 		if r.records.unknownEscapes && bytes.IndexByte(field, '\\') >= 0 {
-			return rejectf("field %d: a backslash is ambiguous in a tab-separated file; "+
+			return Rejectf("field %d: a backslash is ambiguous in a tab-separated file; "+
 				"use --quoting backslash for a PostgreSQL or MySQL dump, or --quoting csv to keep it", index+1)
 		}
 		r.fields[i] = field

@@ -66,7 +66,8 @@ type RecordError struct{ reason string }
 
 func (e *RecordError) Error() string { return e.reason }
 
-func rejectf(format string, args ...any) error { return &RecordError{fmt.Sprintf(format, args...)} }
+// Rejectf returns a *RecordError with a formatted reason.
+func Rejectf(format string, args ...any) error { return &RecordError{fmt.Sprintf(format, args...)} }
 
 // Reader reads records in order.
 type Reader interface {

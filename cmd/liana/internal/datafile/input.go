@@ -107,8 +107,9 @@ func (in *input) fingerprint() error {
 	return nil
 }
 
-// peek returns a buffered reader for r, and its first bytes. An error is returned again when the
-// reader gets to it, so the rows before the error can still be read.
+// peek returns a buffered reader for r, and up to headBytes of its first bytes. If reading them
+// fails, the buffered reader still returns those bytes. It then fails too, because a stream repeats
+// its error.
 func peek(r io.Reader) (*bufio.Reader, []byte, error) {
 	buffered := bufio.NewReaderSize(r, headBytes)
 	head, err := buffered.Peek(headBytes)

@@ -61,13 +61,13 @@ func (r *jsonReader) Next(out *Record) error {
 		*out = Record{Number: next.number, After: next.after, Text: bytes.TrimSpace(next.text)}
 		switch {
 		case next.tooLong:
-			return rejectf("the line is longer than %d bytes", MaxRecordBytes)
+			return Rejectf("the line is longer than %d bytes", MaxRecordBytes)
 		case len(out.Text) == 0:
 			continue
 		case !isDecoded(out.Text, r.encoding):
-			return rejectf("the line is %s", encodingProblem(r.encoding))
+			return Rejectf("the line is %s", encodingProblem(r.encoding))
 		case out.Text[0] != '{':
-			return rejectf("the line is not a JSON object")
+			return Rejectf("the line is not a JSON object")
 		}
 		return r.parse(out)
 	}
@@ -76,7 +76,7 @@ func (r *jsonReader) Next(out *Record) error {
 func (r *jsonReader) parse(out *Record) error {
 	clear(r.object)
 	if err := json.Unmarshal(out.Text, &r.object); err != nil {
-		return rejectf("invalid JSON: %v", err)
+		return Rejectf("invalid JSON: %v", err)
 	}
 	for i, column := range r.columns {
 		value := r.lookup(column.Name)
@@ -88,11 +88,11 @@ func (r *jsonReader) parse(out *Record) error {
 		case value[0] == '"':
 			var text string
 			if err := json.Unmarshal(value, &text); err != nil {
-				return rejectf("%s: %v", column.Name, err)
+				return Rejectf("%s: %v", column.Name, err)
 			}
 			value = []byte(text)
 		case (value[0] == '{' || value[0] == '[') && !column.Nested:
-			return rejectf("%[1]s: want a string or a number, got an object or array; select a nested value as %[1]s.KEY", column.Name)
+			return Rejectf("%[1]s: want a string or a number, got an object or array; select a nested value as %[1]s.KEY", column.Name)
 		}
 		r.fields[i] = value
 	}

@@ -43,7 +43,7 @@ func (f *parquetFile) names() (names []string) {
 	return names
 }
 
-// read returns a reader that skips the given number of rows.
+// read returns a reader for the given columns that starts after the first skip rows.
 func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 	r := &parquetReader{name: f.name, number: skip, total: uint64(f.file.NumRows()),
 		buffer: make([]parquet.Row, parquetBatchRows), fields: make([][]byte, len(columns)), text: []byte{}}

@@ -48,7 +48,7 @@ func (r *recordReader) next(out *Record) error {
 		*out = Record{Number: first.number, After: first.after, Text: first.text}
 		switch {
 		case first.tooLong:
-			return rejectf("the line is longer than %d bytes", MaxRecordBytes)
+			return Rejectf("the line is longer than %d bytes", MaxRecordBytes)
 		case first.number <= r.preamble || r.isIgnored(first.text):
 			continue
 		case r.quoting == quoteCSV && bytes.IndexByte(first.text, '"') >= 0:
@@ -127,7 +127,7 @@ func (r *recordReader) readQuoted(first line, out *Record) error {
 	for ending := first.ending; open && err == nil; {
 		next, readErr := r.lines.next()
 		if errors.Is(readErr, io.EOF) {
-			err = rejectf("a quoted field is not closed before the end of the file; the file may be truncated")
+			err = Rejectf("a quoted field is not closed before the end of the file; the file may be truncated")
 			break
 		}
 		if readErr != nil {
@@ -138,7 +138,7 @@ func (r *recordReader) readQuoted(first line, out *Record) error {
 		r.scratch = append(r.scratch, ending...)
 		ending = next.ending
 		if len(r.scratch)+len(next.text) > MaxRecordBytes || next.tooLong {
-			err = rejectf("a quoted field is not closed within %d bytes", MaxRecordBytes)
+			err = Rejectf("a quoted field is not closed within %d bytes", MaxRecordBytes)
 			break
 		}
 		open, err = r.scan(next.text, true)
@@ -161,7 +161,7 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		if !open && (len(text) == 0 || text[0] != '"') {
 			field, rest, found := r.cut(text)
 			if bytes.IndexByte(field, '"') >= 0 {
-				return false, rejectf("field %d: a quote inside a field that is not quoted (see --quoting)", len(r.fields)+1)
+				return false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)", len(r.fields)+1)
 			}
 			if r.isNull(field) {
 				field = nil
@@ -182,7 +182,7 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		}
 		extra, rest, found := r.cut(rest)
 		if len(extra) > 0 {
-			return false, rejectf("field %d: text after the closing quote; want a delimiter or the end of the line", len(r.fields))
+			return false, Rejectf("field %d: text after the closing quote; want a delimiter or the end of the line", len(r.fields))
 		}
 		if !found {
 			return false, nil
@@ -220,7 +220,7 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 	for last := first; (len(last.text)-len(bytes.TrimRight(last.text, `\`)))%2 == 1; {
 		var err error
 		if last, err = r.lines.next(); errors.Is(err, io.EOF) {
-			return rejectf("the file ends with a backslash; it may be truncated")
+			return Rejectf("the file ends with a backslash; it may be truncated")
 		} else if err != nil {
 			return err
 		}
@@ -229,11 +229,11 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 			text = append(append(text, '\n'), last.text...)
 		}
 		if last.tooLong {
-			return rejectf("the record is longer than %d bytes", MaxRecordBytes)
+			return Rejectf("the record is longer than %d bytes", MaxRecordBytes)
 		}
 	}
 	if len(text) > MaxRecordBytes {
-		return rejectf("the record is longer than %d bytes", MaxRecordBytes)
+		return Rejectf("the record is longer than %d bytes", MaxRecordBytes)
 	}
 	r.fields, r.scratch = r.fields[:0], r.scratch[:0]
 	for more := true; more; {

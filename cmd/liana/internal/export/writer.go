@@ -68,8 +68,11 @@ type ParquetCounter struct {
 	ExpireAt   *time.Time `parquet:"expire_at,optional,timestamp(microsecond)"`
 }
 
+// CounterColumns is the CSV header of a counter export.
+const CounterColumns = "vertex,metric,key,value,expire_at"
+
 var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
-	header: []string{"vertex", "metric", "key", "value", "expire_at"},
+	header: strings.Split(CounterColumns, ","),
 	record: func(c *lianav1.ExportedCounter) []string {
 		out := []string{"", c.GetMetric(), c.GetKey() + string(c.GetBinaryKey()), strconv.FormatInt(c.GetValue(), 10), ""}
 		if c.GetVertex() != nil {

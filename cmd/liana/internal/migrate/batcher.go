@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -32,14 +33,10 @@ type row struct {
 	after any
 }
 
-// rowError reports an invalid row. Reading can continue after it.
-type rowError struct{ reason string }
+// rowError reports an invalid row of any source. Reading can continue after it.
+type rowError = datafile.RecordError
 
-func (e *rowError) Error() string { return e.reason }
-
-func rejectf(format string, args ...any) error {
-	return &rowError{fmt.Sprintf(format, args...)}
-}
+func rejectf(format string, args ...any) error { return datafile.Rejectf(format, args...) }
 
 func isRowError(err error) bool {
 	_, ok := errors.AsType[*rowError](err)

@@ -103,11 +103,6 @@ type fileRecords struct {
 func (r *fileRecords) read(out *row) error {
 	err := r.reader.Next(&r.record)
 	*out = row{number: r.record.Number, fields: r.record.Fields, text: r.record.Text, after: r.record.After}
-	if err != nil {
-		if bad, ok := errors.AsType[*datafile.RecordError](err); ok {
-			return &rowError{bad.Error()}
-		}
-	}
 	return err
 }
 

@@ -60,7 +60,7 @@ func edgeKind(from, to string) recordKind {
 
 var counterKind = recordKind{
 	exports: map[datafile.Format]string{
-		datafile.Delimited: "vertex,metric,key,value,expire_at",
+		datafile.Delimited: export.CounterColumns,
 		datafile.JSONLines: "vertex_type=vertex.type,vertex_id=vertex.id,metric,key,binary_key,value,expire_at",
 		datafile.Parquet:   "vertex_type,vertex_id,metric,key,binary_key,value,expire_at",
 	},

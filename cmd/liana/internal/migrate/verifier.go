@@ -103,11 +103,10 @@ func (v *verifier) readSource(ctx context.Context, rows rowReader, each func(edg
 	var counters []*load.CounterRow
 	for n := uint64(1); ; n++ {
 		row, err := rows.next(ctx)
-		var bad *rowError
 		switch {
 		case errors.Is(err, io.EOF):
 			return v.compareCounters(ctx, counters)
-		case errors.As(err, &bad):
+		case isRowError(err):
 			v.report.Rejected++
 			continue
 		case err != nil:

@@ -64,6 +64,6 @@ func findEndpoint(flag string) (*url.URL, error) {
 		}
 		return u, nil
 	}
-	// The client library replaces this host with the one for the bucket's region.
+	// minio-go replaces this global host name with the endpoint of the bucket's region.
 	return &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}, nil
 }
