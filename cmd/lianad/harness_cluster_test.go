@@ -250,6 +250,9 @@ func isStable(a *pb.GetClusterResponse) bool {
 	return len(a.GetShards()) > 1
 }
 
+// allHaveLeaders reports whether the catalog and every shard have a leader.
+func allHaveLeaders(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) }
+
 // busiestLeader returns the index of the node that leads the most shards.
 func (tc *testCluster) busiestLeader() int {
 	count := map[string]int{}

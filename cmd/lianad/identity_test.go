@@ -216,7 +216,7 @@ func TestWipedNodeDoesNotCountTowardQuorum(t *testing.T) {
 	}
 	gone.signal(syscall.SIGCONT)
 	tc.nodes[1].up = true
-	tc.await("the catalog and all shards have leaders", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) })
+	tc.await("the catalog and all shards have leaders", allHaveLeaders)
 	tc.retryWhileRejected("the lost node is removed", func() error {
 		_, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
 		return err

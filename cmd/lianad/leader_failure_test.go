@@ -210,7 +210,7 @@ func TestShutdownTransfersLeadershipBeforeClosingPeerPort(t *testing.T) {
 		d := p.markDown()
 		d.signal(syscall.SIGTERM)
 		tc.await("the other nodes lead all shards", func(a *pb.GetClusterResponse) bool {
-			return len(leaders(a)) == len(a.GetShards()) && !slices.Contains(slices.Collect(maps.Values(leaders(a))), id)
+			return allHaveLeaders(a) && !slices.Contains(slices.Collect(maps.Values(leaders(a))), id)
 		})
 		late := len(ended) > 0
 		d.wantExit(exitOK)

@@ -29,7 +29,7 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 				return false
 			}
 		}
-		return len(leaders(a)) == len(a.GetShards())
+		return allHaveLeaders(a)
 	})
 	tc.retryWhileRejected("the removal is accepted", func() error {
 		_, err := tc.node(0).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: lost})
@@ -78,7 +78,7 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	tc.join()
-	tc.await("the cluster is stable with the new node", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) && isStable(a) })
+	tc.await("the cluster is stable with the new node", func(a *pb.GetClusterResponse) bool { return allHaveLeaders(a) && isStable(a) })
 	for n := range uint64(4) {
 		if got := tc.node(4).countLikes(n + 1); got != 10 {
 			t.Errorf("note %d has %d likes, want 10", n+1, got)

@@ -66,7 +66,7 @@ func TestSchemaChangeReachesAllNodes(t *testing.T) {
 	down := tc.nodes[2].markDown()
 	down.signal(syscall.SIGKILL)
 	down.wait()
-	tc.await("the other nodes lead all shards", func(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) })
+	tc.await("the other nodes lead all shards", allHaveLeaders)
 
 	first := tc.node(0).schema()
 	resp, err := tc.node(1).admin.PutSchema(testCtx(t), &pb.PutSchemaRequest{Yaml: withEdgeType(first, "bookmark", 77)})
