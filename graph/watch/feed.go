@@ -117,8 +117,7 @@ func (f *feed) update(b *changeBatch, err error) {
 		f.head = b.through
 		f.batches = append(f.batches, b)
 		for f.size += b.size; f.size > feedBufferBytes && len(f.batches) > 1; {
-			f.size -= f.batches[0].size
-			f.batches = f.batches[1:]
+			f.dropOldest()
 		}
 	default:
 		f.err = nil
@@ -131,10 +130,14 @@ func (f *feed) update(b *changeBatch, err error) {
 // token could read deleted data from the buffer of a quiet shard long after the log's age limit.
 func (f *feed) dropTrimmed(floor uint64) {
 	for len(f.batches) > 0 && f.batches[0].through <= floor {
-		f.size -= f.batches[0].size
-		f.batches[0] = nil
-		f.batches = f.batches[1:]
+		f.dropOldest()
 	}
+}
+
+func (f *feed) dropOldest() {
+	f.size -= f.batches[0].size
+	f.batches[0] = nil
+	f.batches = f.batches[1:]
 }
 
 // next returns the batch that holds the first change with a sequence number > after. It blocks
