@@ -18,6 +18,7 @@ const (
 func (m *Machine) Applied() *view.View                          { return m.newView() }
 func (m *Machine) Config() *Config                              { return &m.cfg }
 func (m *Machine) Counters() *counter.State                     { return m.counters.state }
+func (m *Machine) CountList(l graph.ListKey) (uint64, error)    { return m.lists.count(l) }
 func (m *Machine) Recoveries() uint64                           { return m.meta.recoveries }
 func (m *Machine) Owns(s graph.Slot) bool                       { return m.meta.serves(s) }
 func (m *Machine) Stream(peer uint32) *codec.Stream             { return &m.streams.get(peer).Stream }

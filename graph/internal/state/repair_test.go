@@ -156,6 +156,28 @@ func TestReplicasAgreeAfterMismatch(t *testing.T) {
 	}
 }
 
+// A list that is cached only because a write has read it is not worth keeping in the cache.
+func TestAddIsBlindUnlessReadersUseTheList(t *testing.T) {
+	src, dst := graphtest.CrossShardPair()
+	list := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
+	for _, read := range []bool{false, true} {
+		m := graphtest.NewMachine(t, 1, 2)
+		defer m.Close()
+		_, err := m.CountList(list)
+		graphtest.Must(t, err)
+		graphtest.Commit(t, m)
+		if read {
+			_, err := m.Views().Peek().List(list)
+			graphtest.Must(t, err)
+		}
+		_, err = graphtest.ApplyCommands(m, 2, duplicateAddDeliveries(list, src)[0].Encode())
+		graphtest.Must(t, err)
+		if blind := m.HasBlindAdds(list); blind == read {
+			t.Errorf("read = %v, blind add = %v; want them to differ", read, blind)
+		}
+	}
+}
+
 // A corrupt hidden inverse list must not stop a shard that has only one replica.
 func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 	_, dst := graphtest.CrossShardPair()
