@@ -32,13 +32,20 @@ type Change struct {
 	// gaps.
 	Position uint64
 	Kind     ChangeKind
+	// CommitTime is the time that the shard's leader assigned to the change's Raft log entry, in
+	// Unix microseconds.
+	CommitTime int64
 
-	List    ListKey       // only Vertex is set for a counter
-	Edge    edgelist.Edge // a deleted edge has its former time and no properties
-	OldTime int64         // set for EdgeUpdated
+	List     ListKey       // only Vertex is set for a counter
+	Edge     edgelist.Edge // a deleted edge has its former time and no properties
+	OldTime  int64         // set for EdgeUpdated
+	OldProps []byte        // set for EdgeUpdated of a forward edge; encoded like Edge.Props
 
 	Counter CounterRef
 	Value   int64
+	// Delta is Value minus the counter's previous value, which is 0 for a counter that was missing
+	// or had expired. The subtraction wraps around on overflow.
+	Delta   int64
 	Deleted bool // the counter was removed
 	Expires bool // the counter has an expiry time; expiration itself is not logged
 

@@ -3,6 +3,8 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"iter"
 	"time"
 
@@ -28,22 +30,29 @@ type WatchQuery struct {
 	// ResumeToken, if set, resumes the watch after the ChangeBatch that contained this token.
 	ResumeToken string
 	// FromOldest starts at the oldest retained change if ResumeToken is empty.
-	FromOldest  bool
-	Kinds       []ChangeKind
-	EdgeTypes   []string
-	VertexTypes []string
-	Vertex      Vertex
+	FromOldest bool
+	// UntilCaughtUp ends the watch without an error once it has returned every change that was
+	// acknowledged before it started.
+	UntilCaughtUp bool
+	Kinds         []ChangeKind
+	EdgeTypes     []string
+	VertexTypes   []string
+	Vertex        Vertex
 }
 
 // Change is a committed change of an edge or a counter.
 type Change struct {
 	Kind ChangeKind
-	// Edge is the edge after the change. If Kind is EdgeUpdated, OldTime is the edge's previous time.
-	Edge    Edge
-	OldTime time.Time
-	// These fields describe the new state of a counter.
+	// CommitTime is the time at which the shard's leader logged the change.
+	CommitTime time.Time
+	// Edge is the edge after the change. If Kind is EdgeUpdated, OldTime and OldProperties are the
+	// edge's previous time and properties.
+	Edge          Edge
+	OldTime       time.Time
+	OldProperties map[string]string
+	// These fields describe the new state of a counter. Delta is Value minus the previous value.
 	Counter          Counter
-	Value            int64
+	Value, Delta     int64
 	Deleted, Expires bool
 	// Slot is the hash slot of the source vertex or counter. Position is a sequence number that
 	// orders the slot's changes.
@@ -53,9 +62,10 @@ type Change struct {
 
 func fromChange(c *pb.Change) Change {
 	return Change{
-		Kind: ChangeKind(c.Kind), Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime),
+		Kind: ChangeKind(c.Kind), CommitTime: fromMicros(c.CommitTime),
+		Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime), OldProperties: c.OldProperties,
 		Counter: Counter{fromVertex(c.Counter.GetVertex()), c.Counter.GetMetric(), c.Counter.GetKey()},
-		Value:   c.Value, Deleted: c.Deleted, Expires: c.Expires, Slot: c.Slot, Position: c.Position,
+		Value:   c.Value, Delta: c.Delta, Deleted: c.Deleted, Expires: c.Expires, Slot: c.Slot, Position: c.Position,
 	}
 }
 
@@ -75,7 +85,8 @@ type ChangeBatch struct {
 func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch, error] {
 	req := &pb.WatchRequest{
 		ResumeToken: q.ResumeToken, EdgeTypes: q.EdgeTypes, VertexTypes: q.VertexTypes, Vertex: q.Vertex.proto(),
-		Kinds: convert(q.Kinds, func(k ChangeKind) pb.ChangeKind { return pb.ChangeKind(k) }),
+		Kinds:         convert(q.Kinds, func(k ChangeKind) pb.ChangeKind { return pb.ChangeKind(k) }),
+		UntilCaughtUp: q.UntilCaughtUp,
 	}
 	if q.FromOldest && q.ResumeToken == "" {
 		req.Start = pb.WatchStart_OLDEST
@@ -94,6 +105,8 @@ func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch,
 				}
 			}
 		}
-		yield(ChangeBatch{ResumeToken: token}, err)
+		if !q.UntilCaughtUp || !errors.Is(err, io.EOF) {
+			yield(ChangeBatch{ResumeToken: token}, err)
+		}
 	}
 }

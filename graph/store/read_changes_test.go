@@ -16,8 +16,8 @@ import (
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv"
 )
 
 // logReader rebuilds the state from the change log alone.
@@ -56,6 +56,9 @@ func (f *logReader) follow(t *testing.T, node *storetest.Node, rng *rand.Rand) {
 func (f *logReader) apply(t *testing.T, c *graph.Change) {
 	t.Helper()
 	if c.Kind == graph.CounterChanged {
+		if old := f.counters[c.Counter]; old+c.Delta != c.Value {
+			t.Fatalf("the delta of change %+v does not match the previous value %d", *c, old)
+		}
 		if c.Deleted {
 			delete(f.counters, c.Counter)
 		} else {
@@ -127,7 +130,13 @@ func TestChangeLogReproducesState(t *testing.T) {
 				}
 				node.Mutate(batch...)
 				key := graph.CounterRef{Key: fmt.Sprintf("k%d", rng.Intn(5))}
-				switch rng.Intn(3) {
+				switch rng.Intn(4) {
+				case 3:
+					other := graph.CounterRef{Key: "other"}
+					_, err := node.Store.EditCounters(ctx, []graph.CounterEdit{
+						{Counter: key, Kind: counter.Put, Value: 9}, {Counter: other, Kind: counter.Add, Value: 1}, {Counter: key, Kind: counter.Add, Value: 2},
+					})
+					graphtest.Must(t, err)
 				case 0:
 					_, _, err := incrBy(ctx, node, []graph.Increment{{Counter: key, Delta: 3}, {Counter: key, Delta: -1}}, "")
 					graphtest.Must(t, err)

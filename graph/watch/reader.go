@@ -8,6 +8,8 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
+var errRestored = fmt.Errorf("the watch ended because a backup was restored: %w", graph.ErrOldTimeline)
+
 // rangeReader reads the changes of one slot range.
 type rangeReader struct {
 	hub      *Hub
@@ -38,7 +40,7 @@ func (s *rangeReader) run(ctx context.Context) error {
 			return err
 		}
 		if b.timeline != s.timeline || b.timeline != s.hub.meta.Timeline() {
-			return fmt.Errorf("the watch ended because a backup was restored: %w", graph.ErrOldTimeline)
+			return errRestored
 		}
 		if b.floor > s.at.Pos {
 			return &graph.TrimmedError{Shard: id, Requested: s.at.Pos, Oldest: b.floor}

@@ -24,6 +24,9 @@ type Query struct {
 	Start     Start
 	Filter    Filter
 	Heartbeat time.Duration // 100 ms to 1 min, or 0 for DefaultHeartbeat
+	// UntilCaughtUp ends the watch once it has emitted every change that was acknowledged before the
+	// call to Watch.
+	UntilCaughtUp bool
 	// Convert, if non-nil, converts each change for Batch.Converted. The results are shared, so all
 	// watches of a Hub must use the same function and must not modify its results.
 	Convert func(*graph.Change) (any, error)
@@ -54,9 +57,9 @@ func (w *Batch) size() int { return len(w.Changes) + len(w.Converted) }
 
 // Watch calls emit sequentially with committed changes of forward edges and counters. The first
 // batch holds only the starting token. Changes of one slot arrive in position order. Watch
-// continues across leader changes, replica moves and splits until ctx ends or emit fails. It
-// returns graph.ErrTrimmed if the next changes are no longer retained, and graph.ErrOldTimeline
-// after a restore.
+// continues across leader changes, replica moves and splits until ctx ends, emit fails or
+// Query.UntilCaughtUp is satisfied. It returns graph.ErrTrimmed if the next changes are no longer
+// retained, and graph.ErrOldTimeline after a restore.
 func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error {
 	if q.Heartbeat == 0 {
 		q.Heartbeat = DefaultHeartbeat
@@ -72,8 +75,16 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 	if !ok {
 		timeline = h.meta.Timeline()
 	}
-	ctx, cancel := context.WithCancel(ctx)
 	w := &watch{hub: h, query: &q, emit: emit, timeline: timeline, updates: make(chan rangeUpdate), failed: make(chan error, 1)}
+	if q.UntilCaughtUp {
+		if w.end, err = h.startPositions(ctx, &Query{Start: StartNow}); err != nil {
+			return err
+		}
+		if timeline != h.meta.Timeline() {
+			return errRestored
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
 	defer w.readers.Wait()
 	defer cancel()
 	for _, p := range ranges {
@@ -89,6 +100,8 @@ type watch struct {
 	emit  func(Batch) error
 	// timeline is the timeline in which the watch started. Its positions are valid in no other.
 	timeline uint64
+	// end holds the positions at which the watch ends, sorted by slot. It is nil for an endless watch.
+	end []rangePosition
 
 	ranges  []*rangePosition // sorted by slot; only run's goroutine uses them
 	updates chan rangeUpdate
@@ -133,7 +146,7 @@ func (w *watch) run(ctx context.Context) error {
 	heartbeat := time.NewTimer(w.query.Heartbeat)
 	defer heartbeat.Stop()
 	lastEmit := time.Now()
-	for {
+	for !w.reachedEnd() {
 		var next Batch
 		select {
 		case <-ctx.Done():
@@ -142,7 +155,7 @@ func (w *watch) run(ctx context.Context) error {
 			return err
 		case p := <-w.updates:
 			w.advance(ctx, p)
-			if next = p.Batch; next.size() == 0 {
+			if next = p.Batch; next.size() == 0 && !w.reachedEnd() {
 				continue
 			}
 			w.coalesce(ctx, &next, time.Until(lastEmit.Add(emitInterval)))
@@ -155,6 +168,26 @@ func (w *watch) run(ctx context.Context) error {
 		lastEmit = time.Now()
 		heartbeat.Reset(w.query.Heartbeat)
 	}
+	return nil
+}
+
+// reachedEnd reports whether every slot has been read up to its end position. Splits can divide the
+// two sets of ranges differently, but the positions of a slot are comparable across splits.
+func (w *watch) reachedEnd() bool {
+	ranges, end := w.ranges, w.end
+	for len(ranges) > 0 && len(end) > 0 {
+		r, e := ranges[0], end[0]
+		if r.Pos < e.Pos {
+			return false
+		}
+		if r.Last <= e.Last {
+			ranges = ranges[1:]
+		}
+		if e.Last <= r.Last {
+			end = end[1:]
+		}
+	}
+	return w.end != nil
 }
 
 // coalesce extends the batch with the changes that arrive within duration d.

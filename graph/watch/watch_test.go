@@ -58,6 +58,9 @@ func (f *replay) apply(c *graph.Change) error {
 		return fmt.Errorf("slot %d: position %d after %d", slot, c.Position, last)
 	}
 	f.last[slot] = c.Position
+	if c.CommitTime == 0 {
+		return fmt.Errorf("change %+v has no commit time", *c)
+	}
 	if c.Kind == graph.CounterChanged {
 		f.counters[c.Counter] = c.Value
 		if c.Deleted {
@@ -67,7 +70,7 @@ func (f *replay) apply(c *graph.Change) error {
 	}
 	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Peer}
 	old, exists := f.edges[k]
-	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
+	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time || c.Kind == graph.EdgeUpdated && (old.Time != c.OldTime || string(old.Props) != string(c.OldProps)) {
 		return fmt.Errorf("change %+v does not apply to edge %+v (exists: %v)", *c, old, exists)
 	}
 	if c.Kind == graph.EdgeDeleted {
@@ -163,6 +166,41 @@ func TestReplayedWatchMatchesModel(t *testing.T) {
 			}
 			return true
 		})
+	}
+}
+
+// A watch with UntilCaughtUp ends with all earlier changes, although each of its batches causes
+// more writes and the shards split before and during the watch.
+func TestWatchEndsWhenCaughtUp(t *testing.T) {
+	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 2 })
+	rng := rand.New(rand.NewSource(1))
+	like, written, shards := node.EdgeType("like"), 0, uint32(2)
+	write := func() {
+		for range 20 {
+			written++
+			m := graph.Mutation{Op: graph.OpAdd, Type: like, Src: uint64(written), Dst: 7, Time: 1}
+			_, _, err := node.Router().Mutate(t.Context(), []graph.Mutation{m}, graph.WaitForward)
+			graphtest.Must(t, err)
+		}
+		if shards < 8 {
+			node.SplitRandomShard(rng, shards)
+			shards++
+		}
+	}
+	f := newReplay(t)
+	for range 4 {
+		write()
+		before := written
+		q := watch.Query{Start: watch.StartOldest, Token: f.token, UntilCaughtUp: true}
+		graphtest.Must(t, node.Router().Watch(t.Context(), q, func(b watch.Batch) error {
+			write()
+			return f.applyBatch(b)
+		}))
+		for user := 1; user <= before; user++ {
+			if _, ok := f.edges[graphtest.EdgeKey{Type: like, Src: uint64(user), Dst: 7}]; !ok {
+				t.Fatalf("the watch ended without like %d of %d", user, before)
+			}
+		}
 	}
 }
 

@@ -25,7 +25,7 @@ func TestGoldenIdentity(t *testing.T) {
 		Shards:    4,
 		Created:   identityTime,
 	}
-	golden, err := os.ReadFile(filepath.Join("testdata", "LIANA.v3"))
+	golden, err := os.ReadFile(filepath.Join("testdata", "LIANA.v4"))
 	if err != nil {
 		t.Fatal(err)
 	}

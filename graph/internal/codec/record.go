@@ -12,18 +12,24 @@ import (
 // A change log or outbox row holds the records of one Raft log entry. That needs far fewer inserts
 // than a row per record, and replicas write identical rows however they batch entries.
 //
-//	row    = version [1] | first position | repeated record
+//	row    = version [1] | first position | ±commit time, in a change log | repeated record
 //	record = kind and flags [1] | position delta | vertex type | vertex ID | edge or value
 //	edge   = edge type | peer | ±time delta
 //	         | ±(old time - time)                  if RecUpdate
+//	         | "old properties"                    if RecUpdate, in a change log
 //	         | bits                                if RecHide or RecSync
 //	         | position - previous list version    if flagPrev
 //	         | "properties"                        if flagProps
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
+//	         | ±change of the value                if RecCounter
 //
 // Deltas are relative to the previous record. Positions increase and may have gaps. A row is keyed
-// by its last position, so seeking to a position finds the row that contains it.
-const rowVersion = 1
+// by its last position, so seeking to a position finds the row that contains it. The version byte
+// distinguishes the two kinds of row.
+const (
+	outboxRowVersion    = 1
+	changeLogRowVersion = 2
+)
 
 // RecordKind is the type of a Record.
 type RecordKind uint8
@@ -85,10 +91,12 @@ type Record struct {
 	OldTime     int64 // for RecUpdate
 	PrevVersion uint64
 	Props       []byte
+	OldProps    []byte // for RecUpdate in a change log
 
 	Metric graph.Metric
 	Key    string // free-form counter
 	Value  int64  // the new value for RecCounter, or the delta for RecDerived
+	Delta  int64  // for RecCounter, the new value minus the old one
 	Bits   byte   // HiddenBy flags for RecHide, or a Sync constant for RecSync
 	// For RecCounter, these say whether the counter was removed and whether it has an expiry time.
 	Deleted, Expires bool
@@ -110,14 +118,17 @@ const (
 
 // RowWriter encodes records into a row. The zero value is ready to use.
 type RowWriter struct {
-	Buf      []byte
-	Pos      uint64
-	time     int64
-	WithPrev bool // write the list's previous version
+	Buf  []byte
+	Pos  uint64
+	time int64
+	// ChangeLog selects a change log row instead of an outbox row. Only a change log row holds
+	// CommitTime, Record.PrevVersion and Record.OldProps.
+	ChangeLog  bool
+	CommitTime int64 // Unix microseconds; must be set before the row's first record is added
 }
 
 // Reset starts a new row and reuses the buffer.
-func (w *RowWriter) Reset() { *w = RowWriter{Buf: w.Buf[:0], WithPrev: w.WithPrev} }
+func (w *RowWriter) Reset() { w.Buf, w.Pos, w.time = w.Buf[:0], 0, 0 }
 
 // Empty reports whether the row has no records.
 func (w *RowWriter) Empty() bool { return len(w.Buf) == 0 }
@@ -125,8 +136,7 @@ func (w *RowWriter) Empty() bool { return len(w.Buf) == 0 }
 // Add appends a record. Records must be added in ascending order of Pos.
 func (w *RowWriter) Add(r *Record) {
 	if w.Empty() {
-		w.Buf = binary.AppendUvarint(append(w.Buf, rowVersion), r.Pos)
-		w.Pos = r.Pos
+		w.appendHeader(r.Pos)
 	}
 	head := byte(r.Kind)
 	if r.List.Dir == graph.In {
@@ -135,7 +145,7 @@ func (w *RowWriter) Add(r *Record) {
 	if len(r.Props) > 0 {
 		head |= flagProps
 	}
-	if w.WithPrev && r.PrevVersion > 0 && r.Kind <= RecUpdate {
+	if w.ChangeLog && r.PrevVersion > 0 && r.Kind <= RecUpdate {
 		head |= flagPrev
 	}
 	if r.Key != "" {
@@ -161,6 +171,19 @@ func (w *RowWriter) Add(r *Record) {
 		b = wire.AppendBytes(b, r.Key)
 	}
 	w.Buf = binary.AppendVarint(b, r.Value)
+	if r.Kind == RecCounter {
+		w.Buf = binary.AppendVarint(w.Buf, r.Delta)
+	}
+}
+
+func (w *RowWriter) appendHeader(first uint64) {
+	w.Pos = first
+	if !w.ChangeLog {
+		w.Buf = binary.AppendUvarint(append(w.Buf, outboxRowVersion), first)
+		return
+	}
+	w.Buf = binary.AppendUvarint(append(w.Buf, changeLogRowVersion), first)
+	w.Buf = binary.AppendVarint(w.Buf, w.CommitTime)
 }
 
 func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
@@ -170,6 +193,9 @@ func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
 	w.time = r.Time
 	if r.Kind == RecUpdate {
 		b = binary.AppendVarint(b, r.OldTime-r.Time)
+		if w.ChangeLog {
+			b = wire.AppendBytes(b, r.OldProps)
+		}
 	}
 	if r.Kind.hasBits() {
 		b = binary.AppendUvarint(b, uint64(r.Bits))
@@ -185,15 +211,24 @@ func (w *RowWriter) appendEdge(b []byte, r *Record, head byte) []byte {
 
 // RowReader iterates over the records of a row.
 type RowReader struct {
-	in   wire.Decoder
-	Rec  Record
-	time int64
+	in  wire.Decoder
+	Rec Record
+	// CommitTime is the time of the row's Raft entry in Unix microseconds, or 0 for an outbox row.
+	CommitTime int64
+	time       int64
+	changeLog  bool
 }
 
 // ReadRow returns a reader that is positioned before the first record.
 func ReadRow(row []byte) RowReader {
-	r := RowReader{in: rowDecoder("record", rowVersion, row)}
-	r.Rec.Pos = r.in.Uvarint()
+	r := RowReader{changeLog: len(row) > 0 && row[0] == changeLogRowVersion}
+	if !r.changeLog {
+		r.in = rowDecoder("record", outboxRowVersion, row)
+		r.Rec.Pos = r.in.Uvarint()
+		return r
+	}
+	r.in.Rest = row[1:]
+	r.Rec.Pos, r.CommitTime = r.in.Uvarint(), r.in.Varint()
 	return r
 }
 
@@ -218,6 +253,9 @@ func (r *RowReader) Next() bool {
 		r.time = rec.Time
 		if rec.Kind == RecUpdate {
 			rec.OldTime = rec.Time + in.Varint()
+			if r.changeLog {
+				rec.OldProps = in.Bytes()
+			}
 		}
 		if rec.Kind.hasBits() {
 			rec.Bits = byte(in.Uint16())
@@ -235,6 +273,9 @@ func (r *RowReader) Next() bool {
 			rec.Key = string(in.Bytes())
 		}
 		rec.Value = in.Varint()
+		if rec.Kind == RecCounter {
+			rec.Delta = in.Varint()
+		}
 	default:
 		in.Failf("change log or outbox row has unknown record kind %d", rec.Kind)
 	}
@@ -273,6 +314,7 @@ func ForEachChange(row []byte, after uint64, fn func(*graph.Change)) (n int, err
 		if err != nil {
 			return n, err
 		}
+		c.CommitTime = r.CommitTime
 		fn(&c)
 		n++
 	}
@@ -285,11 +327,12 @@ func changeOf(r *Record) (graph.Change, error) {
 	case RecAdd, RecDelete, RecUpdate:
 		c.Kind = [...]graph.ChangeKind{RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated}[r.Kind]
 		c.Edge, c.OldTime = edgelist.Edge{Peer: r.Peer, Time: r.Time, Props: r.Props}, r.OldTime
+		c.OldProps = r.OldProps
 	case RecRepaired:
 		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Peer: r.Peer, Time: r.Time}
 	case RecCounter:
 		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
-		c.Value, c.Deleted, c.Expires = r.Value, r.Deleted, r.Expires
+		c.Value, c.Delta, c.Deleted, c.Expires = r.Value, r.Delta, r.Deleted, r.Expires
 	case RecSplit:
 		c.Kind, c.Child, c.ChildSlot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
 	default:

@@ -31,7 +31,7 @@ type changeLog struct {
 }
 
 func newChangeLog(rows shardRows, activity *view.Activity) *changeLog {
-	return &changeLog{rows: rows, activity: activity, records: codec.RowWriter{WithPrev: true}}
+	return &changeLog{rows: rows, activity: activity, records: codec.RowWriter{ChangeLog: true}}
 }
 
 // load reads the log's stored state. found is false if the shard has never written a batch.
@@ -107,6 +107,8 @@ func (l *changeLog) publishPositions(views *view.Publisher) {
 	}
 	l.unpublished = l.unpublished[:0]
 }
+
+func (l *changeLog) startEntry(now int64) { l.records.CommitTime = now }
 
 func (l *changeLog) finishEntry(now int64) {
 	l.finishRow()

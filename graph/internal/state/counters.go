@@ -23,10 +23,16 @@ type counterSet struct {
 	meta      *metadata
 	log       *changeLog
 
-	state   *counter.State     // nil until the shard owns slots
-	changed []graph.CounterRef // counters that the current entry has changed; may contain duplicates
-	entries uint64             // number of entries applied; lets finishEntry skip duplicates in changed
+	state   *counter.State   // nil until the shard owns slots
+	changed []changedCounter // counters that the current entry has changed; may contain duplicates
+	entries uint64           // number of entries applied; lets finishEntry skip duplicates in changed
 	keyBuf  []byte
+}
+
+// changedCounter is a counter that a command changed, with its value before that command.
+type changedCounter struct {
+	graph.CounterRef
+	before int64
 }
 
 // open opens the counters of the shard's slots. There must be no unwritten changes.
@@ -60,9 +66,9 @@ func (cs *counterSet) ref(c *graph.CounterRef) counter.Ref {
 	return r
 }
 
-func (cs *counterSet) markChanged(c graph.CounterRef) {
-	if n := len(cs.changed); n == 0 || cs.changed[n-1] != c {
-		cs.changed = append(cs.changed, c)
+func (cs *counterSet) markChanged(c graph.CounterRef, before int64) {
+	if n := len(cs.changed); n == 0 || cs.changed[n-1].CounterRef != c {
+		cs.changed = append(cs.changed, changedCounter{c, before})
 	}
 }
 
@@ -99,7 +105,7 @@ func (cs *counterSet) applyIncrement(body []byte) (*codec.IncrementResult, error
 			return nil, fmt.Errorf("increment %d: %w", i, err)
 		}
 		if r.Outcome == counter.Applied && !r.Repeated {
-			cs.markChanged(in.Counter)
+			cs.markChanged(in.Counter, r.Value-in.Delta)
 		}
 		res.Items[i] = r
 	}
@@ -114,8 +120,12 @@ func (cs *counterSet) applySet(body []byte) (counter.Result, error) {
 	}
 	return cs.writeOnce(&c, requestID, body, func(bounds counter.Bounds) (res counter.Result, err error) {
 		assignment := counter.Assignment{Ref: codec.CounterRowRef(&c), Value: value, Schema: bounds, ExpireAt: expireAt}
+		before, err := cs.state.Get(assignment.Ref, cs.meta.clock.Now)
+		if err != nil {
+			return res, err
+		}
 		if res.Outcome, err = cs.state.Set(assignment, cs.meta.clock); res.Outcome == counter.Applied {
-			cs.markChanged(c)
+			cs.markChanged(c, before.Value)
 		}
 		return res, err
 	})
@@ -154,8 +164,13 @@ func (cs *counterSet) writeOnce(
 }
 
 func (cs *counterSet) remove(c graph.CounterRef) (existed bool, err error) {
-	if existed, err = cs.state.Delete(codec.CounterRowRef(&c), cs.meta.clock); existed {
-		cs.markChanged(c)
+	ref := codec.CounterRowRef(&c)
+	before, err := cs.state.Get(ref, cs.meta.clock.Now)
+	if err != nil {
+		return false, err
+	}
+	if existed, err = cs.state.Delete(ref, cs.meta.clock); existed {
+		cs.markChanged(c, before.Value)
 	}
 	return existed, err
 }
@@ -205,7 +220,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit) (counter.EditResult, error) {
 		Ref: ref, Kind: e.Kind, If: e.If, Value: e.Value, Schema: bounds, ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry,
 	}, cs.meta.clock)
 	if res.Changed {
-		cs.markChanged(e.Counter)
+		cs.markChanged(e.Counter, res.Before.Value)
 	}
 	return res, err
 }
@@ -220,10 +235,11 @@ func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
 	if cs.meta.schema.MetricDropped(c.Vertex.Type, c.Metric) {
 		return nil // The delta was computed before the drop.
 	}
-	if _, err := cs.state.ApplyDerived(codec.CounterRowRef(&c), delta); err != nil {
+	value, err := cs.state.ApplyDerived(codec.CounterRowRef(&c), delta)
+	if err != nil {
 		return fmt.Errorf("derived counter %v metric %d: %w", c.Vertex, c.Metric, err)
 	}
-	cs.markChanged(c)
+	cs.markChanged(c, value-delta)
 	return nil
 }
 
@@ -238,15 +254,15 @@ func (cs *counterSet) finishEntry() error {
 	cs.entries++
 	for i := range cs.changed {
 		c := &cs.changed[i]
-		ref := cs.ref(c)
+		ref := cs.ref(&c.CounterRef)
 		current, first, err := cs.state.GetAndMark(ref, cs.meta.clock.Now, cs.entries)
 		if err != nil {
 			return fmt.Errorf("counter %v metric %d: %w", c.Vertex, c.Metric, err)
 		}
-		if first {
+		if first { // The first element for a counter holds its value before the entry.
 			cs.log.append(graph.Slot(ref.Slot), codec.Record{
 				Kind: codec.RecCounter, List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Key: c.Key,
-				Value: current.Value, Deleted: !current.Exists, Expires: current.ExpireAt != 0,
+				Value: current.Value, Delta: current.Value - c.before, Deleted: !current.Exists, Expires: current.ExpireAt != 0,
 			})
 		}
 	}

@@ -68,7 +68,8 @@ func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, err
 	if _, _, err := l.w.Update(e); err != nil {
 		return 0, l.wrap(err)
 	}
-	return graph.Changed, ew.logAndSend(f, l, codec.Record{Kind: codec.RecUpdate, Time: e.Time, OldTime: old.Time, Props: e.Props})
+	rec := codec.Record{Kind: codec.RecUpdate, Time: e.Time, OldTime: old.Time, Props: e.Props, OldProps: old.Props}
+	return graph.Changed, ew.logAndSend(f, l, rec)
 }
 
 // delete deletes a forward edge, whether it is visible or hidden.
@@ -115,7 +116,7 @@ func (ew *edgeWriter) logRecord(rec *codec.Record) uint64 {
 
 // sendInverse passes a change of a forward edge to the shard of its inverse edge.
 func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
-	rec.List, rec.Peer = f.inverseList(), f.src
+	rec.List, rec.Peer, rec.OldProps = f.inverseList(), f.src, nil
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
 	if local {
 		return ew.applyInverse(&rec)

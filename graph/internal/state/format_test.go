@@ -45,12 +45,12 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("shared outbox row", codec.OutboxRow{To: 1, Last: 3, Records: []byte{4, 5}}.AppendTo(nil))
 
 	recs := sampleRecords()
-	for _, withPrev := range []bool{true, false} {
-		w := codec.RowWriter{WithPrev: withPrev}
+	for _, changeLog := range []bool{true, false} {
+		w := codec.RowWriter{ChangeLog: changeLog, CommitTime: 1_700_000_000_000_009}
 		for i := range recs {
 			w.Add(&recs[i])
 		}
-		line(fmt.Sprintf("row prev=%v", withPrev), w.Buf)
+		line(fmt.Sprintf("row changeLog=%v", changeLog), w.Buf)
 	}
 	props, err := graph.EncodeProps(map[string]string{"b": "2", "a": "1"})
 	graphtest.Must(t, err)
@@ -147,8 +147,8 @@ func sampleRecords() []codec.Record {
 	return []codec.Record{
 		{Pos: 1000, Kind: codec.RecAdd, List: l, Peer: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
 		{Pos: 1001, Kind: codec.RecDelete, List: l, Peer: 1 << 63, Time: 1_700_000_000_000_005, PrevVersion: 1000},
-		{Pos: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Peer: 3, Time: 5, OldTime: -9, PrevVersion: 2},
-		{Pos: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17},
+		{Pos: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2}, Peer: 3, Time: 5, OldTime: -9, OldProps: []byte("o"), PrevVersion: 2},
+		{Pos: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17, Delta: -20},
 		{Pos: 1007, Kind: codec.RecCounter, Key: "free", Value: 1 << 62},
 		{Pos: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},
 		{Pos: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, Expires: true},
@@ -222,7 +222,7 @@ func TestRowsAndCommandsRoundTrip(t *testing.T) {
 	for i := range hiddenRecords() {
 		recs[len(sampleRecords())+i].Pos += 2000
 	}
-	w := codec.RowWriter{WithPrev: true}
+	w := codec.RowWriter{ChangeLog: true}
 	for i := range recs {
 		w.Add(&recs[i])
 	}
@@ -310,7 +310,7 @@ func TestDataKeysAreDistinctAndWithinSlotSpan(t *testing.T) {
 
 func FuzzDecoders(f *testing.F) {
 	recs := sampleRecords()
-	w := codec.RowWriter{WithPrev: true}
+	w := codec.RowWriter{ChangeLog: true}
 	for i := range recs {
 		w.Add(&recs[i])
 	}

@@ -187,6 +187,7 @@ func (m *Machine) SetLeader(leader bool) {
 // Apply implements statemachine.Machine.
 func (m *Machine) Apply(e statemachine.Entry) ([]any, error) {
 	m.meta.clock, m.entry = counter.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
+	m.log.startEntry(e.Now)
 	results := make([]any, len(e.Commands))
 	for i, cmd := range e.Commands {
 		var err error

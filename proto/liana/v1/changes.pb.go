@@ -146,7 +146,10 @@ type WatchRequest struct {
 	// Filters by either vertex of an edge, or by the vertex of a metric.
 	Vertex *Vertex `protobuf:"bytes,6,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// The interval between heartbeats on an idle stream, 100 to 60,000 milliseconds (default 5,000).
-	HeartbeatMs   int32 `protobuf:"varint,7,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
+	HeartbeatMs int32 `protobuf:"varint,7,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
+	// Ends the stream with OK once it has returned every change that was acknowledged before the
+	// call, even if writes continue. The last messages can also contain later changes.
+	UntilCaughtUp bool `protobuf:"varint,8,opt,name=until_caught_up,json=untilCaughtUp,proto3" json:"until_caught_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -230,6 +233,13 @@ func (x *WatchRequest) GetHeartbeatMs() int32 {
 	return 0
 }
 
+func (x *WatchRequest) GetUntilCaughtUp() bool {
+	if x != nil {
+		return x.UntilCaughtUp
+	}
+	return false
+}
+
 type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty in the first message and in heartbeats.
@@ -304,7 +314,14 @@ type Change struct {
 	Slot uint32 `protobuf:"varint,8,opt,name=slot,proto3" json:"slot,omitempty"`
 	// A sequence number that increases within a slot, even across splits. Counter changes from the
 	// same Raft log entry share a position.
-	Position      uint64 `protobuf:"varint,9,opt,name=position,proto3" json:"position,omitempty"`
+	Position uint64 `protobuf:"varint,9,opt,name=position,proto3" json:"position,omitempty"`
+	// The time at which the shard's leader logged the change, in Unix microseconds.
+	CommitTime int64 `protobuf:"varint,10,opt,name=commit_time,json=commitTime,proto3" json:"commit_time,omitempty"`
+	// For COUNTER_CHANGED, the new value minus the previous value. The previous value of a missing or
+	// expired counter is 0.
+	Delta int64 `protobuf:"varint,11,opt,name=delta,proto3" json:"delta,omitempty"`
+	// For EDGE_UPDATED, the previous properties of the edge.
+	OldProperties map[string]string `protobuf:"bytes,12,rep,name=old_properties,json=oldProperties,proto3" json:"old_properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -402,11 +419,32 @@ func (x *Change) GetPosition() uint64 {
 	return 0
 }
 
+func (x *Change) GetCommitTime() int64 {
+	if x != nil {
+		return x.CommitTime
+	}
+	return 0
+}
+
+func (x *Change) GetDelta() int64 {
+	if x != nil {
+		return x.Delta
+	}
+	return 0
+}
+
+func (x *Change) GetOldProperties() map[string]string {
+	if x != nil {
+		return x.OldProperties
+	}
+	return nil
+}
+
 var File_liana_v1_changes_proto protoreflect.FileDescriptor
 
 const file_liana_v1_changes_proto_rawDesc = "" +
 	"\n" +
-	"\x16liana/v1/changes.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x17liana/v1/counters.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x98\x02\n" +
+	"\x16liana/v1/changes.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x17liana/v1/counters.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\xc0\x02\n" +
 	"\fWatchRequest\x12!\n" +
 	"\fresume_token\x18\x01 \x01(\tR\vresumeToken\x12*\n" +
 	"\x05start\x18\x02 \x01(\x0e2\x14.liana.v1.WatchStartR\x05start\x12*\n" +
@@ -415,10 +453,11 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"edge_types\x18\x04 \x03(\tR\tedgeTypes\x12!\n" +
 	"\fvertex_types\x18\x05 \x03(\tR\vvertexTypes\x12(\n" +
 	"\x06vertex\x18\x06 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12!\n" +
-	"\fheartbeat_ms\x18\a \x01(\x05R\vheartbeatMs\"^\n" +
+	"\fheartbeat_ms\x18\a \x01(\x05R\vheartbeatMs\x12&\n" +
+	"\x0funtil_caught_up\x18\b \x01(\bR\runtilCaughtUp\"^\n" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\x9b\x02\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xe0\x03\n" +
 	"\x06Change\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.ChangeKindR\x04kind\x12\"\n" +
 	"\x04edge\x18\x02 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x19\n" +
@@ -428,7 +467,15 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\adeleted\x18\x06 \x01(\bR\adeleted\x12\x18\n" +
 	"\aexpires\x18\a \x01(\bR\aexpires\x12\x12\n" +
 	"\x04slot\x18\b \x01(\rR\x04slot\x12\x1a\n" +
-	"\bposition\x18\t \x01(\x04R\bposition*r\n" +
+	"\bposition\x18\t \x01(\x04R\bposition\x12\x1f\n" +
+	"\vcommit_time\x18\n" +
+	" \x01(\x03R\n" +
+	"commitTime\x12\x14\n" +
+	"\x05delta\x18\v \x01(\x03R\x05delta\x12J\n" +
+	"\x0eold_properties\x18\f \x03(\v2#.liana.v1.Change.OldPropertiesEntryR\roldProperties\x1a@\n" +
+	"\x12OldPropertiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*r\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
@@ -460,32 +507,34 @@ func file_liana_v1_changes_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_changes_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_liana_v1_changes_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_liana_v1_changes_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_liana_v1_changes_proto_goTypes = []any{
 	(ChangeKind)(0),       // 0: liana.v1.ChangeKind
 	(WatchStart)(0),       // 1: liana.v1.WatchStart
 	(*WatchRequest)(nil),  // 2: liana.v1.WatchRequest
 	(*WatchResponse)(nil), // 3: liana.v1.WatchResponse
 	(*Change)(nil),        // 4: liana.v1.Change
-	(*Vertex)(nil),        // 5: liana.v1.Vertex
-	(*Edge)(nil),          // 6: liana.v1.Edge
-	(*CounterRef)(nil),    // 7: liana.v1.CounterRef
+	nil,                   // 5: liana.v1.Change.OldPropertiesEntry
+	(*Vertex)(nil),        // 6: liana.v1.Vertex
+	(*Edge)(nil),          // 7: liana.v1.Edge
+	(*CounterRef)(nil),    // 8: liana.v1.CounterRef
 }
 var file_liana_v1_changes_proto_depIdxs = []int32{
 	1, // 0: liana.v1.WatchRequest.start:type_name -> liana.v1.WatchStart
 	0, // 1: liana.v1.WatchRequest.kinds:type_name -> liana.v1.ChangeKind
-	5, // 2: liana.v1.WatchRequest.vertex:type_name -> liana.v1.Vertex
+	6, // 2: liana.v1.WatchRequest.vertex:type_name -> liana.v1.Vertex
 	4, // 3: liana.v1.WatchResponse.changes:type_name -> liana.v1.Change
 	0, // 4: liana.v1.Change.kind:type_name -> liana.v1.ChangeKind
-	6, // 5: liana.v1.Change.edge:type_name -> liana.v1.Edge
-	7, // 6: liana.v1.Change.counter:type_name -> liana.v1.CounterRef
-	2, // 7: liana.v1.Changes.Watch:input_type -> liana.v1.WatchRequest
-	3, // 8: liana.v1.Changes.Watch:output_type -> liana.v1.WatchResponse
-	8, // [8:9] is the sub-list for method output_type
-	7, // [7:8] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	7, // 5: liana.v1.Change.edge:type_name -> liana.v1.Edge
+	8, // 6: liana.v1.Change.counter:type_name -> liana.v1.CounterRef
+	5, // 7: liana.v1.Change.old_properties:type_name -> liana.v1.Change.OldPropertiesEntry
+	2, // 8: liana.v1.Changes.Watch:input_type -> liana.v1.WatchRequest
+	3, // 9: liana.v1.Changes.Watch:output_type -> liana.v1.WatchResponse
+	9, // [9:10] is the sub-list for method output_type
+	8, // [8:9] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_changes_proto_init() }
@@ -502,7 +551,7 @@ func file_liana_v1_changes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_changes_proto_rawDesc), len(file_liana_v1_changes_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

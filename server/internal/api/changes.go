@@ -113,6 +113,7 @@ func watchErrorMetadata(err error, token string) (pairs []string) {
 
 func (sc schemaCodec) decodeWatch(req *pb.WatchRequest) (watch.Query, error) {
 	q := watch.Query{Token: req.GetResumeToken(), Heartbeat: time.Duration(req.GetHeartbeatMs()) * time.Millisecond}
+	q.UntilCaughtUp = req.GetUntilCaughtUp()
 	if ms := req.GetHeartbeatMs(); ms != 0 && (ms < 100 || ms > 60_000) {
 		return q, graph.Invalidf("heartbeat_ms", "100 to 60000, or 0 for the default of 5000", "%d is out of range", ms)
 	}
@@ -217,13 +218,17 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	if err := sc.Covers(c); err != nil {
 		return nil, err
 	}
-	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot()), Position: c.Position}
+	out := &pb.Change{Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot()), Position: c.Position, CommitTime: c.CommitTime}
 	if c.Kind == graph.CounterChanged {
-		out.Counter, out.Value, out.Deleted, out.Expires = sc.encodeCounter(c.Counter, c.StringID), c.Value, c.Deleted, c.Expires
+		out.Counter, out.Value, out.Delta = sc.encodeCounter(c.Counter, c.StringID), c.Value, c.Delta
+		out.Deleted, out.Expires = c.Deleted, c.Expires
 		return out, nil
 	}
 	props, err := graph.DecodeProps(c.Edge.Props)
 	if err != nil {
+		return nil, err
+	}
+	if out.OldProperties, err = graph.DecodeProps(c.OldProps); err != nil {
 		return nil, err
 	}
 	def, _ := sc.EdgeTypeByID(c.List.Type)

@@ -70,7 +70,7 @@ data and start again.`,
 	f.BoolVar(&flags.oldest, "oldest", false, "start at the oldest retained change (default: new changes only)")
 	f.BoolVar(&flags.snapshot, "snapshot", false, "print all existing edges before streaming changes")
 	f.BoolVar(&flags.printTokens, "tokens", false, "with -o json, print a resume token after each group of changes")
-	f.BoolVar(&flags.untilIdle, "until-idle", false, "exit after catching up with the latest change")
+	f.BoolVar(&flags.untilIdle, "until-idle", false, "exit after printing the changes made before the watch started, even if writes continue")
 	f.StringSliceVar(&flags.kinds, "kind", nil, "print only these kinds of change: added, deleted, updated, counter")
 	f.StringSliceVar(&flags.edgeTypes, "edge-type", nil, "print only edges of these types")
 	f.StringSliceVar(&flags.vertexTypes, "vertex-type", nil, "print only changes that involve these vertex types")
@@ -129,11 +129,8 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	if !env.Out.JSON {
 		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
-	// The first message after each reconnection never contains changes, so it must not be taken as a
-	// sign that the watch has caught up.
-	first, lastReason := true, ""
+	lastReason := ""
 	env.Conn.OnRetry = func(err error) {
-		first = true
 		if reason := status.Convert(err).Message(); reason != lastReason {
 			lastReason = reason
 			env.Logf("watch: %s; retrying", reason)
@@ -144,12 +141,16 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 			return err
 		}
 	}
+	request.UntilCaughtUp = flags.untilIdle
 	stream, err := env.Changes().Watch(ctx, request)
 	if err != nil {
 		return err
 	}
-	for ; ; first = false {
+	for {
 		m, err := stream.Recv()
+		if flags.untilIdle && errors.Is(err, io.EOF) {
+			return nil
+		}
 		if err != nil {
 			return err
 		}
@@ -163,9 +164,6 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 		}
 		if err := commitToken(env, flags, m.GetResumeToken()); err != nil {
 			return err
-		}
-		if flags.untilIdle && !first && len(m.GetChanges()) == 0 {
-			return nil
 		}
 	}
 }
