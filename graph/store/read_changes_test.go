@@ -16,8 +16,8 @@ import (
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
-	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/counter"
 )
 
 // logReader rebuilds the state from the change log alone.
