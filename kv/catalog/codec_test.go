@@ -315,7 +315,7 @@ func FuzzDecodeDelta(f *testing.F) {
 // Any accepted command must be canonical and must leave the map valid.
 func FuzzParseCommand(f *testing.F) {
 	var seeds [][]byte
-	for _, e := range append(goldenEdits(), SetKeys{Text: []byte("hashes")}, RecordBackup{Time: 1}) {
+	for _, e := range append(goldenEdits(), SetKeys{Text: []byte("hashes")}, RecordBackup{Time: 1}, DeleteGateway{ID: "g"}) {
 		seeds = append(seeds, mustCommand(f, AnyVersion, e))
 	}
 	fuzzDecoder(f, seeds, func(b []byte) ([]byte, error) {

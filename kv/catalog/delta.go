@@ -29,12 +29,15 @@ type Delta struct {
 	Base uint64
 	// Part is a partial cluster map. It always has the header fields, such as Version, but includes
 	// the schema, the API keys and each node and shard only if they changed after version Base.
-	// Deletions need no representation, because nodes and shards are never deleted from a map.
 	Part Map
 }
 
-// Since returns what changed in m since version base. It shares memory with m.
+// Since returns what changed in m since version base. It shares memory with m. A delta cannot
+// express a deletion, so Since returns the complete map if a node was deleted after version base.
 func (m *Map) Since(base uint64) Delta {
+	if base < m.DeletionVersion {
+		base = 0
+	}
 	d := Delta{Base: base, Part: *m}
 	if base == 0 {
 		return d
@@ -181,7 +184,9 @@ func (d Delta) Encode() []byte {
 // These flags are packed into the same value as the replication factor.
 const (
 	bootstrappingFlag = 8  // encodes Map.Bootstrapping
-	lastBackupFlag    = 16 // the header ends with Map.LastBackup
+	lastBackupFlag    = 16 // the header includes Map.LastBackup
+	deletionFlag      = 32 // the header includes Map.DeletionVersion
+	headerFlags       = bootstrappingFlag | lastBackupFlag | deletionFlag
 )
 
 func (e *encoder) header(m *Map) {
@@ -197,10 +202,16 @@ func (e *encoder) header(m *Map) {
 	if m.LastBackup != 0 {
 		replication |= lastBackupFlag
 	}
+	if m.DeletionVersion != 0 {
+		replication |= deletionFlag
+	}
 	e.uvarint(replication)
 	e.bytes(m.PageKey)
 	if m.LastBackup != 0 {
 		e.uvarint(uint64(m.LastBackup))
+	}
+	if m.DeletionVersion != 0 {
+		e.uvarint(m.DeletionVersion)
 	}
 }
 
@@ -218,11 +229,15 @@ func (d *decoder) header() Map {
 	m := Map{Version: d.uvarint(maxVersion), ClusterID: d.string(MaxClusterID), Timeline: d.uint64()}
 	m.Level = d.level()
 	m.SettingsVersion = d.uvarint(maxVersion)
-	replication := d.uvarint(MaxReplication | bootstrappingFlag | lastBackupFlag)
-	m.Replication, m.Bootstrapping = int(replication&^(bootstrappingFlag|lastBackupFlag)), replication&bootstrappingFlag != 0
+	replication := d.uvarint(MaxReplication | headerFlags)
+	m.Replication, m.Bootstrapping = int(replication&^headerFlags), replication&bootstrappingFlag != 0
 	m.PageKey = d.bytes(MaxPageKey)
 	if replication&lastBackupFlag != 0 {
 		m.LastBackup = d.backupTime()
+	}
+	if replication&deletionFlag != 0 {
+		m.DeletionVersion = d.uvarint(maxVersion)
+		d.require(m.DeletionVersion != 0, "node deletion version is 0")
 	}
 	return m
 }

@@ -35,7 +35,8 @@
 //
 //	header   uvarint version | bytes cluster ID | [8] timeline | uvarint feature level
 //	         | uvarint settings version | uvarint replication, plus 8 while bootstrapping,
-//	         plus 16 after a backup | bytes page key | uvarint last backup time, after a backup
+//	         plus 16 after a backup, plus 32 after a node deletion | bytes page key
+//	         | uvarint last backup time | uvarint deletion version (each only if flagged)
 //	node     id | uvarint changed | [8] incarnation | [1] roles: 1 gateway, 2 storage
 //	         | [1] NodeState | uvarint feature level
 //	         | bytes peer address | bytes gRPC address | bytes zone

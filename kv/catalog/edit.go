@@ -61,6 +61,7 @@ const (
 	kindSetKeys
 	kindFastForward
 	kindRecordBackup
+	kindDeleteGateway
 )
 
 // EditName describes the kind of an edit for logs and error messages.
@@ -72,7 +73,7 @@ func EditName(e Edit) string {
 		kindStartMove: "start the move", kindFinishMove: "finish the move", kindCancelMove: "cancel the move",
 		kindStartSplit: "start the split", kindFinishSplit: "finish the split",
 		kindSetSchema: "set the schema", kindSetKeys: "set the API keys", kindSetReplication: "set the replication factor",
-		kindRecordBackup: "record the backup",
+		kindRecordBackup: "record the backup", kindDeleteGateway: "delete the gateway",
 	}[e.kind()]
 }
 
@@ -105,6 +106,11 @@ type SetNodeState struct {
 	ID    string
 	State NodeState
 }
+
+// DeleteGateway deletes the entry of a node that does not have the storage role. Unlike a Removed
+// node, the gateway may register again with the same ID. That is safe because it has no Raft state.
+// The edit has no effect if the node is unknown or Removed.
+type DeleteGateway struct{ ID string }
 
 // SetReplicas overwrites a shard's replica list in the cluster map to match its Raft configuration.
 // The edit is rejected while a replica of the shard is moving.
@@ -184,6 +190,7 @@ func (StartSplit) kind() editKind     { return kindStartSplit }
 func (FastForward) kind() editKind    { return kindFastForward }
 func (SetKeys) kind() editKind        { return kindSetKeys }
 func (RecordBackup) kind() editKind   { return kindRecordBackup }
+func (DeleteGateway) kind() editKind  { return kindDeleteGateway }
 
 func (c Initialize) encode(e *encoder) { e.bytes(c.Map.Encode()) }
 
@@ -200,6 +207,8 @@ func (c RegisterNode) encode(e *encoder) {
 }
 
 func (c SetNodeState) encode(e *encoder) { e.nodeID(c.ID); e.byte(byte(c.State)) }
+
+func (c DeleteGateway) encode(e *encoder) { e.nodeID(c.ID) }
 
 func (c SetReplicas) encode(e *encoder) { e.uvarint(uint64(c.Shard)); e.replicas(c.Replicas) }
 
@@ -292,6 +301,8 @@ func (d *decoder) edit(kind editKind) (Edit, error) {
 		return c, nil
 	case kindSetNodeState:
 		return SetNodeState{ID: d.nodeID(), State: NodeState(d.byte(byte(Leaving)))}, nil
+	case kindDeleteGateway:
+		return DeleteGateway{ID: d.nodeID()}, nil
 	case kindSetReplicas:
 		return SetReplicas{Shard: d.shardID(), Replicas: d.replicas()}, nil
 	case kindSetReplicaID:

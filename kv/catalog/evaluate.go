@@ -108,6 +108,18 @@ func (c SetNodeState) evaluate(w *state) (change, error) {
 	return change{node: &n}, nil
 }
 
+func (c DeleteGateway) targetVersion(w *state) uint64 { return nodeChanged(w, c.ID) }
+
+func (c DeleteGateway) evaluate(w *state) (change, error) {
+	switch n := w.m.Node(c.ID); {
+	case n == nil || n.State == Removed:
+		return change{}, nil
+	case n.Storage:
+		return change{}, fmt.Errorf("%w: node %s has the storage role and must be removed instead", ErrRejected, c.ID)
+	}
+	return change{deletedNode: c.ID}, nil
+}
+
 func (c SetReplicas) targetVersion(w *state) uint64  { return shardChanged(w, c.Shard) }
 func (c SetReplicaID) targetVersion(w *state) uint64 { return shardChanged(w, c.Shard) }
 func (c StartMove) targetVersion(w *state) uint64    { return shardChanged(w, c.Shard) }

@@ -11,19 +11,24 @@ const (
 	// used lower levels.
 	MinLevel = 13
 	// CurrentLevel is the highest feature level that this binary supports.
-	CurrentLevel = recordBackupLevel
+	CurrentLevel = deleteGatewayLevel
 	// MaxLevel is the largest level that can be encoded.
 	MaxLevel = 1<<31 - 1
 
 	// recordBackupLevel adds RecordBackup and Map.LastBackup.
 	recordBackupLevel = 14
+	// deleteGatewayLevel adds DeleteGateway and Map.DeletionVersion.
+	deleteGatewayLevel = 15
 )
 
 // RequiredLevel returns the feature level that the cluster must reach before an edit may be
 // proposed.
 func RequiredLevel(e Edit) uint32 {
-	if e.kind() == kindRecordBackup {
+	switch e.kind() {
+	case kindRecordBackup:
 		return recordBackupLevel
+	case kindDeleteGateway:
+		return deleteGatewayLevel
 	}
 	return MinLevel
 }

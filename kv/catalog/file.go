@@ -31,7 +31,8 @@ type File struct {
 	version uint64 // version of the stored map, or 0 if unknown
 }
 
-// NewFile returns a File for path. The parent directory must exist.
+// NewFile returns a File for path. The parent directory must exist. If path is empty, the File
+// stores nothing.
 func NewFile(path string) *File { return &File{path: path} }
 
 // Load returns the stored map, or a map of version 0 if the file does not exist. If the error
@@ -86,7 +87,7 @@ func (f *File) SaveKeys(m *Map) error { return f.saveIfOlderThan(m.KeysVersion, 
 func (f *File) saveIfOlderThan(version uint64, m *Map) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if version <= f.version {
+	if version <= f.version || f.path == "" {
 		return nil
 	}
 	body := m.Encode()

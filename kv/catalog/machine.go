@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -140,13 +141,8 @@ func (w *state) writeDirty(b kv.Batch) error {
 			return err
 		}
 	}
-	for _, n := range w.m.Nodes {
-		if !w.dirtyNodes[n.ID] {
-			continue
-		}
-		e := newEncoder(formatVersion)
-		e.node(&n)
-		if err := b.Set(nodeKey(n.ID), e.b); err != nil {
+	for _, id := range slices.Sorted(maps.Keys(w.dirtyNodes)) {
+		if err := w.writeNode(b, id); err != nil {
 			return err
 		}
 	}
@@ -157,6 +153,17 @@ func (w *state) writeDirty(b kv.Batch) error {
 	clear(w.dirtyNodes)
 	clear(w.dirtyShards)
 	return nil
+}
+
+// writeNode writes the row of a node, or deletes it if the node is not in the map.
+func (w *state) writeNode(b kv.Batch, id string) error {
+	n := w.m.Node(id)
+	if n == nil {
+		return b.Delete(nodeKey(id))
+	}
+	e := newEncoder(formatVersion)
+	e.node(n)
+	return b.Set(nodeKey(id), e.b)
 }
 
 func (w *state) writeDirtyShards(b kv.Batch) error {

@@ -15,7 +15,7 @@ const CatalogShard = 0xFFFFFFFF
 // These limits are part of the format. The decoder rejects larger values.
 const (
 	// MaxNodes limits the nodes in a map. Removed nodes count too, because they stay in the map to
-	// prevent reuse of their IDs.
+	// prevent reuse of their IDs. Gateways that have left do not count; see DeleteGateway.
 	MaxNodes = 4096
 	// MaxReplication limits the replicas per shard. More voters would slow writes for little
 	// benefit.
@@ -57,6 +57,9 @@ type Map struct {
 	// LastBackup is the Unix time in seconds at which the last backup was completed, or 0.
 	LastBackup int64
 
+	// DeletionVersion is the map version at which a node was last deleted from Nodes, or 0.
+	DeletionVersion uint64
+
 	// Level is the cluster's feature level, which never decreases. A binary that supports this level
 	// can decode all of the cluster's log entries and messages.
 	Level uint32
@@ -66,7 +69,7 @@ type Map struct {
 	Shards  []Shard // ascending by First; they cover all slots
 }
 
-// Node describes a cluster member, which is one server process with its own data directory.
+// Node describes a cluster member, which is one server process.
 type Node struct {
 	ID string
 	// Incarnation is a random number that identifies the data directory, or 0 if unknown. It is used

@@ -20,13 +20,14 @@ type state struct {
 
 // change holds the new values that one Edit assigns to the cluster map.
 type change struct {
-	newMap     *Map
-	settings   *settings
-	keys       *SetKeys
-	node       *Node
-	shards     []Shard
-	level      uint32 // 0 if unchanged
-	lastBackup int64  // 0 if unchanged
+	newMap      *Map
+	settings    *settings
+	keys        *SetKeys
+	node        *Node
+	deletedNode string // ID of an existing node, or empty
+	shards      []Shard
+	level       uint32 // 0 if unchanged
+	lastBackup  int64  // 0 if unchanged
 }
 
 type settings struct {
@@ -82,7 +83,7 @@ func (w *state) apply(expected uint64, edit Edit) (changed bool, err error) {
 
 // isNoOp reports whether the map already has the values in c.
 func (w *state) isNoOp(c change) bool {
-	if c.newMap != nil {
+	if c.newMap != nil || c.deletedNode != "" {
 		return false
 	}
 	if s := c.settings; s != nil && (s.replication != w.m.Replication || string(s.schema) != string(w.m.Schema)) {
@@ -122,7 +123,11 @@ func sameShard(a, b *Shard) bool {
 func (w *state) commit(c change) {
 	w.headerDirty = true
 	if c.newMap != nil {
+		// The rows of nodes that the new map lacks must be deleted.
+		w.markAllDirty()
+		oldNodes := w.dirtyNodes
 		*w = *newState(*c.newMap)
+		w.dirtyNodes = oldNodes
 		w.markAllDirty()
 		return
 	}
@@ -142,6 +147,10 @@ func (w *state) commit(c change) {
 		c.node.Changed = w.m.Version
 		w.m.Nodes = putNode(w.m.Nodes, *c.node)
 		w.dirtyNodes[c.node.ID] = true
+	}
+	if i, found := findNode(w.m.Nodes, c.deletedNode); found {
+		w.m.Nodes, w.m.DeletionVersion = slices.Delete(w.m.Nodes, i, i+1), w.m.Version
+		w.dirtyNodes[c.deletedNode] = true
 	}
 	for _, s := range c.shards {
 		s.Changed = w.m.Version

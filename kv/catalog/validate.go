@@ -36,7 +36,7 @@ func (m *Map) Validate() error {
 
 func (m *Map) validateUninitialized() error {
 	if m.ClusterID != "" || m.Timeline != 0 || len(m.PageKey) != 0 || m.Level != 0 || m.SettingsVersion != 0 || m.Replication != 0 || m.Bootstrapping ||
-		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || m.LastBackup != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
+		len(m.Schema) != 0 || m.KeysVersion != 0 || len(m.Keys) != 0 || m.LastBackup != 0 || m.DeletionVersion != 0 || len(m.Nodes) != 0 || len(m.Shards) != 0 ||
 		m.Catalog.ID != 0 || m.Catalog.Changed != 0 || m.Catalog.Replicas != nil || m.Catalog.Moving != nil {
 		return errors.New("cluster map has version 0 (uninitialized) but is not empty")
 	}
@@ -55,6 +55,8 @@ func (m *Map) validateHeader() error {
 		return fmt.Errorf("encoded API keys have %d bytes, must be at most %d", len(m.Keys), MaxKeys)
 	case m.KeysVersion > m.Version || m.KeysVersion == 0 && len(m.Keys) > 0:
 		return fmt.Errorf("invalid API keys version %d in map version %d", m.KeysVersion, m.Version)
+	case m.DeletionVersion > m.Version:
+		return fmt.Errorf("invalid node deletion version %d in map version %d", m.DeletionVersion, m.Version)
 	case len(m.Nodes) > MaxNodes:
 		return fmt.Errorf("cluster map has %d nodes, including removed ones; the limit is %d", len(m.Nodes), MaxNodes)
 	case m.Level == 0 || m.Level > m.LowestLevel():
