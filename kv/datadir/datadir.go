@@ -19,6 +19,8 @@ var (
 	ErrNotDataDir = errors.New("not a Liana data directory")
 	// ErrJoinRejected is returned by Options.Join if the cluster rejects the node.
 	ErrJoinRejected = errors.New("join rejected")
+	// ErrNoCluster is returned by Options.Join if this node must create the cluster.
+	ErrNoCluster = errors.New("the cluster does not exist yet")
 	// ErrNotExist means that the operation requires an initialized data directory, but the directory
 	// is missing or empty.
 	ErrNotExist = errors.New("directory is missing or empty")
@@ -47,7 +49,7 @@ type Options struct {
 	// DefaultShards is the number of shards of a new directory if Shards is 0. Default 1.
 	DefaultShards int
 	// Join, if non-nil, registers a new node with an existing cluster and returns the cluster's
-	// identity. If Join is nil, a new directory bootstraps its own cluster.
+	// identity. If Join is nil or returns ErrNoCluster, a new directory bootstraps its own cluster.
 	//
 	// The node ID is saved before the call and reused after a failure, so retries do not register
 	// several nodes. After ErrJoinRejected, the next attempt uses a new ID.
@@ -75,6 +77,17 @@ func Open(path string, opts Options) (*Dir, error) {
 		return nil, wrapError(abs, err)
 	}
 	return d, nil
+}
+
+// InMemory joins a cluster with a new node ID and returns a Dir that has no files. All of its paths
+// are empty. See Options.Join.
+func InMemory(join func(nodeID string) (Identity, error)) (*Dir, error) {
+	nodeID := newUUID()
+	id, err := join(nodeID)
+	if err != nil {
+		return nil, err
+	}
+	return &Dir{id: id.joinedAs(nodeID)}, nil
 }
 
 func open(path string, opts Options) (*Dir, error) {
@@ -153,8 +166,9 @@ func findIdentityFile(path string) error {
 func create(path string, opts Options) (Identity, error) {
 	id := newIdentity(cmp.Or(opts.Shards, opts.DefaultShards, 1), time.Now())
 	if opts.Join != nil {
-		var err error
-		if id, err = join(path, opts.Join); err != nil {
+		if joined, err := join(path, opts.Join); err == nil {
+			id = joined
+		} else if !errors.Is(err, ErrNoCluster) {
 			return Identity{}, err
 		}
 	}
@@ -191,8 +205,12 @@ func join(path string, joinCluster func(nodeID string) (Identity, error)) (Ident
 	if errors.Is(err, ErrJoinRejected) { // the cluster may have removed this node ID, so do not reuse it
 		return id, errors.Join(err, os.Remove(file))
 	}
+	return id.joinedAs(nodeID), err
+}
+
+func (id Identity) joinedAs(nodeID string) Identity {
 	id.NodeID, id.Joined, id.Created = nodeID, true, time.Now().UTC().Truncate(time.Second)
-	return id, err
+	return id
 }
 
 func writeSynced(path string, b []byte) error {
@@ -233,25 +251,40 @@ func (d *Dir) Identity() Identity { return d.id }
 // Path returns the absolute path of the directory.
 func (d *Dir) Path() string { return d.path }
 
+// IsInMemory reports whether d was returned by InMemory.
+func (d *Dir) IsInMemory() bool { return d.path == "" }
+
+func (d *Dir) file(name string) string {
+	if d.IsInMemory() {
+		return ""
+	}
+	return filepath.Join(d.path, name)
+}
+
 // StatePath returns the directory of the state store.
-func (d *Dir) StatePath() string { return filepath.Join(d.path, stateDir) }
+func (d *Dir) StatePath() string { return d.file(stateDir) }
 
 // LogPath returns the directory of the Raft log store.
-func (d *Dir) LogPath() string { return filepath.Join(d.path, logDir) }
+func (d *Dir) LogPath() string { return d.file(logDir) }
 
 // StablePath returns the path of the file that stores Raft terms and votes.
-func (d *Dir) StablePath() string { return filepath.Join(d.path, stableFile) }
+func (d *Dir) StablePath() string { return d.file(stableFile) }
 
 // MapPath returns the path of the file that caches the cluster map.
-func (d *Dir) MapPath() string { return filepath.Join(d.path, mapFile) }
+func (d *Dir) MapPath() string { return d.file(mapFile) }
 
 // HotSetPath returns the path of the file that lists a gateway's most frequently read cache keys.
-func (d *Dir) HotSetPath() string { return filepath.Join(d.path, "hot-set") }
+func (d *Dir) HotSetPath() string { return d.file("hot-set") }
 
 // RecoveryMarkerPath returns the path of a file that exists until a Raft log recovery completes. An
 // interrupted recovery can leave a truncated log that looks intact, so the directory must not be
 // used or reported as healthy while this file exists.
-func (d *Dir) RecoveryMarkerPath() string { return filepath.Join(d.path, "RECOVERING") }
+func (d *Dir) RecoveryMarkerPath() string { return d.file("RECOVERING") }
 
 // Close unlocks the directory. The caller must close the stores in it first.
-func (d *Dir) Close() error { return d.lock.Release() }
+func (d *Dir) Close() error {
+	if d.IsInMemory() {
+		return nil
+	}
+	return d.lock.Release()
+}

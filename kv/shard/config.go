@@ -20,6 +20,9 @@ type NodeConfig struct {
 	State, Log kv.Store
 	// StablePath is the file for Raft terms and votes. It is created if it does not exist.
 	StablePath string
+	// InMemory replaces StablePath on a node whose stores do not outlive the process. Such a node must
+	// not run replicas, because it would forget its votes.
+	InMemory bool
 	// NodeID consists of at most 64 letters, digits, '.', '_' and '-'. If it is empty, the stored
 	// ID is used, or a random one for a new node.
 	NodeID string
@@ -112,7 +115,7 @@ func (c *NodeConfig) setDefaults() {
 func (c *NodeConfig) validate() error {
 	l := c.Limits
 	switch {
-	case c.State == nil || c.Log == nil || c.StablePath == "":
+	case c.State == nil || c.Log == nil || c.StablePath == "" && !c.InMemory:
 		return errors.New("shard: State, Log and StablePath are required")
 	case len(c.NodeID) > maxNodeID || !regexp.MustCompile(`^[A-Za-z0-9._-]*$`).MatchString(c.NodeID):
 		return fmt.Errorf("shard: node ID %q is invalid: use at most %d letters, digits, '.', '_' and '-'", c.NodeID, maxNodeID)

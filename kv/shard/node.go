@@ -56,9 +56,12 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	stable, err := stablestore.Open(cfg.StablePath)
-	if err != nil {
-		return nil, fmt.Errorf("stable store: %w", err)
+	stable := stablestore.InMemory()
+	if !cfg.InMemory {
+		var err error
+		if stable, err = stablestore.Open(cfg.StablePath); err != nil {
+			return nil, fmt.Errorf("stable store: %w", err)
+		}
 	}
 	own, err := loadIdentity(cfg.State, cfg.Log, stable, cfg.NodeID)
 	if err != nil {

@@ -31,7 +31,7 @@ const recordHeader = "LIANARFT\x01" // magic and format version
 
 // Store is a raft.StableStore that all replicas of a node share.
 type Store struct {
-	bolt *raftboltdb.BoltStore
+	bolt *raftboltdb.BoltStore // nil if the store is in memory
 
 	saveMu sync.Mutex // acquired before mu
 	saved  uint64     // version that is on disk
@@ -54,6 +54,9 @@ func Open(path string) (*Store, error) {
 	}
 	return &Store{bolt: bolt, values: values}, nil
 }
+
+// InMemory returns an empty store that saves nothing.
+func InMemory() *Store { return &Store{values: map[string]string{}} }
 
 func readRecord(path string, into map[string]string) error {
 	b, err := readBolt(path)
@@ -116,7 +119,7 @@ func (s *Store) Set(key, value []byte) error {
 
 	s.saveMu.Lock()
 	defer s.saveMu.Unlock()
-	if s.saved >= version {
+	if s.saved >= version || s.bolt == nil {
 		return nil
 	}
 	s.mu.Lock()
@@ -155,7 +158,12 @@ func (s *Store) DropReplica(replica string) {
 }
 
 // Close releases the store.
-func (s *Store) Close() error { return s.bolt.Close() }
+func (s *Store) Close() error {
+	if s.bolt == nil {
+		return nil
+	}
+	return s.bolt.Close()
+}
 
 // ReplicaKey prefixes a hashicorp/raft key with a replica ID, so that all replicas can share one store.
 func ReplicaKey(replica string, key []byte) []byte { return append([]byte(replica+"/"), key...) }
