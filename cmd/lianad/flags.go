@@ -45,13 +45,13 @@ func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Comma
 // bindFlags defines flags that set the fields of c. The current values become the defaults.
 func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag := func(field *string, name, usage string) { set.StringVar(field, name, *field, usage) }
-	stringFlag(&c.DataDir, "data-dir", "data directory; created if it does not exist")
+	stringFlag(&c.DataDir, "data-dir", "data directory; created if it does not exist; with --roles gateway, the default is none")
 	stringFlag(&c.Schema, "schema", "YAML file of vertex types, edge types and metrics (default: keep the cluster's current schema)")
 	stringFlag(&c.GRPCAddr, "grpc-addr", "listen address of the gRPC API; port 0 picks a free port")
 	stringFlag(&c.HTTPAddr, "http-addr", "listen address of the JSON API, console, health checks and metrics")
 	stringFlag(&c.RESPAddr, "resp-addr", "listen address of the Redis-compatible API (RESP)")
 	stringFlag(&c.PeerAddr, "peer-addr", "listen address for traffic between nodes; other nodes must be able to reach it")
-	stringFlag(&c.Cluster.Join, "join", "comma-separated --peer-addr values of nodes in the cluster to join")
+	stringFlag(&c.Cluster.Join, "join", "comma-separated --peer-addr values of the cluster's storage nodes, which may include this one")
 	stringFlag(&c.Cluster.Roles, "roles", "comma-separated roles: gateway (serves clients), storage (holds replicas)")
 	stringFlag(&c.Redis.Addrs, "redis", "host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")
 	stringFlag(&c.LogFormat, "log-format", "log format: text or json")
@@ -88,5 +88,8 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 			err = errors.Join(err, overrides.Set(f.Name, f.Value.String()))
 		}
 	})
+	if !cfg.Cluster.HasRole(node.RoleStorage) && cfg.DataDir == node.DefaultConfig().DataDir && !parsed.Changed("data-dir") {
+		cfg.DataDir = "" // A gateway does not need one.
+	}
 	return cfg, errors.Join(err, cfg.Validate())
 }

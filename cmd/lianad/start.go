@@ -41,10 +41,17 @@ safe in both cases.
 A new cluster with --replication 3 is not ready and rejects writes until three
 nodes have joined and hold every shard. Its nodes print "liana waiting" first.
 
+All storage nodes can use the same --replication and --join flags. The first node
+in --join then creates the cluster, but only after all the others have confirmed
+that they are empty.
+
 Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
 3 forced shutdown.`,
-		Example: "  lianad start\n  lianad start --data-dir /var/lib/liana --memory 8GiB --grpc-addr 127.0.0.1:0 --log-format json",
-		Args:    noArguments,
+		Example: `  lianad start
+  lianad start --data-dir /var/lib/liana --memory 8GiB --grpc-addr 127.0.0.1:0 --log-format json
+  lianad start --config tls.yaml --peer-addr db1:7403 --replication 3 --join db1:7403,db2:7403,db3:7403
+  lianad start --config tls.yaml --peer-addr web1:7403 --roles gateway --join db1:7403,db2:7403,db3:7403`,
+		Args: noArguments,
 	}
 	return withConfig(cmd, func(cfg node.Config) error {
 		signals := make(chan os.Signal, 2)
@@ -145,7 +152,7 @@ func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Wr
 
 // printStatus prints the startup line that scripts parse.
 func printStatus(w io.Writer, state string, info node.Info) {
-	dir := info.DataDir
+	dir := cmp.Or(info.DataDir, "none")
 	if strings.ContainsFunc(dir, unicode.IsSpace) {
 		dir = strconv.Quote(dir)
 	}

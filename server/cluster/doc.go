@@ -21,5 +21,11 @@
 // A failed replica is removed from its group before it is destroyed. Its replacement has a new ID, so
 // it cannot vote under an old configuration with an empty log.
 //
+// # Gateways
+//
+// A node without the storage role deletes its own entry from the map when it stops. The reconciler
+// deletes the entry if the node is unreachable for too long. A running node whose entry is missing
+// registers again, so deleting a gateway by mistake is harmless.
+//
 // After a permanent loss of quorum, PlanRecovery computes the offline recovery.
 package cluster

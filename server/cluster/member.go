@@ -36,6 +36,9 @@ type Config struct {
 	Pool *peer.Pool
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration
+	// GatewayTimeout is how long a node without the storage role may be unreachable before it is
+	// deleted from the cluster map.
+	GatewayTimeout time.Duration
 	// MaxDead is the largest number of dead nodes that are replaced automatically. If more appear
 	// dead, none is replaced, because the likely cause is a network partition. Zero selects a quarter
 	// of the storage nodes, but at least one.
@@ -72,6 +75,8 @@ type Member struct {
 
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
+	// stopRegistering ends keepRegistered and waits for it. It is set by Start.
+	stopRegistering func()
 }
 
 // adminAPI combines the components that implement backend.Cluster.
@@ -115,7 +120,7 @@ func (m *Member) Attach(shards Shards) {
 	m.backup = clusterbackup.New(nodes, m.api, shards)
 	m.reconciler = &reconciler{
 		catalog: m.catalog, nodes: nodes, warnings: warnings, scrubWarning: m.api.Scrubber.Warning, log: cfg.Log,
-		deadAfter: cfg.DeadAfter, maxDead: cfg.MaxDead, initialMap: m.initialMap,
+		deadAfter: cfg.DeadAfter, gatewayTimeout: cfg.GatewayTimeout, maxDead: cfg.MaxDead, initialMap: m.initialMap,
 		tasks: newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log),
 	}
 }
@@ -175,7 +180,8 @@ func (m *Member) Start(local Local) {
 	})
 	m.wg.Go(func() { m.catalog.subscribe(ctx, m.updateSlotOwners) })
 	m.wg.Go(func() { m.catalog.subscribe(ctx, m.api.applyKeys) })
-	m.wg.Go(func() { keepRegistered(ctx, m.catalog, cfg.Self, cfg.Log) })
+	m.wg.Go(func() { m.catalog.subscribe(ctx, func(*catalog.Map) { cfg.Pool.Prune() }) })
+	m.startRegistering(ctx)
 	m.wg.Go(func() { watchForExpulsion(ctx, m.catalog, cfg.Self, cfg.OnExpelled) })
 	m.wg.Go(func() { m.api.schemaManager.run(ctx) })
 	if cfg.Schema != nil {
@@ -184,6 +190,31 @@ func (m *Member) Start(local Local) {
 	m.wg.Go(func() { m.reconciler.run(ctx) })
 	m.wg.Go(func() { m.api.Scrubber.Run(ctx) })
 	m.wg.Go(func() { m.api.healthPoller.run(ctx) })
+}
+
+func (m *Member) startRegistering(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	m.wg.Go(func() {
+		defer close(done)
+		keepRegistered(ctx, m.catalog, m.cfg.Self, m.cfg.Log)
+	})
+	m.stopRegistering = func() {
+		cancel()
+		<-done
+	}
+}
+
+// Leave deletes this node from the cluster map if it is a gateway without the storage role. The node
+// can still serve requests until Stop. If Leave fails, the catalog leader deletes the node later.
+func (m *Member) Leave(ctx context.Context) {
+	if m.cfg.Self.Storage || m.stopRegistering == nil {
+		return
+	}
+	m.stopRegistering()
+	if err := m.catalog.edit(ctx, catalog.AnyVersion, catalog.DeleteGateway{ID: m.cfg.Self.ID}); err != nil {
+		m.cfg.Log.Warn("failed to leave the cluster; this gateway stays listed until cluster.gateway_timeout", "error", err)
+	}
 }
 
 func (m *Member) updateSlotOwners(mp *catalog.Map) {

@@ -4,12 +4,15 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
+	"net/netip"
 
 	"github.com/lianadb/liana/kv/catalog"
 )
 
 // keepRegistered updates this node's entry in the cluster map whenever the entry differs from the self
 // argument. One comparison at startup is not enough, because the map loaded from disk may be out of date.
+// A gateway also registers again here if the cluster deleted its entry during a network partition.
 func keepRegistered(ctx context.Context, client *catalogClient, self catalog.RegisterNode, log *slog.Logger) {
 	outdated := func(mp *catalog.Map) bool { return mp.Version > 0 && !isRegistered(mp, self) }
 	for ctx.Err() == nil {
@@ -27,6 +30,28 @@ func isRegistered(mp *catalog.Map, s catalog.RegisterNode) bool {
 	n := mp.Node(s.ID)
 	return n != nil && n.PeerAddr == s.PeerAddr && n.GRPCAddr == s.GRPCAddr && n.Gateway == s.Gateway &&
 		n.Storage == s.Storage && n.Zone == s.Zone && n.Level == s.Level
+}
+
+// HasHostName reports whether addr has the form name:port, as opposed to IP:port.
+func HasHostName(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	_, err := netip.ParseAddr(host)
+	return host != "" && err != nil
+}
+
+// replacedNodes returns the storage nodes that a new, empty storage node replaces. These are the
+// nodes with the same host name and port. An IP address does not identify a node, because it can be
+// assigned to another machine while the node is restarting.
+func replacedNodes(mp *catalog.Map, joining catalog.RegisterNode) (ids []string) {
+	if !joining.Storage || !HasHostName(joining.PeerAddr) {
+		return nil
+	}
+	for _, n := range mp.Nodes {
+		if n.ID != joining.ID && n.Storage && n.PeerAddr == joining.PeerAddr && n.State != catalog.Removed && n.State != catalog.Leaving {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
 }
 
 // watchForExpulsion calls onExpelled once if the cluster map shows that this node was removed or

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -30,13 +32,36 @@ func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup,
 	return status
 }
 
-// unreachableFor returns the time since the reconciler last received a status report from the given node.
-func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
-	last := l.lastSeen[node]
-	if last.IsZero() {
-		last = l.leaderSince
+// observeNodes records which nodes are listed and which have reported, and forgets deleted nodes.
+func (l *reconciler) observeNodes(mp *catalog.Map, reports nodeReports, now time.Time) {
+	isDeleted := func(node string, _ time.Time) bool { return mp.Node(node) == nil }
+	maps.DeleteFunc(l.lastSeen, isDeleted)
+	maps.DeleteFunc(l.listedSince, isDeleted)
+	for _, n := range mp.Nodes {
+		if l.listedSince[n.ID].IsZero() {
+			l.listedSince[n.ID] = now
+		}
+		if reports[n.ID] != nil {
+			l.lastSeen[n.ID] = now
+		}
 	}
-	return now.Sub(last)
+}
+
+// unreachableFor returns the time since the reconciler last received a status report from the given
+// node. If it has received none, the time starts when it first polled the node.
+func (l *reconciler) unreachableFor(node string, now time.Time) time.Duration {
+	return now.Sub(cmp.Or(l.lastSeen[node], l.listedSince[node], l.leaderSince))
+}
+
+// gatewayEdits returns edits that delete the gateways that have been unreachable for too long. Only
+// the leader reads the clock, so the catalog's state machine stays deterministic.
+func (l *reconciler) gatewayEdits(mp *catalog.Map, now time.Time) (edits []catalog.Edit) {
+	for _, n := range mp.Nodes {
+		if !n.Storage && n.State != catalog.Removed && l.unreachableFor(n.ID, now) > l.gatewayTimeout {
+			edits = append(edits, catalog.DeleteGateway{ID: n.ID})
+		}
+	}
+	return edits
 }
 
 // nodesToReplace returns the dead nodes that the cluster map still lists as active members with replicas.

@@ -23,18 +23,20 @@ const (
 // the leader of the catalog, the Raft group that stores the map. Each round starts from the observed state
 // and all changes are idempotent, so a new leader needs no state from its predecessor.
 type reconciler struct {
-	catalog      *catalogClient
-	nodes        *nodeClients
-	tasks        *taskRunner
-	warnings     *warningList
-	scrubWarning func() string
-	log          *slog.Logger
-	deadAfter    time.Duration
-	maxDead      int
-	initialMap   *catalog.Map // non-nil if this node creates the cluster
+	catalog        *catalogClient
+	nodes          *nodeClients
+	tasks          *taskRunner
+	warnings       *warningList
+	scrubWarning   func() string
+	log            *slog.Logger
+	deadAfter      time.Duration
+	gatewayTimeout time.Duration
+	maxDead        int
+	initialMap     *catalog.Map // non-nil if this node creates the cluster
 
 	wasLeader    bool
 	leaderSince  time.Time
+	listedSince  map[string]time.Time // when this leader first saw each node in the cluster map
 	lastSeen     map[string]time.Time // time of each node's last report
 	missingSince map[string]time.Time // when each replica was first absent from its node's report
 	failures     failureTracker
@@ -75,7 +77,7 @@ func (l *reconciler) checkLeadership() bool {
 	if leading && !l.wasLeader {
 		l.leaderSince = time.Now()
 		l.lastSeen, l.missingSince = map[string]time.Time{}, map[string]time.Time{}
-		l.failures = failureTracker{}
+		l.listedSince, l.failures = map[string]time.Time{}, failureTracker{}
 		l.tasks.resetFailures()
 	}
 	l.wasLeader = leading
@@ -92,9 +94,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 	}
 	reports := l.nodes.Poll(ctx, mp)
 	now := time.Now()
-	for node := range reports {
-		l.lastSeen[node] = now
-	}
+	l.observeNodes(mp, reports, now)
 	alive := func(node string) bool { return now.Sub(l.lastSeen[node]) < livenessTimeout }
 	groups := raftGroups(reports)
 	status := l.clusterStatus(mp, groups, now)
@@ -106,7 +106,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 	}
 	l.warnings.set(warnings)
 	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
-		l.proposeEdits(ctx, mp, groups, status)
+		l.proposeEdits(ctx, mp, slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status), l.gatewayEdits(mp, now)))
 		l.balanceLeaders(ctx, mp, reports, groups, status)
 	}
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
@@ -236,9 +236,9 @@ func (l *reconciler) destroyStaleReplicas(ctx context.Context, mp *catalog.Map, 
 	}
 }
 
-// proposeEdits updates the cluster map's assignment of replicas to nodes.
-func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, groups map[uint32]raftGroup, status catalog.ClusterStatus) {
-	for _, e := range append(correctiveEdits(mp, groups, status), plannedEdits(mp, status)...) {
+// proposeEdits proposes edits that were planned from mp. The next round repeats any that fail.
+func (l *reconciler) proposeEdits(ctx context.Context, mp *catalog.Map, edits []catalog.Edit) {
+	for _, e := range edits {
 		if err := l.catalog.edit(ctx, mp.Version, e); err != nil {
 			l.log.Debug("failed to apply a planned edit to the cluster map", "edit", catalog.EditName(e), "error", err)
 		}

@@ -20,17 +20,42 @@ type service struct {
 	stopping atomic.Bool
 }
 
+// Join registers the calling node, unless it belongs to another cluster. The caller detects that
+// case from the returned map.
 func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
-	err := s.catalog.edit(ctx, catalog.AnyVersion, catalog.RegisterNode{
-		ID: req.GetNodeId(), PeerAddr: req.GetPeerAddr(), GRPCAddr: req.GetGrpcAddr(),
-		Gateway: req.GetGateway(), Storage: req.GetStorage(), Zone: req.GetZone(), Level: req.GetLevel(),
-	})
-	if err != nil {
+	if err := s.catalog.waitForInitialMap(ctx); err != nil {
 		return nil, err
+	}
+	if id := req.GetClusterId(); id == "" || id == s.catalog.maps.Map().ClusterID {
+		if err := s.register(ctx, req); err != nil {
+			return nil, err
+		}
 	}
 	// The returned cluster map may not list the joining node yet. That is harmless, because the node
 	// can start without its own entry.
 	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode()}, nil
+}
+
+// register adds the node to the cluster map and starts the removal of any node that it replaces. If
+// the second step fails, the node repeats its request.
+func (s *service) register(ctx context.Context, req *peerv1.JoinRequest) error {
+	node := catalog.RegisterNode{
+		ID: req.GetNodeId(), PeerAddr: req.GetPeerAddr(), GRPCAddr: req.GetGrpcAddr(),
+		Gateway: req.GetGateway(), Storage: req.GetStorage(), Zone: req.GetZone(), Level: req.GetLevel(),
+	}
+	if err := s.catalog.edit(ctx, catalog.AnyVersion, node); err != nil || req.GetClusterId() != "" {
+		return err
+	}
+	return s.catalog.retryIfStale(ctx, func() error {
+		mp := s.catalog.maps.Map()
+		for _, id := range replacedNodes(mp, node) {
+			if err := s.catalog.edit(ctx, mp.Version, catalog.SetNodeState{ID: id, State: catalog.Leaving}); err != nil {
+				return err
+			}
+			s.catalog.log.Info("removing a node that lost its data", "node", id, "replacement", node.ID, "addr", node.PeerAddr)
+		}
+		return nil
+	})
 }
 
 // WatchMap streams cluster map updates. It fails if this node has no contact with the catalog

@@ -18,7 +18,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	n.member = cluster.New(cluster.Config{
 		Self: d.self, Node: n.stores.Shards, State: n.stores.State, Disk: n.disk,
 		Maps: d.maps, File: d.mapFile, Pool: d.pool,
-		DeadAfter: cfg.DeadAfter, MaxDead: cfg.MaxDeadNodes,
+		DeadAfter: cfg.DeadAfter, GatewayTimeout: cfg.GatewayTimeout, MaxDead: cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval,
 		Guard: n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
 	})

@@ -73,11 +73,13 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
 	hotKeys := cache.NewTopK(trackedKeys, hotKeyThreshold)
-	hotSet := &tiers.HotSetFile{Path: n.dir.HotSetPath(), Keys: hotKeys}
-	if err := hotSet.Load(); err != nil {
-		n.log.Warn("cannot load the saved hot cache keys; starting without them", "error", err)
+	if !n.dir.IsInMemory() {
+		hotSet := &tiers.HotSetFile{Path: n.dir.HotSetPath(), Keys: hotKeys}
+		if err := hotSet.Load(); err != nil {
+			n.log.Warn("cannot load the saved hot cache keys; starting without them", "error", err)
+		}
+		n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
 	}
-	n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
 	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, uint64(n.memory.ReadCache), cacheLoadTimeout)
 	poller := cache.NewPoller(cfg.Staleness)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)

@@ -24,9 +24,9 @@ import (
 
 // Config configures a node. docs/configuration.md describes each field under its YAML key.
 type Config struct {
-	DataDir   string `yaml:"data_dir"`
-	Shards    int    `yaml:"shards"` // initial shard count of a new cluster; 0 means one per core
-	Schema    string `yaml:"schema"` // path of a schema to apply at startup
+	DataDir   string `yaml:"data_dir"` // may be empty on a node without the storage role
+	Shards    int    `yaml:"shards"`   // initial shard count of a new cluster; 0 means one per core
+	Schema    string `yaml:"schema"`   // path of a schema to apply at startup
 	LogFormat string `yaml:"log_format"`
 	LogLevel  string `yaml:"log_level"`
 	// Memory is the memory budget of the process. Start uses it to size the caches. Start does not
@@ -65,7 +65,8 @@ const (
 // ClusterConfig configures membership and replica placement.
 type ClusterConfig struct {
 	// Join is a comma-separated list of peer addresses. If it is empty, a node with an empty data
-	// directory bootstraps a new cluster.
+	// directory bootstraps a new cluster. If Replication is also set, the first listed node
+	// bootstraps the cluster once all other listed nodes have confirmed that they are empty.
 	Join string `yaml:"join"`
 	// Replication is the number of replicas per shard in a new cluster; 0 means 1.
 	Replication int `yaml:"replication"`
@@ -75,6 +76,9 @@ type ClusterConfig struct {
 	Zone string `yaml:"zone"`
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration `yaml:"dead_after"`
+	// GatewayTimeout is how long a node without the storage role may be unreachable before it is
+	// dropped from the node list.
+	GatewayTimeout time.Duration `yaml:"gateway_timeout"`
 	// MaxDeadNodes suspends the rebuilding of replicas while more than this many nodes are dead. Zero
 	// means a quarter of the storage nodes, but at least one.
 	MaxDeadNodes       int `yaml:"max_dead_nodes"`
@@ -89,6 +93,11 @@ type ClusterConfig struct {
 // HasRole reports whether the node has the given role.
 func (c ClusterConfig) HasRole(role string) bool {
 	return slices.Contains(strings.Split(c.Roles, ","), role)
+}
+
+// mayBootstrap reports whether an empty node may take part in creating a cluster.
+func (c ClusterConfig) mayBootstrap() bool {
+	return c.HasRole(RoleStorage) && (c.Join == "" || c.Replication > 0)
 }
 
 // moveRate returns the snapshot rate limit. The default scales with the number of cores, because
@@ -158,6 +167,7 @@ func DefaultConfig() Config {
 		Cluster: ClusterConfig{
 			Roles:              RoleGateway + "," + RoleStorage,
 			DeadAfter:          5 * time.Minute,
+			GatewayTimeout:     30 * time.Second,
 			MaxConcurrentMoves: 2,
 			ScrubInterval:      24 * time.Hour,
 		},

@@ -10,22 +10,17 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
-	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/peer"
 )
 
 const (
-	joinTimeout        = 30 * time.Second
-	joinAttemptTimeout = 5 * time.Second
-	joinRetryInterval  = 200 * time.Millisecond
-	probeTimeout       = 2 * time.Second
-	probeInterval      = time.Second
+	probeTimeout  = 2 * time.Second
+	probeInterval = time.Second
 )
 
 // discovery obtains the cluster map at startup and resolves node IDs to peer connections.
@@ -66,63 +61,6 @@ func (d *discovery) close() {
 	}
 }
 
-// join adds a new node to the cluster and returns the identity for its data directory.
-func (d *discovery) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
-	if len(d.seeds) == 0 {
-		return datadir.Identity{}, configErrorf("cluster.join: must contain the address of another node")
-	}
-	m, err := d.register(ctx, nodeID)
-	if err != nil {
-		return datadir.Identity{}, fmt.Errorf("join %s: %w", strings.Join(d.seeds, ","), err)
-	}
-	d.joinedMap = m
-	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
-	return datadir.Identity{ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards)}, nil
-}
-
-// register sends an idempotent join request to each seed in turn until one responds. The error
-// wraps datadir.ErrJoinRejected only if it is certain that no attempt registered the node.
-func (d *discovery) register(ctx context.Context, nodeID string) (*catalog.Map, error) {
-	retryCtx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	ambiguous := false
-	for attempt := 0; ; attempt++ {
-		m, err := d.registerVia(retryCtx, d.seeds[attempt%len(d.seeds)], nodeID)
-		is := func(target error) bool { return errors.Is(err, target) }
-		ambiguous = ambiguous || is(kv.ErrOutcomeUnknown) || is(graph.ErrConnectionLost) || is(context.DeadlineExceeded)
-		retryable := is(graph.ErrUnreachable) || is(kv.ErrOutcomeUnknown) || is(kv.ErrNotLeader)
-		switch {
-		case err == nil:
-			return m, nil
-		case retryable && sleep(retryCtx, joinRetryInterval):
-		case ctx.Err() != nil:
-			return nil, ctx.Err()
-		case retryable || ambiguous:
-			return nil, err
-		default:
-			return nil, fmt.Errorf("%w: %w", datadir.ErrJoinRejected, err)
-		}
-	}
-}
-
-func (d *discovery) registerVia(ctx context.Context, seed, nodeID string) (*catalog.Map, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinAttemptTimeout)
-	defer cancel()
-	client, err := d.dial(seed)
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	resp, err := client.Join(ctx, &peerv1.JoinRequest{
-		NodeId: nodeID, PeerAddr: d.self.PeerAddr, GrpcAddr: d.self.GRPCAddr, Zone: d.self.Zone,
-		Gateway: d.self.Gateway, Storage: d.self.Storage, Version: d.version, Level: d.self.Level,
-	})
-	if err != nil {
-		return nil, err
-	}
-	return catalog.DecodeMap(resp.GetMap())
-}
-
 // loadMap loads the cluster map saved on disk, checks that the map allows this node to run, and
 // makes it the current map.
 func (d *discovery) loadMap(dir *datadir.Dir) error {
@@ -154,7 +92,7 @@ func (d *discovery) fetchMap(ctx context.Context, clusterID string) error {
 		return fmt.Errorf("this node has lost the map of cluster %s (its membership data) and cannot rebuild it locally: "+
 			"start it with --join and the peer address of another node", clusterID)
 	}
-	m, err := d.register(ctx, d.self.ID)
+	m, err := d.register(ctx, d.joinRequest(d.self.ID, clusterID), nil)
 	if err != nil {
 		return fmt.Errorf("fetch the cluster map from %s: %w", strings.Join(d.seeds, ","), err)
 	}

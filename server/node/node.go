@@ -45,7 +45,7 @@ type Node struct {
 	peerPort  *peer.Server // nil if a standalone node could not bind the default port
 	discovery *discovery
 	dir       *datadir.Dir
-	disk      *diskspace.Monitor
+	disk      *diskspace.Monitor // nil if the node has no data directory
 	stores    *storage.Stores
 	member    *cluster.Member
 	graph     *store.Store
@@ -59,13 +59,13 @@ type Node struct {
 type Info struct {
 	GRPCAddr, HTTPAddr, RESPAddr string
 	PeerAddr                     string // empty if the node has no peer listener
-	DataDir                      string
-	InitialShards                int // the shard count when the data directory was created
+	DataDir                      string // empty if the node has none
+	InitialShards                int    // the shard count when the data directory was created
 }
 
 // Start opens a node and starts serving, without waiting for it to become ready. It returns a
-// ConfigError if cfg is invalid. Canceling ctx interrupts joining a cluster, but not disk I/O, and
-// has no effect after Start returns.
+// ConfigError if cfg is invalid. A new node waits until it can join or create a cluster. Canceling
+// ctx interrupts that wait, but not disk I/O, and has no effect after Start returns.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -164,7 +164,12 @@ func (n *Node) shutdown(drainTimeout time.Duration) error {
 	n.background.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
+	var leaving sync.WaitGroup
+	if n.member != nil {
+		leaving.Go(func() { n.member.Leave(ctx) })
+	}
 	drainErr := n.server.Stop(ctx)
+	leaving.Wait()
 	if err := n.closeComponents(); err != nil || drainErr == nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"runtime"
 	"time"
 
@@ -54,11 +55,16 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	n.member.Attach(n.clusterShards())
 	attachment := n.attachment()
 	n.servePeers(attachment)
-	n.reclaimer = reclaim.Start(reclaim.Config{
-		State: n.stores.State, RaftLog: n.stores.Log, Replicas: n.graph.Replicas.Space(),
-		TruncateRaftLogs: n.stores.Shards.ShrinkLogs, Shortfall: n.disk.Shortfall, Logger: n.log,
-	})
+	if n.disk != nil {
+		n.reclaimer = reclaim.Start(reclaim.Config{
+			State: n.stores.State, RaftLog: n.stores.Log, Replicas: n.graph.Replicas.Space(),
+			TruncateRaftLogs: n.stores.Shards.ShrinkLogs, Shortfall: n.disk.Shortfall, Logger: n.log,
+		})
+	}
 	n.server.Attach(attachment)
+	if !n.discovery.self.Storage {
+		n.background.Go(n.rejoinWhileNotReady)
+	}
 	return nil
 }
 
@@ -75,7 +81,7 @@ func (n *Node) listenForPeers() error {
 	}
 	switch n.peerPort, err = peer.Listen(n.cfg.PeerAddr, certs.ServerConfig(), n.log); {
 	case err == nil:
-		self.PeerAddr = n.peerPort.Addr()
+		self.PeerAddr = advertisedAddr(n.cfg.PeerAddr, n.peerPort.Addr())
 	case n.cfg.expectsPeers() || n.cfg.PeerAddr != server.Defaults().PeerAddr:
 		return fmt.Errorf("peer_addr: %w; free the port or choose another address", err)
 	default:
@@ -85,20 +91,39 @@ func (n *Node) listenForPeers() error {
 	return nil
 }
 
+// advertisedAddr returns the peer address that other nodes use. It keeps a configured host name,
+// which identifies the node even if its IP address changes.
+func advertisedAddr(configured, bound string) string {
+	if !cluster.HasHostName(configured) {
+		return bound
+	}
+	host, _, _ := net.SplitHostPort(configured)
+	_, port, _ := net.SplitHostPort(bound)
+	return net.JoinHostPort(host, port)
+}
+
 func (n *Node) openDataDir(ctx context.Context) (err error) {
 	var joinErr error // kept unwrapped; datadir would report it as a directory error
 	opts := datadir.Options{Shards: n.cfg.Shards, DefaultShards: n.cfg.defaultShards(runtime.GOMAXPROCS(0))}
 	if n.cfg.Cluster.Join != "" {
-		opts.Join = func(nodeID string) (id datadir.Identity, _ error) {
-			if n.cfg.Shards != 0 {
-				joinErr = configErrorf("shards: cannot be set on a node that joins an existing cluster")
-			} else {
-				id, joinErr = n.discovery.join(ctx, nodeID)
+		opts.Join = func(nodeID string) (datadir.Identity, error) {
+			id, err := n.join(ctx, nodeID)
+			if !errors.Is(err, datadir.ErrNoCluster) {
+				joinErr = err
 			}
-			return id, joinErr
+			return id, err
+		}
+		if n.cfg.Cluster.mayBootstrap() {
+			// All nodes have the same settings, so the shard count applies only if this one bootstraps.
+			opts.Shards, opts.DefaultShards = 0, cmp.Or(opts.Shards, opts.DefaultShards)
 		}
 	}
-	if n.dir, err = datadir.Open(n.cfg.DataDir, opts); err != nil {
+	if n.cfg.DataDir == "" {
+		n.dir, err = datadir.InMemory(opts.Join)
+	} else {
+		n.dir, err = datadir.Open(n.cfg.DataDir, opts)
+	}
+	if err != nil {
 		return cmp.Or(joinErr, err)
 	}
 	return n.discovery.loadMap(n.dir)
@@ -106,9 +131,11 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 
 func (n *Node) openStores() (err error) {
 	host, path, reserve := n.cfg.Host, n.dir.Path(), n.cfg.Disk.ReserveBytes
-	if host.DiskFree == nil {
+	switch {
+	case n.dir.IsInMemory():
+	case host.DiskFree == nil:
 		n.disk = diskspace.NewMonitor(path, reserve, n.log)
-	} else {
+	default:
 		n.disk = diskspace.NewMonitorFunc(func() (uint64, error) { return host.DiskFree(path) }, reserve, n.log)
 	}
 	if err := storage.CheckRecoveryFinished(n.dir); err != nil {
@@ -170,6 +197,9 @@ const leaderTransferGrace = 3 * time.Second
 
 // admitWrite returns an error if the disk has no space for a write.
 func (n *Node) admitWrite(deleting bool) error {
+	if n.disk == nil {
+		return nil
+	}
 	// Keep accepting writes briefly while leaderships move to other nodes. That helps only with at
 	// least three replicas, because with fewer, every quorum includes this node.
 	if n.disk.BecameLowWithin(leaderTransferGrace) && n.discovery.maps.Map().Replication >= 3 {

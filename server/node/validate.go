@@ -24,7 +24,7 @@ func (c Config) Validate() error {
 		return ConfigError{err}
 	}
 	err := errors.Join(
-		errorIf(c.DataDir == "", "data_dir: must not be empty"),
+		errorIf(c.DataDir == "" && c.Cluster.HasRole(RoleStorage), "data_dir: must not be empty on a storage node"),
 		checkOptionalRange("shards", c.Shards, 1, graph.MaxShards),
 		errorIf(c.Memory != memory.Auto && (c.Memory < memory.Min || c.Memory > memory.Max),
 			"memory: %v (allowed: auto, or %v to %v)", c.Memory, memory.Min, memory.Max),
@@ -74,6 +74,7 @@ func (c ClusterConfig) validate() error {
 			`cluster.roles: %q (allowed: "gateway", "storage", "gateway,storage")`, c.Roles),
 		errorIf(c.Join == "" && !c.HasRole(RoleStorage), "cluster.roles: a node without the storage role requires --join"),
 		errorIf(c.DeadAfter < time.Second, "cluster.dead_after: %v (allowed: 1s or more)", c.DeadAfter),
+		errorIf(c.GatewayTimeout < time.Second, "cluster.gateway_timeout: %v (allowed: 1s or more)", c.GatewayTimeout),
 		checkRange("cluster.max_dead_nodes", c.MaxDeadNodes, 0, catalog.MaxNodes),
 		checkRange("cluster.max_concurrent_moves", c.MaxConcurrentMoves, 1, 64),
 		checkOptionalRange("cluster.move_bytes_per_second", c.MoveBytesPerSecond, 1<<20, 1<<40),

@@ -83,6 +83,18 @@ func (p *Pool) Dial(ctx context.Context, node string) (net.Conn, error) {
 	return p.dialer.dial(ctx, addr)
 }
 
+// Prune closes the clients of nodes that no longer have an address.
+func (p *Pool) Prune() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for node, c := range p.clients { // any order: the clients are independent
+		if p.address(node) == "" {
+			_ = c.client.Close()
+			delete(p.clients, node)
+		}
+	}
+}
+
 // Close closes all connections.
 func (p *Pool) Close() error {
 	p.mu.Lock()

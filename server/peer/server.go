@@ -10,6 +10,7 @@ import (
 	"math"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -17,6 +18,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/protocodec"
@@ -50,7 +52,8 @@ const (
 type Server struct {
 	listener   net.Listener
 	log        *slog.Logger
-	acceptRaft func(net.Conn)
+	acceptRaft atomic.Pointer[func(net.Conn)] // nil before Serve
+	accepting  sync.Once
 	grpc       *grpc.Server
 	grpcConns  chan net.Conn
 
@@ -76,7 +79,8 @@ type Services struct {
 	AcceptRaft func(net.Conn)
 }
 
-// Listen opens the peer port. A nil config disables TLS. No connection is accepted before Serve.
+// Listen opens the peer port. A nil config disables TLS. No connection is accepted before Serve
+// or ServeWaiting.
 func Listen(addr string, config *tls.Config, log *slog.Logger) (*Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -97,7 +101,7 @@ func (p *Server) Addr() string { return p.listener.Addr().String() }
 
 // Serve starts serving in the background until Stop is called.
 func (p *Server) Serve(s Services) {
-	p.acceptRaft = s.AcceptRaft
+	p.acceptRaft.Store(&s.AcceptRaft)
 	p.grpc = grpc.NewServer(append(serverInterceptors(s.NodeID, p.log),
 		grpc.ForceServerCodecV2(protocodec.GRPC{}),
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
@@ -118,11 +122,29 @@ func (p *Server) Serve(s Services) {
 	if s.Activity != nil {
 		pb.RegisterActivityServer(p.grpc, s.Activity)
 	}
+	p.serveGRPC(p.grpc)
+}
+
+// ServeWaiting serves the port of a node that does not belong to a cluster yet. It responds to Join
+// requests with node, and to all other requests with graph.ErrUnreachable. The caller must call stop
+// before Serve or Stop.
+func (p *Server) ServeWaiting(node *peerv1.WaitingNode) (stop func()) {
+	s := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		if method, _ := grpc.MethodFromServerStream(stream); method != peerv1.Cluster_Join_FullMethodName {
+			return toStatus(fmt.Errorf("%w: the node at this address has not joined a cluster yet", graph.ErrUnreachable))
+		}
+		return stream.SendMsg(&peerv1.JoinResponse{Waiting: node})
+	}), grpc.ConnectionTimeout(firstByteTimeout))
+	p.serveGRPC(s)
+	return s.Stop
+}
+
+func (p *Server) serveGRPC(s *grpc.Server) {
 	p.done.Go(func() {
 		// Serve returns when the listener is closed.
-		_ = p.grpc.Serve(&grpcListener{p: p, closed: make(chan struct{})})
+		_ = s.Serve(&grpcListener{p: p, closed: make(chan struct{})})
 	})
-	p.done.Go(p.accept)
+	p.accepting.Do(func() { p.done.Go(p.accept) })
 }
 
 func (p *Server) accept() {
@@ -159,7 +181,11 @@ func (p *Server) route(conn net.Conn) {
 	connlimit.From(conn).MarkAuthenticated() // With TLS, the read has verified the certificate.
 	peeked := &peekedConn{Conn: conn, peeked: first}
 	if first[0] == shard.HandshakeMagic[0] {
-		p.acceptRaft(peeked)
+		if accept := p.acceptRaft.Load(); accept != nil {
+			(*accept)(peeked)
+		} else {
+			_ = conn.Close()
+		}
 		return
 	}
 	select {

@@ -74,7 +74,7 @@ func (x ChangeMembersRequest_Change) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeMembersRequest_Change.Descriptor instead.
 func (ChangeMembersRequest_Change) EnumDescriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{10, 0}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{11, 0}
 }
 
 type JoinRequest struct {
@@ -189,8 +189,10 @@ func (x *JoinRequest) GetLevel() uint32 {
 
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// An encoded catalog.Map, which includes the cluster's identity.
-	Map           []byte `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	// An encoded catalog.Map, which includes the cluster's identity. Empty if waiting is set.
+	Map []byte `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	// Set if the responding node has no data and is itself waiting for a cluster.
+	Waiting       *WaitingNode `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -232,6 +234,66 @@ func (x *JoinResponse) GetMap() []byte {
 	return nil
 }
 
+func (x *JoinResponse) GetWaiting() *WaitingNode {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
+type WaitingNode struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The node's cluster.join setting.
+	JoinAddrs     []string `protobuf:"bytes,2,rep,name=join_addrs,json=joinAddrs,proto3" json:"join_addrs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitingNode) Reset() {
+	*x = WaitingNode{}
+	mi := &file_peer_v1_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitingNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitingNode) ProtoMessage() {}
+
+func (x *WaitingNode) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitingNode.ProtoReflect.Descriptor instead.
+func (*WaitingNode) Descriptor() ([]byte, []int) {
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *WaitingNode) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *WaitingNode) GetJoinAddrs() []string {
+	if x != nil {
+		return x.JoinAddrs
+	}
+	return nil
+}
+
 type WatchMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The latest map version that the caller has.
@@ -242,7 +304,7 @@ type WatchMapRequest struct {
 
 func (x *WatchMapRequest) Reset() {
 	*x = WatchMapRequest{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[2]
+	mi := &file_peer_v1_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -254,7 +316,7 @@ func (x *WatchMapRequest) String() string {
 func (*WatchMapRequest) ProtoMessage() {}
 
 func (x *WatchMapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[2]
+	mi := &file_peer_v1_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -267,7 +329,7 @@ func (x *WatchMapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchMapRequest.ProtoReflect.Descriptor instead.
 func (*WatchMapRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WatchMapRequest) GetHaveVersion() uint64 {
@@ -287,7 +349,7 @@ type WatchMapResponse struct {
 
 func (x *WatchMapResponse) Reset() {
 	*x = WatchMapResponse{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[3]
+	mi := &file_peer_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -299,7 +361,7 @@ func (x *WatchMapResponse) String() string {
 func (*WatchMapResponse) ProtoMessage() {}
 
 func (x *WatchMapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[3]
+	mi := &file_peer_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -312,7 +374,7 @@ func (x *WatchMapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchMapResponse.ProtoReflect.Descriptor instead.
 func (*WatchMapResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *WatchMapResponse) GetMap() []byte {
@@ -331,7 +393,7 @@ type ProposeRequest struct {
 
 func (x *ProposeRequest) Reset() {
 	*x = ProposeRequest{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[4]
+	mi := &file_peer_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -343,7 +405,7 @@ func (x *ProposeRequest) String() string {
 func (*ProposeRequest) ProtoMessage() {}
 
 func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[4]
+	mi := &file_peer_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -356,7 +418,7 @@ func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeRequest.ProtoReflect.Descriptor instead.
 func (*ProposeRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ProposeRequest) GetCommand() []byte {
@@ -379,7 +441,7 @@ type ProposeResponse struct {
 
 func (x *ProposeResponse) Reset() {
 	*x = ProposeResponse{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[5]
+	mi := &file_peer_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +453,7 @@ func (x *ProposeResponse) String() string {
 func (*ProposeResponse) ProtoMessage() {}
 
 func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[5]
+	mi := &file_peer_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +466,7 @@ func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeResponse.ProtoReflect.Descriptor instead.
 func (*ProposeResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ProposeResponse) GetMapVersion() uint64 {
@@ -444,7 +506,7 @@ type PrepareReplicaRequest struct {
 
 func (x *PrepareReplicaRequest) Reset() {
 	*x = PrepareReplicaRequest{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[6]
+	mi := &file_peer_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +518,7 @@ func (x *PrepareReplicaRequest) String() string {
 func (*PrepareReplicaRequest) ProtoMessage() {}
 
 func (x *PrepareReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[6]
+	mi := &file_peer_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +531,7 @@ func (x *PrepareReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PrepareReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PrepareReplicaRequest) GetShard() uint32 {
@@ -488,7 +550,7 @@ type PrepareReplicaResponse struct {
 
 func (x *PrepareReplicaResponse) Reset() {
 	*x = PrepareReplicaResponse{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[7]
+	mi := &file_peer_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +562,7 @@ func (x *PrepareReplicaResponse) String() string {
 func (*PrepareReplicaResponse) ProtoMessage() {}
 
 func (x *PrepareReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[7]
+	mi := &file_peer_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +575,7 @@ func (x *PrepareReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PrepareReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PrepareReplicaResponse) GetReplica() string {
@@ -534,7 +596,7 @@ type DestroyReplicaRequest struct {
 
 func (x *DestroyReplicaRequest) Reset() {
 	*x = DestroyReplicaRequest{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[8]
+	mi := &file_peer_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +608,7 @@ func (x *DestroyReplicaRequest) String() string {
 func (*DestroyReplicaRequest) ProtoMessage() {}
 
 func (x *DestroyReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[8]
+	mi := &file_peer_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +621,7 @@ func (x *DestroyReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DestroyReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DestroyReplicaRequest) GetShard() uint32 {
@@ -584,7 +646,7 @@ type DestroyReplicaResponse struct {
 
 func (x *DestroyReplicaResponse) Reset() {
 	*x = DestroyReplicaResponse{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[9]
+	mi := &file_peer_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +658,7 @@ func (x *DestroyReplicaResponse) String() string {
 func (*DestroyReplicaResponse) ProtoMessage() {}
 
 func (x *DestroyReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[9]
+	mi := &file_peer_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +671,7 @@ func (x *DestroyReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyReplicaResponse.ProtoReflect.Descriptor instead.
 func (*DestroyReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 type ChangeMembersRequest struct {
@@ -623,7 +685,7 @@ type ChangeMembersRequest struct {
 
 func (x *ChangeMembersRequest) Reset() {
 	*x = ChangeMembersRequest{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[10]
+	mi := &file_peer_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +697,7 @@ func (x *ChangeMembersRequest) String() string {
 func (*ChangeMembersRequest) ProtoMessage() {}
 
 func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[10]
+	mi := &file_peer_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +710,7 @@ func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ChangeMembersRequest) GetShard() uint32 {
@@ -680,7 +742,7 @@ type ChangeMembersResponse struct {
 
 func (x *ChangeMembersResponse) Reset() {
 	*x = ChangeMembersResponse{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[11]
+	mi := &file_peer_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +754,7 @@ func (x *ChangeMembersResponse) String() string {
 func (*ChangeMembersResponse) ProtoMessage() {}
 
 func (x *ChangeMembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[11]
+	mi := &file_peer_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +767,7 @@ func (x *ChangeMembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembersResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 type SplitShardRequest struct {
@@ -721,7 +783,7 @@ type SplitShardRequest struct {
 
 func (x *SplitShardRequest) Reset() {
 	*x = SplitShardRequest{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[12]
+	mi := &file_peer_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +795,7 @@ func (x *SplitShardRequest) String() string {
 func (*SplitShardRequest) ProtoMessage() {}
 
 func (x *SplitShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[12]
+	mi := &file_peer_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +808,7 @@ func (x *SplitShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShardRequest.ProtoReflect.Descriptor instead.
 func (*SplitShardRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SplitShardRequest) GetShard() uint32 {
@@ -779,7 +841,7 @@ type SplitShardResponse struct {
 
 func (x *SplitShardResponse) Reset() {
 	*x = SplitShardResponse{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[13]
+	mi := &file_peer_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +853,7 @@ func (x *SplitShardResponse) String() string {
 func (*SplitShardResponse) ProtoMessage() {}
 
 func (x *SplitShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[13]
+	mi := &file_peer_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +866,7 @@ func (x *SplitShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShardResponse.ProtoReflect.Descriptor instead.
 func (*SplitShardResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SplitShardResponse) GetAt() uint32 {
@@ -822,7 +884,7 @@ type GetReplicasRequest struct {
 
 func (x *GetReplicasRequest) Reset() {
 	*x = GetReplicasRequest{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[14]
+	mi := &file_peer_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -834,7 +896,7 @@ func (x *GetReplicasRequest) String() string {
 func (*GetReplicasRequest) ProtoMessage() {}
 
 func (x *GetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[14]
+	mi := &file_peer_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -847,7 +909,7 @@ func (x *GetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*GetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 type GetReplicasResponse struct {
@@ -869,7 +931,7 @@ type GetReplicasResponse struct {
 
 func (x *GetReplicasResponse) Reset() {
 	*x = GetReplicasResponse{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[15]
+	mi := &file_peer_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +943,7 @@ func (x *GetReplicasResponse) String() string {
 func (*GetReplicasResponse) ProtoMessage() {}
 
 func (x *GetReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[15]
+	mi := &file_peer_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +956,7 @@ func (x *GetReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReplicasResponse.ProtoReflect.Descriptor instead.
 func (*GetReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetReplicasResponse) GetNodeId() string {
@@ -977,7 +1039,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[16]
+	mi := &file_peer_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1051,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[16]
+	mi := &file_peer_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1002,7 +1064,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Replica) GetShard() uint32 {
@@ -1099,7 +1161,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_peer_v1_cluster_proto_msgTypes[17]
+	mi := &file_peer_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1111,7 +1173,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_cluster_proto_msgTypes[17]
+	mi := &file_peer_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1124,7 +1186,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Member) GetReplica() string {
@@ -1156,9 +1218,14 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\astorage\x18\x06 \x01(\bR\astorage\x12\x12\n" +
 	"\x04zone\x18\a \x01(\tR\x04zone\x12\x18\n" +
 	"\aversion\x18\b \x01(\tR\aversion\x12\x14\n" +
-	"\x05level\x18\t \x01(\rR\x05level\" \n" +
+	"\x05level\x18\t \x01(\rR\x05level\"P\n" +
 	"\fJoinResponse\x12\x10\n" +
-	"\x03map\x18\x01 \x01(\fR\x03map\"4\n" +
+	"\x03map\x18\x01 \x01(\fR\x03map\x12.\n" +
+	"\awaiting\x18\x02 \x01(\v2\x14.peer.v1.WaitingNodeR\awaiting\"E\n" +
+	"\vWaitingNode\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
+	"\n" +
+	"join_addrs\x18\x02 \x03(\tR\tjoinAddrs\"4\n" +
 	"\x0fWatchMapRequest\x12!\n" +
 	"\fhave_version\x18\x01 \x01(\x04R\vhaveVersion\"$\n" +
 	"\x10WatchMapResponse\x12\x10\n" +
@@ -1251,55 +1318,57 @@ func file_peer_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_peer_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_peer_v1_cluster_proto_goTypes = []any{
 	(ChangeMembersRequest_Change)(0), // 0: peer.v1.ChangeMembersRequest.Change
 	(*JoinRequest)(nil),              // 1: peer.v1.JoinRequest
 	(*JoinResponse)(nil),             // 2: peer.v1.JoinResponse
-	(*WatchMapRequest)(nil),          // 3: peer.v1.WatchMapRequest
-	(*WatchMapResponse)(nil),         // 4: peer.v1.WatchMapResponse
-	(*ProposeRequest)(nil),           // 5: peer.v1.ProposeRequest
-	(*ProposeResponse)(nil),          // 6: peer.v1.ProposeResponse
-	(*PrepareReplicaRequest)(nil),    // 7: peer.v1.PrepareReplicaRequest
-	(*PrepareReplicaResponse)(nil),   // 8: peer.v1.PrepareReplicaResponse
-	(*DestroyReplicaRequest)(nil),    // 9: peer.v1.DestroyReplicaRequest
-	(*DestroyReplicaResponse)(nil),   // 10: peer.v1.DestroyReplicaResponse
-	(*ChangeMembersRequest)(nil),     // 11: peer.v1.ChangeMembersRequest
-	(*ChangeMembersResponse)(nil),    // 12: peer.v1.ChangeMembersResponse
-	(*SplitShardRequest)(nil),        // 13: peer.v1.SplitShardRequest
-	(*SplitShardResponse)(nil),       // 14: peer.v1.SplitShardResponse
-	(*GetReplicasRequest)(nil),       // 15: peer.v1.GetReplicasRequest
-	(*GetReplicasResponse)(nil),      // 16: peer.v1.GetReplicasResponse
-	(*Replica)(nil),                  // 17: peer.v1.Replica
-	(*Member)(nil),                   // 18: peer.v1.Member
-	(*v1.HealthProblem)(nil),         // 19: liana.v1.HealthProblem
+	(*WaitingNode)(nil),              // 3: peer.v1.WaitingNode
+	(*WatchMapRequest)(nil),          // 4: peer.v1.WatchMapRequest
+	(*WatchMapResponse)(nil),         // 5: peer.v1.WatchMapResponse
+	(*ProposeRequest)(nil),           // 6: peer.v1.ProposeRequest
+	(*ProposeResponse)(nil),          // 7: peer.v1.ProposeResponse
+	(*PrepareReplicaRequest)(nil),    // 8: peer.v1.PrepareReplicaRequest
+	(*PrepareReplicaResponse)(nil),   // 9: peer.v1.PrepareReplicaResponse
+	(*DestroyReplicaRequest)(nil),    // 10: peer.v1.DestroyReplicaRequest
+	(*DestroyReplicaResponse)(nil),   // 11: peer.v1.DestroyReplicaResponse
+	(*ChangeMembersRequest)(nil),     // 12: peer.v1.ChangeMembersRequest
+	(*ChangeMembersResponse)(nil),    // 13: peer.v1.ChangeMembersResponse
+	(*SplitShardRequest)(nil),        // 14: peer.v1.SplitShardRequest
+	(*SplitShardResponse)(nil),       // 15: peer.v1.SplitShardResponse
+	(*GetReplicasRequest)(nil),       // 16: peer.v1.GetReplicasRequest
+	(*GetReplicasResponse)(nil),      // 17: peer.v1.GetReplicasResponse
+	(*Replica)(nil),                  // 18: peer.v1.Replica
+	(*Member)(nil),                   // 19: peer.v1.Member
+	(*v1.HealthProblem)(nil),         // 20: liana.v1.HealthProblem
 }
 var file_peer_v1_cluster_proto_depIdxs = []int32{
-	0,  // 0: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
-	17, // 1: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
-	19, // 2: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
-	18, // 3: peer.v1.Replica.members:type_name -> peer.v1.Member
-	1,  // 4: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
-	3,  // 5: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
-	5,  // 6: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
-	7,  // 7: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
-	9,  // 8: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
-	11, // 9: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
-	13, // 10: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
-	15, // 11: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
-	2,  // 12: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
-	4,  // 13: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
-	6,  // 14: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
-	8,  // 15: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
-	10, // 16: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
-	12, // 17: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
-	14, // 18: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
-	16, // 19: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
-	12, // [12:20] is the sub-list for method output_type
-	4,  // [4:12] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	3,  // 0: peer.v1.JoinResponse.waiting:type_name -> peer.v1.WaitingNode
+	0,  // 1: peer.v1.ChangeMembersRequest.change:type_name -> peer.v1.ChangeMembersRequest.Change
+	18, // 2: peer.v1.GetReplicasResponse.replicas:type_name -> peer.v1.Replica
+	20, // 3: peer.v1.GetReplicasResponse.problems:type_name -> liana.v1.HealthProblem
+	19, // 4: peer.v1.Replica.members:type_name -> peer.v1.Member
+	1,  // 5: peer.v1.Cluster.Join:input_type -> peer.v1.JoinRequest
+	4,  // 6: peer.v1.Cluster.WatchMap:input_type -> peer.v1.WatchMapRequest
+	6,  // 7: peer.v1.Cluster.Propose:input_type -> peer.v1.ProposeRequest
+	8,  // 8: peer.v1.Cluster.PrepareReplica:input_type -> peer.v1.PrepareReplicaRequest
+	10, // 9: peer.v1.Cluster.DestroyReplica:input_type -> peer.v1.DestroyReplicaRequest
+	12, // 10: peer.v1.Cluster.ChangeMembers:input_type -> peer.v1.ChangeMembersRequest
+	14, // 11: peer.v1.Cluster.SplitShard:input_type -> peer.v1.SplitShardRequest
+	16, // 12: peer.v1.Cluster.GetReplicas:input_type -> peer.v1.GetReplicasRequest
+	2,  // 13: peer.v1.Cluster.Join:output_type -> peer.v1.JoinResponse
+	5,  // 14: peer.v1.Cluster.WatchMap:output_type -> peer.v1.WatchMapResponse
+	7,  // 15: peer.v1.Cluster.Propose:output_type -> peer.v1.ProposeResponse
+	9,  // 16: peer.v1.Cluster.PrepareReplica:output_type -> peer.v1.PrepareReplicaResponse
+	11, // 17: peer.v1.Cluster.DestroyReplica:output_type -> peer.v1.DestroyReplicaResponse
+	13, // 18: peer.v1.Cluster.ChangeMembers:output_type -> peer.v1.ChangeMembersResponse
+	15, // 19: peer.v1.Cluster.SplitShard:output_type -> peer.v1.SplitShardResponse
+	17, // 20: peer.v1.Cluster.GetReplicas:output_type -> peer.v1.GetReplicasResponse
+	13, // [13:21] is the sub-list for method output_type
+	5,  // [5:13] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_cluster_proto_init() }
@@ -1313,7 +1382,7 @@ func file_peer_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_cluster_proto_rawDesc), len(file_peer_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -35,7 +35,8 @@ const (
 //
 // Cluster manages node membership and replica placement. It is served only on the peer port.
 type ClusterClient interface {
-	// Adds the calling node to the cluster, or updates its addresses.
+	// Adds the calling node to the cluster, or updates its addresses. A member of a different cluster
+	// only returns its map.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
 	// Streams changes to the cluster map.
 	WatchMap(ctx context.Context, in *WatchMapRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchMapResponse], error)
@@ -156,7 +157,8 @@ func (c *clusterClient) GetReplicas(ctx context.Context, in *GetReplicasRequest,
 //
 // Cluster manages node membership and replica placement. It is served only on the peer port.
 type ClusterServer interface {
-	// Adds the calling node to the cluster, or updates its addresses.
+	// Adds the calling node to the cluster, or updates its addresses. A member of a different cluster
+	// only returns its map.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
 	// Streams changes to the cluster map.
 	WatchMap(*WatchMapRequest, grpc.ServerStreamingServer[WatchMapResponse]) error

@@ -39,7 +39,11 @@ type Stores struct {
 // Open opens the state store and the log store.
 func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	s = &Stores{dir: dir}
-	s.State, err = pebblekv.Open(dir.StatePath(), pebblekv.Options{
+	statePath, logPath := dir.StatePath(), dir.LogPath()
+	if dir.IsInMemory() {
+		statePath, logPath, opts.FS = "state", "log", pebblekv.MemFS()
+	}
+	s.State, err = pebblekv.Open(statePath, pebblekv.Options{
 		Profile: pebblekv.State, Merger: graph.Merger(),
 		CacheBytes: opts.Memory.State.BlockCache, MemTableBytes: uint64(opts.Memory.State.Memtable),
 		FS: opts.FS, Logger: opts.Logger.With("store", "state"), OnFault: s.faultHandler("state", opts),
@@ -52,7 +56,7 @@ func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("state store: %w", err)
 	}
-	s.Log, err = pebblekv.Open(dir.LogPath(), pebblekv.Options{
+	s.Log, err = pebblekv.Open(logPath, pebblekv.Options{
 		Profile: pebblekv.Log, CacheBytes: opts.Memory.Log.BlockCache, MemTableBytes: uint64(opts.Memory.Log.Memtable),
 		FS: opts.FS, Logger: opts.Logger.With("store", "log"), OnFault: s.faultHandler("log", opts),
 	})
@@ -79,7 +83,7 @@ func (s *Stores) faultHandler(name string, opts Options) func(error) {
 // OpenShards opens the shard.Node and stores it in s.Shards. It supplies cfg's stores, node ID and
 // cluster ID itself.
 func (s *Stores) OpenShards(cfg shard.NodeConfig) (err error) {
-	cfg.State, cfg.Log, cfg.StablePath = s.State, s.Log, s.dir.StablePath()
+	cfg.State, cfg.Log, cfg.StablePath, cfg.InMemory = s.State, s.Log, s.dir.StablePath(), s.dir.IsInMemory()
 	cfg.NodeID, cfg.ClusterID = s.dir.Identity().NodeID, s.dir.Identity().ClusterID
 	if s.Shards, err = shard.OpenNode(cfg); err != nil {
 		return err

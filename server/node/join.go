@@ -1,0 +1,189 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/datadir"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+)
+
+const (
+	joinAttemptTimeout = 5 * time.Second
+	minJoinRetryDelay  = 100 * time.Millisecond
+	maxJoinRetryDelay  = time.Second
+	joinLogInterval    = 10 * time.Second
+	rejoinInterval     = 2 * time.Second
+)
+
+// join adds a new node to the cluster and returns the identity for its data directory. It returns
+// datadir.ErrNoCluster if this node must bootstrap the cluster instead.
+func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
+	d, cfg := n.discovery, n.cfg.Cluster
+	var vote *bootstrapVote
+	if cfg.mayBootstrap() {
+		self := &peerv1.WaitingNode{NodeId: nodeID, JoinAddrs: splitAddrs(cfg.Join)}
+		vote = &bootstrapVote{self: self, selfAddr: d.self.PeerAddr, replication: cfg.Replication}
+		// This node stops confirming that it is empty before it writes its identity file.
+		stop := n.peerPort.ServeWaiting(self)
+		defer stop()
+	} else if n.cfg.Shards != 0 {
+		return datadir.Identity{}, configErrorf("shards: cannot be set on a node that joins an existing cluster")
+	}
+	if len(d.seeds) == 0 && (vote == nil || vote.check(nil) != nil) {
+		return datadir.Identity{}, configErrorf("cluster.join: must contain the address of another node")
+	}
+	m, err := d.register(ctx, d.joinRequest(nodeID, ""), vote)
+	if err != nil {
+		return datadir.Identity{}, fmt.Errorf("join %s: %w", strings.Join(d.seeds, ","), err)
+	}
+	d.joinedMap = m
+	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
+	return datadir.Identity{ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards)}, nil
+}
+
+// bootstrapVote decides whether an empty node bootstraps a new cluster.
+//
+// The vote must be unanimous. A node that does not respond may hold the data of an existing cluster,
+// so it prevents bootstrapping for as long as it is down. Only the node at the first join address
+// may bootstrap, and all nodes must have the same list, so two nodes cannot both win.
+type bootstrapVote struct {
+	self        *peerv1.WaitingNode
+	selfAddr    string
+	replication int
+}
+
+// check returns nil if this node must bootstrap the cluster, and otherwise the reason to keep
+// waiting. waiting holds the responses of the empty nodes by address. It may include this node,
+// which can be listed under an address other than selfAddr.
+func (v *bootstrapVote) check(waiting map[string]*peerv1.WaitingNode) error {
+	addrs, nodes := v.self.GetJoinAddrs(), map[string]bool{}
+	for i, addr := range addrs {
+		node := waiting[addr]
+		if addr == v.selfAddr {
+			node = v.self
+		}
+		switch {
+		case node == nil:
+			return fmt.Errorf("cannot create a cluster, because %s has not confirmed that it is empty", addr)
+		case !slices.Equal(node.GetJoinAddrs(), addrs):
+			return fmt.Errorf("cannot create a cluster, because %s has a different cluster.join; use the same list on all nodes", addr)
+		case i == 0 && node.GetNodeId() != v.self.GetNodeId():
+			return fmt.Errorf("only the first node in cluster.join, %s, may create the cluster", addr)
+		}
+		nodes[node.GetNodeId()] = true
+	}
+	if len(nodes) < v.replication {
+		return fmt.Errorf("cannot create a cluster with %d replicas, because cluster.join lists only %d nodes", v.replication, len(nodes))
+	}
+	return nil
+}
+
+// joinRequest returns a request to register this node. clusterID is empty if the node is new.
+func (d *discovery) joinRequest(nodeID, clusterID string) *peerv1.JoinRequest {
+	return &peerv1.JoinRequest{
+		ClusterId: clusterID, NodeId: nodeID, PeerAddr: d.self.PeerAddr, GrpcAddr: d.self.GRPCAddr, Zone: d.self.Zone,
+		Gateway: d.self.Gateway, Storage: d.self.Storage, Version: d.version, Level: d.self.Level,
+	}
+}
+
+// register repeats an idempotent join request until a seed accepts or rejects it. The error wraps
+// datadir.ErrJoinRejected only if it is certain that no attempt registered the node. If vote is not
+// nil and selects this node, register returns datadir.ErrNoCluster.
+//
+// There is no timeout. If nodes exited while they wait for each other, a supervisor's restart delay
+// could keep them from ever running at the same time.
+func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote *bootstrapVote) (*catalog.Map, error) {
+	ambiguous := false
+	for nextLog, delay := time.Now(), minJoinRetryDelay; ; delay = min(delay*3/2, maxJoinRetryDelay) {
+		waiting := map[string]*peerv1.WaitingNode{}
+		var reasons []string
+		for _, seed := range d.seeds {
+			m, node, err := d.registerVia(ctx, seed, req)
+			is := func(target error) bool { return errors.Is(err, target) }
+			switch {
+			case node != nil:
+				waiting[seed] = node
+				err = fmt.Errorf("node %s has not joined a cluster", seed)
+			case err == nil:
+				return m, nil
+			case ctx.Err() != nil:
+				return nil, ctx.Err()
+			case is(kv.ErrOutcomeUnknown) || is(graph.ErrConnectionLost) || is(context.DeadlineExceeded):
+				ambiguous = true
+			case is(graph.ErrUnreachable) || is(kv.ErrNotLeader) || is(kv.ErrStopped):
+			case ambiguous:
+				return nil, err
+			default:
+				return nil, fmt.Errorf("%w: %w", datadir.ErrJoinRejected, err)
+			}
+			reasons = append(reasons, err.Error())
+		}
+		if vote != nil {
+			err := vote.check(waiting)
+			if err == nil {
+				d.log.Info("creating a new cluster, because all nodes in cluster.join are empty")
+				return nil, datadir.ErrNoCluster
+			}
+			reasons = append(reasons, err.Error())
+		}
+		if !time.Now().Before(nextLog) {
+			d.log.Warn("waiting to join a cluster", "reason", strings.Join(reasons, "; "))
+			nextLog = time.Now().Add(joinLogInterval)
+		}
+		if !sleep(ctx, delay) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// registerVia sends one join request. It returns the cluster map, or a description of the seed if
+// that node is itself waiting for a cluster.
+func (d *discovery) registerVia(ctx context.Context, seed string, req *peerv1.JoinRequest) (*catalog.Map, *peerv1.WaitingNode, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinAttemptTimeout)
+	defer cancel()
+	client, err := d.dial(seed)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer client.Close()
+	resp, err := client.Join(ctx, req)
+	if err != nil || resp.GetWaiting() != nil {
+		return nil, resp.GetWaiting(), err
+	}
+	m, err := catalog.DecodeMap(resp.GetMap())
+	if want := req.GetClusterId(); err == nil && want != "" && want != m.ClusterID {
+		return nil, nil, fmt.Errorf("%w: %s is a member of cluster %s, but this node joined cluster %s",
+			catalog.ErrWrongCluster, seed, m.ClusterID, want)
+	}
+	return m, nil, err
+}
+
+// rejoinWhileNotReady lets a gateway recover if none of the nodes in its cluster map can be reached
+// any more. It gets a current map from the seeds. If they now belong to a new cluster, it fails the
+// node, so that a supervisor restarts it.
+func (n *Node) rejoinWhileNotReady() {
+	d := n.discovery
+	req := d.joinRequest(d.self.ID, n.dir.Identity().ClusterID)
+	for attempt := 0; len(d.seeds) > 0 && sleep(n.lifetime, rejoinInterval); attempt++ {
+		if n.server.Readiness() == nil {
+			continue
+		}
+		m, _, err := d.registerVia(n.lifetime, d.seeds[attempt%len(d.seeds)], req)
+		if m != nil {
+			err = d.maps.Apply(m.Since(0))
+		}
+		if errors.Is(err, catalog.ErrWrongCluster) {
+			n.cancel(err)
+		} else if err != nil {
+			d.log.Debug("failed to rejoin the cluster", "error", err)
+		}
+	}
+}
