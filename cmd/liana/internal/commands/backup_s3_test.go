@@ -14,8 +14,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/lianadb/liana/cmd/liana/internal/s3storage/s3test"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
 // lastBackupMetric returns the value of the metric for the time of the last backup.

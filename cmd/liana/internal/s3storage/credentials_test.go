@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/liana/internal/s3storage/s3test"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
 // serveRoles imitates STS, the container credentials endpoint and the instance metadata service.

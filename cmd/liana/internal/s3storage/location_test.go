@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/liana/internal/s3storage/s3test"
+	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
 func TestParseLocation(t *testing.T) {

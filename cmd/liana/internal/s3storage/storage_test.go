@@ -16,9 +16,9 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/lianadb/liana/cmd/liana/internal/s3storage/s3test"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
 func must(t *testing.T, err error) {
