@@ -27,6 +27,8 @@ TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete|TutorialSurvivesNodeFailure)$$
 # This test checks a real 5-second deadline, which a server built with the race detector may miss.
 SYSTEM_TESTS := $(SYSTEM_TESTS)|^TestClientSurvivesNodeFailure$$
+# These tests start whole deployments from the files in docs/deploy.
+SYSTEM_TESTS := $(SYSTEM_TESTS)|^Test(HelmChartRuns.*|ComposeFileRunsACluster)$$
 
 # These simulations use one goroutine, so the race detector only slows them down. `make test` runs
 # them in full, and test-long also runs them with the race detector.
@@ -164,7 +166,8 @@ mod-check: ## Check that go.mod and go.sum are tidy, writing nothing
 	go mod verify
 
 .PHONY: deploy-check
-deploy-check: ## Check docs/deploy against Kubernetes' types and the schema of compose files
+deploy-check: ## Lint and render the Helm chart, and check the other files in docs/deploy
+	@.ci/deps
 	@cd .ci/manifests && $(PLAIN) go run . ../../docs/deploy
 
 .PHONY: proto

@@ -1,4 +1,4 @@
-// Command manifests validates the Kubernetes, Compose and Docker files in docs/deploy with the
+// Command manifests validates the Helm chart and the Compose and Docker files in docs/deploy with the
 // parsers of those projects. It is a separate module, so that Liana does not depend on them.
 package main
 
@@ -8,13 +8,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 	"github.com/moby/buildkit/frontend/dockerfile/parser"
+	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -24,7 +27,7 @@ import (
 func main() {
 	dir := os.Args[1]
 	err := errors.Join(
-		checked(filepath.Join(dir, "kubernetes", "liana.yaml"), kubernetes),
+		chart(filepath.Join(dir, "helm")),
 		checked(filepath.Join(dir, "compose.yaml"), compose),
 		checked(filepath.Join(dir, "Dockerfile"), dockerfile),
 	)
@@ -46,8 +49,41 @@ func checked(file string, check func(file string, text []byte) error) error {
 	return nil
 }
 
+// chart lints and renders the chart in dir with each values file in its ci directory.
+func chart(dir string) error {
+	files, err := filepath.Glob(filepath.Join(dir, "ci", "*.yaml"))
+	if err != nil || len(files) == 0 {
+		return errors.Join(err, fmt.Errorf("%s/ci has no values files", dir))
+	}
+	for _, file := range files {
+		err = errors.Join(err, checked(file, func(string, []byte) error {
+			if _, err := helm("lint", "--strict", dir, "--values", file); err != nil {
+				return err
+			}
+			objects, err := helm("template", "liana", dir, "--values", file)
+			if err != nil {
+				return err
+			}
+			return kubernetes(objects)
+		}))
+	}
+	return err
+}
+
+// helm runs a command for the oldest Kubernetes version that the chart supports.
+func helm(args ...string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := exec.Command("helm", append(args, "--kube-version", "1.30.0")...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("helm %s: %w\n%s%s", args[0], err, out, &stderr)
+	}
+	return out, nil
+}
+
 // kubernetes rejects objects with unknown or duplicate fields.
-func kubernetes(_ string, text []byte) error {
+func kubernetes(text []byte) error {
 	for i, part := range bytes.Split(text, []byte("\n---\n")) {
 		var head struct {
 			APIVersion string `json:"apiVersion"`
@@ -59,6 +95,8 @@ func kubernetes(_ string, text []byte) error {
 		kinds := map[string]any{
 			"v1 ConfigMap": &corev1.ConfigMap{}, "v1 Service": &corev1.Service{}, "apps/v1 StatefulSet": &appsv1.StatefulSet{},
 			"policy/v1 PodDisruptionBudget": &policyv1.PodDisruptionBudget{}, "networking.k8s.io/v1 NetworkPolicy": &networkingv1.NetworkPolicy{},
+			"apps/v1 Deployment": &appsv1.Deployment{}, "batch/v1 CronJob": &batchv1.CronJob{},
+			"monitoring.coreos.com/v1 ServiceMonitor": &monitoringv1.ServiceMonitor{},
 		}
 		name := head.APIVersion + " " + head.Kind
 		object := kinds[name]

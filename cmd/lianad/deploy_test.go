@@ -1,12 +1,10 @@
 package main
 
 import (
-	"bytes"
-	"errors"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -26,127 +24,43 @@ func deployFile(t *testing.T, name string) []byte {
 	return b
 }
 
-// wantValidArgs fails the test unless args is a valid "lianad start" command line.
-func wantValidArgs(t *testing.T, source string, args []string) {
-	t.Helper()
-	if len(args) == 0 || args[0] != "start" {
-		t.Errorf("%s: lianad is called with %q", source, args)
-		return
-	}
-	if code, _, errs := runInProcess(append([]string{"config"}, args[1:]...)...); code != 0 {
-		t.Errorf("%s: %q: %s", source, args, errs)
-	}
-}
-
-// The nodes in the Compose file use valid flags and declared volumes.
-func TestComposeFileStartsNodes(t *testing.T) {
+// The Compose services form a cluster, and the commands in the README reach it.
+func TestComposeFileRunsACluster(t *testing.T) {
+	testenv.Integration(t)
 	var file struct {
-		Services map[string]struct {
-			Command []string
-			Volumes []string
-		}
-		Volumes map[string]any
+		Services map[string]struct{ Command, Volumes []string }
+		Volumes  map[string]any
 	}
 	if err := yaml.Unmarshal(deployFile(t, "compose.yaml"), &file); err != nil {
 		t.Fatal(err)
 	}
-	nodes := 0
+	env := newContainerEnv(t)
+	env.external["redis:6379"] = startRedis(t).addr
+	delete(file.Services, "redis")
+	if len(file.Services) != 3 {
+		t.Fatalf("%d nodes, want 3", len(file.Services))
+	}
+	for name := range file.Services {
+		env.hosts[name] = name
+	}
+	nodes, processes := map[string]*container{}, []*process{}
 	for name, s := range file.Services {
-		if !strings.HasPrefix(name, "node") {
-			continue
-		}
-		nodes++
-		wantValidArgs(t, name, s.Command)
-		volume, _, _ := strings.Cut(strings.Join(s.Volumes, ","), ":")
+		volume, path, _ := strings.Cut(strings.Join(s.Volumes, ","), ":")
 		if _, ok := file.Volumes[volume]; !ok {
 			t.Errorf("%s: volume %q is not declared", name, volume)
 		}
+		nodes[name] = &container{env: env, pod: name, mounts: map[string]string{path: t.TempDir()}}
+		processes = append(processes, nodes[name].startLianad(s.Command))
 	}
-	if nodes != 3 {
-		t.Errorf("%d nodes, want 3", nodes)
+	for _, p := range processes {
+		p.daemon().awaitReady()
 	}
-}
-
-// manifest holds the fields of a Kubernetes object that the test checks.
-type manifest struct {
-	APIVersion string `yaml:"apiVersion"`
-	Kind       string
-	Metadata   struct{ Name string }
-	Data       map[string]string // ConfigMap only
-	Spec       struct {
-		ServiceName string `yaml:"serviceName"`
-		Selector    map[string]any
-		Template    struct {
-			Metadata struct{ Labels map[string]string }
-			Spec     struct {
-				Containers []struct {
-					Args         []string
-					Ports        []struct{ Name string }
-					VolumeMounts []struct {
-						Name      string
-						MountPath string `yaml:"mountPath"`
-					} `yaml:"volumeMounts"`
-				}
-				Volumes []struct {
-					Name      string
-					ConfigMap struct{ Name string } `yaml:"configMap"`
-				}
-			}
-		}
-		VolumeClaimTemplates []struct{ Metadata struct{ Name string } } `yaml:"volumeClaimTemplates"`
+	commands := regexp.MustCompile(`(?m)^docker compose .* exec (\S+) liana (.*)$`).FindAllSubmatch(deployFile(t, "README.md"), -1)
+	if len(commands) == 0 {
+		t.Fatal("the README has no docker compose exec commands")
 	}
-}
-
-// Each StatefulSet uses valid flags, an existing service and a selector that matches its pods.
-func TestKubernetesManifestsStartNodes(t *testing.T) {
-	objects := map[string]manifest{}
-	for dec := yaml.NewDecoder(bytes.NewReader(deployFile(t, "kubernetes/liana.yaml"))); ; {
-		var m manifest
-		err := dec.Decode(&m)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		objects[m.Kind+"/"+m.Metadata.Name] = m
-	}
-	config := t.TempDir()
-	for name, text := range objects["ConfigMap/liana"].Data {
-		if err := os.WriteFile(filepath.Join(config, name), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	sets := 0
-	for name, m := range objects {
-		if m.Kind != "StatefulSet" {
-			continue
-		}
-		sets++
-		if _, ok := objects["Service/"+m.Spec.ServiceName]; !ok {
-			t.Errorf("%s: service %q does not exist", name, m.Spec.ServiceName)
-		}
-		chosen, _ := m.Spec.Selector["matchLabels"].(map[string]any)
-		for k, v := range chosen {
-			if m.Spec.Template.Metadata.Labels[k] != v {
-				t.Errorf("%s: selector %s=%v does not match the pod labels %v", name, k, v, m.Spec.Template.Metadata.Labels)
-			}
-		}
-		c := m.Spec.Template.Spec.Containers[0]
-		for i := range c.Args {
-			c.Args[i] = strings.ReplaceAll(c.Args[i], "$(POD)", "pod-0")
-			c.Args[i] = strings.ReplaceAll(c.Args[i], c.VolumeMounts[1].MountPath, config)
-		}
-		if v := m.Spec.Template.Spec.Volumes[0]; v.Name != c.VolumeMounts[1].Name || v.ConfigMap.Name != "liana" {
-			t.Errorf("%s: the configuration is mounted from %+v", name, v)
-		}
-		wantValidArgs(t, name, c.Args)
-		if len(c.Ports) != 4 || c.VolumeMounts[0].Name != m.Spec.VolumeClaimTemplates[0].Metadata.Name {
-			t.Errorf("%s: ports %v, mounts %v", name, c.Ports, c.VolumeMounts)
-		}
-	}
-	if sets != 2 {
-		t.Errorf("got %d StatefulSets, want 2", sets)
+	for _, m := range commands {
+		nodes[string(m[1])].retryCLI(strings.Fields(string(m[2]))...)
 	}
 }
 

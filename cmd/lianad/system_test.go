@@ -24,7 +24,7 @@ import (
 // docs/development.md explains how to run and extend it.
 func TestWholeSystem(t *testing.T) {
 	testenv.Integration(t)
-	cli, err := testenv.BuildCommand(t.TempDir(), "liana")
+	cli, err := buildCLI()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,8 @@ RUN go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION"
  && mkdir -p /out/data
 
 FROM scratch
+# The root certificates are needed for TLS connections to S3 and Redis.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/lianad /out/liana /bin/
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532

@@ -19,28 +19,29 @@ services:
     restart: unless-stopped
     command: [redis-server, --save, "", --appendonly, "no", --maxmemory, 1gb, --maxmemory-policy, allkeys-lfu]
 
-  # This node creates the cluster. Once all nodes are running, add --join "node2:7403,node3:7403".
-  # Otherwise it creates a new, empty cluster if it loses its volume.
   node1:
     <<: *node
     hostname: node1
-    command: [start, --data-dir, /data, --insecure, --replication, "3", --redis, "redis:6379",
-      --grpc-addr, "node1:7400", --http-addr, "node1:7401", --resp-addr, "node1:7402", --peer-addr, "node1:7403"]
+    command: [start, --data-dir, /data, --insecure, --redis, "redis:6379", --peer-addr, "node1:7403",
+      --replication, "3", --join, "node1:7403,node2:7403,node3:7403",
+      --grpc-addr, ":7400", --http-addr, ":7401", --resp-addr, ":7402"]
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401", "127.0.0.1:7402:7402"]
     volumes: [node1:/data]
 
   node2:
     <<: *node
     hostname: node2
-    command: [start, --data-dir, /data, --insecure, --redis, "redis:6379", --join, "node1:7403,node3:7403",
-      --grpc-addr, "node2:7400", --http-addr, "node2:7401", --resp-addr, "node2:7402", --peer-addr, "node2:7403"]
+    command: [start, --data-dir, /data, --insecure, --redis, "redis:6379", --peer-addr, "node2:7403",
+      --replication, "3", --join, "node1:7403,node2:7403,node3:7403",
+      --grpc-addr, ":7400", --http-addr, ":7401", --resp-addr, ":7402"]
     volumes: [node2:/data]
 
   node3:
     <<: *node
     hostname: node3
-    command: [start, --data-dir, /data, --insecure, --redis, "redis:6379", --join, "node1:7403,node2:7403",
-      --grpc-addr, "node3:7400", --http-addr, "node3:7401", --resp-addr, "node3:7402", --peer-addr, "node3:7403"]
+    command: [start, --data-dir, /data, --insecure, --redis, "redis:6379", --peer-addr, "node3:7403",
+      --replication, "3", --join, "node1:7403,node2:7403,node3:7403",
+      --grpc-addr, ":7400", --http-addr, ":7401", --resp-addr, ":7402"]
     volumes: [node3:/data]
 
 volumes:

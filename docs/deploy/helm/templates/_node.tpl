@@ -1,0 +1,197 @@
+{{/* The templates in this file take a list of the root context and a role: storage or gateway. */}}
+
+{{/* liana.config is the configuration file of a role, without cluster.join. */}}
+{{- define "liana.config" -}}
+{{- $root := first . -}}
+{{- $role := last . -}}
+{{- $v := $root.Values -}}
+{{- $config := mergeOverwrite (deepCopy $v.config) (deepCopy (get $v $role).config) -}}
+
+{{- $managed := dict
+  "data_dir" "storage.volume" "memory" "storage.memory or gateway.memory" "shards" "shards" "schema" "schema"
+  "insecure" "insecure" "tls" "tls.clientSecret" "auth.admin_key_file" "auth.adminKeySecret"
+  "grpc_addr" "" "http_addr" "" "resp_addr" "" "peer_addr" "" "cluster.join" "" "cluster.roles" ""
+  "cluster.replication" "replication" "cluster.tls" "tls.peerSecret" "redis.addrs" "redis.addrs" -}}
+{{- range $key, $replacement := $managed -}}
+  {{- $path := splitList "." $key -}}
+  {{- if hasKey (eq (len $path) 1 | ternary $config (get $config (first $path) | default dict)) (last $path) -}}
+    {{- fail (printf "config.%s is set by the chart; remove it%s" $key (empty $replacement | ternary "" (printf " and use the value %s" $replacement))) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $name := include "liana.name" $root -}}
+{{- $host := include "liana.host" $root -}}
+{{- $hosts := list $name (trimSuffix ".svc" $host) $host (printf "%s.%s" $host $v.clusterDomain) (dig "http" "hosts" "" $config) -}}
+{{- $own := dict "insecure" $v.insecure "http" (dict "hosts" (compact $hosts | join ",")) -}}
+{{- if $v.tls.clientSecret -}}
+  {{- $_ := set $own "tls" (dict "cert" "/etc/liana/client-tls/tls.crt" "key" "/etc/liana/client-tls/tls.key") -}}
+{{- end -}}
+{{- if $v.tls.peerSecret -}}
+  {{- $files := dict "cert" "/etc/liana/peer-tls/tls.crt" "key" "/etc/liana/peer-tls/tls.key" "ca" "/etc/liana/peer-tls/ca.crt" -}}
+  {{- $_ := set $own "cluster" (dict "tls" $files) -}}
+{{- end -}}
+{{- if $v.auth.adminKeySecret.name -}}
+  {{- $_ := set $own "auth" (dict "admin_key_file" "/etc/liana/admin-key/key") -}}
+{{- end -}}
+{{- with $v.redis.addrs -}}
+  {{- $redis := dict "addrs" (join "," .) -}}
+  {{- if $v.redis.passwordSecret.name -}}
+    {{- $_ := set $redis "password_file" "/etc/liana/redis-password/password" -}}
+  {{- end -}}
+  {{- if $v.redis.caSecret.name -}}
+    {{- $_ := set $redis "tls" (dict "enabled" true "ca" "/etc/liana/redis-ca/ca.crt") -}}
+  {{- else if $v.redis.tls -}}
+    {{- $_ := set $redis "tls" (dict "enabled" true) -}}
+  {{- end -}}
+  {{- $_ := set $own "redis" $redis -}}
+{{- end -}}
+{{- if and $v.schema (eq $role "storage") -}}
+  {{- $_ := set $own "schema" "/etc/liana/config/schema.yaml" -}}
+{{- end -}}
+{{- mergeOverwrite $config $own | toYaml -}}
+{{- end }}
+
+{{/* liana.memoryBudget is the value of --memory. */}}
+{{- define "liana.memoryBudget" -}}
+{{- $node := get (first .).Values (last .) -}}
+{{- $limit := mul (regexFind "^[0-9]+" $node.memory) (hasSuffix "Gi" $node.memory | ternary 1024 1) -}}
+{{- $budget := div (mul $limit $node.memoryPercent) 100 -}}
+{{- if lt $budget 256 -}}
+  {{- fail (printf "%s.memory and memoryPercent leave %d MiB for lianad, which needs at least 256 MiB; raise one of them" (last .) $budget) -}}
+{{- end -}}
+{{ $budget }}MiB
+{{- end }}
+
+{{/* liana.pod is the pod template of a role. */}}
+{{- define "liana.pod" -}}
+{{- $root := first . -}}
+{{- $role := last . -}}
+{{- $v := $root.Values -}}
+{{- $node := get $v $role -}}
+{{- $isStorage := eq $role "storage" -}}
+{{- $secrets := concat $v.secretMounts $node.secretMounts | uniq -}}
+{{- $scheme := empty $v.tls.clientSecret | ternary "HTTP" "HTTPS" -}}
+{{- /* The checksum restarts the pods if their configuration changes. It omits cluster.join, so that scaling does not. */ -}}
+{{- $checksum := print (include "liana.config" .) ($isStorage | ternary $v.schema "") | sha256sum -}}
+metadata:
+  labels: {{ merge (include "liana.selector" . | fromYaml) $node.podLabels | toJson }}
+  annotations: {{ merge (dict "checksum/config" $checksum) $node.podAnnotations | toJson }}
+spec:
+  {{- include "liana.podSettings" (list $root $node) | nindent 2 }}
+  terminationGracePeriodSeconds: 60
+  affinity:
+    {{- if $node.affinity }}
+    {{- toYaml $node.affinity | nindent 4 }}
+    {{- else }}
+    podAntiAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm:
+            topologyKey: kubernetes.io/hostname
+            labelSelector:
+              matchLabels:
+                {{- include "liana.selector" . | nindent 16 }}
+    {{- end }}
+  containers:
+    - name: lianad
+      {{- include "liana.containerSettings" $root | nindent 6 }}
+      command: [/bin/lianad]
+      args:
+        - start
+        - --config=/etc/liana/config/{{ $role }}.yaml
+        - --roles={{ $role }}
+        - --memory={{ include "liana.memoryBudget" . }}
+        - --grpc-addr=:7400
+        - --http-addr=:7401
+        - --resp-addr=:7402
+        {{- if $isStorage }}
+        - --peer-addr=$(POD_NAME).{{ include "liana.storageDomain" $root }}:7403
+        - --data-dir=/data/liana
+        - --replication={{ int $v.replication }}
+        - --shards={{ int $v.shards }}
+        {{- else }}
+        - --peer-addr=[$(POD_IP)]:7403
+        {{- end }}
+      env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef: {fieldPath: metadata.name}
+        - name: POD_IP
+          valueFrom:
+            fieldRef: {fieldPath: status.podIP}
+        {{- /* The LIANA variables configure the CLI for kubectl exec. */}}
+        - {name: LIANA_ADDR, value: "localhost:7400"}
+        {{- if $v.tls.clientSecret }}
+        - {name: LIANA_CA, value: /etc/liana/client-tls/ca.crt}
+        {{- end }}
+        {{- if $v.auth.adminKeySecret.name }}
+        - {name: LIANA_KEY_FILE, value: /etc/liana/admin-key/key}
+        {{- end }}
+        {{- range concat $v.env $node.env }}
+        - {{ toJson . }}
+        {{- end }}
+      {{- with concat $v.envFrom $node.envFrom }}
+      envFrom: {{ toJson . }}
+      {{- end }}
+      ports:
+        - {name: grpc, containerPort: 7400}
+        - {name: http, containerPort: 7401}
+        - {name: resp, containerPort: 7402}
+        - {name: peer, containerPort: 7403}
+      {{- /* /healthz responds while the node waits for its peers or replays its log, so no startup probe is needed. */}}
+      livenessProbe:
+        httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
+        periodSeconds: 10
+        timeoutSeconds: 5
+        failureThreshold: 6
+      readinessProbe:
+        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+        periodSeconds: 2
+        timeoutSeconds: 2
+      {{- if not $isStorage }}
+      {{- /* Keep serving until the Service has stopped sending new connections. */}}
+      lifecycle:
+        preStop:
+          sleep: {seconds: 5}
+      {{- end }}
+      resources:
+        requests: {cpu: {{ quote $node.cpu.request }}, memory: {{ $node.memory }}}
+        limits:
+          memory: {{ $node.memory }}
+          {{- with $node.cpu.limit }}
+          cpu: {{ quote . }}
+          {{- end }}
+      volumeMounts:
+        - {name: config, mountPath: /etc/liana/config, readOnly: true}
+        {{- if $isStorage }}
+        - {name: data, mountPath: /data}
+        {{- end }}
+        {{- range $name, $secret := dict "client-tls" $v.tls.clientSecret "peer-tls" $v.tls.peerSecret
+          "admin-key" $v.auth.adminKeySecret.name "redis-password" $v.redis.passwordSecret.name "redis-ca" $v.redis.caSecret.name }}
+        {{- if $secret }}
+        - {name: {{ $name }}, mountPath: /etc/liana/{{ $name }}, readOnly: true}
+        {{- end }}
+        {{- end }}
+        {{- include "liana.secretMounts" $secrets | indent 8 }}
+  volumes:
+    - name: config
+      configMap: {name: {{ include "liana.name" $root }}}
+    {{- with $v.tls.clientSecret }}
+    - name: client-tls
+      secret: {secretName: {{ quote . }}}
+    {{- end }}
+    {{- with $v.tls.peerSecret }}
+    - name: peer-tls
+      secret: {secretName: {{ quote . }}}
+    {{- end }}
+    {{- with $v.auth.adminKeySecret.name }}
+    {{- include "liana.keyVolume" (list "admin-key" . $v.auth.adminKeySecret.key "key") | nindent 4 }}
+    {{- end }}
+    {{- with $v.redis.passwordSecret.name }}
+    {{- include "liana.keyVolume" (list "redis-password" . $v.redis.passwordSecret.key "password") | nindent 4 }}
+    {{- end }}
+    {{- with $v.redis.caSecret.name }}
+    {{- include "liana.keyVolume" (list "redis-ca" . $v.redis.caSecret.key "ca.crt") | nindent 4 }}
+    {{- end }}
+    {{- include "liana.secretVolumes" $secrets | indent 4 }}
+{{- end }}

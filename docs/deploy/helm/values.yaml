@@ -1,0 +1,152 @@
+# See docs/deploy/README.md for usage. The chart creates no Secrets. It refers to existing ones in
+# the release's namespace.
+
+image:
+  # Required. Build the image with docs/deploy/Dockerfile and push it to your registry.
+  repository: ""
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: [] # names of Secrets
+
+# These two settings apply only when the cluster is created. Later, use `liana cluster replication`
+# and `liana cluster split`.
+replication: 3
+shards: 0 # 0 means one per core of the first storage pod
+
+# The three Secrets below are required unless insecure is true. Without them, traffic is not
+# encrypted, and every client has full access until an API key is created.
+insecure: false
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt for the client ports. The certificate must be valid for
+  # <Service>.<namespace>.svc and for localhost.
+  clientSecret: ""
+  # A Secret with tls.crt, tls.key and ca.crt for mutual TLS between nodes. The certificate must be
+  # valid for liana-node, as both a server and a client.
+  peerSecret: ""
+
+auth:
+  # An admin API key of at least 32 characters that all nodes accept.
+  adminKeySecret: {name: "", key: key}
+
+# An external Redis for the read cache. Set other redis keys, such as username, under config.
+redis:
+  addrs: [] # host:port; an empty list disables the cache
+  passwordSecret: {name: "", key: password}
+  tls: false
+  caSecret: {name: "", key: ca.crt} # if not set, the system's root certificates are used
+
+# The text of a schema file that the storage pods apply at startup. Use --set-file schema=FILE.
+schema: ""
+
+# Other lianad settings for all nodes; see docs/configuration.md.
+config:
+  log_format: json
+# Additional environment variables for all nodes, in the format of a container's env and envFrom.
+env: []
+envFrom: []
+# Names of additional Secrets for all nodes. Each is mounted at /etc/liana/secrets/<name>.
+secretMounts: []
+
+storage:
+  # Drain pods before you lower this value.
+  replicas: 3
+  # The memory request and limit of the container, in Mi or Gi.
+  memory: 4Gi
+  # The share of that memory for lianad --memory. The rest is for the kernel's file cache.
+  memoryPercent: 50
+  cpu: {request: "2", limit: ""}
+  volume:
+    size: 100Gi
+    storageClassName: "" # empty selects the default class
+  # These are added to the top-level values with the same names.
+  config: {}
+  env: []
+  envFrom: []
+  secretMounts: []
+  podAnnotations: {}
+  podLabels: {}
+  nodeSelector: {}
+  tolerations: []
+  topologySpreadConstraints: []
+  # By default, the pods prefer separate Kubernetes nodes.
+  affinity: {}
+  priorityClassName: ""
+  serviceAccountName: ""
+
+# The keys have the same meaning as under storage.
+gateway:
+  # Set this to null if a HorizontalPodAutoscaler manages the Deployment.
+  replicas: 2
+  memory: 1Gi
+  memoryPercent: 80
+  cpu: {request: "1", limit: ""}
+  config: {}
+  env: []
+  envFrom: []
+  secretMounts: []
+  podAnnotations: {}
+  podLabels: {}
+  nodeSelector: {}
+  tolerations: []
+  topologySpreadConstraints: []
+  affinity: {}
+  priorityClassName: ""
+  serviceAccountName: ""
+
+# The Service that clients use. It selects the gateways.
+service:
+  type: ClusterIP
+  annotations: {}
+
+clusterDomain: cluster.local
+
+# The policy limits the peer port to the nodes of this release.
+networkPolicy:
+  enabled: true
+  # Who may connect to the client ports, in the format of a NetworkPolicy's "from". Include
+  # Prometheus. An empty list allows everyone, or no one if insecure is true.
+  clients: []
+
+# A CronJob that creates a backup and then prunes old ones.
+backup:
+  enabled: false
+  schedule: "17 3 * * *"
+  location: "" # s3://BUCKET/PREFIX
+  endpoint: "" # empty selects Amazon S3
+  region: ""
+  keep: 7
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. To use an IAM role instead, set
+  # serviceAccountName.
+  credentialsSecret: ""
+  serviceAccountName: ""
+  # The job is stopped after this time, so that a stuck backup does not block later ones.
+  activeDeadlineSeconds: 72000
+  env: []
+  secretMounts: []
+  resources:
+    requests: {cpu: 500m, memory: 512Mi}
+    limits: {memory: 1Gi}
+  nodeSelector: {}
+  tolerations: []
+
+# A ServiceMonitor for the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+  # An API key with the read role. Required if auth.adminKeySecret is set.
+  keySecret: {name: "", key: key}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
