@@ -134,6 +134,16 @@ func (m *Manager) PauseWrites(_ context.Context, backupID uint64, d time.Duratio
 // PinSnapshot pins the state of a shard that this node leads, including every write acknowledged
 // before the call. PauseWrites must be in effect for the same backup.
 func (m *Manager) PinSnapshot(ctx context.Context, id ID) (Info, error) {
+	return m.pin(ctx, id, true)
+}
+
+// PinShard is like PinSnapshot, but does not require writes to be paused. The snapshot is consistent
+// with the shard's own change log, but not with the snapshots of other shards.
+func (m *Manager) PinShard(ctx context.Context, id ID) (Info, error) {
+	return m.pin(ctx, id, false)
+}
+
+func (m *Manager) pin(ctx context.Context, id ID, partOfCut bool) (Info, error) {
 	r, err := m.replicas.Lookup(id.Shard)
 	if err != nil {
 		return Info{}, err
@@ -149,9 +159,9 @@ func (m *Manager) PinSnapshot(ctx context.Context, id ID) (Info, error) {
 	switch {
 	case v.Schema == nil || v.Descriptor == nil || v.Restoring:
 		return Info{}, fmt.Errorf("shard %d is starting or being restored: %w", id.Shard, kv.ErrNotLeader)
-	case v.Load.InProgress() && v.Load.Phase == graph.LoadCommitted: // Other shards may not have committed yet.
+	case partOfCut && v.Load.InProgress() && v.Load.Phase == graph.LoadCommitted: // Other shards may not have committed yet.
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, graph.ErrLoading)
-	case !m.barrier.HeldBy(id.Backup):
+	case partOfCut && !m.barrier.HeldBy(id.Backup):
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, ErrWritesNotPaused)
 	}
 	p, info, err := pinView(v)
