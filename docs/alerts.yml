@@ -50,8 +50,22 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} does not write changes to its Redis streams.'
-          description: 'Run liana status for details.'
+          summary: '{{ $labels.instance }} cannot publish changes to Kafka or Redis.'
+          description: 'Run liana sink status, and fix the error before the change log is trimmed.'
+      - alert: LianaSinkResumeRequired
+        expr: 'liana_health_problems{condition="sink_resume_required"} > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} stopped publishing changes after a trimmed change log or a restore.'
+          description: 'Run liana sink status, and then liana sink resume.'
+      - alert: LianaSinkLagging
+        expr: 'liana_health_problems{condition="sink_lagging"} > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The changes that {{ $labels.instance }} publishes are more than a minute behind.'
+          description: 'Run liana sink status. This is expected while a large snapshot is published.'
       - alert: LianaHealthUnknown
         expr: 'liana_health_problems{condition="unconfirmed"} > 0'
         for: 5m

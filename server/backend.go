@@ -9,7 +9,6 @@ import (
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/backend"
 	"github.com/lianadb/liana/server/internal/diskspace"
@@ -62,8 +61,10 @@ type Attachment struct {
 	// Dictionary maps string vertex IDs to internal integer IDs. It may be nil if the schema never
 	// uses string IDs.
 	Dictionary *dictionary.Dictionary
-	// Sinks, if non-nil, returns the progress of this node's export of changes to Redis streams.
-	Sinks func() []health.Sink
+	// Sink publishes the changes of the shards that this node leads. It may be nil.
+	Sink api.Sink
+	// SinkPeers, if non-nil, returns clients for the other nodes by node ID.
+	SinkPeers func() map[string]pb.SinkClient
 	// ActivityPeers, if non-nil, returns clients for the other nodes by node ID.
 	ActivityPeers func() map[string]pb.ActivityClient
 	// Admission decides which writes Backend accepts under overload. It may be nil.

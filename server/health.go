@@ -14,8 +14,8 @@ func (a *Attachment) NodeHealth() health.Node {
 		free, level := a.Disk.State()
 		n.DiskLow, n.DiskFree = level != diskspace.OK, free
 	}
-	if a.Sinks != nil {
-		n.Sinks = a.Sinks()
+	if a.Sink != nil {
+		n.Sinks = a.Sink.Health()
 	}
 	return n
 }

@@ -12,15 +12,22 @@ import (
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/diskspace"
 )
+
+type stalledSink struct{ api.Sink }
+
+func (stalledSink) Health() []health.Sink {
+	return []health.Sink{{Stalled: time.Hour, Err: errors.New("redis.internal")}}
+}
 
 func TestLocalProblemsAppearInEveryView(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	a := *r.attached.Load()
 	a.Disk = diskspace.NewMonitor(t.TempDir(), 1<<62, slog.New(slog.DiscardHandler))
 	defer a.Disk.Close()
-	a.Sinks = func() []health.Sink { return []health.Sink{{Stalled: time.Hour, Err: errors.New("redis.internal")}} }
+	a.Sink = stalledSink{}
 	r.Attach(a)
 	r.fake.hook(func(f *fakeBackend) { f.replicas = []graph.ReplicaHealth{{Shard: 1, Stuck: &graph.StuckOutbox{To: 2}}} })
 

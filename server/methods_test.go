@@ -30,7 +30,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
 		{auth.Write, pb.MethodPolicy_OTHER}:           `Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
-			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached
+			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
 			Cluster/SplitShard Cluster/SetReplication Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
 			Backup/BeginRestore Backup/StageRestore Backup/CommitRestore Backup/GetRestore Backup/DropRestore

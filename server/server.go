@@ -210,6 +210,7 @@ func (s *Server) Attach(a Attachment) {
 		Streams: api.StreamConfig{Limiter: c, BatchTimeout: c.limits.RequestTimeout, Stopping: c.stopping.Done(),
 			Go: c.streamIO.Go},
 		Recorder: s.recorder, ActivityPeers: a.ActivityPeers,
+		Sink: a.Sink, SinkPeers: a.SinkPeers, Owners: a.Backend.Owners,
 		Keys: c.authenticator.Keys, Metrics: c.metrics, Log: s.log,
 	})
 	c.schema = a.Backend.Schema
@@ -220,6 +221,10 @@ func (s *Server) Attach(a Attachment) {
 // Activity returns an Activity service that reports only this node's load. Other nodes call the
 // service through the peer port.
 func (s *Server) Activity() pb.ActivityServer { return s.services.LocalActivity() }
+
+// Sink returns a Sink service for only the shards that this node leads. Other nodes call the service
+// through the peer port.
+func (s *Server) Sink() pb.SinkServer { return s.services.LocalSink() }
 
 // Authenticator returns the server's authenticator. The caller must keep its API keys up to date.
 func (s *Server) Authenticator() *auth.Authenticator { return s.interceptor.authenticator }

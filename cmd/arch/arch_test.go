@@ -137,7 +137,10 @@ var layers = []layer{
 	{"server/internal/console", []string{"graph", "proto/liana/v1"}},
 	{"server/internal/diskspace", []string{"graph"}},
 	{"server/internal/resp", []string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"}},
-	{"server/sink", []string{"graph", "graph/watch", "server/health"}},
+	{"server/sink", []string{"edgelist", "graph", "graph/snapshot", "graph/watch", "server/health"}},
+	{"server/sink/kafkasink", []string{"server/sink"}},
+	{"server/sink/redissink", []string{"server/sink"}},
+	{"server/sink/sinktest", nil},
 	{"server/internal/backend", []string{
 		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
 	}},
@@ -168,7 +171,7 @@ var layers = []layer{
 	{"server/internal/api", []string{
 		"edgelist", "graph", "graph/consistency", "graph/dictionary", "graph/check", "graph/query", "graph/replica", "graph/snapshot", "graph/watch",
 		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
-		"server/internal/backend", "server/internal/rpcerr",
+		"server/internal/backend", "server/internal/rpcerr", "server/sink",
 	}},
 	{"server", []string{
 		"graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard", "proto/liana/v1",
@@ -203,7 +206,9 @@ var owners = []owner{
 	{"github.com/hashicorp/go-metrics", []string{"kv/shard/..."}, nil},
 	{"go.etcd.io/bbolt", []string{"kv/shard/..."}, nil},
 	{"github.com/klauspost/compress", []string{"kv/backup", "cmd/liana/internal/datafile"}, nil},
-	{"github.com/redis/go-redis/v9", []string{"server/node/...", "cache/rediscache", "server/sink", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, nil},
+	{"github.com/redis/go-redis/v9", []string{"server/node/...", "cache/rediscache", "server/sink/redissink", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/..."}, []string{"server/sink"}},
+	{"github.com/twmb/franz-go", []string{"server/sink/kafkasink", "server/sink/sinktest", "cmd/lianabench/..."}, []string{"server/sink", "cmd/..."}},
+	{"github.com/twmb/franz-go/pkg/kfake", []string{"server/sink/sinktest", "cmd/lianabench/..."}, []string{"server/sink", "cmd/..."}},
 	{"github.com/jackc/pgx/v5", []string{"cmd/lianabench/...", "cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
 	{"github.com/go-sql-driver/mysql", []string{"cmd/liana/internal/sqltable"}, []string{"cmd/liana/..."}},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},
@@ -251,6 +256,8 @@ var unreachable = []struct {
 	{"graph/internal/state", []string{"github.com/hashicorp/raft", "net", module + "/graph/internal/outbox"}},
 	{"graph/store", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "google.golang.org/grpc", "google.golang.org/protobuf"}},
 	{"server", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "server/internal/connlimit"}},
+	{"cmd/lianad", []string{"github.com/twmb/franz-go/pkg/kfake"}},
+	{"cmd/liana", []string{"github.com/twmb/franz-go/pkg/kfake"}},
 	{"proto/liana/v1", []string{"github.com/grpc-ecosystem/grpc-gateway/v2"}}, // clients import it
 }
 

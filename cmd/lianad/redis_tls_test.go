@@ -23,7 +23,7 @@ import (
 type securedRedis struct {
 	t            *testing.T
 	ca           *testCA
-	tls          node.RedisTLSConfig
+	tls          node.ClientTLSConfig
 	passwordFile string
 }
 
@@ -43,7 +43,7 @@ func newSecuredRedis(t *testing.T) *securedRedis {
 	a.issue("client", &x509.Certificate{})
 	return &securedRedis{
 		t: t, ca: a, passwordFile: testenv.WriteFile(t, "password", redisSecret+"\n"),
-		tls: node.RedisTLSConfig{Enabled: true, CA: a.file("ca.pem"), Cert: a.file("client.pem"), Key: a.file("client.key")},
+		tls: node.ClientTLSConfig{Enabled: true, CA: a.file("ca.pem"), Cert: a.file("client.pem"), Key: a.file("client.key")},
 	}
 }
 
@@ -84,7 +84,7 @@ func redisYAML(c node.RedisConfig) string {
 }
 
 // sinkACL is the ACL that the documentation recommends for the change sink.
-const sinkACL = "~liana:changes:* resetchannels -@all +xadd +xinfo +@scripting +@connection"
+const sinkACL = "~liana:changes:* resetchannels -@all +xadd +xinfo +get +set +@scripting +@connection"
 
 // The sink works with the documented minimal ACL.
 func TestSinkWithTLSAndACL(t *testing.T) {
@@ -100,10 +100,10 @@ func TestSinkWithTLSAndACL(t *testing.T) {
 		for i := range 4 {
 			n += c.XLen(t.Context(), fmt.Sprint("liana:changes:", i)).Val()
 		}
-		return n > 0
+		return n > 4 // Each stream starts with a RESET.
 	})
 	waitFor(t, "the sink metrics appear", func() bool { return strings.Contains(d.get("/metrics"), "liana_sink_entries_total") })
-	if strings.Contains(d.stderr.String(), "cannot write changes to Redis streams") {
+	if strings.Contains(d.stderr.String(), "cannot publish changes") {
 		t.Errorf("the sink logged errors:\n%s", d.stderr)
 	}
 }
@@ -124,7 +124,7 @@ func TestCacheWithTLSAndACL(t *testing.T) {
 		"wrong password": {func(c *node.RedisConfig) { c.PasswordFile = testenv.WriteFile(t, "other", "guess\n") }, false},
 		"no certificate": {func(c *node.RedisConfig) { c.TLS.Cert, c.TLS.Key = "", "" }, false},
 		"unknown CA":     {func(c *node.RedisConfig) { c.TLS.CA = newTestCA(t).file("ca.pem") }, false},
-		"no TLS":         {func(c *node.RedisConfig) { c.TLS = node.RedisTLSConfig{} }, false},
+		"no TLS":         {func(c *node.RedisConfig) { c.TLS = node.ClientTLSConfig{} }, false},
 		"default user":   {func(c *node.RedisConfig) { c.Username = "" }, true},
 	} {
 		t.Run(name, func(t *testing.T) {

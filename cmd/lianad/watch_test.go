@@ -102,13 +102,20 @@ func (c *edgeCopy) drain(stream grpc.ServerStreamingClient[pb.WatchResponse]) er
 func edgeText(src, dst uint64) string { return fmt.Sprintf("user:%d note:%d", src, dst) }
 
 // replayStreams reads the Redis streams of the initial shards, and that of each child shard after
-// its parent's.
+// its parent's. If Redis lost its data after a split, the child's stream starts with its own snapshot.
 func replayStreams(ctx context.Context, r *redis.Client, shards int) (*edgeCopy, error) {
 	c := &edgeCopy{edges: map[string]int64{}}
+	const maxSplits = 64
 	var todo []string
 	for i := range shards {
 		todo = append(todo, strconv.Itoa(i))
 	}
+	for i := shards; i < shards+maxSplits; i++ {
+		if first := r.XRangeN(ctx, fmt.Sprint("liana:changes:", i), "-", "+", 1).Val(); len(first) > 0 && first[0].Values["kind"] == "RESET" {
+			todo = append(todo, strconv.Itoa(i))
+		}
+	}
+	slots := map[string]int{} // of each edge
 	for len(todo) > 0 {
 		entries, err := r.XRange(ctx, "liana:changes:"+todo[0], "-", "+").Result()
 		if err != nil {
@@ -117,10 +124,15 @@ func replayStreams(ctx context.Context, r *redis.Client, shards int) (*edgeCopy,
 		todo = todo[1:]
 		for _, e := range entries {
 			text := func(name string) string { s, _ := e.Values[name].(string); return s }
+			slot, _ := strconv.Atoi(text("slot"))
 			switch kind := text("kind"); {
+			case kind == "RESET":
+				last, _ := strconv.Atoi(text("last_slot"))
+				maps.DeleteFunc(c.edges, func(edge string, _ int64) bool { return slots[edge] >= slot && slots[edge] <= last })
 			case kind == "SLOTS_MOVED":
 				todo = append(todo, text("shard"))
 			case text("type") == "like":
+				slots[text("src")+" "+text("dst")] = slot
 				at, _ := strconv.ParseInt(text("time"), 10, 64)
 				if err := c.put(kind, text("src")+" "+text("dst"), at); err != nil {
 					return nil, fmt.Errorf("%s: %w", e.ID, err)

@@ -40,24 +40,26 @@ type Condition string
 
 // The conditions. docs/troubleshooting.md describes each one and its remedy.
 const (
-	NoQuorum        Condition = "no_quorum"
-	Bootstrapping   Condition = "bootstrapping"
-	OutboxStuck     Condition = "outbox_stuck"
-	ReplicaFailed   Condition = "replica_failed"
-	DiskLow         Condition = "disk_low"
-	SinkStopped     Condition = "sink_stopped"
-	Unconfirmed     Condition = "unconfirmed"
-	NodeUnreachable Condition = "node_unreachable"
-	UnderReplicated Condition = "under_replicated"
-	DiskSlow        Condition = "disk_slow"
-	NotServing      Condition = "not_serving"
+	NoQuorum           Condition = "no_quorum"
+	Bootstrapping      Condition = "bootstrapping"
+	OutboxStuck        Condition = "outbox_stuck"
+	ReplicaFailed      Condition = "replica_failed"
+	DiskLow            Condition = "disk_low"
+	SinkStopped        Condition = "sink_stopped"
+	SinkResumeRequired Condition = "sink_resume_required"
+	Unconfirmed        Condition = "unconfirmed"
+	NodeUnreachable    Condition = "node_unreachable"
+	UnderReplicated    Condition = "under_replicated"
+	DiskSlow           Condition = "disk_slow"
+	SinkLagging        Condition = "sink_lagging"
+	NotServing         Condition = "not_serving"
 )
 
 // Conditions returns all conditions, the most severe first.
 func Conditions() []Condition {
 	return []Condition{
-		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkStopped, Unconfirmed,
-		NodeUnreachable, UnderReplicated, DiskSlow, NotServing,
+		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, Unconfirmed,
+		NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing,
 	}
 }
 
@@ -65,9 +67,9 @@ func Conditions() []Condition {
 // condition, such as one reported by a node that runs a newer version.
 func (c Condition) State() State {
 	switch c {
-	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkStopped:
+	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped:
 		return Unhealthy
-	case NodeUnreachable, UnderReplicated, DiskSlow, NotServing:
+	case NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing:
 		return Degraded
 	}
 	return Unknown

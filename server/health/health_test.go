@@ -51,6 +51,9 @@ func TestEvaluate(t *testing.T) {
 		{"low disk", func(n *Node, _ *Cluster) { n.DiskLow = true }, Unhealthy, true, "[disk_low]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},
 		{"stopped sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{Stalled: time.Minute, Err: cause} }, Unhealthy, true, "[sink_stopped]"},
+		{"trimmed sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkTrimmed, Err: cause} }, Unhealthy, true, "[sink_resume_required]"},
+		{"restored sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkRestored, Stalled: time.Hour, Err: cause} }, Unhealthy, true, "[sink_resume_required]"},
+		{"lagging sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkSnapshot, Lag: time.Minute} }, Degraded, true, "[sink_lagging]"},
 		{"newer condition", func(_ *Node, c *Cluster) { c.Reported = []Problem{{Condition: "new"}} }, Unknown, true, "[new]"},
 	} {
 		n, c := healthyFacts()

@@ -3,7 +3,6 @@ package health
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -23,22 +22,8 @@ type Node struct {
 	Sinks    []Sink
 }
 
-// Sink describes the export of changes to a Redis stream, for one shard that the node leads.
-type Sink struct {
-	Shard uint32
-	// Stalled is the time since the sink last wrote to the Redis stream or found it up to date.
-	Stalled time.Duration
-	// Err is the most recent error since the sink stalled, if any.
-	Err error
-}
-
-const (
-	// sinkStoppedAfter is how long the export of changes to a Redis stream may stall before that is
-	// reported as a problem. It allows time for several retries.
-	sinkStoppedAfter = 10 * time.Second
-	// maxMessageBytes limits Problem.Message, so that a report on thousands of shards fits in a gRPC message.
-	maxMessageBytes = 400
-)
+// maxMessageBytes limits Problem.Message, so that a report on thousands of shards fits in a gRPC message.
+const maxMessageBytes = 400
 
 // Problems returns the problems of the node.
 func (n Node) Problems() []Problem {
@@ -84,14 +69,9 @@ func (n Node) Problems() []Problem {
 		add(DiskLow, nil, false, fmt.Sprintf("writes are rejected because only %d bytes are free (see disk.reserve_bytes)", n.DiskFree))
 	}
 	for _, s := range n.Sinks {
-		if s.Stalled < sinkStoppedAfter {
-			continue
+		if c, message := s.problem(); c != "" {
+			add(c, &s.Shard, false, message)
 		}
-		message := fmt.Sprintf("the Redis stream has not advanced for %v", s.Stalled.Round(time.Second))
-		if s.Err != nil {
-			message += ": " + s.Err.Error()
-		}
-		add(SinkStopped, &s.Shard, false, message)
 	}
 	return out
 }

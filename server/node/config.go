@@ -148,15 +148,6 @@ type CacheConfig struct {
 	RedisTimeout time.Duration `yaml:"redis_timeout"`
 }
 
-// SinkConfig configures the export of changes to Redis streams.
-type SinkConfig struct {
-	Redis RedisConfig `yaml:"redis"`
-	// Stream is the key prefix. Each shard writes to "<Stream>:<shard ID>".
-	Stream string `yaml:"stream"`
-	// MaxLen is the approximate number of entries that a stream keeps; 0 means no limit.
-	MaxLen int64 `yaml:"max_len"`
-}
-
 // DefaultConfig returns the configuration of a single node that listens on loopback addresses.
 func DefaultConfig() Config {
 	return Config{
@@ -179,7 +170,7 @@ func DefaultConfig() Config {
 			JobEdgesPerSecond: 5_000,
 		},
 		Cache: CacheConfig{Staleness: time.Second, MemoryPercent: 6, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond},
-		Sink:  SinkConfig{Stream: "liana:changes"},
+		Sink:  SinkConfig{Start: "snapshot", Kafka: KafkaConfig{Topic: defaultKafkaTopic}, Stream: "liana:changes"},
 	}
 }
 

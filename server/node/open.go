@@ -255,6 +255,7 @@ func (n *Node) attachment() server.Attachment {
 		Disk:          n.disk,
 		Cluster:       n.member.Admin(),
 		ActivityPeers: peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
+		SinkPeers:     peerClients(n.discovery, func(c *peer.Client) pb.SinkClient { return c.Sink }),
 		Backup:        n.member.Backup(),
 		Loader:        n.graph.Loader,
 		Dictionary:    n.router.Dictionary(),
@@ -267,8 +268,8 @@ func (n *Node) attachment() server.Attachment {
 		}
 	}
 	if n.sink != nil {
-		a.Metrics = append(a.Metrics, n.sink.writer)
-		a.Sinks = n.sink.writer.Health
+		a.Metrics = append(a.Metrics, n.sink)
+		a.Sink = n.sink
 	}
 	return a
 }
@@ -287,6 +288,6 @@ func (n *Node) servePeers(a server.Attachment) {
 	n.peerPort.Serve(peer.Services{
 		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), MaxReads: n.cfg.Limits.MaxCalls,
 		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
-		Activity: n.server.Activity(), Tracer: n.server.Tracer(),
+		Activity: n.server.Activity(), Sink: n.server.Sink(), Tracer: n.server.Tracer(),
 	})
 }

@@ -24,17 +24,17 @@ type RedisConfig struct {
 	Addrs          string `yaml:"addrs"`
 	SentinelMaster string `yaml:"sentinel_master"`
 	// Cluster selects Redis Cluster even if there is only one address.
-	Cluster              bool           `yaml:"cluster"`
-	Database             int            `yaml:"database"`
-	Username             string         `yaml:"username"`
-	PasswordFile         string         `yaml:"password_file"`
-	SentinelUsername     string         `yaml:"sentinel_username"`
-	SentinelPasswordFile string         `yaml:"sentinel_password_file"`
-	TLS                  RedisTLSConfig `yaml:"tls"`
+	Cluster              bool            `yaml:"cluster"`
+	Database             int             `yaml:"database"`
+	Username             string          `yaml:"username"`
+	PasswordFile         string          `yaml:"password_file"`
+	SentinelUsername     string          `yaml:"sentinel_username"`
+	SentinelPasswordFile string          `yaml:"sentinel_password_file"`
+	TLS                  ClientTLSConfig `yaml:"tls"`
 }
 
-// RedisTLSConfig names the PEM files for TLS connections to Redis.
-type RedisTLSConfig struct {
+// ClientTLSConfig names the PEM files for TLS connections to Redis or Kafka.
+type ClientTLSConfig struct {
 	Enabled bool   `yaml:"enabled"`
 	CA      string `yaml:"ca"`   // defaults to the system's root certificates
 	Cert    string `yaml:"cert"` // optional client certificate
@@ -85,7 +85,7 @@ func readPassword(key, path, env string) (string, error) {
 	return line, errorIf(line == "", "%s: the first line of %s is empty", key, path)
 }
 
-func (c RedisTLSConfig) load(key string) (conf *tls.Config, err error) {
+func (c ClientTLSConfig) load(key string) (conf *tls.Config, err error) {
 	if !c.Enabled {
 		return nil, nil
 	}

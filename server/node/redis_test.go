@@ -22,7 +22,7 @@ func TestInvalidRedisAndCacheConfig(t *testing.T) {
 		"redis.addrs: required when":                   func(c *Config) { c.Redis.Addrs, c.Redis.Username = "", "u" },
 		"redis.cluster: cannot be combined":            func(c *Config) { c.Redis.Cluster, c.Redis.SentinelMaster = true, "m" },
 		"redis.database: 3 (allowed":                   func(c *Config) { c.Redis.Addrs, c.Redis.Database = "a:1,b:1", 3 },
-		"redis.tls: cert and key must be set together": func(c *Config) { c.Redis.TLS = RedisTLSConfig{Enabled: true, Cert: "c"} },
+		"redis.tls: cert and key must be set together": func(c *Config) { c.Redis.TLS = ClientTLSConfig{Enabled: true, Cert: "c"} },
 		"redis.tls.enabled: must be true":              func(c *Config) { c.Redis.TLS.CA = "ca.pem" },
 		"cache.staleness: 1ms (allowed: 100ms to 1m":   func(c *Config) { c.Cache.Staleness = 1e6 },
 		"cache.ttl: 1s (allowed":                       func(c *Config) { c.Cache.TTL = 1e9 },

@@ -2,6 +2,12 @@ package node
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/redis/go-redis/v9"
@@ -11,33 +17,141 @@ import (
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/server/sink"
+	"github.com/lianadb/liana/server/sink/kafkasink"
+	"github.com/lianadb/liana/server/sink/redissink"
 )
 
-// changeSink owns the worker that writes this node's changes to Redis streams.
+// SinkConfig configures the publishing of changes to either Kafka or Redis streams.
+type SinkConfig struct {
+	// Start is "snapshot" or "now". See sink.Config.Start.
+	Start string      `yaml:"start"`
+	Kafka KafkaConfig `yaml:"kafka"`
+	Redis RedisConfig `yaml:"redis"`
+	// Stream is the Redis key prefix. Each shard writes to "<Stream>:<shard ID>".
+	Stream string `yaml:"stream"`
+	// MaxLen is the approximate number of entries that a Redis stream keeps; 0 means no limit.
+	MaxLen int64 `yaml:"max_len"`
+}
+
+// KafkaConfig describes a Kafka cluster and a topic.
+type KafkaConfig struct {
+	// Brokers is a comma-separated list of host:port addresses. If it is empty, Kafka is not used.
+	Brokers string          `yaml:"brokers"`
+	Topic   string          `yaml:"topic"`
+	TLS     ClientTLSConfig `yaml:"tls"`
+	SASL    KafkaSASLConfig `yaml:"sasl"`
+}
+
+// KafkaSASLConfig configures authentication to Kafka. The password comes from a file or the
+// environment, so that the configuration is safe to print.
+type KafkaSASLConfig struct {
+	Mechanism    string `yaml:"mechanism"`
+	Username     string `yaml:"username"`
+	PasswordFile string `yaml:"password_file"`
+}
+
+const (
+	defaultKafkaTopic = "liana.changes"
+	// kafkaPasswordEnv supplies the password if no password file is configured.
+	kafkaPasswordEnv = "LIANA_KAFKA_PASSWORD"
+	// maxKafkaTopicLen leaves room for a suffix within Kafka's limit.
+	maxKafkaTopicLen = 249 - len(kafkasink.CheckpointSuffix)
+)
+
+var kafkaTopicName = regexp.MustCompile(`^[a-zA-Z0-9._-]+$`)
+
+func (c SinkConfig) validate() error {
+	return errors.Join(
+		errorIf(c.Start != string(sink.StartSnapshot) && c.Start != string(sink.StartNow), "sink.start: %q (allowed: snapshot, now)", c.Start),
+		errorIf(c.Kafka.Brokers != "" && c.Redis.Addrs != "", "sink.kafka.brokers: cannot be combined with sink.redis.addrs; choose one destination"),
+		c.Kafka.validate(), c.Redis.validate("sink.redis"),
+		errorIf(c.Stream == "" || len(c.Stream) > 512, "sink.stream: the name is %d bytes long (allowed: 1 to 512)", len(c.Stream)),
+		errorIf(c.MaxLen < 0, "sink.max_len: %d (allowed: 0 or more)", c.MaxLen),
+	)
+}
+
+func (c KafkaConfig) validate() error {
+	brokers := splitAddrs(c.Brokers)
+	if len(brokers) == 0 {
+		return errorIf(c != KafkaConfig{Topic: defaultKafkaTopic}, "sink.kafka.brokers: required when other sink.kafka keys are set")
+	}
+	if strings.ContainsAny(c.Brokers, "@=") { // The messages below would quote a password.
+		return errors.New("sink.kafka.brokers: want host:port; set the user with sink.kafka.sasl.username " +
+			"and the password with sink.kafka.sasl.password_file or " + kafkaPasswordEnv)
+	}
+	var errs []error
+	for _, addr := range brokers {
+		_, _, err := net.SplitHostPort(addr)
+		errs = append(errs, errorIf(err != nil || strings.Contains(addr, "/"), "sink.kafka.brokers: %q is not host:port, such as 127.0.0.1:9092", addr))
+	}
+	if c.SASL != (KafkaSASLConfig{}) {
+		mechanisms := []string{kafkasink.Plain, kafkasink.ScramSHA256, kafkasink.ScramSHA512}
+		errs = append(errs,
+			errorIf(!slices.Contains(mechanisms, c.SASL.Mechanism),
+				"sink.kafka.sasl.mechanism: %q (allowed: %s)", c.SASL.Mechanism, strings.Join(mechanisms, ", ")),
+			errorIf(c.SASL.Username == "", "sink.kafka.sasl.username: required when other sink.kafka.sasl keys are set"))
+	}
+	return errors.Join(append(errs,
+		errorIf(!kafkaTopicName.MatchString(c.Topic) || len(c.Topic) > maxKafkaTopicLen,
+			"sink.kafka.topic: %q (allowed: 1 to %d letters, digits, periods, underscores and hyphens)", c.Topic, maxKafkaTopicLen),
+		c.TLS.validate("sink.kafka.tls"),
+	)...)
+}
+
+// destination reads the credentials. It does not connect to the brokers.
+func (c KafkaConfig) destination() (*kafkasink.Destination, error) {
+	d := &kafkasink.Destination{Brokers: splitAddrs(c.Brokers), Topic: c.Topic, Mechanism: c.SASL.Mechanism, Username: c.SASL.Username}
+	var err error
+	if d.TLS, err = c.TLS.load("sink.kafka.tls"); err != nil {
+		return nil, ConfigError{err}
+	}
+	if d.Mechanism == "" {
+		return d, nil
+	}
+	const key = "sink.kafka.sasl.password_file"
+	if d.Password, err = readPassword(key, c.SASL.PasswordFile, kafkaPasswordEnv); err == nil && d.Password == "" {
+		err = fmt.Errorf("%s: required unless %s is set", key, kafkaPasswordEnv)
+	}
+	if err != nil {
+		return nil, ConfigError{err}
+	}
+	return d, nil
+}
+
+// changeSink owns the goroutine that publishes this node's changes.
 type changeSink struct {
-	writer *sink.Sink
-	client redis.UniversalClient
+	*sink.Sink
+	redis  redis.UniversalClient // nil if the destination is Kafka
 	cancel context.CancelFunc
 	worker sync.WaitGroup
 }
 
-func (n *Node) openSink() error {
-	cfg := n.cfg.Sink
-	if cfg.Redis.Addrs == "" || !n.cfg.Cluster.HasRole(RoleStorage) {
+func (n *Node) openSink() (err error) {
+	cfg, s := n.cfg.Sink, &changeSink{}
+	if cfg.Kafka.Brokers == "" && cfg.Redis.Addrs == "" || !n.cfg.Cluster.HasRole(RoleStorage) {
 		return nil
 	}
-	opts, err := cfg.Redis.clientOptions("sink.redis", n.cfg.Host)
-	if err != nil {
-		return err
+	var destination sink.Destination
+	if cfg.Kafka.Brokers != "" {
+		if destination, err = cfg.Kafka.destination(); err != nil {
+			return err
+		}
+	} else {
+		opts, err := cfg.Redis.clientOptions("sink.redis", n.cfg.Host)
+		if err != nil {
+			return err
+		}
+		s.redis = redis.NewUniversalClient(&opts)
+		destination = redissink.Destination{Client: s.redis, Prefix: cfg.Stream, MaxLen: cfg.MaxLen}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	s := &changeSink{client: redis.NewUniversalClient(&opts), cancel: cancel}
-	s.writer = sink.New(sink.Config{
-		Source: storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
-		Client: s.client, Stream: cfg.Stream, MaxLen: cfg.MaxLen,
-		OnError: warnFunc(n.log, "cannot write changes to Redis streams; will retry, but the streams will miss any changes that expire from the change log in the meantime"),
+	s.Sink = sink.New(sink.Config{
+		Source:    storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
+		Snapshots: n.graph.Snapshots, Destination: destination, Start: sink.Start(cfg.Start),
+		OnError: warnFunc(n.log, "cannot publish changes; run `liana sink status` for details"),
 	})
-	s.worker.Go(func() { s.writer.Run(ctx) })
+	ctx, cancel := context.WithCancel(context.Background())
+	s.cancel = cancel
+	s.worker.Go(func() { s.Run(ctx) })
 	n.sink = s
 	return nil
 }
@@ -45,7 +159,10 @@ func (n *Node) openSink() error {
 func (s *changeSink) close() error {
 	s.cancel()
 	s.worker.Wait()
-	return s.client.Close()
+	if s.redis == nil {
+		return nil
+	}
+	return s.redis.Close()
 }
 
 // storeSource implements sink.Source.

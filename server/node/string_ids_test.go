@@ -134,7 +134,7 @@ func TestStringIDsInRedisCacheAndSink(t *testing.T) {
 			}
 		}
 		hot = checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t).GetKeys()
-		entries = rdb.XRange(ctx, stream, "-", "+").Val()
+		entries = rdb.XRange(ctx, stream, "1", "+").Val() // Skip the RESET at position 0.
 	}
 	if e := entries[0].Values; e["src"] != "user:did:a" || e["dst"] != "note:at://b" {
 		t.Errorf("got stream entry %v, want the string IDs", e)
@@ -381,7 +381,7 @@ func TestDropWithRedisCacheAndSink(t *testing.T) {
 	}
 	n.add(t, userOf("a"), "like", noteOf("old"))
 	n.add(t, userOf("a"), "like", &pb.Vertex{Type: "comment", Id: "0"})
-	for hot := 0; hot == 0 || rdb.XLen(ctx, stream).Val() < 2; time.Sleep(time.Millisecond) {
+	for hot := 0; hot == 0 || rdb.XLen(ctx, stream).Val() < 3; time.Sleep(time.Millisecond) {
 		wantLikes("old", "0")
 		hot = len(checked(pb.NewCacheClient(n.conn).ListHotKeys(ctx, &pb.ListHotKeysRequest{}))(t).GetKeys())
 	}
@@ -390,10 +390,10 @@ func TestDropWithRedisCacheAndSink(t *testing.T) {
 	put("[note, comment]", "[comment, note]")
 	n.add(t, userOf("b"), "like", noteOf("old"))
 	wantLikes("0")
-	for checked(rdb.XLen(ctx, stream).Result())(t) < 3 {
+	for checked(rdb.XLen(ctx, stream).Result())(t) < 4 { // The first entry is a RESET.
 		time.Sleep(time.Millisecond)
 	}
-	if e := rdb.XRange(ctx, stream, "-", "+").Val()[2].Values; e["src"] != "user:b" || e["dst"] != "note:old" {
+	if e := rdb.XRange(ctx, stream, "-", "+").Val()[3].Values; e["src"] != "user:b" || e["dst"] != "note:old" {
 		t.Errorf("got stream entry %v, want the like of the new note", e)
 	}
 }

@@ -104,14 +104,6 @@ func (c CacheConfig) validate() error {
 	)
 }
 
-func (c SinkConfig) validate() error {
-	return errors.Join(
-		c.Redis.validate("sink.redis"),
-		errorIf(c.Stream == "" || len(c.Stream) > 512, "sink.stream: the name is %d bytes long (allowed: 1 to 512)", len(c.Stream)),
-		errorIf(c.MaxLen < 0, "sink.max_len: %d (allowed: 0 or more)", c.MaxLen),
-	)
-}
-
 func (c RedisConfig) validate(key string) error {
 	if c.Addrs == "" {
 		return errorIf(c != (RedisConfig{}), "%[1]s.addrs: required when other %[1]s keys are set", key)
@@ -133,9 +125,15 @@ func (c RedisConfig) validate(key string) error {
 		errorIf(c.SentinelMaster != "" && c.Cluster, "%s.cluster: cannot be combined with sentinel_master", key),
 		errorIf(c.Database < 0 || isCluster && c.Database != 0,
 			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster, which is used if addrs has several entries)", key, c.Database),
-		errorIf((c.TLS.Cert == "") != (c.TLS.Key == ""), "%s.tls: cert and key must be set together", key),
-		errorIf(!c.TLS.Enabled && c.TLS != (RedisTLSConfig{}), "%s.tls.enabled: must be true when TLS files are set", key),
+		c.TLS.validate(key+".tls"),
 	)...)
+}
+
+func (c ClientTLSConfig) validate(key string) error {
+	return errors.Join(
+		errorIf((c.Cert == "") != (c.Key == ""), "%s: cert and key must be set together", key),
+		errorIf(!c.Enabled && c != (ClientTLSConfig{}), "%s.enabled: must be true when TLS files are set", key),
+	)
 }
 
 // validateLocations rejects file path settings that contain a URL, and addresses that contain
@@ -146,6 +144,8 @@ func (c Config) validateLocations() error {
 		"data_dir": c.DataDir, "schema": c.Schema, "audit_file": c.AuditFile, "auth.admin_key_file": c.Auth.AdminKeyFile,
 		"tls.cert": c.TLS.Cert, "tls.key": c.TLS.Key, "tls.client_ca": c.TLS.ClientCA,
 		"cluster.tls.cert": c.Cluster.TLS.Cert, "cluster.tls.key": c.Cluster.TLS.Key, "cluster.tls.ca": c.Cluster.TLS.CA,
+		"sink.kafka.tls.cert": c.Sink.Kafka.TLS.Cert, "sink.kafka.tls.key": c.Sink.Kafka.TLS.Key, "sink.kafka.tls.ca": c.Sink.Kafka.TLS.CA,
+		"sink.kafka.sasl.password_file": c.Sink.Kafka.SASL.PasswordFile,
 	}
 	for prefix, r := range map[string]RedisConfig{"redis.": c.Redis, "sink.redis.": c.Sink.Redis} {
 		paths[prefix+"password_file"], paths[prefix+"sentinel_password_file"] = r.PasswordFile, r.SentinelPasswordFile

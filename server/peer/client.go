@@ -27,6 +27,8 @@ type Client struct {
 	// Activity queries the remote node's current load. Unlike the methods of Client, it returns raw
 	// gRPC status errors.
 	Activity pb.ActivityClient
+	// Sink controls the remote node's sink. It also returns raw gRPC status errors.
+	Sink     pb.SinkClient
 	backup   peerv1.BackupClient
 	liveness *liveness
 }
@@ -39,7 +41,7 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 	return &Client{
 		node: node, conn: conn, mux: mux, liveness: live,
 		calls: peerv1.NewCallsClient(direct), cluster: peerv1.NewClusterClient(direct),
-		cache: peerv1.NewCacheClient(direct), Activity: pb.NewActivityClient(direct),
+		cache: peerv1.NewCacheClient(direct), Activity: pb.NewActivityClient(direct), Sink: pb.NewSinkClient(direct),
 		// Consistency checks and backups are expensive to repeat, so their RPCs are not canceled when
 		// the node fails a liveness probe.
 		check: peerv1.NewCheckClient(conn), backup: peerv1.NewBackupClient(conn),

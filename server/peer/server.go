@@ -74,6 +74,8 @@ type Services struct {
 	Cache    CacheAdmin // nil if the node has no cache
 	// Activity, if non-nil, reports this node's current load.
 	Activity pb.ActivityServer
+	// Sink, if non-nil, controls the publishing of the shards that this node leads.
+	Sink pb.SinkServer
 	// Tracer, if non-nil, continues the traces of forwarded requests.
 	Tracer     calltrace.Tracer
 	AcceptRaft func(net.Conn)
@@ -121,6 +123,9 @@ func (p *Server) Serve(s Services) {
 	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.stop})
 	if s.Activity != nil {
 		pb.RegisterActivityServer(p.grpc, s.Activity)
+	}
+	if s.Sink != nil {
+		pb.RegisterSinkServer(p.grpc, s.Sink)
 	}
 	p.serveGRPC(p.grpc)
 }

@@ -1,29 +1,32 @@
-// Package sink publishes each shard's change log to a Redis stream, exactly once and in order.
+// Package sink publishes the changes of each shard to a [Destination]. The packages kafkasink and
+// redissink implement destinations. docs/sinks.md describes the events and the rules for consumers.
 //
-// The shard's leader writes the stream. An entry's ID is "<position>-<n>". The position is the
-// shard's change sequence number, and n numbers the changes that share that position. The stream's
-// last ID therefore shows where to resume, and no separate cursor is stored. Each append is
-// conditional on that ID. If it does not match, because of another leader, a lost reply or a Redis
-// failover, the writer resumes from the actual last ID. Consumers may delete entries that they have
-// read.
+// The leader of a shard runs one worker for it. The destination stores the worker's [Checkpoint],
+// so publishing needs no Raft state and can never delay a write.
 //
-// Shards have separate streams because a parent and its child reuse the same positions after a
-// split. Positions also repeat after a restore from backup, so each entry carries the timeline: an
-// ID of the cluster's history that changes with each restore.
+// # Generations
 //
-// Entries have these fields:
+// A generation is a sequence of events without gaps. It starts with a RESET event and a snapshot,
+// or with a GAP event, and continues with the change log. Event IDs sort by generation first. A
+// consumer that has seen a new generation therefore drops the events of all older ones, such as the
+// rest of a snapshot that a deposed leader is still sending. A worker starts a generation in these
+// steps:
 //
-//	timeline  the cluster's timeline, in hexadecimal
-//	kind      one of the kinds below
-//	slot      the slot of the source vertex or counter (not set for GAP)
+//  1. It stores a pending checkpoint with a higher generation number.
+//  2. It confirms that it still leads the shard. Every later leader will therefore read that
+//     checkpoint, and cannot continue an older generation whose events consumers would drop.
+//  3. It publishes the first events, and then stores a checkpoint that is not pending.
 //
-// The other fields depend on the kind:
+// A worker that finds a pending checkpoint starts another generation, because the pinned snapshot
+// of the previous attempt is no longer available.
 //
-//   - EDGE_ADDED, EDGE_DELETED, EDGE_UPDATED: src and dst (such as "user:42"), type, time in Unix
-//     microseconds, old_time for updates, and properties as a JSON object if there are any.
-//   - COUNTER_CHANGED: vertex and metric, or key; value; and deleted or expires, set to 1 if true.
-//   - SLOTS_MOVED: shard, the ID of the shard that a split created. Later changes to the moved
-//     slots, which start at slot, appear in that shard's stream.
-//   - GAP: from, the position after which changes were trimmed before they could be published,
-//     or after which a bulk load added edges. Consumers must resynchronize from an export.
+// Generation numbers are based on the wall clock, so they also increase if a backup is restored
+// into a new cluster with different shards. Within one cluster, they increase even if clocks are
+// wrong.
+//
+// # Splits
+//
+// A new shard waits until its parent's checkpoint has passed the split, and then continues the
+// parent's generation. If that generation started after the split, it does not cover the moved
+// slots, so the new shard starts its own in the same way as the parent did.
 package sink

@@ -1,26 +1,29 @@
-package sink
+package sink_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server/sink"
 )
 
 func TestHealthReportsErrorUntilStreamAdvances(t *testing.T) {
+	t.Parallel()
 	c := startRedis(t)
-	if err := c.Set(t.Context(), "s:0", "not a stream", 0).Err(); err != nil {
+	if err := c.Set(t.Context(), "s:1", "not a stream", 0).Err(); err != nil {
 		t.Fatal(err)
 	}
-	s, _ := run(t, Config{Source: sourceOf(openGraph(t, graph.Retention{})), Client: c})
-	eventually(t, "only the first stream is stalled", func() bool {
+	s, _ := run(t, openGraph(t, graph.Retention{}), sink.Config{Destination: streams(c)})
+	eventually(t, "only the second stream is stalled", func() bool {
 		h := s.Health()
-		return len(h) == 2 && h[0].Err != nil && h[1].Err == nil && h[0].Stalled > h[1].Stalled+errorRetryDelay
+		return len(h) == 2 && h[1].Err != nil && h[0].Err == nil && h[1].Stalled > h[0].Stalled+time.Second/2
 	})
-	if err := c.Del(t.Context(), "s:0").Err(); err != nil {
+	if err := c.Del(t.Context(), "s:1").Err(); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the stream recovers", func() bool {
 		h := s.Health()
-		return len(h) == 2 && h[0].Err == nil
+		return len(h) == 2 && h[1].Err == nil
 	})
 }

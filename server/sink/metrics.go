@@ -1,57 +1,46 @@
 package sink
 
 import (
-	"sync/atomic"
-	"time"
+	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
 
 type metrics struct {
 	entries, failures *prometheus.CounterVec
-	lag               *prometheus.Desc
+	lag, state        *prometheus.Desc
 }
 
 func newMetrics() metrics {
 	return metrics{
 		entries: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_sink_entries_total", Help: "Entries that this node appended to the shard's Redis stream.",
+			Name: "liana_sink_entries_total", Help: "Events of the shard that this node has published.",
 		}, []string{"shard"}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_sink_errors_total", Help: "Failed attempts to read the shard's changes or to write its stream.",
+			Name: "liana_sink_errors_total", Help: "Failed attempts to read or publish the shard's changes.",
 		}, []string{"shard"}),
 		lag: prometheus.NewDesc("liana_sink_lag_seconds",
-			"Time since the shard's stream was last known to be up to date. About one second for an idle shard.", []string{"shard"}, nil),
+			"Time since the destination was last known to be up to date. About one second for an idle shard.", []string{"shard"}, nil),
+		state: prometheus.NewDesc("liana_sink_state", "1 for the current publishing state of the shard.", []string{"shard", "state"}, nil),
 	}
 }
 
-type streamMetrics struct {
-	shardLabel      string
-	written, failed prometheus.Counter
-	caughtUpAt      atomic.Int64 // when the stream was last up to date, in Unix nanoseconds
-}
-
-func (m *metrics) forShard(shard string) streamMetrics {
-	return streamMetrics{shardLabel: shard, written: m.entries.WithLabelValues(shard), failed: m.failures.WithLabelValues(shard)}
-}
-
-func (f *streamMetrics) markCaughtUp(at time.Time) { f.caughtUpAt.Store(at.UnixNano()) }
+func shardLabel(shard uint32) string { return strconv.FormatUint(uint64(shard), 10) }
 
 // Describe implements prometheus.Collector.
 func (s *Sink) Describe(ch chan<- *prometheus.Desc) {
 	s.entries.Describe(ch)
 	s.failures.Describe(ch)
 	ch <- s.lag
+	ch <- s.state
 }
 
 // Collect implements prometheus.Collector.
 func (s *Sink) Collect(ch chan<- prometheus.Metric) {
 	s.entries.Collect(ch)
 	s.failures.Collect(ch)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, w := range s.workers { // any order: metrics are sorted later
-		lag := time.Since(time.Unix(0, w.caughtUpAt.Load()))
-		ch <- prometheus.MustNewConstMetric(s.lag, prometheus.GaugeValue, lag.Seconds(), w.shardLabel)
+	for _, h := range s.Health() {
+		ch <- prometheus.MustNewConstMetric(s.lag, prometheus.GaugeValue, h.Lag.Seconds(), shardLabel(h.Shard))
+		ch <- prometheus.MustNewConstMetric(s.state, prometheus.GaugeValue, 1, shardLabel(h.Shard), string(h.State))
 	}
 }

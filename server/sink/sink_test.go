@@ -1,522 +1,222 @@
-package sink
+package sink_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand"
-	"os/exec"
-	"path/filepath"
-	"slices"
-	"strconv"
-	"sync"
+	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/redis/go-redis/v9"
-	"go.uber.org/goleak"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/dictionary"
-	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/graph/router"
-	"github.com/lianadb/liana/graph/store"
-	"github.com/lianadb/liana/graph/watch"
-	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/shard"
-	"github.com/lianadb/liana/server/freeport"
-	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/health"
+	"github.com/lianadb/liana/server/sink"
+	"github.com/lianadb/liana/server/sink/kafkasink"
+	"github.com/lianadb/liana/server/sink/sinktest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+const (
+	publishing = health.SinkPublishing
+	trimmed    = health.SinkTrimmed
+	restored   = health.SinkRestored
+)
 
-// openGraph returns an in-memory store with two shards.
-func openGraph(t *testing.T, keep graph.Retention) *store.Store {
-	t.Helper()
-	state, log := kv.NewMem(graph.Merger()), kv.NewMem(nil)
-	node, err := shard.OpenNode(shard.NodeConfig{State: state, Log: log, StablePath: filepath.Join(t.TempDir(), "raft.db")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	g, err := store.Open(store.Config{Node: node, Store: state, Shards: 2, Timeline: 7, PageKey: make([]byte, 32), Retention: keep})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		g.Close()
-		if err := node.Close(); err != nil {
-			t.Error(err)
-		}
-		_ = log.Close()
-		_ = state.Close()
-	})
-	eventually(t, "the store is ready", func() bool { return g.Ready() == nil })
-	return g
-}
+func isSnapshot(e *sink.Event) bool { return e.Snapshot }
 
-func eventually(t *testing.T, desc string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", desc)
-		}
-	}
-}
-
-// startRedis starts a redis-server and stops it when the test ends.
-func startRedis(t *testing.T) *redis.Client {
-	t.Helper()
-	testenv.Program(t, "redis-server")
-	port := strconv.Itoa(freeport.Port())
-	cmd := exec.Command("redis-server", "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", t.TempDir())
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + port, MaxRetries: -1})
-	t.Cleanup(func() {
-		_ = c.Close()
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	eventually(t, "redis-server responds", func() bool { return c.Ping(t.Context()).Err() == nil })
-	return c
-}
-
-// run runs a sink until the test ends, or stop is called.
-func run(t *testing.T, cfg Config) (s *Sink, stop func()) {
-	t.Helper()
-	if cfg.Stream == "" {
-		cfg.Stream = "s"
-	}
-	if cfg.OnError == nil {
-		cfg.OnError = func(err error) { t.Logf("sink error: %v", err) }
-	}
-	s = New(cfg)
-	ctx, cancel := context.WithCancel(context.Background())
-	var ended sync.WaitGroup
-	ended.Go(func() { s.Run(ctx) })
-	stop = func() { cancel(); ended.Wait() }
-	t.Cleanup(stop)
-	return s, stop
-}
-
-// write makes some random changes.
-func write(t *testing.T, g *store.Store, rng *rand.Rand, calls int) {
-	t.Helper()
-	for range calls {
-		ms := make([]graph.Mutation, 1+rng.Intn(20))
-		for i := range ms {
-			ms[i] = graph.Mutation{Op: graph.OpAdd + graph.Op(rng.Intn(2)), Type: 1, Src: uint64(1 + rng.Intn(30)), Dst: uint64(1 + rng.Intn(30))}
-		}
-		if _, _, err := g.Mutate(t.Context(), ms, graph.WaitForward); err != nil {
-			t.Fatal(err)
-		}
-		var ins []graph.Increment
-		for range 1 + rng.Intn(5) {
-			ins = append(ins, graph.Increment{Counter: graph.CounterRef{Key: "\xff\x00k" + strconv.Itoa(rng.Intn(50))}, Delta: 1})
-		}
-		if _, _, err := g.IncrPart(t.Context(), ins, make([]uint32, len(ins)), ""); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
-// expectedEntries formats a shard's change log, one string per expected stream entry.
-func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
-	t.Helper()
-	for after := uint64(0); ; {
-		rows, err := g.ChangeRows(t.Context(), graph.ChangesRequest{Shard: id, After: after})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if rows.Floor > after {
-			after = rows.Floor
-			continue
-		}
-		if rows.Through <= after {
-			return out
-		}
-		changes, err := watch.ForwardChanges(&rows, g.Meta().Schema(), after)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i := range changes {
-			c := &changes[i]
-			out = append(out, fmt.Sprintf("%d %s %d %q %d", c.Position, kindName(c.Kind), c.Edge.Peer, c.Counter.Key, c.Value))
-		}
-		after = rows.Through
-	}
-}
-
-// streamEntries formats a shard's stream in the same way as expectedEntries.
-func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
-	t.Helper()
-	entries, err := c.XRange(t.Context(), fmt.Sprint("s:", id), "-", "+").Result()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, e := range entries {
-		i, err := parseID(e.ID)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text := func(name string) string { s, _ := e.Values[name].(string); return s }
-		peer, value := "0", "0"
-		if dst := text("dst"); dst != "" {
-			peer = dst[len("note:"):]
-		}
-		if v := text("value"); v != "" {
-			value = v
-		}
-		out = append(out, fmt.Sprintf("%d %s %s %q %s", i.pos, text("kind"), peer, text("key"), value))
-	}
-	return out
-}
-
-// waitForStreams waits until each stream equals its shard's change log.
-func waitForStreams(t *testing.T, g *store.Store, c *redis.Client) {
-	t.Helper()
-	for id := range uint32(2) {
-		want := expectedEntries(t, g, id)
-		var got []string
-		for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			if got = streamEntries(t, c, id); slices.Equal(got, want) {
-				break
-			}
-			if time.Now().After(end) {
-				for i := range want {
-					if i >= len(got) || got[i] != want[i] {
-						t.Fatalf("shard %d: %d entries, want %d; entry %d differs: %q, want %q", id, len(got), len(want), i, got[i:min(i+2, len(got))], want[i])
-					}
-				}
-				t.Fatalf("shard %d: %d entries, want %d", id, len(got), len(want))
+// A second sink stands for a deposed leader that keeps publishing.
+func TestReplayRebuildsDataWithTwoLeaders(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b backend) {
+		m := newModel(t, 2, 1)
+		m.write(20)
+		first, stop := run(t, m.Store, sink.Config{Destination: b})
+		waitForStates(t, first, publishing, publishing)
+		second, _ := run(t, m.Store, sink.Config{Destination: b})
+		waitForStates(t, second, publishing, publishing)
+		m.write(40)
+		stop()
+		m.write(20)
+		c := b.replay(t, m.matches)
+		for _, kind := range []string{"EDGE_ADDED", "EDGE_UPDATED", "EDGE_DELETED", "COUNTER_CHANGED"} {
+			if c.Kinds[kind] == 0 {
+				t.Errorf("got events %v, want some of kind %s", c.Kinds, kind)
 			}
 		}
-	}
-}
-
-// lossyHook randomly fails commands before or after they are executed.
-type lossyHook struct {
-	mu  sync.Mutex
-	rng *rand.Rand // nil disables failures
-}
-
-var errLost = errors.New("connection lost")
-
-func (l *lossyHook) roll() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.rng == nil {
-		return 9
-	}
-	return l.rng.Intn(6)
-}
-
-func (l *lossyHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (l *lossyHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		switch roll := l.roll(); {
-		case roll == 0:
-			return l.lose(cmd)
-		case roll == 1:
-			_ = next(ctx, cmd)
-			return l.lose(cmd)
+		if c.Kinds["SNAPSHOT_END"]+c.Kinds["GAP"] > 0 {
+			t.Errorf("got events %v, want no snapshot or gap, because the change logs are complete", c.Kinds)
 		}
-		return next(ctx, cmd)
-	}
-}
-
-func (l *lossyHook) lose(cmd redis.Cmder) error {
-	cmd.SetErr(errLost)
-	return errLost
-}
-
-func (l *lossyHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
-
-// Each change appears once and in order despite lost commands, two concurrent writers and binary
-// counter keys.
-func TestExactlyOnceDelivery(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	rng := rand.New(rand.NewSource(1))
-	write(t, g, rng, 20)
-	var hooks []*lossyHook
-	for i := range int64(2) {
-		client := redis.NewClient(&redis.Options{Addr: c.Options().Addr, MaxRetries: -1})
-		t.Cleanup(func() { _ = client.Close() })
-		hooks = append(hooks, &lossyHook{rng: rand.New(rand.NewSource(i))})
-		client.AddHook(hooks[i])
-		run(t, Config{Source: sourceOf(g), Client: client})
-	}
-	write(t, g, rng, 150)
-	for _, h := range hooks {
-		h.mu.Lock()
-		h.rng = nil
-		h.mu.Unlock()
-	}
-	waitForStreams(t, g, c)
-}
-
-// Entries that Redis loses in a failover are written again, even if the shard is idle.
-func TestLostEntriesAreRewritten(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	rng := rand.New(rand.NewSource(2))
-	run(t, Config{Source: sourceOf(g), Client: c})
-	write(t, g, rng, 20)
-	waitForStreams(t, g, c)
-	old := map[string]string{}
-	for _, key := range []string{"s:0", "s:1"} {
-		old[key] = c.Dump(t.Context(), key).Val()
-	}
-	write(t, g, rng, 20)
-	waitForStreams(t, g, c)
-	for key, dump := range old {
-		if err := c.RestoreReplace(t.Context(), key, 0, dump).Err(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	waitForStreams(t, g, c)
-	if err := c.FlushAll(t.Context()).Err(); err != nil {
-		t.Fatal(err)
-	}
-	waitForStreams(t, g, c)
-	write(t, g, rng, 5)
-	waitForStreams(t, g, c)
-}
-
-// The sink must not republish entries that consumers have deleted, even if the stream becomes empty.
-func TestDeletedEntriesAreNotRewritten(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	_, stop := run(t, Config{Source: sourceOf(g), Client: c})
-	rng := rand.New(rand.NewSource(3))
-	write(t, g, rng, 10)
-	waitForStreams(t, g, c)
-	stop()
-	before := len(expectedEntries(t, g, 0))
-	if err := c.XTrimMaxLen(t.Context(), "s:0", 0).Err(); err != nil {
-		t.Fatal(err)
-	}
-	run(t, Config{Source: sourceOf(g), Client: c})
-	write(t, g, rng, 10)
-	want := expectedEntries(t, g, 0)[before:]
-	eventually(t, "the stream holds only the new entries", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
-}
-
-// The sink writes a GAP entry if the log was trimmed past the end of the stream.
-func TestGapIsReported(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{Entries: 10}), startRedis(t)
-	_, stop := run(t, Config{Source: sourceOf(g), Client: c})
-	rng := rand.New(rand.NewSource(4))
-	write(t, g, rng, 2)
-	waitForStreams(t, g, c)
-	stop()
-	last := streamEntries(t, c, 0)
-	eventually(t, "the log is trimmed", func() bool {
-		write(t, g, rng, 20)
-		b, err := g.ChangeBounds(0)
-		return err == nil && b.Floor > 1000
 	})
-	run(t, Config{Source: sourceOf(g), Client: c})
-	b, err := g.ChangeBounds(0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := append(last, fmt.Sprintf("%d GAP 0 \"\" 0", b.Floor))
-	want = append(want, expectedEntries(t, g, 0)...)
-	eventually(t, "the stream has a GAP entry", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
 }
 
-// A bulk load is often the first write of a cluster, so the streams have no entries yet.
-func TestBulkLoadIsReportedOnEmptyStream(t *testing.T) {
-	g, c, ctx := openGraph(t, graph.Retention{}), startRedis(t), t.Context()
-	run(t, Config{Source: sourceOf(g), Client: c})
-	like, _ := g.Meta().Schema().EdgeType("like")
-	shards, err := g.Loader.Begin(ctx, like, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range shards {
-		err = errors.Join(err, g.Loader.Ingest(ctx, s.ID, graph.LoadPart{Shard: s.Shard, Last: true}))
-	}
-	if err := errors.Join(err, g.Loader.Commit(ctx, shards[0].ID, 0)); err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range shards {
-		eventually(t, "the stream has a GAP entry", func() bool {
-			return slices.Equal(streamEntries(t, c, s.Shard), []string{`1 GAP 0 "" 0`})
+func TestChildWaitsForParent(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b backend) {
+		m := newModel(t, 1, 1)
+		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Kind != sink.Reset })
+		s, _ := run(t, m.Store, sink.Config{Destination: d})
+		m.write(20)
+		<-paused
+		m.split(0, 1)
+		m.write(20)
+		m.split(1, 2)
+		m.write(20)
+		waitForStates(t, s, publishing, health.SinkWaiting, health.SinkWaiting)
+		release()
+		if c := b.replay(t, m.matches); c.Kinds["SNAPSHOT_END"] > 0 {
+			t.Errorf("got events %v, want no snapshot", c.Kinds)
+		}
+	})
+}
+
+func TestGapStopsShardUntilResumed(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b backend) {
+		m := newModel(t, 2, 1)
+		m.write(20)
+		s, stop := run(t, m.Store, sink.Config{Destination: b})
+		waitForStates(t, s, publishing, publishing)
+		b.replay(t, m.matches)
+		resume(t, s, sink.StartSnapshot, false, false, false)
+		stop()
+		m.write(20) // These changes are never published, and they include deletions.
+		m.leaveGap()
+		s, _ = run(t, m.Store, sink.Config{Destination: b})
+		waitForStates(t, s, trimmed, trimmed)
+		resume(t, s, sink.StartSnapshot, false, true, true)
+		m.write(20)
+		b.replay(t, m.matches)
+
+		waitForStates(t, s, publishing, publishing)
+		m.leaveGap()
+		waitForStates(t, s, trimmed, trimmed)
+		resume(t, s, sink.StartNow, false, true, true)
+		m.write(20)
+		if c := b.replay(t, m.matches); c.Kinds["GAP"] == 0 {
+			t.Errorf("got events %v, want a GAP", c.Kinds)
+		}
+	})
+}
+
+// The first sink is interrupted in its snapshot, and sends the rest after the second has finished its own.
+func TestFailoverAndSplitDuringSnapshot(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b backend) {
+		m := newModel(t, 1, 1)
+		m.write(30)
+		m.leaveGap()
+		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Snapshot && e.Counter != nil })
+		run(t, m.Store, sink.Config{Destination: d, Source: onlyShard{sourceOf(m.Store), 0}})
+		<-paused
+		m.write(20)
+		m.split(0, 1)
+		m.write(20)
+		second, _ := run(t, m.Store, sink.Config{Destination: b})
+		waitForStates(t, second, publishing, publishing)
+		b.replay(t, m.matches)
+		release()
+		m.write(20)
+		b.replay(t, func(c *sinktest.Copy) error {
+			if _, isKafka := b.Destination.(*kafkasink.Destination); isKafka && c.Duplicates == 0 {
+				return errors.New("the rest of the first snapshot has not arrived")
+			}
+			return m.matches(c)
 		})
-	}
-}
-
-func TestMaxLenTrimsStream(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	run(t, Config{Source: sourceOf(g), Client: c, MaxLen: 50})
-	write(t, g, rand.New(rand.NewSource(5)), 100)
-	want := expectedEntries(t, g, 0)
-	var got []string
-	eventually(t, "the last change is published", func() bool {
-		got = streamEntries(t, c, 0)
-		return len(got) > 0 && got[len(got)-1] == want[len(want)-1]
 	})
-	// Redis trims a stream only in blocks of 100 entries.
-	if len(got) > 200 || len(got) < 50 || !slices.Equal(got, want[len(want)-len(got):]) {
-		t.Errorf("got %d entries, want the last 50 to 200 of %d", len(got), len(want))
-	}
 }
 
-// metricSum returns the sum of a metric over all shards.
-func metricSum(t *testing.T, s *Sink, name string) (sum float64) {
-	t.Helper()
-	reg := prometheus.NewRegistry()
-	reg.MustRegister(s)
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range families {
-		if f.GetName() != name {
-			continue
-		}
-		for _, m := range f.GetMetric() {
-			sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
-		}
-	}
-	return sum
+// onlyShard is the source of a node that leads a single shard.
+type onlyShard struct {
+	sink.Source
+	shard uint32
 }
 
-func TestMetrics(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	client := redis.NewClient(&redis.Options{Addr: c.Options().Addr, MaxRetries: -1})
-	t.Cleanup(func() { _ = client.Close() })
-	s, _ := run(t, Config{Source: sourceOf(g), Client: client})
-	write(t, g, rand.New(rand.NewSource(6)), 10)
-	waitForStreams(t, g, c)
-	want := float64(len(expectedEntries(t, g, 0)) + len(expectedEntries(t, g, 1)))
-	eventually(t, "all entries are counted", func() bool { return metricSum(t, s, "liana_sink_entries_total") >= want })
-	if got := metricSum(t, s, "liana_sink_entries_total"); got != want {
-		t.Errorf("%v entries written, want %v", got, want)
-	}
-	if err := c.ConfigSet(t.Context(), "maxmemory", "1").Err(); err != nil {
-		t.Fatal(err)
-	}
-	write(t, g, rand.New(rand.NewSource(7)), 1)
-	eventually(t, "errors are counted, and the lag rises", func() bool {
-		return metricSum(t, s, "liana_sink_errors_total") > 1 && metricSum(t, s, "liana_sink_lag_seconds") > 2.5
+func (o onlyShard) LeaderShards() []graph.ShardDescriptor {
+	return []graph.ShardDescriptor{{Shard: o.shard}}
+}
+
+// The parent's snapshot includes the slots that move, so the child needs none.
+func TestSplitDuringSnapshot(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b backend) {
+		m := newModel(t, 1, 1)
+		m.write(30)
+		m.leaveGap()
+		d, paused, release := pauseAt(b, isSnapshot)
+		s, _ := run(t, m.Store, sink.Config{Destination: d})
+		<-paused
+		m.write(20)
+		m.split(0, 1)
+		m.write(20)
+		waitForStates(t, s, health.SinkSnapshot, health.SinkWaiting)
+		resume(t, s, sink.StartNow, false, false, false)
+		release()
+		if c := b.replay(t, m.matches); c.Kinds["RESET"] > sinktest.Partitions {
+			t.Errorf("got events %v, want only the parent's RESET", c.Kinds)
+		}
 	})
-	if err := c.ConfigSet(t.Context(), "maxmemory", "0").Err(); err != nil {
-		t.Fatal(err)
-	}
-	waitForStreams(t, g, c)
-	eventually(t, "the lag falls", func() bool { return metricSum(t, s, "liana_sink_lag_seconds") < 2.2 })
 }
 
-// outdatedSource simulates a node that has not received the latest schema.
-type outdatedSource struct {
-	Source
-	known atomic.Pointer[graph.Schema]
-}
-
-func (o *outdatedSource) Schema() *graph.Schema { return o.known.Load() }
-
-// Stream entries cannot be corrected later, so the sink must wait until it knows a change's type
-// name.
-func TestWaitsForSchema(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	old, err := graph.ParseSchema([]byte("{vertices: [{name: user, id: 1}], edges: [{name: follow, id: 2, from: user, to: user}]}"))
-	if err != nil {
-		t.Fatal(err)
+func TestSnapshotIsPublishedInBatches(t *testing.T) {
+	t.Parallel()
+	m, b := newModel(t, 1, 1), kafkaBackend(sinktest.StartBroker(t))
+	properties := map[string]string{"p": strings.Repeat("x", 500)} // The snapshot needs two pages.
+	props, err := graph.EncodeProps(properties)
+	must(t, err)
+	var ms []graph.Mutation
+	for id := range uint64(2500) {
+		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: m.EdgeType("like"), Src: 1, Dst: id + 1, Time: 1, Props: props})
+		m.data.Edges[sinktest.EdgeKey{Src: "user:1", Type: "like", Dst: fmt.Sprint("note:", id+1)}] = sinktest.Edge{Time: 1, Properties: properties}
 	}
-	source := &outdatedSource{Source: sourceOf(g)}
-	source.known.Store(old)
-	errs := make(chan error, 1)
-	write(t, g, rand.New(rand.NewSource(1)), 5)
-	run(t, Config{Source: source, Client: c, OnError: func(err error) {
-		select {
-		case errs <- err:
-		default:
+	m.MutateAll(ms)
+	m.leaveGap()
+	run(t, m.Store, sink.Config{Destination: hooked{b, func(_ context.Context, _ uint32, events []sink.Event) error {
+		if len(events) > 1000 {
+			t.Errorf("got a batch of %d events, want at most 1000", len(events))
 		}
-	}})
-	select {
-	case err := <-errs:
-		if !errors.Is(err, graph.ErrNotFresh) {
-			t.Error(err)
-		}
-	case <-time.After(time.Minute):
-		t.Fatal("sink reported no error for an unknown edge type")
-	}
-	source.known.Store(g.Meta().Schema())
-	waitForStreams(t, g, c)
+		return nil
+	}}})
+	b.replay(t, m.matches)
 }
 
-// If consumers have deleted all entries, only the last ID shows that another cluster wrote the
-// stream.
-func TestEmptyStreamFromOtherClusterIsRejected(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	for _, key := range []string{"s:0", "s:1"} {
-		c.XAdd(t.Context(), &redis.XAddArgs{Stream: key, ID: "1000000-1", Values: []string{"timeline", "8"}})
-		c.XTrimMaxLen(t.Context(), key, 0)
-	}
-	errs := make(chan error, 1)
-	run(t, Config{Source: sourceOf(g), Client: c, OnError: func(err error) {
-		select {
-		case errs <- err:
-		default:
-		}
-	}})
-	write(t, g, rand.New(rand.NewSource(1)), 5)
-	select {
-	case err := <-errs:
-		if !errors.Is(err, errTimelineMismatch) {
-			t.Error(err)
-		}
-	case <-time.After(time.Minute):
-		t.Fatal("sink reported no error for another cluster's stream")
-	}
+// The new cluster has lower positions and more shards than the one that wrote to the destination.
+func TestOtherTimelineStopsShardUntilResumed(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b backend) {
+		old := newModel(t, 1, 1)
+		old.write(60)
+		_, stop := run(t, old.Store, sink.Config{Destination: b})
+		b.replay(t, old.matches)
+		stop()
+		m := newModel(t, 2, 2)
+		m.write(5)
+		s, _ := run(t, m.Store, sink.Config{Destination: b})
+		waitForStates(t, s, restored, restored)
+		resume(t, s, sink.StartSnapshot, false, true, true)
+		m.write(5)
+		b.replay(t, m.matches)
+	})
 }
 
-// storeSource implements Source.
-type storeSource struct {
-	*store.Reader
-	*graph.Metadata
-	*replica.Set
-	*dictionary.Dictionary
+// deposedSource loses its leadership after it has confirmed it once.
+type deposedSource struct {
+	sink.Source
+	confirmations atomic.Int32
 }
 
-func sourceOf(s *store.Store) Source {
-	return storeSource{s.Reader, s.Meta(), s.Replicas, router.New(router.Config{Local: s}).Dictionary()}
-}
+var errDeposed = errors.New("not the leader")
 
-// droppingSource installs a new schema after the sink has read a batch of changes.
-type droppingSource struct {
-	Source
-	drop func()
-}
-
-func (d droppingSource) AnnotateChanges(ctx context.Context, timeline uint64, changes []graph.Change) error {
-	d.drop()
-	return d.Source.AnnotateChanges(ctx, timeline, changes)
-}
-
-// Changes of a dropped type get no string IDs, so they must not be published.
-func TestSkipsTypeDroppedDuringBatch(t *testing.T) {
-	g, c := openGraph(t, graph.Retention{}), startRedis(t)
-	write(t, g, rand.New(rand.NewSource(1)), 10)
-	next, err := graph.ParseSchema([]byte("{vertices: [{name: user}], edges: [{name: follow, from: user, to: user}]}"))
-	if err == nil {
-		next, err = g.Meta().Schema().Successor(next)
+func (d *deposedSource) ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	if req.After == graph.ChangesNow && d.confirmations.Add(1) > 1 {
+		return graph.ChangeRows{}, errDeposed
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	run(t, Config{Source: droppingSource{sourceOf(g), func() { g.Meta().ObserveSchema(next) }}, Client: c})
-	eventually(t, "both streams exist", func() bool { return c.Exists(t.Context(), "s:0", "s:1").Val() == 2 })
-	for id := range uint32(2) {
-		if got, want := streamEntries(t, c, id), expectedEntries(t, g, id); !slices.Equal(got, want) {
-			t.Errorf("shard %d: got %d entries, want the %d counter changes", id, len(got), len(want))
-		}
-	}
+	return d.Source.ChangeRows(ctx, req)
+}
+
+// Consumers would drop the events of the real leader if a deposed one could start a newer generation.
+func TestDeposedLeaderCannotStartGeneration(t *testing.T) {
+	t.Parallel()
+	m := newModel(t, 1, 1)
+	d := hooked{kafkaBackend(sinktest.StartBroker(t)), func(_ context.Context, _ uint32, events []sink.Event) error {
+		t.Errorf("the deposed leader published %+v", events[0])
+		return nil
+	}}
+	s, _ := run(t, m.Store, sink.Config{Destination: d, Source: &deposedSource{Source: sourceOf(m.Store)}})
+	eventually(t, "the attempt fails", func() bool {
+		h := s.Health()
+		return len(h) == 1 && errors.Is(h[0].Err, errDeposed)
+	})
 }

@@ -69,7 +69,8 @@ type Node struct {
 	Usage func() *pb.NodeActivity
 }
 
-// Dependencies holds everything that the handlers use. Only Cache and ActivityPeers may be nil.
+// Dependencies holds everything that the handlers use. Only Cache, Sink, ActivityPeers and
+// SinkPeers may be nil.
 type Dependencies struct {
 	Data          DataBackend
 	Local         LocalBackend
@@ -82,6 +83,9 @@ type Dependencies struct {
 	Streams       StreamConfig
 	Recorder      *activity.Recorder
 	ActivityPeers func() map[string]pb.ActivityClient
+	Sink          Sink
+	SinkPeers     func() map[string]pb.SinkClient
+	Owners        func() graph.Owners
 	Keys          func() []auth.Key
 	Metrics       Metrics
 	Log           *slog.Logger
@@ -104,6 +108,8 @@ type Services struct {
 	load          loadService
 	activity      activityService
 	localActivity localActivity
+	sink          sinkService
+	localSink     localSink
 }
 
 // Register registers all services with r.
@@ -118,6 +124,7 @@ func (s *Services) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterBackupServer(r, &s.backup)
 	pb.RegisterBulkLoadServer(r, &s.load)
 	pb.RegisterActivityServer(r, &s.activity)
+	pb.RegisterSinkServer(r, &s.sink)
 }
 
 // Attach gives each service its dependencies.
@@ -138,7 +145,14 @@ func (s *Services) Attach(d Dependencies) {
 	s.load = loadService{schema: schema, ids: ids, loader: d.Loader, maxMessageBytes: d.MaxMessageBytes}
 	s.activity = activityService{local: &s.localActivity, peers: d.ActivityPeers}
 	s.localActivity.deps.Store(&activityDeps{ids: ids, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
+	s.sink = sinkService{local: &s.localSink, peers: d.SinkPeers, owners: d.Owners}
+	if d.Sink != nil {
+		s.localSink.deps.Store(&sinkDeps{d.Sink, d.Node.ID})
+	}
 }
+
+// LocalSink returns a Sink service for only the shards that this node leads. It is safe to use before Attach.
+func (s *Services) LocalSink() pb.SinkServer { return &s.localSink }
 
 // LocalActivity returns an Activity service that reports only on this node. It is safe to use
 // before Attach.

@@ -124,6 +124,7 @@ var rules = []rule{
 	{target: backend.ErrBootstrapping, Code: codes.Unavailable, Reason: "BOOTSTRAPPING", retryAfter: later, fullText: true},
 	{target: backend.ErrCacheUnavailable, Code: codes.Unavailable, Reason: "CACHE_UNAVAILABLE", retryAfter: later, fullText: true},
 	{target: backend.ErrCacheDisabled, Code: codes.FailedPrecondition, Reason: "CACHE_DISABLED", fullText: true},
+	{target: backend.ErrSinkDisabled, Code: codes.FailedPrecondition, Reason: "SINK_DISABLED", fullText: true},
 
 	{target: auth.ErrMissingKey, Code: codes.Unauthenticated, Reason: "API_KEY_MISSING", fullText: true, respPrefix: "NOAUTH"},
 	{target: auth.ErrNotLocal, Code: codes.Unauthenticated, Reason: "API_KEYS_NOT_CONFIGURED", fullText: true,

@@ -57,6 +57,9 @@ func (env *Env) Cache() lianav1.CacheClient { return lianav1.NewCacheClient(&env
 // Changes returns a client for the Changes service.
 func (env *Env) Changes() lianav1.ChangesClient { return lianav1.NewChangesClient(&env.Conn) }
 
+// Sink returns a client for the Sink service.
+func (env *Env) Sink() lianav1.SinkClient { return lianav1.NewSinkClient(&env.Conn) }
+
 // Cluster returns a client for the Cluster service.
 func (env *Env) Cluster() lianav1.ClusterClient { return lianav1.NewClusterClient(&env.Conn) }
 

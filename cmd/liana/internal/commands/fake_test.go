@@ -32,6 +32,7 @@ type fakeServer struct {
 	lianav1.UnimplementedAdminServer
 	lianav1.UnimplementedClusterServer
 	lianav1.UnimplementedCacheServer
+	lianav1.UnimplementedSinkServer
 	lianav1.UnimplementedActivityServer
 
 	mu                  sync.Mutex
@@ -94,6 +95,7 @@ func (f *fakeServer) serve(t *testing.T) string {
 	}
 	lianav1.RegisterClusterServer(server, f)
 	lianav1.RegisterCacheServer(server, f)
+	lianav1.RegisterSinkServer(server, f)
 	lianav1.RegisterAuthServer(server, &f.keys)
 	done := make(chan struct{})
 	go func() { defer close(done); _ = server.Serve(listener) }()

@@ -119,7 +119,7 @@ The check, verify and status commands list their own exit codes.`,
 		newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env), newUnionCommand(env),
 		newImportCommand(env), newVerifyCommand(env), newExportCommand(env), newBackupCommand(env), newRestoreCommand(env),
 		newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline), newClusterCommand(env), newCacheCommand(env),
-		newSchemaCommand(env), newAuthCommand(env), newDemoCommand(env), newVersionCommand(env),
+		newSinkCommand(env), newSchemaCommand(env), newAuthCommand(env), newDemoCommand(env), newVersionCommand(env),
 	)
 	return root
 }

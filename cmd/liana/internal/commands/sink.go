@@ -1,0 +1,122 @@
+package commands
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func newSinkCommand(env *cli.Env) *cobra.Command {
+	return newGroup("sink", "Inspect and resume the publishing of changes to Kafka or Redis",
+		newSinkStatusCommand(env), newSinkResumeCommand(env))
+}
+
+func newSinkStatusCommand(env *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show the publishing state and lag of each shard",
+		Long: `Show the publishing state and lag of each shard. Lag is the time since the destination was last
+known to be up to date, which is up to a second for an idle shard. The states are:
+
+  starting    connecting to the destination
+  publishing  publishing changes
+  snapshot    publishing the existing edges and counters
+  waiting     waiting until the shard's parent has been published up to the split
+  retrying    the last attempt failed and will be repeated
+  trimmed     stopped, because unpublished changes are not in the change log
+  restored    stopped, because the destination is from before a restore or from another cluster
+  unknown     no node reported on the shard
+
+Run "liana sink resume" to continue after trimmed or restored.`,
+		Example: "  liana sink status\n  liana sink status -o json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			resp, err := env.Sink().GetSinkStatus(cmd.Context(), new(lianav1.GetSinkStatusRequest))
+			if err != nil {
+				return err
+			}
+			return env.Out.Message(resp, func(w io.Writer) { printSinkStatus(w, resp) })
+		},
+	}
+}
+
+func printSinkStatus(w io.Writer, resp *lianav1.GetSinkStatusResponse) {
+	fmt.Fprintf(w, "destination: %s\n", cmp.Or(resp.GetDestination(), "unknown"))
+	fmt.Fprintln(w, "SHARD\tNODE\tSTATE\tLAG\tPOSITION\tDETAILS")
+	stopped := false
+	for _, s := range resp.GetShards() {
+		lag, position := "-", "-"
+		if s.GetNode() != "" {
+			lag = time.Duration(s.GetLagSeconds() * float64(time.Second)).Round(100 * time.Millisecond).String()
+			position = fmt.Sprint(s.GetPosition())
+		}
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\n", s.GetShard(), shortNodeID(s.GetNode(), "-"), s.GetState(), lag, position, cmp.Or(s.GetMessage(), "-"))
+		stopped = stopped || s.GetState() == "trimmed" || s.GetState() == "restored"
+	}
+	if stopped {
+		fmt.Fprintln(w, "run 'liana sink resume' to continue")
+	}
+}
+
+func newSinkResumeCommand(env *cli.Env) *cobra.Command {
+	var from string
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "resume",
+		Short: "Resume publishing after a trimmed change log, a bulk load or a restore",
+		Long: `Resume the shards that have stopped publishing. A shard stops if unpublished changes are not in
+its change log, for example after a long outage or a bulk load, and after a restore.
+
+By default, each of these shards publishes a RESET event, all of its edges and counters, and then
+new changes. Consumers can rebuild an exact copy from that. With --from now, it publishes a GAP
+event and continues with new changes, so consumers miss the changes in between.
+
+The command returns once the destination has stored the request. Use "liana sink status" to follow
+the progress. If a shard could not be resumed, the exit code is 1 and you can run the command again.`,
+		Example: `  liana sink resume
+  liana sink resume --from now
+  liana sink resume --all    # publish everything again, for example for a new consumer`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if from != "snapshot" && from != "now" {
+				return cli.Usagef("--from: want snapshot or now, got %q", from)
+			}
+			resp, err := env.Sink().ResumeSink(cmd.Context(), &lianav1.ResumeSinkRequest{SkipSnapshot: from == "now", All: all})
+			if err != nil {
+				return err
+			}
+			if err := env.Out.Message(resp, func(w io.Writer) { printSinkResume(w, resp, from) }); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(resp.GetShards(), func(r *lianav1.SinkResumeResult) bool { return r.GetError() != "" }) {
+				return errors.New("not all shards could be resumed; fix the cause and run the command again")
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&from, "from", "snapshot", "where to continue: snapshot, or now to accept a gap")
+	cmd.Flags().BoolVar(&all, "all", false, "also restart the shards that have not stopped")
+	return cmd
+}
+
+func printSinkResume(w io.Writer, resp *lianav1.ResumeSinkResponse, from string) {
+	fmt.Fprintln(w, "SHARD\tRESULT")
+	for _, r := range resp.GetShards() {
+		result := "unchanged, because it had not stopped"
+		switch {
+		case r.GetError() != "":
+			result = "failed: " + r.GetError()
+		case r.GetResumed():
+			result = "resumed from " + from
+		}
+		fmt.Fprintf(w, "%d\t%s\n", r.GetShard(), result)
+	}
+}

@@ -1,0 +1,93 @@
+package sink
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+)
+
+// A Destination is an external system that stores events and checkpoints.
+type Destination interface {
+	// Open returns a Writer for the events of one shard.
+	Open(ctx context.Context, shard uint32) (Writer, error)
+	// String names the destination for operators. It contains no credentials.
+	String() string
+}
+
+// A Writer publishes the events of one shard. It is not safe for concurrent use, and it must be
+// closed after any error.
+type Writer interface {
+	// Checkpoint returns the stored checkpoint of any shard, or nil if there is none. The caller
+	// must read the Writer's own checkpoint before it calls Publish.
+	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
+	// Publish stores the events in order, and then the checkpoint. It may postpone storing a
+	// checkpoint in which only Position has changed. Even without events, it eventually detects that
+	// the destination has lost data or that another Writer has taken over, and returns ErrConflict.
+	Publish(ctx context.Context, events []Event, next Checkpoint) error
+	Close()
+}
+
+// ErrConflict means that the destination no longer has the state that a Writer expects. The worker
+// reads the checkpoint again.
+var ErrConflict = errors.New("the destination was changed by another writer or has lost data")
+
+// Start says how a generation begins.
+type Start string
+
+// The ways to start a generation.
+const (
+	StartOldest   Start = "oldest"   // from the creation of the shard, whose change log must be complete
+	StartSnapshot Start = "snapshot" // with all existing edges and counters
+	StartNow      Start = "now"      // with a gap, followed by new changes
+)
+
+// Checkpoint records how far a shard has been published.
+type Checkpoint struct {
+	// Timeline identifies the cluster and its last restore. Positions are valid in no other timeline.
+	Timeline   uint64 `json:"timeline,string"`
+	Generation uint64 `json:"generation"`
+	Start      Start  `json:"start"`
+	// Pending is true until the events that start the generation have been published.
+	Pending bool `json:"pending"`
+	// Since is the change sequence number at which the generation started.
+	Since uint64 `json:"since"`
+	// Position is the change sequence number up to which all events have been published.
+	Position uint64 `json:"position"`
+}
+
+// After reports whether c records more progress than other.
+func (c Checkpoint) After(other Checkpoint) bool {
+	switch {
+	case c.Generation != other.Generation:
+		return c.Generation > other.Generation
+	case c.Pending != other.Pending:
+		return other.Pending
+	}
+	return c.Position > other.Position
+}
+
+const checkpointVersion = 1
+
+type storedCheckpoint struct {
+	Version int `json:"version"`
+	Checkpoint
+}
+
+// Encode returns the stored form of c, which is a JSON object with a version field.
+func (c Checkpoint) Encode() []byte {
+	text, _ := json.Marshal(storedCheckpoint{checkpointVersion, c}) // These field types cannot fail.
+	return text
+}
+
+// DecodeCheckpoint is the inverse of Checkpoint.Encode.
+func DecodeCheckpoint(text []byte) (Checkpoint, error) {
+	var stored storedCheckpoint
+	if err := json.Unmarshal(text, &stored); err != nil {
+		return Checkpoint{}, fmt.Errorf("invalid checkpoint: %w", err)
+	}
+	if stored.Version != checkpointVersion {
+		return Checkpoint{}, fmt.Errorf("the checkpoint has version %d, but this build supports only version %d", stored.Version, checkpointVersion)
+	}
+	return stored.Checkpoint, nil
+}

@@ -1,0 +1,179 @@
+package sink
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// Kind is the type of an Event.
+type Kind string
+
+// Event kinds.
+const (
+	EdgeAdded      Kind = "EDGE_ADDED"
+	EdgeDeleted    Kind = "EDGE_DELETED"
+	EdgeUpdated    Kind = "EDGE_UPDATED"
+	CounterChanged Kind = "COUNTER_CHANGED"
+	// Reset tells consumers to discard their data of a slot range. The events that follow rebuild it.
+	Reset Kind = "RESET"
+	// SnapshotEnd follows the last event of a slot range's snapshot.
+	SnapshotEnd Kind = "SNAPSHOT_END"
+	// Gap reports that changes of a slot range were skipped.
+	Gap Kind = "GAP"
+	// SlotsMoved reports that another shard publishes the later changes of some slots.
+	SlotsMoved Kind = "SLOTS_MOVED"
+)
+
+// Event is a change or a control message. Its JSON encoding is the value of a Kafka record.
+// docs/sinks.md describes the fields. Times are in Unix microseconds.
+type Event struct {
+	// ID is unique and the same in every retry. IDs of one slot increase in string order.
+	ID       string      `json:"id"`
+	Kind     Kind        `json:"kind"`
+	Timeline string      `json:"timeline"`
+	Slot     graph.Slot  `json:"slot"`
+	LastSlot *graph.Slot `json:"last_slot,omitempty"` // set for Reset, SnapshotEnd and Gap
+	Shard    *uint32     `json:"shard,omitempty"`     // set for SlotsMoved
+	// CommitTime is the time of the snapshot if Snapshot is true.
+	CommitTime int64 `json:"commit_time,omitempty"`
+	Snapshot   bool  `json:"snapshot,omitempty"`
+
+	*Edge
+	*Counter
+
+	// Position is the change sequence number, and Index numbers the events that share it.
+	Position uint64 `json:"-"`
+	Index    uint64 `json:"-"`
+}
+
+// Edge holds the fields of an edge event. Vertices have the form "user:42".
+type Edge struct {
+	Src           string            `json:"src"`
+	Type          string            `json:"type"`
+	Dst           string            `json:"dst"`
+	Time          int64             `json:"time"`
+	Properties    map[string]string `json:"properties,omitempty"`
+	OldTime       *int64            `json:"old_time,omitempty"`
+	OldProperties map[string]string `json:"old_properties,omitempty"`
+}
+
+// Counter holds the fields of a counter event. It has either Vertex and Metric, or Key, or
+// BinaryKey if the key is not valid UTF-8.
+type Counter struct {
+	Vertex    string `json:"vertex,omitempty"`
+	Metric    string `json:"metric,omitempty"`
+	Key       string `json:"key,omitempty"`
+	BinaryKey []byte `json:"binary_key,omitempty"`
+	Value     int64  `json:"value"`
+	Delta     int64  `json:"delta"`
+	Deleted   bool   `json:"deleted,omitempty"`
+	Expires   bool   `json:"expires,omitempty"`
+}
+
+// OrderingKey returns the source vertex of an edge, or the vertex or key of a counter. Events with
+// the same ordering key must reach consumers in order. It returns "" for a control message.
+func (e *Event) OrderingKey() string {
+	switch {
+	case e.Edge != nil:
+		return e.Src
+	case e.Counter != nil:
+		return cmp.Or(e.Vertex, e.Key, string(e.BinaryKey))
+	}
+	return ""
+}
+
+// sequencer assigns IDs to the events of one generation.
+type sequencer struct {
+	timeline, generation uint64
+	position, index      uint64 // of the last event
+}
+
+// next returns an event that follows the previous one.
+func (s *sequencer) next(kind Kind, position uint64, slot graph.Slot) Event {
+	if position != s.position {
+		s.position, s.index = position, 0
+	}
+	s.index++
+	return Event{
+		// The slot makes the ID unique, because all shards use the same positions.
+		ID:   fmt.Sprintf("%016x-%016x-%010x-%03x", s.generation, position, s.index, uint16(slot)),
+		Kind: kind, Timeline: strconv.FormatUint(s.timeline, 16), Slot: slot, Position: position, Index: s.index,
+	}
+}
+
+// control returns a control message for all slots of a shard.
+func (s *sequencer) control(kind Kind, position uint64, slots *graph.ShardDescriptor) []Event {
+	e := s.next(kind, position, slots.First)
+	e.LastSlot = new(slots.Last)
+	return []Event{e}
+}
+
+func kindOf(k graph.ChangeKind) Kind {
+	switch k {
+	case graph.EdgeAdded:
+		return EdgeAdded
+	case graph.EdgeDeleted:
+		return EdgeDeleted
+	case graph.EdgeUpdated:
+		return EdgeUpdated
+	case graph.CounterChanged:
+		return CounterChanged
+	}
+	return SlotsMoved
+}
+
+// describe fills in the fields of e from c. It uses the schema's names instead of numeric IDs.
+func (e *Event) describe(s *graph.Schema, c *graph.Change) (err error) {
+	if err := s.Covers(c); err != nil {
+		return err
+	}
+	e.CommitTime = c.CommitTime
+	switch c.Kind {
+	case graph.SlotsMoved:
+		e.Shard = new(c.Child)
+	case graph.CounterChanged:
+		e.Counter = counterOf(s, c)
+	default:
+		e.Edge, err = edgeOf(s, c)
+	}
+	return err
+}
+
+func edgeOf(s *graph.Schema, c *graph.Change) (e *Edge, err error) {
+	def, _ := s.EdgeTypeByID(c.List.Type)
+	e = &Edge{
+		Src: vertexName(s, c.List.Vertex, c.StringID), Type: def.Name,
+		Dst: vertexName(s, graph.Vertex{Type: def.To, ID: c.Edge.Peer}, c.PeerStringID), Time: c.Edge.Time,
+	}
+	if e.Properties, err = graph.DecodeProps(c.Edge.Props); err != nil || c.Kind != graph.EdgeUpdated {
+		return e, err
+	}
+	e.OldTime = new(c.OldTime)
+	e.OldProperties, err = graph.DecodeProps(c.OldProps)
+	return e, err
+}
+
+func counterOf(s *graph.Schema, c *graph.Change) *Counter {
+	out := &Counter{Value: c.Value, Delta: c.Delta, Deleted: c.Deleted, Expires: c.Expires}
+	switch key := c.Counter.Key; {
+	case key == "":
+		def, _ := s.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)
+		out.Vertex, out.Metric = vertexName(s, c.Counter.Vertex, c.StringID), def.Name
+	case utf8.ValidString(key):
+		out.Key = key
+	default:
+		out.BinaryKey = []byte(key)
+	}
+	return out
+}
+
+func vertexName(s *graph.Schema, v graph.Vertex, stringID string) string {
+	if s.StringIDs(v.Type) {
+		return s.VertexTypeName(v.Type) + ":" + stringID
+	}
+	return s.VertexTypeName(v.Type) + ":" + strconv.FormatUint(v.ID, 10)
+}

@@ -1,0 +1,209 @@
+// Package kafkasink publishes events to a Kafka topic, at least once and in order per key.
+//
+// A record's value is the JSON encoding of a sink.Event, and its key is the event's ordering key.
+// Keys are assigned to partitions in the same way as by the Java client. Control messages have no
+// key and are sent to every partition.
+//
+// A consumer drops an event unless its ID is higher than the last one that it received for the same
+// partition and slot. That is correct only if no producer ever skips an event, so each Writer has
+// its own idempotent producer, starts at a checkpoint and ends at its first error. A deposed leader
+// that is still producing then only sends duplicates.
+//
+// Checkpoints are stored in partition 0 of the compacted topic "<topic>-checkpoints", after the
+// brokers have acknowledged the events that they cover. A checkpoint's key is
+//
+//	<topic ID in hexadecimal>/<number of partitions>/<shard>/<generation>
+//
+// A topic that was recreated or given more partitions therefore has no checkpoints, and is filled
+// like a new one. The generation is part of the key so that compaction cannot replace a checkpoint
+// with one that a deposed leader wrote late for an older generation.
+package kafkasink
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/lianadb/liana/server/sink"
+)
+
+// The supported SASL mechanisms.
+const (
+	Plain       = "PLAIN"
+	ScramSHA256 = "SCRAM-SHA-256"
+	ScramSHA512 = "SCRAM-SHA-512"
+)
+
+// CheckpointSuffix is appended to the topic's name to form the name of the checkpoint topic.
+const CheckpointSuffix = "-checkpoints"
+
+const (
+	// callTimeout limits each method call. It is long enough for Kafka to elect new partition leaders.
+	callTimeout = 30 * time.Second
+	// requestRetryTimeout limits the retries of a request that does not produce records.
+	requestRetryTimeout = 5 * time.Second
+	// checkpointInterval bounds the events that are published again after a failover.
+	checkpointInterval = time.Second
+	// maxBatchBytes is well below Kafka's default message.max.bytes and well above the largest event.
+	maxBatchBytes = 256 << 10
+)
+
+// Destination implements sink.Destination.
+type Destination struct {
+	Brokers []string // host:port
+	Topic   string   // must exist
+	TLS     *tls.Config
+	// Mechanism is a SASL mechanism, or empty to disable authentication.
+	Mechanism, Username, Password string
+}
+
+// String implements sink.Destination.
+func (d *Destination) String() string { return "Kafka topic " + d.Topic }
+
+func (d *Destination) clientOptions() []kgo.Opt {
+	opts := []kgo.Opt{
+		kgo.SeedBrokers(d.Brokers...), kgo.ClientID("liana"), kgo.DialTLSConfig(d.TLS), kgo.DisableClientMetrics(),
+		kgo.RetryTimeout(requestRetryTimeout), kgo.MetadataMinAge(250 * time.Millisecond),
+		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchMaxBytes(maxBatchBytes), kgo.ManualFlushing(), kgo.StopProducerOnDataLossDetected(),
+		kgo.FetchMaxBytes(1 << 20),
+	}
+	switch d.Mechanism {
+	case Plain:
+		opts = append(opts, kgo.SASL(plain.Auth{User: d.Username, Pass: d.Password}.AsMechanism()))
+	case ScramSHA256:
+		opts = append(opts, kgo.SASL(scram.Auth{User: d.Username, Pass: d.Password}.AsSha256Mechanism()))
+	case ScramSHA512:
+		opts = append(opts, kgo.SASL(scram.Auth{User: d.Username, Pass: d.Password}.AsSha512Mechanism()))
+	}
+	return opts
+}
+
+// Open implements sink.Destination. It creates the checkpoint topic if necessary.
+func (d *Destination) Open(ctx context.Context, shard uint32) (sink.Writer, error) {
+	client, err := kgo.NewClient(d.clientOptions()...)
+	if err != nil {
+		return nil, fmt.Errorf("configure the Kafka client: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	log, err := openCheckpointLog(ctx, client, d.Topic)
+	if err != nil {
+		client.Close()
+		return nil, err
+	}
+	return &writer{client: client, shard: shard, log: log, partitioner: kgo.StickyKeyPartitioner(nil).ForTopic(d.Topic)}, nil
+}
+
+type writer struct {
+	client      *kgo.Client
+	shard       uint32
+	log         *checkpointLog
+	partitioner kgo.TopicPartitioner
+
+	produced  bool // the client has produced to the event topic
+	saved     sink.Checkpoint
+	checkedAt time.Time
+}
+
+func (w *writer) Close() { w.client.Close() }
+
+func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if err := w.log.refresh(ctx); err != nil {
+		return nil, err
+	}
+	c, ok := w.log.latest[shard]
+	if !ok {
+		return nil, nil
+	}
+	return &c, nil
+}
+
+func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	records, err := w.records(events)
+	if err != nil {
+		return err
+	}
+	// Until the client has the topic's metadata, it assigns records to batches in the background. It
+	// could then send a record after an earlier one has failed. Send the first record alone.
+	if !w.produced && len(records) > 0 {
+		if err := produce(ctx, w.client, records[:1]); err != nil {
+			return err
+		}
+		w.produced, records = true, records[1:]
+	}
+	if err := produce(ctx, w.client, records); err != nil {
+		return err
+	}
+	if next.Generation == w.saved.Generation && next.Pending == w.saved.Pending && time.Since(w.checkedAt) < checkpointInterval {
+		return nil
+	}
+	w.checkedAt = time.Now()
+	if err := w.log.refresh(ctx); err != nil {
+		return err
+	}
+	w.saved = next
+	return w.log.save(ctx, w.shard, next)
+}
+
+func (w *writer) records(events []sink.Event) ([]*kgo.Record, error) {
+	topic := w.log.events
+	records := make([]*kgo.Record, 0, len(events))
+	for i := range events {
+		e := &events[i]
+		if e.Kind == sink.SlotsMoved { // The moved keys stay in the same partitions.
+			continue
+		}
+		value, err := json.Marshal(e)
+		if err != nil {
+			return nil, err
+		}
+		if key := e.OrderingKey(); key != "" {
+			r := &kgo.Record{Topic: topic.name, Key: []byte(key), Value: value}
+			r.Partition = int32(w.partitioner.Partition(r, topic.partitions))
+			records = append(records, r)
+			continue
+		}
+		for p := range int32(topic.partitions) {
+			records = append(records, &kgo.Record{Topic: topic.name, Partition: p, Value: value})
+		}
+	}
+	return records, nil
+}
+
+// produce sends records of one topic and waits until all in-sync replicas have them. It buffers all
+// records before it sends any. If a broker rejects a batch, the client then fails all later records
+// of that partition, so there is no gap.
+func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) error {
+	if len(records) == 0 {
+		return nil
+	}
+	topic := records[0].Topic
+	results := make(chan error, len(records))
+	onResult := func(_ *kgo.Record, err error) { results <- err }
+	for _, r := range records {
+		client.Produce(ctx, r, onResult)
+	}
+	err := client.Flush(ctx)
+	for i := 0; err == nil && i < len(records); i++ {
+		err = <-results
+	}
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("the Kafka brokers did not acknowledge the records for topic %s within %v", topic, callTimeout)
+	case err != nil:
+		return fmt.Errorf("write to Kafka topic %s: %w", topic, err)
+	}
+	return nil
+}

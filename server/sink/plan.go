@@ -1,0 +1,95 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// errWaiting means that a shard must not publish yet, because its events would overtake earlier
+// events of the same vertices.
+var errWaiting = errors.New("the parent shard has not published its changes up to the split")
+
+// checkpointReader is the part of a Writer that plan uses.
+type checkpointReader interface {
+	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
+}
+
+// plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
+// a new generation. With errTrimmed, errRestored and errWaiting, the result still has the generation
+// that a new one must exceed.
+func plan(ctx context.Context, r checkpointReader, shard uint32, head *graph.ChangeRows, start Start) (Checkpoint, error) {
+	own, err := r.Checkpoint(ctx, shard)
+	switch {
+	case err != nil:
+		return Checkpoint{}, err
+	case own != nil && own.Timeline == head.Timeline:
+		return *own, checkContinues(*own, head)
+	case head.Origin != nil:
+		return planChild(ctx, r, own, head)
+	case own != nil:
+		return *own, errRestored
+	}
+	// The cluster that wrote to the destination may have had fewer shards, but it had shard 0.
+	first, err := r.Checkpoint(ctx, 0)
+	switch {
+	case err != nil:
+		return Checkpoint{}, err
+	case first != nil && first.Timeline != head.Timeline:
+		return *first, errRestored
+	case hasWholeHistory(shard, head):
+		start = StartOldest
+	}
+	return Checkpoint{Start: start, Pending: true}, nil
+}
+
+// hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.
+func hasWholeHistory(shard uint32, head *graph.ChangeRows) bool {
+	own := graph.Owners(head.Owners).OfShard(shard)
+	return head.Floor == 0 && own != nil && own.Gen == 0
+}
+
+// checkContinues returns an error unless the change log continues where c ends.
+func checkContinues(c Checkpoint, head *graph.ChangeRows) error {
+	switch {
+	case c.Pending:
+		return nil
+	case c.Position > head.Through: // The data directory was replaced with an older copy.
+		return errRestored
+	case c.Position < head.Floor:
+		return errTrimmed
+	}
+	return nil
+}
+
+// planChild implements plan for a shard that a split created. own is nil or from another timeline.
+func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *graph.ChangeRows) (Checkpoint, error) {
+	parent, err := r.Checkpoint(ctx, head.Origin.Parent)
+	if err != nil {
+		return Checkpoint{}, err
+	}
+	var latest Checkpoint
+	for _, c := range []*Checkpoint{own, parent} {
+		if c != nil {
+			latest.Generation = max(latest.Generation, c.Generation)
+		}
+	}
+	base := head.Origin.Base
+	current := parent != nil && parent.Timeline == head.Timeline
+	switch {
+	// If the parent started its generation in this timeline before the split, own was left by an
+	// unrelated shard with the same ID. Otherwise this shard has been restored.
+	case own != nil && !(current && parent.Since < base && parent.Generation > own.Generation):
+		return latest, errRestored
+	case !current || parent.Pending || parent.Position < base:
+		return latest, fmt.Errorf("%w (shard %d)", errWaiting, head.Origin.Parent)
+	case parent.Since >= base:
+		latest.Start, latest.Pending = parent.Start, true
+		return latest, nil
+	}
+	inherited := *parent
+	inherited.Position = base
+	return inherited, checkContinues(inherited, head)
+}

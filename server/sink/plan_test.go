@@ -1,0 +1,76 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server/health"
+)
+
+type checkpointMap map[uint32]*Checkpoint
+
+func (m checkpointMap) Checkpoint(_ context.Context, shard uint32) (*Checkpoint, error) {
+	return m[shard], nil
+}
+
+func TestPlan(t *testing.T) {
+	const current, other = 1, 2
+	at := func(timeline, generation, since, position uint64) *Checkpoint {
+		return &Checkpoint{Timeline: timeline, Generation: generation, Start: StartNow, Since: since, Position: position}
+	}
+	pending := func(generation uint64, start Start) *Checkpoint {
+		return &Checkpoint{Generation: generation, Start: start, Pending: true}
+	}
+	owners := graph.InitialOwners(2)
+	complete := graph.ChangeRows{Timeline: current, Owners: owners, Through: 100}
+	partial := graph.ChangeRows{Timeline: current, Owners: owners, Floor: 50, Through: 100}
+	splitParent := graph.ChangeRows{Timeline: current, Owners: graph.Owners{{Shard: 1, Gen: 1}}, Through: 100}
+	child, trimmedChild := partial, partial
+	child.Origin, trimmedChild.Origin = &graph.SplitOrigin{Base: 50}, &graph.SplitOrigin{Base: 40}
+	for _, test := range []struct {
+		name        string
+		head        graph.ChangeRows
+		shard0, own *Checkpoint // The plan is for shard 1.
+		want        *Checkpoint
+		err         error
+	}{
+		{"new destination", complete, nil, nil, pending(0, StartOldest), nil},
+		{"new destination, partial log", partial, nil, nil, pending(0, StartSnapshot), nil},
+		{"new destination, log has moved slots", splitParent, nil, nil, pending(0, StartSnapshot), nil},
+		{"continue", partial, nil, at(current, 7, 0, 50), at(current, 7, 0, 50), nil},
+		{"trimmed", partial, nil, at(current, 7, 0, 49), nil, errTrimmed},
+		{"ahead of the log", partial, nil, at(current, 7, 0, 101), nil, errRestored},
+		{"restored", partial, nil, at(other, 7, 0, 60), nil, errRestored},
+		{"other cluster with fewer shards", complete, at(other, 7, 0, 60), nil, nil, errRestored},
+		{"parent has not started", child, nil, nil, nil, errWaiting},
+		{"parent is before the split", child, at(current, 7, 0, 49), nil, nil, errWaiting},
+		{"parent has not been resumed", child, at(other, 7, 0, 60), nil, nil, errWaiting},
+		{"parent is past the split", child, at(current, 7, 49, 60), nil, at(current, 7, 49, 50), nil},
+		{"parent started after the split", child, at(current, 7, 50, 60), nil, pending(7, StartNow), nil},
+		{"child trimmed while waiting", trimmedChild, at(current, 7, 0, 60), nil, nil, errTrimmed},
+		{"restored child", child, at(current, 7, 55, 60), at(other, 6, 0, 52), nil, errRestored},
+		{"child reuses the ID of another cluster's shard", child, at(current, 7, 9, 60), at(other, 6, 0, 52), at(current, 7, 9, 50), nil},
+	} {
+		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1, &test.head, StartSnapshot)
+		if !errors.Is(err, test.err) || err == nil && got != *test.want {
+			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)
+		}
+	}
+}
+
+func TestRepeatedWorkIsNotProgress(t *testing.T) {
+	var p progress
+	attempt := func() {
+		p.snapshotAdvanced(3)
+		p.published(10, time.Time{})
+	}
+	attempt()
+	p.setState(health.SinkRetrying, errors.New("rejected"))
+	p.advancedAt = time.Time{}
+	if attempt(); !p.advancedAt.IsZero() || p.err == nil {
+		t.Errorf("got %+v, want a stall with its error", p.report(0))
+	}
+}

@@ -1,0 +1,215 @@
+// Package redissink publishes each shard's events to a Redis stream, exactly once and in order.
+//
+// A shard uses two keys, which have the same Redis Cluster slot:
+//
+//	PREFIX:SHARD                       the stream
+//	PREFIX:checkpoint:{PREFIX:SHARD}   the stream's last entry ID, a space and the checkpoint
+//
+// One script appends entries and replaces the checkpoint, provided that neither key has changed
+// since the writer last saw it. Another leader, a lost reply or a Redis failover therefore cannot
+// cause a duplicate or a gap. Consumers may delete entries that they have read.
+//
+// An entry's ID is "<position>-<index>" of its event, so an entry that Redis loses in a failover gets
+// the same ID again. If that ID would not increase, as after a restore into a new cluster, the entry
+// gets the next possible ID instead.
+package redissink
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/server/sink"
+)
+
+// Destination implements sink.Destination.
+type Destination struct {
+	Client redis.UniversalClient
+	// Prefix is the start of all keys.
+	Prefix string
+	// MaxLen is the approximate number of entries to keep per stream, or 0 for no limit.
+	MaxLen int64
+}
+
+// String implements sink.Destination.
+func (d Destination) String() string { return "Redis streams " + d.Prefix + ":*" }
+
+// Open implements sink.Destination.
+func (d Destination) Open(_ context.Context, shard uint32) (sink.Writer, error) {
+	return &writer{Destination: d, shard: shard, script: redis.NewScript(appendScript)}, nil
+}
+
+// keys returns the keys of a shard's stream and checkpoint.
+func (d Destination) keys(shard uint32) []string {
+	stream := fmt.Sprintf("%s:%d", d.Prefix, shard)
+	return []string{stream, d.Prefix + ":checkpoint:{" + stream + "}"}
+}
+
+// readState is the start of both scripts. It reads the stream's last ID and the checkpoint key.
+const readState = `
+local info, last = redis.pcall('XINFO', 'STREAM', KEYS[1]), '0-0'
+if info.err and not string.find(info.err, 'no such key') then return info end
+for i = 1, #info, 2 do
+  if info[i] == 'last-generated-id' then last = info[i + 1] end
+end
+local stored = redis.call('GET', KEYS[2]) or ''
+`
+
+const readScript = readState + `return {last, stored}`
+
+// appendScript takes the expected last ID, the expected and new values of the checkpoint key, and
+// the maximum stream length. Each entry follows as its ID, its argument count, and its field names
+// and values.
+const appendScript = readState + `
+if last ~= ARGV[1] or stored ~= ARGV[2] then return 0 end
+local at = 5
+while at <= #ARGV do
+  local n = tonumber(ARGV[at + 1])
+  if ARGV[4] == '0' then
+    redis.call('XADD', KEYS[1], ARGV[at], unpack(ARGV, at + 2, at + 1 + n))
+  else
+    redis.call('XADD', KEYS[1], 'MAXLEN', '~', ARGV[4], ARGV[at], unpack(ARGV, at + 2, at + 1 + n))
+  end
+  at = at + 2 + n
+end
+if stored ~= ARGV[3] then redis.call('SET', KEYS[2], ARGV[3]) end
+return 1`
+
+type writer struct {
+	Destination
+	shard  uint32
+	script *redis.Script
+
+	last   entryID // the stream's last ID
+	stored string  // the value of the checkpoint key
+}
+
+func (w *writer) Close() {}
+
+func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint, error) {
+	keys := w.keys(shard)
+	state, err := w.Client.Eval(ctx, readScript, keys).StringSlice()
+	if err != nil {
+		return nil, fmt.Errorf("read the Redis stream %s: %w", keys[0], err)
+	}
+	if len(state) != 2 {
+		return nil, fmt.Errorf("read the Redis stream %s: got %d values, want 2", keys[0], len(state))
+	}
+	last, err := parseID(state[0])
+	if err != nil {
+		return nil, fmt.Errorf("parse the last ID of the Redis stream %s: %w", keys[0], err)
+	}
+	if shard == w.shard {
+		w.last, w.stored = last, state[1]
+	}
+	switch expectedLast, text, _ := strings.Cut(state[1], " "); {
+	case expectedLast == state[0]:
+		c, err := sink.DecodeCheckpoint([]byte(text))
+		if err != nil {
+			return nil, fmt.Errorf("read the Redis key %s: %w", keys[1], err)
+		}
+		return &c, nil
+	case last == entryID{}: // The stream is new or was deleted.
+		return nil, nil
+	}
+	// The origin of the stream's entries is unknown. No cluster has the timeline of this checkpoint.
+	return &sink.Checkpoint{}, nil
+}
+
+func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {
+	args := []any{w.last.String(), w.stored, nil, w.MaxLen}
+	last := w.last
+	for i := range events {
+		last = last.next(&events[i])
+		fields := entryFields(&events[i])
+		args = append(append(args, last.String(), len(fields)), fields...)
+	}
+	stored := last.String() + " " + string(next.Encode())
+	args[2] = stored
+	keys := w.keys(w.shard)
+	done, err := w.script.Run(ctx, w.Client, keys, args...).Bool()
+	if err != nil {
+		return fmt.Errorf("write the Redis stream %s: %w", keys[0], err)
+	}
+	if !done {
+		return sink.ErrConflict
+	}
+	w.last, w.stored = last, stored
+	return nil
+}
+
+// entryID is a Redis stream ID.
+type entryID struct{ position, index uint64 }
+
+func (i entryID) String() string {
+	return strconv.FormatUint(i.position, 10) + "-" + strconv.FormatUint(i.index, 10)
+}
+
+// next returns the ID for e in a stream whose last ID is i.
+func (i entryID) next(e *sink.Event) entryID {
+	if e.Position > i.position {
+		return entryID{e.Position, e.Index}
+	}
+	return entryID{i.position, i.index + 1}
+}
+
+func parseID(text string) (i entryID, err error) {
+	position, index, _ := strings.Cut(text, "-")
+	if i.position, err = strconv.ParseUint(position, 10, 64); err == nil {
+		i.index, err = strconv.ParseUint(index, 10, 64)
+	}
+	return i, err
+}
+
+// fieldList holds alternating field names and values.
+type fieldList []any
+
+func (f *fieldList) addIf(present bool, name string, value any) {
+	if present {
+		*f = append(*f, name, value)
+	}
+}
+
+func (f *fieldList) addProperties(name string, properties map[string]string) {
+	if len(properties) > 0 {
+		text, _ := json.Marshal(properties) // Encoding strings cannot fail.
+		*f = append(*f, name, text)
+	}
+}
+
+// entryFields returns the same fields as the JSON encoding of e, except that a binary counter key
+// needs no separate field.
+func entryFields(e *sink.Event) fieldList {
+	f := fieldList{"id", e.ID, "kind", string(e.Kind), "timeline", e.Timeline, "slot", int(e.Slot)}
+	if e.LastSlot != nil {
+		f = append(f, "last_slot", int(*e.LastSlot))
+	}
+	if e.Shard != nil {
+		f = append(f, "shard", *e.Shard)
+	}
+	f.addIf(e.CommitTime != 0, "commit_time", e.CommitTime)
+	f.addIf(e.Snapshot, "snapshot", 1)
+	if e.Edge != nil {
+		f = append(f, "src", e.Src, "type", e.Type, "dst", e.Dst, "time", e.Time)
+		f.addProperties("properties", e.Properties)
+		if e.OldTime != nil {
+			f = append(f, "old_time", *e.OldTime)
+		}
+		f.addProperties("old_properties", e.OldProperties)
+	}
+	if e.Counter != nil {
+		if e.Vertex != "" {
+			f = append(f, "vertex", e.Vertex, "metric", e.Metric)
+		} else {
+			f = append(f, "key", e.OrderingKey())
+		}
+		f = append(f, "value", e.Value, "delta", e.Delta)
+		f.addIf(e.Deleted, "deleted", 1)
+		f.addIf(e.Expires, "expires", 1)
+	}
+	return f
+}
