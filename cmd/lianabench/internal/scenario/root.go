@@ -29,12 +29,14 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench cache
   lianabench vertex
   lianabench friends
-  lianabench watch`,
+  lianabench watch
+  lianabench kafka`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newCelebrityCommand(), newCurveCommand(), newSizeCommand(), newRawCommand(),
 		newSuiteCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
-		newVertexCommand(), newFriendsCommand(), newCountersCommand(), newCacheCommand(), newWatchCommand(), newOverloadCommand())
+		newVertexCommand(), newFriendsCommand(), newCountersCommand(), newCacheCommand(), newWatchCommand(), newOverloadCommand(),
+		newKafkaCommand())
 	return root
 }
