@@ -28,7 +28,7 @@ SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAf
 # This test checks a real 5-second deadline, which a server built with the race detector may miss.
 SYSTEM_TESTS := $(SYSTEM_TESTS)|^TestClientSurvivesNodeFailure$$
 # These tests start whole deployments from the files in docs/deploy.
-SYSTEM_TESTS := $(SYSTEM_TESTS)|^Test(HelmChartRuns.*|ComposeFileRunsACluster)$$
+SYSTEM_TESTS := $(SYSTEM_TESTS)|^Test(HelmChartRuns.*|ComposeFileRunsACluster|MigrationGuideEndToEnd)$$
 
 # These simulations use one goroutine, so the race detector only slows them down. `make test` runs
 # them in full, and test-long also runs them with the race detector.
