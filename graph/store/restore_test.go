@@ -244,13 +244,13 @@ func (s *backupFiles) roundTrip(id uint64, shards []savedShard) []savedShard {
 	files := []string{m.Name}
 	for _, sh := range shards {
 		kept := backup.Shard{ID: sh.ID, FirstSlot: uint16(sh.First), LastSlot: uint16(sh.Last), Time: sh.Time}
+		w := s.dir.NewShardWriter(&kept)
 		for _, content := range sh.blocks {
-			stored, _, err := s.dir.Put(s.t.Context(), content)
-			graphtest.Must(s.t, err)
-			b := backup.Block{Digest: backup.DigestOf(content), Bytes: len(content), StoredBytes: stored}
-			kept.Blocks = append(kept.Blocks, b)
+			b := backup.Block{Digest: backup.DigestOf(content), Bytes: len(content)}
+			graphtest.Must(s.t, w.Add(s.t.Context(), b, content))
 			files = append(files, filepath.Join("blocks", b.Digest.String()[:2], b.Digest.String()))
 		}
+		graphtest.Must(s.t, w.Flush(s.t.Context()))
 		m.Shards = append(m.Shards, kept)
 	}
 	graphtest.Must(s.t, s.dir.Commit(s.t.Context(), m))
@@ -281,12 +281,12 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 	}
 	for _, sh := range m.Shards {
 		saved := savedShard{Shard: archive.Shard{ID: sh.ID, First: graph.Slot(sh.FirstSlot), Last: graph.Slot(sh.LastSlot), Time: sh.Time}}
-		for _, b := range sh.Blocks {
-			content, err := s.dir.Read(s.t.Context(), &b)
-			if err != nil {
-				return nil, err
-			}
+		err := s.dir.ReadEach(s.t.Context(), &sh, func(_ *backup.Block, content []byte) error {
 			saved.blocks = append(saved.blocks, content)
+			return nil
+		})
+		if err != nil {
+			return nil, err
 		}
 		out = append(out, saved)
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -47,13 +48,9 @@ func save(t testing.TB, d *Repository, name string, rows []kv.Row) (added int64)
 	t.Helper()
 	m := &Manifest{Name: name, ClusterID: "test", FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
 	b := Builder{}
+	w := d.NewShardWriter(&m.Shards[0])
 	flush := func() {
-		stored, isNew, err := d.Put(t.Context(), b.Content)
-		must(t, err)
-		if isNew {
-			added += stored
-		}
-		m.Shards[0].Blocks = append(m.Shards[0].Blocks, Block{Digest: DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), StoredBytes: stored, LastKey: bytes.Clone(b.LastKey)})
+		must(t, w.Add(t.Context(), Block{Digest: DigestOf(b.Content), Rows: b.Rows, Bytes: len(b.Content), LastKey: b.LastKey}, b.Content))
 		b = Builder{}
 	}
 	for _, r := range rows {
@@ -63,8 +60,9 @@ func save(t testing.TB, d *Repository, name string, rows []kv.Row) (added int64)
 		b.Add(r.Key, r.Value)
 	}
 	flush()
+	must(t, w.Flush(t.Context()))
 	must(t, d.Commit(t.Context(), m))
-	return added
+	return w.WrittenBytes()
 }
 
 // load returns the rows of a backup.
@@ -73,7 +71,7 @@ func load(ctx context.Context, d *Repository, name string) (rows []kv.Row, err e
 	if err != nil {
 		return nil, err
 	}
-	err = d.ReadEach(ctx, m.Shards[0].Blocks, func(_ *Block, content []byte) error {
+	err = d.ReadEach(ctx, &m.Shards[0], func(_ *Block, content []byte) error {
 		return EachRow(content, func(k, v []byte) error {
 			rows = append(rows, kv.Row{Key: bytes.Clone(k), Value: bytes.Clone(v)})
 			return nil
@@ -185,9 +183,10 @@ func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 		t.Errorf("second writer: got %v, want ErrLocked", err)
 	}
 	must(t, d.Close())
-	part := filepath.Join(path, BlocksDir, "half"+partSuffix)
+	part := blockPath(d, DigestOf(nil)) + ".123" + partSuffix
+	must(t, os.MkdirAll(filepath.Dir(part), 0o700))
 	must(t, os.WriteFile(part, []byte("half"), 0o600))
-	must(t, os.WriteFile(filepath.Join(path, backupName(2)+partSuffix), []byte("half"), 0o600))
+	must(t, os.WriteFile(filepath.Join(path, backupName(2)+".123"+partSuffix), []byte("half"), 0o600))
 	d, err = OpenDir(path, ReadOnly)
 	must(t, err)
 	if names, err := d.Names(t.Context()); err != nil || len(names) != 1 {
@@ -197,12 +196,15 @@ func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	d, err = OpenDir(path, ReadWrite)
 	must(t, err)
 	defer d.Close()
-	if _, err := os.Stat(part); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("stat of the partial file: got %v, want ErrNotExist", err)
+	for _, name := range []string{part, filepath.Join(path, backupName(2)+".123"+partSuffix)} {
+		if _, err := os.Stat(name); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("stat of the partial file %s: got %v, want ErrNotExist", name, err)
+		}
 	}
 	m, err := d.Load(t.Context(), backupName(1))
 	must(t, err)
-	b := &m.Shards[0].Blocks[0]
+	b, err := d.NewCursor(&m.Shards[0]).BlockAfter(t.Context(), nil)
+	must(t, err)
 	content, err := d.Read(t.Context(), b)
 	must(t, err)
 	must(t, os.WriteFile(blockPath(d, b.Digest), []byte("corrupt"), 0o600))
@@ -211,6 +213,14 @@ func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	if _, err := d.Read(t.Context(), b); err != nil || !added {
 		t.Errorf("corrupt block was not replaced: %v", err)
 	}
+}
+
+func TestNewVolumeIsAccepted(t *testing.T) {
+	path := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(path, "lost+found"), 0))
+	d, err := OpenDir(path, Create)
+	must(t, err)
+	must(t, d.Close())
 }
 
 func TestUnrelatedDirectoryIsRejected(t *testing.T) {
@@ -227,10 +237,15 @@ func TestUnrelatedDirectoryIsRejected(t *testing.T) {
 // Prune must not delete unrelated files, even if it is run on the wrong directory.
 func TestPruneRemovesBlocksOnly(t *testing.T) {
 	path := t.TempDir()
-	must(t, os.MkdirAll(filepath.Join(path, BlocksDir, "ab"), 0o700))
-	unrelated, block := filepath.Join(path, BlocksDir, "notes.txt"), filepath.Join(path, BlocksDir, "ab", DigestOf(nil).String())
-	for _, name := range []string{unrelated, block} {
-		must(t, os.WriteFile(name, []byte("text"), 0o600))
+	digest, block := DigestOf(nil).String(), filepath.Join(path, blockName(DigestOf(nil)))
+	unrelated := []string{
+		"video.part", "video.1.part", "1970-01-01T0-00-00.000Z", "other/" + backupName(1) + ".1.part",
+		"blocks/notes.txt", "blocks/notes.1.part", "blocks/" + digest, "blocks/ab/" + digest,
+		"blocks/e3/" + strings.ToUpper(digest), "blocks/other/blocks/e3/" + digest,
+	}
+	for _, name := range append(unrelated, blockName(DigestOf(nil))) {
+		must(t, os.MkdirAll(filepath.Dir(filepath.Join(path, name)), 0o700))
+		must(t, os.WriteFile(filepath.Join(path, name), []byte("text"), 0o600))
 	}
 	d, err := OpenDir(path, ReadWrite)
 	must(t, err)
@@ -243,8 +258,81 @@ func TestPruneRemovesBlocksOnly(t *testing.T) {
 	save(t, d, backupName(1), makeRows(10))
 	p, err := d.Prune(t.Context(), 1)
 	must(t, err)
-	if _, err := os.Stat(unrelated); err != nil || p.Blocks != 1 {
-		t.Errorf("Prune removed %d blocks, want 1; stat of the unrelated file: %v", p.Blocks, err)
+	if p.Blocks != 1 {
+		t.Errorf("Prune removed %d blocks, want 1", p.Blocks)
+	}
+	for _, name := range unrelated {
+		if _, err := os.Stat(filepath.Join(path, name)); err != nil {
+			t.Errorf("an unrelated file was removed: %v", err)
+		}
+	}
+}
+
+// If the newest backup is damaged, an older one may be the only one that can be restored.
+func TestPruneRefusesIfNewestBackupLacksBlock(t *testing.T) {
+	d, err := OpenDir(t.TempDir(), Create)
+	must(t, err)
+	defer d.Close()
+	save(t, d, backupName(1), makeRows(10))
+	save(t, d, backupName(2), makeRows(20))
+	m, err := d.Load(t.Context(), backupName(2))
+	must(t, err)
+	must(t, d.CheckStored(t.Context(), m))
+	b, err := d.NewCursor(&m.Shards[0]).BlockAfter(t.Context(), nil)
+	must(t, err)
+	for _, damage := range []func(string) error{func(name string) error { return os.Truncate(name, 5) }, os.Remove} {
+		must(t, damage(blockPath(d, b.Digest)))
+		if err := d.CheckStored(t.Context(), m); !errors.Is(err, kv.ErrCorruption) {
+			t.Errorf("CheckStored: got %v, want ErrCorruption", err)
+		}
+		if p, err := d.Prune(t.Context(), 1); !errors.Is(err, kv.ErrCorruption) || len(p.Backups)+p.Blocks > 0 {
+			t.Errorf("Prune = %+v, %v; want ErrCorruption and nothing removed", p, err)
+		}
+	}
+	// A damaged backup that is not the newest must not prevent pruning.
+	save(t, d, backupName(3), makeRows(30))
+	if p, err := d.Prune(t.Context(), 2); err != nil || p.Blocks != 2 {
+		t.Errorf("Prune = %+v, %v; want the data block and the index block of the first backup removed", p, err)
+	}
+}
+
+// The manifest has one entry for thousands of blocks, and a cursor finds the blocks of all entries.
+func TestIndexSpansSeveralBlocks(t *testing.T) {
+	d, err := OpenDir(t.TempDir(), Create)
+	must(t, err)
+	defer d.Close()
+	const blocks = 2*indexEntries + 1
+	key := func(i int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(i)) }
+	content := []byte("rows")
+	stored, _, err := d.Put(t.Context(), content)
+	must(t, err)
+	var s Shard
+	w := d.NewShardWriter(&s)
+	for i := range blocks {
+		must(t, w.Add(t.Context(), Block{Digest: DigestOf(content), Rows: 1, Bytes: len(content), StoredBytes: stored, LastKey: key(2 * i)}, nil))
+	}
+	must(t, w.Flush(t.Context()))
+	if len(s.Index) != 3 || s.Rows != blocks {
+		t.Fatalf("got %d index blocks and %d rows, want 3 and %d", len(s.Index), s.Rows, blocks)
+	}
+	cursor := d.NewCursor(&s)
+	for i := 0; i <= 2*blocks; i += 1 + i%2*i%5 {
+		b, err := cursor.BlockAfter(t.Context(), key(i))
+		must(t, err)
+		if want := i%2 == 0 && i < 2*(blocks-1); want != (b != nil) || want && !bytes.Equal(b.LastKey, key(i+2)) {
+			t.Fatalf("BlockAfter(%d) = %+v", i, b)
+		}
+	}
+	var read int
+	must(t, d.ReadEach(t.Context(), &s, func(b *Block, _ []byte) error {
+		if !bytes.Equal(b.LastKey, key(2*read)) {
+			t.Fatalf("block %d has the last key %x", read, b.LastKey)
+		}
+		read++
+		return nil
+	}))
+	if read != blocks {
+		t.Errorf("read %d blocks, want %d", read, blocks)
 	}
 }
 
@@ -299,5 +387,18 @@ func TestPutKeepsBlockAfterTransientReadError(t *testing.T) {
 	d.storage = unreachableStorage{d.storage}
 	if _, added, err := d.Put(t.Context(), []byte("content")); added || !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("Put = %v, %v; want the read error and no write", added, err)
+	}
+}
+
+func TestShardWriterReportsFailedUpload(t *testing.T) {
+	d, err := OpenDir(t.TempDir(), Create)
+	must(t, err)
+	defer d.Close()
+	d.storage = unreachableStorage{d.storage}
+	var s Shard
+	w := d.NewShardWriter(&s)
+	err = errors.Join(w.Add(t.Context(), Block{}, []byte("content")), w.Flush(t.Context()))
+	if !errors.Is(err, os.ErrDeadlineExceeded) || len(s.Index) > 0 {
+		t.Errorf("got %v and %d index blocks, want the storage error and none", err, len(s.Index))
 	}
 }

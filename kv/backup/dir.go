@@ -9,8 +9,8 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
@@ -62,6 +62,8 @@ func prepare(dir string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	// The root of a new ext4 volume has a lost+found directory.
+	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return e.Name() == "lost+found" })
 	known := func(e os.DirEntry) bool { return e.Name() == BlocksDir || e.Name() == LockName }
 	if len(entries) > 0 && !slices.ContainsFunc(entries, known) {
 		return fmt.Errorf("%s contains unrelated files; use an empty directory or an existing backup directory", dir)
@@ -69,13 +71,22 @@ func prepare(dir string) error {
 	return os.MkdirAll(filepath.Join(dir, BlocksDir), 0o700)
 }
 
+// partialName matches the names that Write gives to temporary files. The group is the final name.
+var partialName = regexp.MustCompile(`^(.+)\.\d+\` + partSuffix + `$`)
+
 func (d *dirStorage) removePartialFiles() error {
-	return filepath.WalkDir(d.path, func(file string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() || !strings.HasSuffix(file, partSuffix) {
-			return err
+	ctx := context.Background()
+	remove := func(name string, _ int64) error {
+		match := partialName.FindStringSubmatch(name)
+		if match == nil {
+			return nil
 		}
-		return os.Remove(file)
-	})
+		if _, isBlock := parseBlockName(match[1]); !isBlock && !isManifestName(match[1]) {
+			return nil
+		}
+		return d.Remove(ctx, name)
+	}
+	return errors.Join(d.List(ctx, "", false, remove), d.List(ctx, BlocksDir, true, remove))
 }
 
 func (d *dirStorage) Close() error {
@@ -150,19 +161,25 @@ func (d *dirStorage) Remove(_ context.Context, name string) error {
 }
 
 func (d *dirStorage) List(ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error) error {
-	entries, err := os.ReadDir(filepath.Join(d.path, dir))
+	f, err := os.Open(filepath.Join(d.path, dir))
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		name := path.Join(dir, e.Name())
-		if !e.IsDir() {
-			var info fs.FileInfo
-			if info, err = e.Info(); err == nil {
-				err = visit(name, info.Size())
+	defer f.Close()
+	for ctx.Err() == nil {
+		entries, err := f.Readdir(1024) // Reading all entries at once would take unbounded memory.
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		for _, e := range entries {
+			if err != nil {
+				break
 			}
-		} else if recursive {
-			err = d.List(ctx, name, true, visit)
+			if name := path.Join(dir, e.Name()); !e.IsDir() {
+				err = visit(name, e.Size())
+			} else if recursive {
+				err = d.List(ctx, name, true, visit)
+			}
 		}
 		if err != nil {
 			return err

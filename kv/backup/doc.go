@@ -1,16 +1,18 @@
 // Package backup stores incremental backups in a directory or another [Storage]. Rows are grouped
-// into content-addressed blocks that backups share, and each backup has a manifest that lists its
-// blocks. No backup depends on another, and the files can be copied with ordinary tools.
+// into content-addressed data blocks that backups share. Index blocks list the data blocks of a
+// shard, and each backup has a manifest that lists its index blocks. No operation holds the whole
+// index in memory. No backup depends on another, and the files can be copied with ordinary tools.
 //
 //	LOCK*                     lock files, which depend on the Storage
 //	2026-12-17T06-01-02.345Z  manifest, named after the backup's start time
 //	blocks/3f/3f9a…           block, named after the SHA-256 of its content
-//	*.part                    temporary file
+//	NAME.1234.part            temporary file for the manifest or block NAME
 //
 // Integers are big-endian, and each checksum covers all preceding bytes of its file.
 //
 //	block     "LIANABLK" [8] | format [1] | content length [4] | zstd frame | CRC-32C [4]
-//	content   n × (length uvarint | key | length uvarint | value), in key order
+//	content   data block:  n × (length uvarint | key | length uvarint | value), in key order
+//	          index block: JSON array of up to 4,096 Block values
 //	manifest  "LIANABAK" [8] | format [1] | Manifest as JSON | SHA-256 [32]
 //
 // The manifest is written after its blocks are durable, so a backup with a manifest is complete.

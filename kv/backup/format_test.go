@@ -18,10 +18,11 @@ var (
 	goldenContent  = []byte("\x04key1\x05value\x04key2\x00")
 	goldenManifest = Manifest{
 		Name: "2026-12-17T06-01-02.345Z", StartTime: time.Date(2026, 12, 17, 6, 1, 2, 345e6, time.UTC), ClusterID: "c", FeatureLevel: 7,
-		Shards: []Shard{{ID: 3, FirstSlot: 1, LastSlot: 9, Position: 88, Time: 99, Blocks: []Block{
-			{Digest: DigestOf(goldenContent), Rows: 2, Bytes: len(goldenContent), StoredBytes: 40, LastKey: []byte("key2")},
+		Shards: []Shard{{ID: 3, FirstSlot: 1, LastSlot: 9, Position: 88, Time: 99, Rows: 2, Bytes: 17, StoredBytes: 90, Index: []Block{
+			{Digest: DigestOf(nil), Rows: 1, Bytes: 120, StoredBytes: 50},
 		}}},
 	}
+	goldenIndex = []Block{{Digest: DigestOf(goldenContent), Rows: 2, Bytes: len(goldenContent), StoredBytes: 40, LastKey: []byte("key2")}}
 )
 
 func golden(t *testing.T, name string) []byte {
@@ -34,11 +35,11 @@ func golden(t *testing.T, name string) []byte {
 func TestGoldenFormats(t *testing.T) {
 	file, err := goldenManifest.encode()
 	must(t, err)
-	if want := golden(t, "manifest.v3"); !bytes.Equal(file, want) {
+	if want := golden(t, "manifest.v4"); !bytes.Equal(file, want) {
 		t.Errorf("encoded manifest:\n%q, want\n%q", file, want)
 	}
-	m, err := decodeManifest(golden(t, "manifest.v3"))
-	if err != nil || m.Shards[0].Blocks[0].Digest != DigestOf(goldenContent) || m.Name != goldenManifest.Name {
+	m, err := decodeManifest(golden(t, "manifest.v4"))
+	if err != nil || m.Shards[0].Index[0].Digest != DigestOf(nil) || m.Name != goldenManifest.Name {
 		t.Errorf("decoded manifest = %+v, %v; want goldenManifest", m, err)
 	}
 	c, err := newBlockCodec()
@@ -54,6 +55,18 @@ func TestGoldenFormats(t *testing.T) {
 	must(t, EachRow(goldenContent, func(k, _ []byte) error { rows++; return nil }))
 	if rows != 2 {
 		t.Errorf("got %d rows, want 2", rows)
+	}
+}
+
+func TestGoldenIndexBlock(t *testing.T) {
+	d, err := OpenDir(t.TempDir(), Create)
+	must(t, err)
+	defer d.Close()
+	var s Shard
+	w := d.NewShardWriter(&s)
+	must(t, errors.Join(w.Add(t.Context(), goldenIndex[0], nil), w.Flush(t.Context())))
+	if content, err := d.Read(t.Context(), &s.Index[0]); err != nil || !bytes.Equal(content, golden(t, "index.v4")) {
+		t.Errorf("index block = %s, %v; want the content of index.v4", content, err)
 	}
 }
 
@@ -93,9 +106,9 @@ func TestOlderFormatIsRejected(t *testing.T) {
 	defer d.Close()
 	_, _, err = d.Put(t.Context(), goldenContent)
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v2"), 0o600))
+	must(t, os.WriteFile(filepath.Join(d.location, goldenManifest.Name), golden(t, "manifest.v3"), 0o600))
 	_, err = d.Load(t.Context(), goldenManifest.Name)
-	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 2, written by an older") {
+	if !errors.Is(err, ErrFormat) || errors.Is(err, kv.ErrCorruption) || !strings.Contains(err.Error(), "format 3, written by an older") {
 		t.Errorf("Load: got %v, want ErrFormat for an older version", err)
 	}
 	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, ErrFormat) || p.Blocks != 0 {

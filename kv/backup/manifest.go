@@ -33,26 +33,33 @@ type Shard struct {
 	LastSlot  uint16 `json:"last_slot"`
 	// Position is the sequence number of the shard's last change. Time is the shard's clock, which the
 	// leader assigns through the Raft log, in microseconds since the Unix epoch.
-	Position uint64  `json:"position"`
-	Time     int64   `json:"time"`
-	Blocks   []Block `json:"blocks"`
+	Position uint64 `json:"position"`
+	Time     int64  `json:"time"`
+	// Rows and Bytes are the totals of the data blocks. StoredBytes also includes the index blocks.
+	Rows        uint64 `json:"rows"`
+	Bytes       uint64 `json:"bytes"`
+	StoredBytes int64  `json:"stored_bytes"`
+	// Index lists the index blocks, which in turn list the data blocks in key order.
+	Index []Block `json:"index"`
 }
 
-// Block describes a range of consecutive rows of a shard.
+// Block describes a data block, which holds consecutive rows of a shard, or an index block. The rows
+// of an index block are its entries, and it has no LastKey.
 type Block struct {
 	Digest      Digest `json:"digest"`
 	Rows        int    `json:"rows"`
 	Bytes       int    `json:"bytes"`        // uncompressed size
 	StoredBytes int64  `json:"stored_bytes"` // file size
-	LastKey     []byte `json:"last_key"`
+	LastKey     []byte `json:"last_key,omitempty"`
 }
 
 const (
 	manifestMagic      = "LIANABAK"
-	manifestFormat     = 3 // also covers the encoding of the rows in the blocks
+	manifestFormat     = 4 // also covers the encoding of the rows in the blocks
 	manifestHeaderSize = len(manifestMagic) + 1
-	// maxManifest limits the size of a manifest. It allows about a million blocks.
-	maxManifest = 256 << 20
+	// maxManifest limits the size of a manifest. It allows about 130,000 index blocks, or 500
+	// million data blocks.
+	maxManifest = 16 << 20
 )
 
 // ErrFormat means that an incompatible version of Liana wrote the backup.
@@ -88,25 +95,31 @@ func decodeManifest(file []byte) (*Manifest, error) {
 	if f := file[len(manifestMagic)]; f != manifestFormat {
 		return nil, formatError(f, manifestFormat)
 	}
-	d := json.NewDecoder(bytes.NewReader(body[manifestHeaderSize:]))
-	d.DisallowUnknownFields()
 	m := &Manifest{}
-	if err := d.Decode(m); err != nil {
-		return nil, kv.Corruptionf("%w", err)
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, kv.Corruptionf("trailing data after the manifest")
+	if err := decodeJSON(body[manifestHeaderSize:], m); err != nil {
+		return nil, err
 	}
 	return m, nil
 }
 
+// decodeJSON is like json.Unmarshal, but rejects unknown fields. Its errors match kv.ErrCorruption.
+func decodeJSON(text []byte, v any) error {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(v); err != nil {
+		return kv.Corruptionf("%w", err)
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return kv.Corruptionf("trailing data after the JSON value")
+	}
+	return nil
+}
+
 // Size returns the total rows, uncompressed bytes and stored bytes. A block that appears several
-// times in the manifest is counted each time.
+// times in the backup is counted each time.
 func (m *Manifest) Size() (rows, size uint64, stored int64) {
 	for _, s := range m.Shards {
-		for _, b := range s.Blocks {
-			rows, size, stored = rows+uint64(b.Rows), size+uint64(b.Bytes), stored+b.StoredBytes
-		}
+		rows, size, stored = rows+s.Rows, size+s.Bytes, stored+s.StoredBytes
 	}
 	return rows, size, stored
 }

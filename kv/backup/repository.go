@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/lianadb/liana/kv"
 )
 
@@ -20,10 +18,10 @@ const (
 	BlocksDir = "blocks"
 	// LockName is the start of the name of every lock file.
 	LockName = "LOCK"
-	// Concurrency is the number of blocks to transfer at a time. Blocks are small, so the latency of
-	// object storage would otherwise limit the throughput.
-	Concurrency = 8
 
+	// concurrency is the number of blocks to transfer at a time. Blocks are small, so the latency of
+	// object storage would otherwise limit the throughput.
+	concurrency = 8
 	// maxStored limits the size of a block file. Incompressible content grows slightly.
 	maxStored  = maxContent + 1<<20
 	nameLayout = "2006-01-02T15-04-05.000Z"
@@ -84,27 +82,10 @@ func blockName(digest Digest) string {
 	return path.Join(BlocksDir, text[:2], text)
 }
 
-// listBlocks calls visit for each block file. It ignores files that are not named like blocks.
-func (r *Repository) listBlocks(ctx context.Context, visit func(name string, digest Digest, size int64) error) error {
-	return r.storage.List(ctx, BlocksDir, true, func(name string, size int64) error {
-		var digest Digest
-		if digest.UnmarshalText([]byte(path.Base(name))) != nil {
-			return nil
-		}
-		return visit(name, digest, size)
-	})
-}
-
-// BlockSizes returns the file size of each stored block. It does not read the files.
-func (r *Repository) BlockSizes(ctx context.Context) (map[Digest]int64, error) {
-	sizes := map[Digest]int64{}
-	err := r.listBlocks(ctx, func(name string, digest Digest, size int64) error {
-		if name == blockName(digest) {
-			sizes[digest] = size
-		}
-		return nil
-	})
-	return sizes, err
+// parseBlockName reports whether name is exactly where Put stores a block, and returns its digest.
+func parseBlockName(name string) (digest Digest, ok bool) {
+	err := digest.UnmarshalText([]byte(path.Base(name)))
+	return digest, err == nil && name == blockName(digest)
 }
 
 // Put stores a block unless an intact copy exists. It returns the file size and whether it wrote
@@ -147,34 +128,14 @@ func (r *Repository) Read(ctx context.Context, b *Block) ([]byte, error) {
 	return content, nil
 }
 
-// ReadEach reads blocks concurrently and calls visit with the content of each, in order.
-func (r *Repository) ReadEach(ctx context.Context, blocks []Block, visit func(b *Block, content []byte) error) error {
-	for batch := range slices.Chunk(blocks, Concurrency) {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		contents := make([][]byte, len(batch))
-		reads, ctx := errgroup.WithContext(ctx)
-		for i := range batch {
-			reads.Go(func() (err error) {
-				contents[i], err = r.Read(ctx, &batch[i])
-				return err
-			})
-		}
-		if err := reads.Wait(); err != nil {
-			return err
-		}
-		for i := range batch {
-			if err := visit(&batch[i], contents[i]); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 // NameAt returns the name of a backup that started at t.
 func NameAt(t time.Time) string { return t.UTC().Format(nameLayout) }
+
+// isManifestName reports whether NameAt could have returned name.
+func isManifestName(name string) bool {
+	t, err := time.Parse(nameLayout, name)
+	return err == nil && NameAt(t) == name
+}
 
 // Commit completes a backup. It makes the blocks durable and then writes the manifest.
 func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
@@ -205,7 +166,7 @@ func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
 func (r *Repository) Names(ctx context.Context) ([]string, error) {
 	var names []string
 	err := r.storage.List(ctx, "", false, func(name string, _ int64) error {
-		if _, err := time.Parse(nameLayout, name); err == nil {
+		if isManifestName(name) {
 			names = append(names, name)
 		}
 		return nil
@@ -220,7 +181,7 @@ func (r *Repository) Names(ctx context.Context) ([]string, error) {
 // Load reads the manifest of a backup. It returns ErrFormat for a backup from an incompatible
 // version, and kv.ErrCorruption for a malformed one.
 func (r *Repository) Load(ctx context.Context, name string) (*Manifest, error) {
-	if _, err := time.Parse(nameLayout, name); err != nil {
+	if !isManifestName(name) {
 		return nil, fmt.Errorf("invalid backup name %q: expected a timestamp such as %s", name, nameLayout)
 	}
 	file, err := r.storage.Read(ctx, name, maxManifest)
@@ -235,62 +196,4 @@ func (r *Repository) Load(ctx context.Context, name string) (*Manifest, error) {
 		return nil, fmt.Errorf("backup %s/%s: %w", r.location, name, err)
 	}
 	return m, nil
-}
-
-// PruneResult describes what Prune removed.
-type PruneResult struct {
-	Backups []string `json:"backups"`
-	Blocks  int      `json:"blocks"`
-	Bytes   int64    `json:"bytes"`
-}
-
-// Prune removes old backups and the blocks that no remaining backup uses, including those of
-// interrupted backups. The keep parameter is the number of most recent backups to retain; a value
-// below 1 is treated as 1. Prune fails without removing anything if there are no backups or if a
-// retained manifest is unreadable.
-func (r *Repository) Prune(ctx context.Context, keep int) (p PruneResult, err error) {
-	names, err := r.Names(ctx)
-	if err != nil {
-		return p, err
-	}
-	if len(names) == 0 {
-		return p, fmt.Errorf("%s contains no complete backup, so nothing was removed; "+
-			"if its %s directory holds only interrupted backups, delete that directory to free the space", r.location, BlocksDir)
-	}
-	old := max(0, len(names)-max(1, keep))
-	needed := map[Digest]bool{}
-	for _, name := range names[old:] {
-		m, err := r.Load(ctx, name)
-		if err != nil {
-			return p, err
-		}
-		for _, s := range m.Shards {
-			for _, b := range s.Blocks {
-				needed[b.Digest] = true
-			}
-		}
-	}
-	for _, name := range names[:old] {
-		if err := r.storage.Remove(ctx, name); err != nil {
-			return p, err
-		}
-		p.Backups = append(p.Backups, name)
-	}
-	// Sync the manifest deletions first, so that a crash cannot bring back a manifest whose blocks are gone.
-	if err := r.storage.Sync(); err != nil {
-		return p, err
-	}
-	removals, ctx := errgroup.WithContext(ctx)
-	removals.SetLimit(Concurrency)
-	err = r.listBlocks(ctx, func(name string, digest Digest, size int64) error {
-		if !needed[digest] {
-			p.Blocks, p.Bytes = p.Blocks+1, p.Bytes+size
-			removals.Go(func() error { return r.storage.Remove(ctx, name) })
-		}
-		return ctx.Err()
-	})
-	if err := removals.Wait(); err != nil {
-		return p, err
-	}
-	return p, err
 }

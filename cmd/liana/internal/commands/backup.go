@@ -1,15 +1,15 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"sync/atomic"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
@@ -74,10 +74,12 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			}
 			defer unlockRepository(env, repo)
 			env.UseBulkMode()
-			s := backupWriter{client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20),
-				known: map[string]*backup.Block{}, bar: env.NewProgress("MiB")}
+			s := backupWriter{client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB")}
 			if !full {
-				s.loadKnownBlocks(cmd.Context())
+				// A backup that reuses no blocks is only slower.
+				if s.previous, err = previousShards(cmd.Context(), repo); err != nil && cmd.Context().Err() == nil {
+					env.Logf("warning: transferring all data, because the previous backup cannot be reused: %v", err)
+				}
 			}
 			m, err := s.run(cmd.Context())
 			s.bar.Clear()
@@ -87,7 +89,7 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			if _, err := s.client.RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{}); err != nil {
 				env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated: %v", err)
 			}
-			info, written := newBackupInfo(m), s.bytesWritten.Load()
+			info, written := newBackupInfo(m), s.bytesWritten
 			info.WrittenBytes = &written
 			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n",
@@ -116,39 +118,28 @@ type backupWriter struct {
 	repo     *backup.Repository
 	throttle load.Throttle // limits the bytes transferred per second
 	bar      *cli.Progress
-	known    map[string]*backup.Block // blocks of the previous backup, by blockKey
+	previous []backup.Shard // shards whose blocks can be reused
 
 	bytesRead    int
 	slotsDone    int // number of hash slots in the shards copied so far
-	bytesWritten atomic.Int64
+	bytesWritten int64
 }
 
-func blockKey(shard uint32, after []byte) string { return fmt.Sprintf("%d/%s", shard, after) }
-
-// loadKnownBlocks records the blocks of the latest backup, so that the new backup can reuse them.
-// It ignores errors, because a backup without reuse is only slower.
-func (s *backupWriter) loadKnownBlocks(ctx context.Context) {
-	names, err := s.repo.Names(ctx)
+// previousShards returns the shards of the latest backup, if there is one. It returns an error if
+// that backup lacks a block.
+func previousShards(ctx context.Context, repo *backup.Repository) ([]backup.Shard, error) {
+	names, err := repo.Names(ctx)
 	if err != nil || len(names) == 0 {
-		return
+		return nil, err
 	}
-	m, err := s.repo.Load(ctx, names[len(names)-1])
+	m, err := repo.Load(ctx, names[len(names)-1])
+	if err == nil {
+		err = repo.CheckStored(ctx, m)
+	}
 	if err != nil {
-		return
+		return nil, err
 	}
-	sizes, err := s.repo.BlockSizes(ctx)
-	if err != nil {
-		return
-	}
-	for _, sh := range m.Shards {
-		var after []byte
-		for i, b := range sh.Blocks {
-			if sizes[b.Digest] == b.StoredBytes {
-				s.known[blockKey(sh.ID, after)] = &sh.Blocks[i]
-			}
-			after = b.LastKey
-		}
-	}
+	return m.Shards, nil
 }
 
 // keepAliveInterval is the time between the calls that keep the backup snapshot from expiring.
@@ -178,77 +169,61 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx), &lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
 	}()
 	for _, sh := range start.GetShards() {
-		blocks, err := s.copyShard(ctx, start.GetBackup(), sh)
-		if err != nil {
+		shard := backup.Shard{
+			ID: sh.GetId(), FirstSlot: uint16(sh.GetFirstSlot()), LastSlot: uint16(sh.GetLastSlot()),
+			Position: sh.GetPosition(), Time: sh.GetTime(),
+		}
+		w := s.repo.NewShardWriter(&shard)
+		if err := cmp.Or(s.copyShard(ctx, w, start.GetBackup(), sh), w.Flush(ctx)); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
-		m.Shards = append(m.Shards, backup.Shard{
-			ID: sh.GetId(), FirstSlot: uint16(sh.GetFirstSlot()), LastSlot: uint16(sh.GetLastSlot()),
-			Position: sh.GetPosition(), Time: sh.GetTime(), Blocks: blocks,
-		})
+		m.Shards = append(m.Shards, shard)
+		s.bytesWritten += w.WrittenBytes()
 		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
 	}
 	return m, s.repo.Commit(ctx, m)
 }
 
-// copyShard stores the blocks of a shard and returns their manifest entries.
-func (s *backupWriter) copyShard(ctx context.Context, backupID uint64, sh *lianav1.BackupShard) ([]backup.Block, error) {
-	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.SetLimit(1 + backup.Concurrency)
-	var pending []*backup.Block
-	tasks.Go(func() (err error) {
-		pending, err = s.readShard(ctx, tasks, backupID, sh)
-		return err
-	})
-	if err := tasks.Wait(); err != nil {
-		return nil, err
+// copyShard adds the blocks of a shard to w. The server omits the content of the blocks that the
+// previous backup has.
+func (s *backupWriter) copyShard(ctx context.Context, w *backup.ShardWriter, backupID uint64, sh *lianav1.BackupShard) error {
+	var previous backup.Shard
+	if i := slices.IndexFunc(s.previous, func(p backup.Shard) bool { return p.ID == sh.GetId() }); i >= 0 {
+		previous = s.previous[i]
 	}
-	blocks := make([]backup.Block, len(pending))
-	for i, b := range pending {
-		blocks[i] = *b
-	}
-	return blocks, nil
-}
-
-// readShard reads the blocks of a shard and starts a task to store each new one. The StoredBytes
-// field of a block is valid only after its task has finished.
-func (s *backupWriter) readShard(ctx context.Context, tasks *errgroup.Group, backupID uint64, sh *lianav1.BackupShard) (blocks []*backup.Block, err error) {
+	known := s.repo.NewCursor(&previous)
 	var after []byte
 	for {
-		b := s.known[blockKey(sh.GetId(), after)]
+		b, err := known.BlockAfter(ctx, after)
+		if err != nil {
+			return err
+		}
 		req := &lianav1.ReadBackupRequest{Backup: backupID, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
 		if b != nil {
 			req.KnownChecksum = b.Digest[:]
 		}
 		resp, err := s.client.ReadBackup(ctx, req)
 		if err != nil || resp.GetRows() == 0 {
-			return blocks, err
+			return err
 		}
-		if content := resp.GetContent(); len(content) > 0 {
+		content := resp.GetContent()
+		if len(content) > 0 {
 			b = &backup.Block{Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content), LastKey: resp.GetLast()}
 			if string(b.Digest[:]) != string(resp.GetChecksum()) {
-				return nil, errors.New("checksum mismatch in a block received from the server")
+				return errors.New("checksum mismatch in a block received from the server")
 			}
-			tasks.Go(func() error { return s.storeBlock(ctx, b, content) })
 		} else if b == nil || string(resp.GetChecksum()) != string(b.Digest[:]) {
-			return nil, errors.New("the server skipped a data block that should already be in the backup location, but the location has no matching block")
+			return errors.New("the server skipped a data block that should already be in the backup location, but the location has no matching block")
 		}
-		blocks, after = append(blocks, b), b.LastKey
+		if err := w.Add(ctx, *b, content); err != nil {
+			return err
+		}
+		after = b.LastKey
 		s.updateProgress(sh, int(resp.GetBytes()), after)
 		if err := s.throttle.Wait(ctx, int(resp.GetBytes())); err != nil {
-			return nil, err
+			return err
 		}
 	}
-}
-
-// storeBlock writes the content of b to the repository and sets b.StoredBytes.
-func (s *backupWriter) storeBlock(ctx context.Context, b *backup.Block, content []byte) error {
-	stored, added, err := s.repo.Put(ctx, content)
-	if added {
-		s.bytesWritten.Add(stored)
-	}
-	b.StoredBytes = stored
-	return err
 }
 
 func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []byte) {
@@ -310,7 +285,8 @@ func newBackupPruneCommand(env *cli.Env) *cobra.Command {
 		Use:   "prune LOCATION --keep N",
 		Short: "Delete old backups",
 		Long: `Delete all but the newest N backups, and the blocks that only they use. The command also deletes
-the blocks that interrupted backups left behind. The remaining backups stay complete.`,
+the blocks that interrupted backups left behind. The remaining backups stay complete. Nothing is
+deleted if the newest backup lacks a block.`,
 		Example: `  liana backup prune /backup/liana --keep 14
   liana backup prune s3://backups/liana --keep 14`,
 		Args: cobra.ExactArgs(1),

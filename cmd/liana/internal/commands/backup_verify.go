@@ -115,16 +115,16 @@ func newBlockReader(env *cli.Env, m *backup.Manifest) *blockReader {
 	return r
 }
 
-// read passes each row of the blocks to add, and checks each block against its manifest entry.
-func (r *blockReader) read(ctx context.Context, repo *backup.Repository, blocks []backup.Block, add func(key, value []byte) error) error {
-	return repo.ReadEach(ctx, blocks, func(b *backup.Block, content []byte) error {
+// read passes each row of a shard to add, and checks each block against its index entry.
+func (r *blockReader) read(ctx context.Context, repo *backup.Repository, s *backup.Shard, add func(key, value []byte) error) error {
+	return repo.ReadEach(ctx, s, func(b *backup.Block, content []byte) error {
 		rows, last := 0, []byte(nil)
 		err := backup.EachRow(content, func(key, value []byte) error {
 			rows, last = rows+1, key
 			return add(key, value)
 		})
 		if err == nil && (rows != b.Rows || string(last) != string(b.LastKey)) {
-			err = kv.Corruptionf("the rows in backup block %s do not match the manifest", b.Digest)
+			err = kv.Corruptionf("the rows in backup block %s do not match its index entry", b.Digest)
 		}
 		r.done += uint64(len(content))
 		r.bar.Update(r.done>>20, cli.Fraction(r.done, r.size))
@@ -136,7 +136,7 @@ func verifyChecksums(ctx context.Context, env *cli.Env, repo *backup.Repository,
 	r := newBlockReader(env, m)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
-		if err := r.read(ctx, repo, s.Blocks, func(_, _ []byte) error { return nil }); err != nil {
+		if err := r.read(ctx, repo, &s, func(_, _ []byte) error { return nil }); err != nil {
 			return err
 		}
 	}
@@ -180,7 +180,7 @@ func unpackBackup(ctx context.Context, env *cli.Env, repo *backup.Repository, m 
 	for _, s := range m.Shards {
 		shard := archive.Shard{ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot), Time: s.Time}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
-			return r.read(ctx, repo, s.Blocks, add)
+			return r.read(ctx, repo, &s, add)
 		})
 		if err != nil {
 			return a, err
