@@ -37,8 +37,13 @@ func Isolate(t *testing.T) {
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", missing)
 	t.Setenv("AWS_CONFIG_FILE", missing)
 	t.Setenv("AWS_ENDPOINT_URL", closedPort)
+	// The SDK ignores AWS_ENDPOINT_URL when it requests credentials.
+	for _, service := range []string{"STS", "SSO", "SSO_OIDC", "SIGNIN"} {
+		t.Setenv("AWS_ENDPOINT_URL_"+service, closedPort)
+	}
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", closedPort)
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_MAX_ATTEMPTS", "1")
 }
 
 // Start starts a server with an empty Bucket on a loopback port and returns a client for it. It

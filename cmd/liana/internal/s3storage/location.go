@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net/url"
-	"os"
 	"strings"
 
 	"github.com/minio/minio-go/v7/pkg/s3utils"
@@ -13,7 +12,7 @@ import (
 
 // Location identifies a prefix in a bucket and the server that stores it.
 type Location struct {
-	endpoint *url.URL
+	endpoint *url.URL // nil selects the server in the AWS configuration
 	bucket   string
 	prefix   string // empty, or ends with a slash
 }
@@ -25,9 +24,9 @@ func (l Location) String() string { return "s3://" + l.bucket + "/" + l.prefix }
 // reject a URL that a script has cleaned like a path.
 func IsURL(text string) bool { return strings.HasPrefix(strings.ToLower(text), "s3:/") }
 
-// ParseLocation parses s3://bucket or s3://bucket/prefix. If endpoint is empty, the server is
-// $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL or Amazon S3. Errors do not quote the input, because a
-// URL can contain credentials.
+// ParseLocation parses s3://bucket or s3://bucket/prefix. If endpoint is empty, the AWS
+// configuration selects the server. Errors do not quote the input, because a URL can contain
+// credentials.
 func ParseLocation(text, endpoint string) (Location, error) {
 	if strings.ContainsAny(text, "@?#") {
 		return Location{}, errors.New("an S3 URL must not contain @, ? or #; " +
@@ -45,25 +44,19 @@ func ParseLocation(text, endpoint string) (Location, error) {
 		}
 		prefix += "/"
 	}
-	server, err := findEndpoint(endpoint)
-	return Location{endpoint: server, bucket: bucket, prefix: prefix}, err
+	location := Location{bucket: bucket, prefix: prefix}
+	var err error
+	if endpoint != "" {
+		location.endpoint, err = parseEndpoint("--s3-endpoint", endpoint)
+	}
+	return location, err
 }
 
-func findEndpoint(flag string) (*url.URL, error) {
-	for _, source := range []struct{ name, value string }{
-		{"--s3-endpoint", flag},
-		{"AWS_ENDPOINT_URL_S3", os.Getenv("AWS_ENDPOINT_URL_S3")},
-		{"AWS_ENDPOINT_URL", os.Getenv("AWS_ENDPOINT_URL")},
-	} {
-		if source.value == "" {
-			continue
-		}
-		u, err := url.Parse(strings.TrimSuffix(source.value, "/"))
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.String() != u.Scheme+"://"+u.Host {
-			return nil, fmt.Errorf("%s: want https://HOST[:PORT] or http://HOST[:PORT], without credentials or a path", source.name)
-		}
-		return u, nil
+// parseEndpoint parses the URL of a server. The setting names the source of the text.
+func parseEndpoint(setting, text string) (*url.URL, error) {
+	u, err := url.Parse(strings.TrimSuffix(text, "/"))
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.String() != u.Scheme+"://"+u.Host {
+		return nil, fmt.Errorf("%s: want https://HOST[:PORT] or http://HOST[:PORT], without credentials or a path", setting)
 	}
-	// minio-go replaces this global host name with the endpoint of the bucket's region.
-	return &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}, nil
+	return u, nil
 }

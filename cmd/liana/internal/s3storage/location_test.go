@@ -3,7 +3,9 @@ package s3storage
 import (
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
@@ -31,17 +33,30 @@ func TestParseLocation(t *testing.T) {
 
 func TestEndpointPrecedence(t *testing.T) {
 	s3test.Isolate(t)
+	t.Setenv("AWS_ACCESS_KEY_ID", "id")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
 	check := func(flag, want string) {
 		t.Helper()
-		if got, err := findEndpoint(flag); err != nil || got.String() != want {
-			t.Errorf("endpoint = %v, %v; want %s", got, err, want)
+		location, err := ParseLocation("s3://bucket", flag)
+		must(t, err)
+		s, err := connect(t.Context(), location, time.Minute)
+		must(t, err)
+		if got := s.location.endpoint.String(); got != want {
+			t.Errorf("endpoint = %s, want %s", got, want)
 		}
 	}
 	t.Setenv("AWS_ENDPOINT_URL", "")
 	check("", "https://s3.amazonaws.com")
+	const profile = "[default]\nendpoint_url = http://profile\n"
+	t.Setenv("AWS_CONFIG_FILE", testenv.WriteFile(t, "config", profile))
+	check("", "http://profile")
+	t.Setenv("AWS_CONFIG_FILE", testenv.WriteFile(t, "config", profile+"services = a\n[services a]\ns3 =\n  endpoint_url = http://service\n"))
+	check("", "http://service")
 	t.Setenv("AWS_ENDPOINT_URL", "http://all:1/")
 	check("", "http://all:1")
 	t.Setenv("AWS_ENDPOINT_URL_S3", "https://s3")
 	check("", "https://s3")
+	t.Setenv("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "true")
+	check("", "https://s3.amazonaws.com")
 	check("http://flag", "http://flag")
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"regexp"
 	"sync"
 	"time"
 
@@ -18,6 +19,10 @@ const (
 	lockLease         = 10 * time.Minute
 	lockRenewInterval = 30 * time.Second
 )
+
+// lockName matches the names that acquireLock generates. Other objects must not be removed as
+// expired locks.
+var lockName = regexp.MustCompile(`^` + regexp.QuoteMeta(lockPrefix) + `[A-Z2-7]{26,}$`)
 
 // lock excludes other writers from a repository.
 //
@@ -42,9 +47,7 @@ type lock struct {
 func acquireLock(ctx context.Context, s *storage, lease time.Duration) (*lock, error) {
 	l := &lock{storage: s, name: lockPrefix + rand.Text(), lease: lease, stop: make(chan struct{}), renewed: time.Now()}
 	if err := l.write(ctx); err != nil {
-		if ctx.Err() != nil {
-			_ = l.release() // The server may have stored the object before the interruption.
-		}
+		_ = l.release() // The server may have stored the object even though the request failed.
 		return nil, err
 	}
 	if err := l.excludeOthers(ctx); err != nil {
@@ -71,7 +74,9 @@ func (l *lock) write(ctx context.Context) error {
 func (l *lock) excludeOthers(ctx context.Context) error {
 	modified := map[string]time.Time{}
 	err := l.storage.listObjects(ctx, lockPrefix, false, func(name string, info minio.ObjectInfo) error {
-		modified[name] = info.LastModified
+		if lockName.MatchString(name) {
+			modified[name] = info.LastModified
+		}
 		return nil
 	})
 	if err != nil {

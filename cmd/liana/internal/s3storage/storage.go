@@ -9,14 +9,12 @@ package s3storage
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 
@@ -47,7 +45,7 @@ type storage struct {
 // Writers exclude each other, so Open fails if another one is active. Readers take no lock, so that
 // they need no permission to write.
 func Open(ctx context.Context, location Location, mode backup.Mode, timeout time.Duration) (*backup.Repository, error) {
-	s, err := connect(location, timeout)
+	s, err := connect(ctx, location, timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -60,20 +58,29 @@ func Open(ctx context.Context, location Location, mode backup.Mode, timeout time
 	return backup.NewRepository(s, location.String())
 }
 
-func connect(location Location, timeout time.Duration) (*storage, error) {
+func connect(ctx context.Context, location Location, timeout time.Duration) (*storage, error) {
 	s := &storage{location: location, timeout: min(timeout, lockLease/2)}
-	var err error
-	if s.creds, err = findCredentials(); err != nil {
+	config, err := loadConfig(ctx)
+	if err == nil && location.endpoint == nil {
+		s.location.endpoint, err = config.endpoint(ctx)
+	}
+	if err != nil {
 		return nil, err
 	}
-	secure := location.endpoint.Scheme == "https"
+	provider := credentialProvider{source: config.Credentials, timeout: s.timeout}
+	if _, err := provider.retrieve(ctx); err != nil {
+		return nil, err
+	}
+	s.creds = credentials.New(provider)
+	secure := s.location.endpoint.Scheme == "https"
 	if s.transport, err = minio.DefaultTransport(secure); err != nil {
 		return nil, err
 	}
-	s.client, err = minio.New(location.endpoint.Host, &minio.Options{
-		Creds: s.creds, Secure: secure, Transport: s.transport,
-		Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
-	})
+	if roots := config.rootCAs(); secure && roots != nil {
+		s.transport.TLSClientConfig.RootCAs = roots
+	}
+	s.client, err = minio.New(s.location.endpoint.Host,
+		&minio.Options{Creds: s.creds, Secure: secure, Transport: s.transport, Region: config.region()})
 	return s, err
 }
 

@@ -3,8 +3,10 @@ package s3storage
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -40,7 +42,7 @@ func connectTo(t *testing.T, prefix string) *storage {
 	t.Helper()
 	location, err := ParseLocation("s3://"+s3test.Bucket+"/"+prefix, "")
 	must(t, err)
-	s, err := connect(location, time.Minute)
+	s, err := connect(t.Context(), location, time.Minute)
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
 	return s
@@ -111,13 +113,15 @@ func testWritersExcludeEachOther(t *testing.T) {
 // With a lease of zero, every lock has expired, including the writer's own.
 func testExpiredLock(t *testing.T) {
 	ctx, s := t.Context(), connectTo(t, "expired")
-	must(t, s.putObject(ctx, lockPrefix+"killed", []byte("x")))
+	killed, unrelated := lockPrefix+rand.Text(), lockPrefix+"txt"
+	must(t, s.putObject(ctx, killed, []byte("x")))
+	must(t, s.putObject(ctx, unrelated, []byte("x")))
 	_, err := acquireLock(ctx, s, lockLease)
-	wantError(t, err, "delete s3://backups/expired/LOCK.killed")
+	wantError(t, err, "delete s3://backups/expired/"+killed)
 	s.lock, err = acquireLock(ctx, s, 0)
 	must(t, err)
-	if got := objectNames(t, s); !slices.Equal(got, []string{s.lock.name}) {
-		t.Errorf("objects = %q, want only the new lock", got)
+	if got := objectNames(t, s); !slices.Equal(got, []string{s.lock.name, unrelated}) {
+		t.Errorf("objects = %q, want the new lock and the unrelated object", got)
 	}
 	wantError(t, s.Write(ctx, "x", []byte("x")), "lost the lock")
 	wantError(t, s.Remove(ctx, "x"), "lost the lock")
@@ -178,3 +182,25 @@ func TestTruncatedDownloadIsRetried(t *testing.T) {
 		t.Errorf("Read = %q, %v; want the complete content", got, err)
 	}
 }
+
+// The server may have stored the lock even though its response never arrived.
+func TestLockIsRemovedAfterUploadTimeout(t *testing.T) {
+	s := connectToHandler(t, func(http.ResponseWriter, *http.Request) {})
+	var methods []string
+	var err error
+	s.client, err = minio.New(s.location.endpoint.Host, &minio.Options{Creds: s.creds, Region: "us-east-1", MaxRetries: 1,
+		Transport: transportFunc(func(r *http.Request) (*http.Response, error) {
+			if methods = append(methods, r.Method); r.Method == http.MethodPut {
+				return nil, context.DeadlineExceeded
+			}
+			return &http.Response{StatusCode: http.StatusNoContent, Body: io.NopCloser(strings.NewReader(""))}, nil
+		})})
+	must(t, err)
+	if _, err := acquireLock(t.Context(), s, lockLease); err == nil || !slices.Equal(methods, []string{"PUT", "DELETE"}) {
+		t.Errorf("got %v after the requests %q, want an error after PUT and DELETE", err, methods)
+	}
+}
+
+type transportFunc func(*http.Request) (*http.Response, error)
+
+func (f transportFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
