@@ -133,3 +133,11 @@ func TestAuditLogCountsSuppressedDenials(t *testing.T) {
 		}
 	})
 }
+
+// String IDs may be personal data, and the audit log is never erased.
+func TestAuditOmitsStringIDs(t *testing.T) {
+	got := summarizeRequest(&pb.InternLoadIdsRequest{VertexType: "user", Ids: []string{"alice@example.com"}})
+	if want := `vertex_type="user" ids=(secret)`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

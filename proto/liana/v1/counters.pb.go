@@ -28,7 +28,9 @@ type CounterRef struct {
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	Metric string                 `protobuf:"bytes,2,opt,name=metric,proto3" json:"metric,omitempty"`
 	// A free-form key of 1 to 512 bytes.
-	Key           string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// Replaces key in a request if the key is not valid UTF-8. Redis clients can create such keys.
+	BinaryKey     []byte `protobuf:"bytes,4,opt,name=binary_key,json=binaryKey,proto3" json:"binary_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -82,6 +84,13 @@ func (x *CounterRef) GetKey() string {
 		return x.Key
 	}
 	return ""
+}
+
+func (x *CounterRef) GetBinaryKey() []byte {
+	if x != nil {
+		return x.BinaryKey
+	}
+	return nil
 }
 
 type Increment struct {
@@ -1049,12 +1058,14 @@ var File_liana_v1_counters_proto protoreflect.FileDescriptor
 
 const file_liana_v1_counters_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"`\n" +
+	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x7f\n" +
 	"\n" +
 	"CounterRef\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xd3\x01\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\x12\x1d\n" +
+	"\n" +
+	"binary_key\x18\x04 \x01(\fR\tbinaryKey\"\xd3\x01\n" +
 	"\tIncrement\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +

@@ -144,7 +144,7 @@ func decodeGet(sc schemaCodec, req *pb.GetCounterRequest) ([]*pb.CounterRef, []g
 	if len(wanted) > graph.MaxBatch {
 		return nil, nil, batchSizeError("metrics", len(wanted))
 	}
-	if ref.GetKey() != "" || ref.GetVertex() == nil {
+	if counterKey(ref) != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
 			return nil, nil, graph.Invalidf("metrics", "only with counter.vertex", "metric names cannot be used without a vertex")
 		}
@@ -186,7 +186,7 @@ const maxKeyBytes = 3 << 20
 func checkKeyBytes(field string, refs []*pb.CounterRef) error {
 	n := 0
 	for _, ref := range refs {
-		n += len(ref.GetKey()) + len(ref.GetVertex().GetType()) + len(ref.GetVertex().GetId()) + len(ref.GetMetric())
+		n += len(counterKey(ref)) + len(ref.GetVertex().GetType()) + len(ref.GetVertex().GetId()) + len(ref.GetMetric())
 	}
 	if n > maxKeyBytes {
 		return graph.Invalidf(field, fmt.Sprintf("at most %d bytes of keys", maxKeyBytes), "the request has %d bytes of keys, IDs and names", n)

@@ -82,13 +82,24 @@ func (sc schemaCodec) decodeEndpoints(name string, src, dst *pb.Vertex) (def *gr
 	return variant, s, d, err
 }
 
+// counterKey returns the free-form key of ref, or "" if it has none.
+func counterKey(ref *pb.CounterRef) string {
+	if len(ref.GetBinaryKey()) > 0 {
+		return string(ref.GetBinaryKey())
+	}
+	return ref.GetKey()
+}
+
 func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
-	if ref.GetKey() != "" {
+	if ref.GetKey() != "" && len(ref.GetBinaryKey()) > 0 {
+		return graph.CounterRef{}, graph.Invalidf(field, "key or binary_key", "key cannot be combined with binary_key")
+	}
+	if key := counterKey(ref); key != "" {
 		if ref.GetVertex() != nil || ref.GetMetric() != "" {
 			return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key",
 				"key cannot be combined with vertex or metric")
 		}
-		return graph.CounterRef{Key: ref.GetKey()}, nil
+		return graph.CounterRef{Key: key}, nil
 	}
 	if ref.GetVertex() == nil {
 		return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key", "a counter needs a vertex or a key")
