@@ -101,6 +101,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has replicas that do not serve.'
           description: 'Run liana status for details.'
+      - alert: LianaBulkLoadUnfinished
+        expr: 'max by (job) (liana_health_problems{condition="bulk_load"}) > 0'
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'A bulk load has blocked writes to an edge type for more than an hour.'
+          description: 'If no import is running, resume it or run liana import abort.'
       - alert: LianaDiskFillingUp
         expr: 'predict_linear(liana_disk_free_bytes[6h], 86400) < 0'
         for: 30m

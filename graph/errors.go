@@ -38,7 +38,7 @@ var (
 	// ErrDiskFull means that free disk space is below the configured reserve.
 	ErrDiskFull = errors.New("free disk space is below the reserve; nothing was changed")
 	// ErrTrimmed means that the requested changes were deleted from the change log by its retention
-	// limits. See TrimmedError.
+	// limits, or that a bulk load left a gap in the log. See TrimmedError.
 	ErrTrimmed = errors.New("the requested changes are no longer in the change log")
 	// ErrDeleting means that a write involves a vertex whose deletion is in progress.
 	ErrDeleting = errors.New("the vertex is being deleted; nothing was changed")
@@ -83,8 +83,8 @@ type TrimmedError struct {
 }
 
 func (e *TrimmedError) Error() string {
-	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log is trimmed up to position %d",
-		e.Shard, e.Requested, e.Oldest)
+	return fmt.Sprintf("shard %d: cannot resume after position %d: the change log starts after position %d, because a bulk load "+
+		"added edges without logging them or because older changes expired; start again from a snapshot", e.Shard, e.Requested, e.Oldest)
 }
 
 // Unwrap returns ErrTrimmed.

@@ -20,6 +20,8 @@ type ReplicaHealth struct {
 	// Stuck describes a queue of updates that this replica is failing to deliver to another shard, or
 	// is nil if there is none.
 	Stuck *StuckOutbox
+	// BulkLoad describes the bulk load in progress if the replica is the leader, and is empty otherwise.
+	BulkLoad string
 }
 
 // StuckOutbox describes a queue of updates that are not reaching their destination shard. That

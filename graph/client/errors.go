@@ -36,8 +36,9 @@ var (
 	ErrUnavailable = errors.New("the cluster is unavailable")
 	// ErrOldTimeline means that a page or resume token is from before a restore or from another cluster.
 	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
-	// ErrChangesTrimmed means that a watch cannot resume, because its changes are no longer retained.
-	ErrChangesTrimmed = errors.New("the requested changes are no longer retained in the change log")
+	// ErrChangesTrimmed means that a watch cannot resume, because its changes are no longer retained
+	// or because a bulk load added edges without logging them.
+	ErrChangesTrimmed = errors.New("the change log does not have the requested changes")
 	// ErrInsecureAPIKey means that the configuration would expose the API key to the network.
 	ErrInsecureAPIKey = errors.New("refusing to send the API key in clear text; set TLS or AllowInsecureAPIKey")
 )

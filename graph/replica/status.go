@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/shard"
@@ -103,12 +104,29 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 			state, err := r.state()
 			out = append(out, graph.ReplicaHealth{
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
+				BulkLoad: r.describeBulkLoad(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
 		}
 	}
 	return out
+}
+
+// describeBulkLoad returns graph.ReplicaHealth.BulkLoad. Followers report nothing, because they may
+// be behind.
+func (r *Replica) describeBulkLoad() string {
+	v := r.Views.Peek()
+	if v == nil || !v.Load.InProgress() || !r.Views.IsLeader() {
+		return ""
+	}
+	subject := "a dropped edge type"
+	for _, id := range v.Load.Types {
+		if def, ok := v.Schema.EdgeTypeByID(id); ok {
+			subject = fmt.Sprintf("edge type %q", def.Name)
+		}
+	}
+	return fmt.Sprintf("a bulk load has blocked writes to %s since %s", subject, time.UnixMicro(v.Load.Time).UTC().Format(time.RFC3339))
 }
 
 // Fault returns the error that stopped the local replica of a shard or keeps it from starting. If

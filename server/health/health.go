@@ -53,13 +53,14 @@ const (
 	DiskSlow           Condition = "disk_slow"
 	SinkLagging        Condition = "sink_lagging"
 	NotServing         Condition = "not_serving"
+	BulkLoad           Condition = "bulk_load"
 )
 
 // Conditions returns all conditions, the most severe first.
 func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, Unconfirmed,
-		NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing,
+		NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad,
 	}
 }
 
@@ -69,7 +70,7 @@ func (c Condition) State() State {
 	switch c {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped:
 		return Unhealthy
-	case NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing:
+	case NodeUnreachable, UnderReplicated, DiskSlow, SinkLagging, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown

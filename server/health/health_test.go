@@ -49,6 +49,7 @@ func TestEvaluate(t *testing.T) {
 		{"rejected deliveries", func(n *Node, _ *Cluster) { n.Replicas[0].Stuck = &graph.StuckOutbox{} }, Unhealthy, false, "[outbox_stuck]"},
 		{"destination down", func(n *Node, _ *Cluster) { n.Replicas[0].Stuck = &graph.StuckOutbox{NoLeader: true} }, Unhealthy, true, "[outbox_stuck]"},
 		{"low disk", func(n *Node, _ *Cluster) { n.DiskLow = true }, Unhealthy, true, "[disk_low]"},
+		{"bulk load", func(n *Node, _ *Cluster) { n.Replicas[0].BulkLoad = "load" }, Degraded, true, "[bulk_load]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},
 		{"stopped sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{Stalled: time.Minute, Err: cause} }, Unhealthy, true, "[sink_stopped]"},
 		{"trimmed sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkTrimmed, Err: cause} }, Unhealthy, true, "[sink_resume_required]"},

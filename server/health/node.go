@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/lianadb/liana/graph"
@@ -61,6 +62,9 @@ func (n Node) Problems() []Problem {
 	}
 	if n.Bootstrapping != nil {
 		add(Bootstrapping, nil, true, n.Bootstrapping)
+	}
+	if i := slices.IndexFunc(n.Replicas, func(r graph.ReplicaHealth) bool { return r.BulkLoad != "" }); i >= 0 {
+		add(BulkLoad, nil, false, n.Replicas[i].BulkLoad+"; if no import is running, resume it or run `liana import abort`")
 	}
 	if slowDisk != "" {
 		add(DiskSlow, nil, false, slowDisk)

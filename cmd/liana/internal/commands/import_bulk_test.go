@@ -64,8 +64,8 @@ func TestImportChoosesMode(t *testing.T) {
 	}
 	watchError := n.startWatch(new(lianav1.WatchRequest))
 	auto("like").expect(t, 0, "loading in bulk")
-	if err := watchError(); err == nil || err.Reason != "CHANGES_TRIMMED" {
-		t.Errorf("the watch ended with %v, want CHANGES_TRIMMED", err)
+	if err := watchError(); err == nil || err.Reason != "CHANGES_TRIMMED" || !strings.Contains(err.Error(), "bulk load") {
+		t.Errorf("the watch ended with %v, want CHANGES_TRIMMED and a mention of the bulk load", err)
 	}
 	auto("like").expect(t, 0, "ordinary writes", "is not empty")
 	auto("pin").expect(t, 0, "ordinary writes", "max_out_degree")
@@ -124,8 +124,11 @@ func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
 		}
 		n.want("import status", `"like": ingesting, 1 part`)
 	}
+	status := func() string { return liana("status", "--addr", n.Info().GRPCAddr).stdout }
 	interrupt()
+	eventually(t, "the status shows the load", func() bool { return strings.Contains(status(), `blocked writes to edge type "like"`) })
 	n.want("import abort", "aborted")
+	eventually(t, "the status no longer shows the load", func() bool { return !strings.Contains(status(), "bulk_load") })
 	n.want("check", "")
 	interrupt()
 	if err := loadParts(t, n.Info().GRPCAddr, 20, 2); err != nil {
