@@ -165,9 +165,14 @@ mod-check: ## Check that go.mod and go.sum are tidy, writing nothing
 	go mod tidy -diff
 	go mod verify
 
+.PHONY: alerts-check
+alerts-check: ## Check and test docs/alerts.yml (needs promtool)
+	@promtool check rules docs/alerts.yml && promtool test rules docs/alerts_test.yml
+
 .PHONY: deploy-check
 deploy-check: ## Lint and render the Helm chart, and check the other files in docs/deploy
 	@.ci/deps
+	@$(MAKE) --no-print-directory alerts-check
 	@cd .ci/manifests && $(PLAIN) go run . ../../docs/deploy
 
 .PHONY: proto

@@ -1,0 +1,29 @@
+# Unit tests for alerts.yml. Run them with `promtool test rules docs/alerts_test.yml`.
+# Each test starts at Unix time 0.
+rule_files: [alerts.yml]
+evaluation_interval: 5m
+tests:
+  - name: the alert fires an hour after the last backup turns 25 hours old, and ends with the next backup
+    interval: 5m
+    input_series:
+      - series: 'liana_backup_last_success_timestamp_seconds{job="liana",instance="a"}'
+        values: '0x11 3600x347 108000x24' # backups at 1 h and 30 h
+      - series: 'liana_backup_last_success_timestamp_seconds{job="liana",instance="b"}'
+        values: '0x384' # a node with an outdated cluster map
+    alert_rule_test:
+      - {eval_time: 26h50m, alertname: LianaBackupTooOld, exp_alerts: []}
+      - eval_time: 27h10m
+        alertname: LianaBackupTooOld
+        exp_alerts: &tooOld
+          - exp_labels: {job: liana, severity: warning}
+            exp_annotations:
+              summary: 'The cluster has no successful backup from the last 25 hours.'
+              description: 'Check the job that runs liana backup create. This alert also fires if the cluster has never been backed up.'
+      - {eval_time: 30h10m, alertname: LianaBackupTooOld, exp_alerts: []}
+  - name: the alert fires if the cluster has never been backed up
+    interval: 5m
+    input_series:
+      - series: 'liana_backup_last_success_timestamp_seconds{job="liana",instance="a"}'
+        values: '0x330'
+    alert_rule_test:
+      - {eval_time: 27h, alertname: LianaBackupTooOld, exp_alerts: *tooOld}
