@@ -116,7 +116,7 @@ func FormatProperties(properties map[string]string) string {
 // FormatCounter formats a counter's key, or its vertex and metric, for display.
 func FormatCounter(ref *lianav1.CounterRef) string {
 	if ref.GetVertex() == nil {
-		return Escape(ref.GetKey())
+		return Escape(ref.GetKey() + string(ref.GetBinaryKey()))
 	}
 	return FormatVertex(ref.GetVertex()) + " " + ref.GetMetric()
 }

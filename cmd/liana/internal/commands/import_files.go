@@ -18,7 +18,8 @@ func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (fin
 	flags.StringVar(&f.Delimiter, "delimiter", "",
 		`text between fields, such as ';', '\t' or '::', or whitespace for any run of spaces and tabs (default: detect it)`)
 	flags.StringVar(&f.Quoting, "quoting", "",
-		"csv, backslash (PostgreSQL COPY and MySQL INTO OUTFILE) or none (default: csv, or none for a delimiter such as '::')")
+		"csv, backslash (PostgreSQL COPY and MySQL INTO OUTFILE), enclosed (INTO OUTFILE with ENCLOSED BY '\"') or none "+
+			"(default: csv, or none for a delimiter such as '::')")
 	flags.StringVar(&f.Comment, "comment", "", "prefix of comment lines, or none (default: # or %, if the file starts with such a line)")
 	flags.StringSliceVar(&f.Nulls, "null", []string{`\N`, "NULL"}, "unquoted values that mean NULL in delimited text; '' for none")
 	flags.StringVar(&f.Encoding, "encoding", "", "text encoding, such as windows-1252 or shift_jis (default: UTF-8, or UTF-16 with a byte order mark)")
@@ -80,7 +81,7 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
 	cmd.Flags().StringVar(&opts.NoTime, "no-time", "",
 		"time for rows that have none (default: reject a NULL time, and use the current time if there is no time column)")
-	cmd.Flags().BoolVar(&opts.Allow1970, "allow-1970", false, "import the file even if its times are in 1970")
+	addAllow1970Flag(&opts.Allow1970, cmd)
 	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
 		finish()
 		return migrate.OpenEdgeFile(name, env.Stdin, *opts, env.Logf)

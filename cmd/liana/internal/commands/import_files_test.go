@@ -29,6 +29,7 @@ func TestImportInterpretsColumns(t *testing.T) {
 		{"user_id,note_id,source\n5,9,web\n", "", exitUsage, "could be src"},
 		{"a,b\n5,9\n", "--columns src=A,dst=c", exitUsage, `no column "c"; its columns are "a", "b"`},
 		{"a,a\n5,9\n", "--columns src=a,dst=a", exitUsage, "several columns"},
+		{"src,dst\n5,9\nsrc,dst\n", "", exitPartial, "line 3  rejected: the row repeats the header"},
 		{"5,9\n", "--header --columns src,dst", exitFailed, "no rows were read"},
 		{"5,9,\\N\n", "--columns src,dst,time", exitPartial, "use --no-time"},
 		{"5,9,0000-00-00 00:00:00\n", "--columns src,dst,time_s --no-time 2001-02-03", 0, edge + "2001-02-03T00:00:00Z"},
@@ -63,6 +64,22 @@ func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
 	}
 }
 
+// The format is detected from the first 256 KiB, but later lines can have more keys.
+func TestImportNoticesLateJSONKeys(t *testing.T) {
+	f, addr := startFake(t)
+	head := strings.Repeat(`{"src":1,"dst":2,"text":"`+strings.Repeat("x", 100<<10)+"\"}\n", 3)
+	name := writeTempFile(t, head+`{"src":1,"dst":3,"via":"web"}`+"\n"+`{"src":1,"dst":4,"created_at":1500000001}`)
+	run := func(flags string) result {
+		return liana(importArgs(addr, name, strings.Fields(flags+" --no-resume")...)...)
+	}
+	run("").expect(t, exitFailed, `also ignoring "via"`, `line 5: the key "created_at" could be time`)
+	run("--columns src,dst,time=created_at --no-time 2001-02-03").expect(t, exitFailed, "are in 1970")
+	run("--columns src,dst,time_s=created_at --no-time 2001-02-03").expect(t, 0)
+	if got := f.edges[edgeKey{"like", 1, 4}].GetTime(); got != 1500000001e6 {
+		t.Errorf("got the time %d, want 1500000001000000", got)
+	}
+}
+
 func TestImportFailsIfEveryRowIsRejected(t *testing.T) {
 	_, addr := startFake(t)
 	liana(importArgs(addr, writeTempFile(t, "1,2,3\n4,5,6\n"), "--policy", "skip")...).expect(t, exitFailed, "every row was rejected")
@@ -73,11 +90,13 @@ func TestImportCountersSkipsBadRows(t *testing.T) {
 	name := writeTempFile(t, "vertex,metric,key,value,expire_at\nnote:7,views,,5,\nnote:x,views,,5,\nnote:7,nope,,5,\nnope:7,views,,5,\n"+
 		"note:7,views,k,5,\n,,k,x,\n,,\xff,1,\n,,"+strings.Repeat("k", 513)+",1,\n,,k,1,4533710400\n,,old,1,2001-01-01\nuser:1,likes_received,,3,\n")
 	r := liana("import", "counters", name, "--addr", addr, "--policy", "skip")
-	r.expect(t, exitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either", "line 7: value", "line 8: key",
+	r.expect(t, exitPartial, "line 3: vertex: id", "line 4: metric", "line 5: vertex", "line 6: want either", "line 7: value",
 		"line 9: the key is 513", "line 10: expire_at", "1 row: the key expired", "skipped 1 derived counter")
-	if r.stdout != "read 9 = created 1 + existing 0 + rejected 8\n" {
+	if r.stdout != "read 9 = created 2 + existing 0 + rejected 7\n" {
 		t.Errorf("got %q", r.stdout)
 	}
+	liana("import", "counters", writeTempFile(t, "key,binary_key,value\n"+strings.Repeat("\n", 256<<10)+"\xff,,1\n,?,1\nk,/w==,1\n,/w==,1\n"),
+		"--addr", addr, "--policy", "skip").expect(t, exitPartial, "key: not valid UTF-8", "want base64", "either key or binary_key")
 	wantOutput(t, 0, "note:8 views = 6", "import", "counters", writeTempFile(t, "note,n\n8,6\n"), "--addr", addr, "--dry-run",
 		"--columns", "vertex_id=note,value=n", "--vertex-type", "note", "--metric", "views")
 }
@@ -115,6 +134,7 @@ edges:
 		from("counter", "set", "user:"+id, "visits", "0")
 		from("counter", "set", "--key", id, "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	}
+	from("import", "counters", writeTempFile(t, "binary_key,value\n/wAN,1\n/gAN,2\n"))
 	from("edge", "add", "user:a", "wrote", "note:0")
 	from("edge", "add", "user:a", "friend", "user:#a")
 	dump := func(run func(...string) string) []string {
@@ -130,7 +150,7 @@ edges:
 			to("import", "counters", export("counters", format))
 			mode = "auto"
 		}
-		if got, want := dump(to), dump(from); !slices.Equal(got, want) || len(want) != 22 {
+		if got, want := dump(to), dump(from); !slices.Equal(got, want) || len(want) != 24 {
 			t.Errorf("%s: got\n%s\nwant\n%s", format, got, want)
 		}
 		n.await("counter get user:a liked", `\b5\b`)

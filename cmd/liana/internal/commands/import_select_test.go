@@ -130,9 +130,33 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 	keys := []string{"--counter", "quota:*", "--counter", "views:{note}=note:views", "--zset", "likes:{user}=user:like:note",
 		"--hash", "follows:{src}=user:follow:user"}
 	r := liana(redisArgs(t, "import", s, node.addr, append(keys, "--policy", "skip")...)...)
-	r.expect(t, exitPartial, "the key is not valid UTF-8", "the key is 606 bytes long", "is in the future")
-	if r.stdout != "read 16 = created 2 + existing 0 + rejected 14\n" || strings.Count(r.stderr, "member ") != 14 {
+	r.expect(t, exitPartial, "the key is 606 bytes long", "is in the future")
+	if r.stdout != "read 16 = created 3 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
 		t.Errorf("got %s%s", r.stdout, r.stderr)
 	}
 	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.addr, append(keys, "--full")...)...)
+}
+
+func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
+	t.Parallel()
+	for scheme, c := range map[string]struct{ from, to, remedy string }{
+		"postgres": {"time_s=made", "time=made", "use time_s=made in --columns"},
+		"redis":    {"--zset", "--score ms --zset", "use --score s"},
+	} {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			source := strings.Join(startPairSource(t, scheme, [][3]int{{1, 2, 1378036800}})("follow"), " ")
+			f, addr := startFake(t)
+			run := func(command, flags string) result {
+				return liana(strings.Fields(command + " " + strings.Replace(source, c.from, c.to, 1) + " --addr " + addr + " " + flags)...)
+			}
+			progress := "--progress-file " + filepath.Join(t.TempDir(), "progress")
+			run("import", progress).expect(t, exitFailed, "are in 1970", c.remedy)
+			run("verify", "--full --repair --save-dir "+t.TempDir()).expect(t, exitNotChecked, "are in 1970")
+			if f.size() != 0 {
+				t.Errorf("%d edges were written", f.size())
+			}
+			run("import", progress+" --allow-1970").expect(t, 0)
+		})
+	}
 }

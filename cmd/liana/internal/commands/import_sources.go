@@ -16,6 +16,10 @@ func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
 		"file that contains the password of the source database (default: the password in $"+migrate.PasswordEnv+")")
 }
 
+func addAllow1970Flag(allow *bool, cmd *cobra.Command) {
+	cmd.Flags().BoolVar(allow, "allow-1970", false, "write the edges even if their times are in 1970, which usually means a wrong unit")
+}
+
 func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")
@@ -37,6 +41,7 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 		"Redis strings to read as counters of a vertex ('views:{note}=note:views') or as counters named by their key ('quota:*')")
 	flags.StringVar(&f.ScoreUnit, "score", "s", "unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
+	addAllow1970Flag(&f.Allow1970, cmd)
 	flags.StringVar(&f.Expiring, "expiring", "keep",
 		"what to do with edges in keys that have a TTL: keep (the edges never expire) or skip; counters keep their TTL")
 }
@@ -87,6 +92,7 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 		"comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
 	flags.StringVar(&f.TimeZone, "time-zone", "", "time zone to assume for date columns that do not store one, such as +05:30 (default: the database server's)")
 	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", `time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
+	addAllow1970Flag(&f.Allow1970, cmd)
 }
 
 func newImportTableCommand(env *cli.Env, scheme string) *cobra.Command {

@@ -57,7 +57,7 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			s := startWithAllOptions(t)
 			source := startPairSource(t, scheme, rows)
 			args := func(command, kind string, more ...string) []string {
-				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.addr}, more)
+				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.addr, "--allow-1970"}, more)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
 			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1", args("import", "friend", "--policy", "skip", "--progress-file", progress)...)
@@ -123,7 +123,7 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	s.run("edge add user:9 friend user:8")
 	before := s.sortedEdges()
 	repair := func(more ...string) []string {
-		return append(redisArgs(t, "verify", source, s.addr, "--zset", "likes:{user}=user:like:note",
+		return append(redisArgs(t, "verify", source, s.addr, "--allow-1970", "--zset", "likes:{user}=user:like:note",
 			"--set", "friends:{src}=user:friend:user", "--full", "--repair"), more...)
 	}
 	wantOutput(t, exitFaults, "would add 1, update 1 and delete 2", repair("--dry-run", "--save-dir", dir)...)

@@ -13,7 +13,7 @@ func TestRepairKeepsDataThatSourceLacks(t *testing.T) {
 	s := startRedis(t)
 	s.run("ZADD likers:1 100 5", "SADD likes:6 1 2", "SADD likes:007 1 2")
 	f, addr := startFake(t)
-	keys := []string{"--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note"}
+	keys := []string{"--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note", "--allow-1970"}
 	mustRun(t, redisArgs(t, "import", s, addr, keys...)...)
 	edge := func(src, dst uint64) *lianav1.Edge { return f.edges[edgeKey{"like", src, dst}] }
 	edge(5, 1).Time, edge(5, 1).Properties = 5e6, map[string]string{"device": "phone"}

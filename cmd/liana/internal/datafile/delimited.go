@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"regexp"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -14,6 +16,7 @@ type delimitedReader struct {
 	records    *recordReader
 	selection  Selection
 	skipHeader bool
+	names      []string // File.Names
 	// encoding is the name of the file's encoding, or "" for UTF-8.
 	encoding string
 	// checkText is true if values must be checked for signs of a wrong encoding.
@@ -21,12 +24,12 @@ type delimitedReader struct {
 	fields    [][]byte
 }
 
-func newDelimitedReader(data io.Reader, d dialect, s Selection, at Position, in *input) *delimitedReader {
+func newDelimitedReader(data io.Reader, d dialect, s Selection, at Position, in *input, names []string) *delimitedReader {
 	if s.Verbatim {
-		d.nulls = nil
+		d.nulls, d.unknownEscapes = nil, d.unknownEscapes && d.delimiter == "\t"
 	}
 	return &delimitedReader{
-		records: newRecordReader(data, d, at), selection: s, skipHeader: s.Header && at.Line == 0,
+		records: newRecordReader(data, d, at), selection: s, skipHeader: s.Header && at.Line == 0, names: names,
 		encoding: in.encoding, checkText: !s.Verbatim && (in.encoding != "" || !utf8.Valid(in.head)),
 		fields: make([][]byte, len(s.Columns)),
 	}
@@ -45,20 +48,33 @@ func (r *delimitedReader) Next(out *Record) error {
 	if len(out.Fields) != r.selection.Width {
 		return Rejectf("the row has %s, want %d (see --columns and --delimiter)", cli.Plural(len(out.Fields), "field"), r.selection.Width)
 	}
+	if r.selection.Header && slices.EqualFunc(out.Fields, r.names, func(field []byte, name string) bool { return string(bytes.TrimSpace(field)) == name }) {
+		return Rejectf("the row repeats the header; if several files were concatenated, use --policy skip")
+	}
 	for i := range r.selection.Columns {
 		index := r.selection.Columns[i].Index
 		field := out.Fields[index]
 		if r.checkText && !isDecoded(field, r.encoding) {
 			return Rejectf("field %d: %s", index+1, encodingProblem(r.encoding))
 		}
-		if r.records.unknownEscapes && bytes.IndexByte(field, '\\') >= 0 {
-			return Rejectf("field %d: a backslash is ambiguous in a tab-separated file; "+
-				"use --quoting backslash for a PostgreSQL or MySQL dump, or --quoting csv to keep it", index+1)
+		if r.records.unknownEscapes && r.mayBeEscaped(field) {
+			return Rejectf("field %d: a backslash is ambiguous; use --quoting backslash for a PostgreSQL or MySQL dump, "+
+				"--quoting enclosed if MySQL also wrote quotes, or --quoting csv to keep it", index+1)
 		}
 		r.fields[i] = field
 	}
 	out.Fields = r.fields
 	return nil
+}
+
+// mysqlEscape matches the escape sequences of SELECT INTO OUTFILE that are also valid CSV.
+var mysqlEscape = regexp.MustCompile(`\\[\\0\n]`)
+
+// mayBeEscaped reports whether a backslash in field could start an escape sequence. Most
+// tab-separated files are database dumps. In other files, only MySQL's escapes are suspect, and
+// only outside of JSON objects.
+func (r *delimitedReader) mayBeEscaped(field []byte) bool {
+	return bytes.IndexByte(field, '\\') >= 0 && (r.records.delimiter == "\t" || field[0] != '{' && mysqlEscape.Match(field))
 }
 
 // isDecoded reports whether text was valid in its original encoding. Decoders replace invalid input

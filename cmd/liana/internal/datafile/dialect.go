@@ -19,6 +19,7 @@ const (
 
 	quoteCSV       = "csv"
 	quoteBackslash = "backslash"
+	quoteEnclosed  = "enclosed"
 	quoteNone      = "none"
 
 	// dialectLines is the number of lines from which the delimiter is detected.
@@ -45,8 +46,8 @@ func (o *Options) validate() error {
 	if strings.ContainsAny(o.Delimiter, "\"\r\n") || !utf8.ValidString(o.Delimiter) {
 		return cli.Usagef("--delimiter: want whitespace, or characters other than quotes and line breaks, got %q", o.Delimiter)
 	}
-	if !slices.Contains([]string{"", quoteCSV, quoteBackslash, quoteNone}, o.Quoting) {
-		return cli.Usagef("--quoting: want csv, backslash or none, got %q", o.Quoting)
+	if !slices.Contains([]string{"", quoteCSV, quoteBackslash, quoteEnclosed, quoteNone}, o.Quoting) {
+		return cli.Usagef("--quoting: want csv, backslash, enclosed or none, got %q", o.Quoting)
 	}
 	if _, err := encodingName(cmp.Or(o.Encoding, "utf-8")); err != nil {
 		return cli.Usagef("--encoding: want a name such as utf-8, utf-16le, windows-1252, shift_jis or gbk, got %q", o.Encoding)
@@ -67,26 +68,29 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 		d.delimiter, d.preamble = cmp.Or(d.delimiter, declared), 1
 	}
 	comments := d.skipComments(lines, opts.Comment)
-	lines = lines[d.preamble:]
+	if lines = lines[d.preamble:]; len(lines) == 0 && opts.Comment == "" {
+		lines = comments // They may all be rows.
+	}
 	if d.delimiter == "" {
 		if d.delimiter, err = detectDelimiter(lines[:min(len(lines), dialectLines)]); err != nil {
 			return d, err
 		}
 	}
-	if opts.Comment == "" && len(comments) > 0 && len(lines) > 0 && d.mayBeRows(comments, lines[0]) {
-		return d, cli.Usagef("the line %.60q may be a comment or a row; use --comment '%c' or --comment none",
-			comments[len(comments)-1], d.comment[0])
+	if i := slices.IndexFunc(comments, func(text string) bool { return opts.Comment == "" && d.mayBeRow(text, lines[0]) }); i >= 0 {
+		return d, cli.Usagef("the line %.60q may be a comment or a row; use --comment '%c' or --comment none", comments[i], comments[i][0])
 	}
 	d.quoting = cmp.Or(opts.Quoting, quoteCSV)
 	if opts.Quoting == "" && d.delimiter != whitespace && utf8.RuneCountInString(d.delimiter) > 1 {
 		d.quoting = quoteNone
 	}
-	if d.quoting == quoteBackslash && d.delimiter == whitespace {
-		return d, cli.Usagef(`--quoting: backslash requires a fixed --delimiter, such as '\t'`)
+	if d.hasEscapes() && d.delimiter == whitespace {
+		return d, cli.Usagef(`--quoting: %s requires a fixed --delimiter, such as '\t'`, d.quoting)
 	}
-	d.unknownEscapes = opts.Quoting == "" && d.delimiter == "\t"
+	d.unknownEscapes = opts.Quoting == "" && d.quoting == quoteCSV && d.delimiter != whitespace
 	return d, nil
 }
+
+func (d *dialect) hasEscapes() bool { return d.quoting == quoteBackslash || d.quoting == quoteEnclosed }
 
 // detectTerminator returns '\r' if the first line ends with only a carriage return, and otherwise '\n'.
 func detectTerminator(head []byte) byte {
@@ -122,16 +126,16 @@ func (d *dialect) skipComments(lines []string, option string) (comments []string
 	return comments
 }
 
-// mayBeRows reports whether the last of the comments could be a row whose first value is a hashtag
-// or a similar ID. firstRow is the line after the comments.
-func (d *dialect) mayBeRows(comments []string, firstRow string) bool {
-	split := strings.Fields
-	if d.delimiter != whitespace {
-		split = func(text string) []string { return strings.Split(text, d.delimiter) }
+// mayBeRow reports whether a leading comment could instead be a header, or a row whose first value
+// is a hashtag or a similar ID. firstRow is the line after the comments.
+func (d *dialect) mayBeRow(comment, firstRow string) bool {
+	switch text := strings.TrimLeft(comment, "#%"); {
+	case text == "" || text[0] == ' ':
+		return false
+	case d.delimiter == whitespace:
+		return len(strings.Fields(comment)) == len(strings.Fields(firstRow))
 	}
-	last, fields := comments[len(comments)-1], split(firstRow)
-	return len(last) > 1 && !strings.ContainsAny(last[1:2], " \t#%") && len(split(last)) == len(fields) &&
-		strings.Trim(fields[0], "0123456789") != ""
+	return strings.Contains(comment, d.delimiter)
 }
 
 // spacedNumbers matches a line of numbers that are separated by at least one space, and maybe by tabs.

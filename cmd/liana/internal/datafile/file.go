@@ -29,7 +29,8 @@ const (
 type Options struct {
 	// Delimiter is the text between two fields, or "whitespace" for any run of spaces and tabs.
 	Delimiter string
-	// Quoting is "csv" (RFC 4180), "backslash" or "none".
+	// Quoting is "csv" (RFC 4180), "backslash", "enclosed" (backslash escapes inside optional
+	// quotes) or "none".
 	Quoting string
 	// Comment is the prefix of comment lines, or "none".
 	Comment string
@@ -86,14 +87,20 @@ type Column struct {
 	Nested bool
 }
 
-// Selection describes what to read. All fields except for Columns apply only to delimited text.
+// Selection describes what to read.
 type Selection struct {
 	Columns []Column
+	// CheckNewKey, if non-nil, is called with each key of a JSON Lines record that is not in
+	// File.Names. The reader returns its error for that record.
+	CheckNewKey func(name string) error
+
+	// The remaining fields apply only to delimited text.
+
 	// Width is the number of fields that each record must have.
 	Width int
-	// Header skips the first record.
+	// Header skips the first record, and rejects later records that repeat it.
 	Header bool
-	// Verbatim disables NULL markers and the check for a wrong encoding.
+	// Verbatim disables NULL markers and the checks for a wrong encoding or quoting.
 	Verbatim bool
 }
 
@@ -162,11 +169,11 @@ func (f *File) detect(opts Options) (err error) {
 	return nil
 }
 
-// Sample returns a reader for the start of the file. Unlike Read, it does not consume standard
-// input. The reader may or may not end before the file does.
+// Sample returns a reader for the start of the file, and invalidates earlier readers. Unlike Read,
+// it does not consume standard input, for which the reader may end before the input does.
 func (f *File) Sample(s Selection) (Reader, error) {
-	if f.Format == Parquet {
-		return f.parquet.read(s.Columns, 0)
+	if f.Seekable() {
+		return f.Read(s, Position{})
 	}
 	return f.textReader(f.in.sample(f.terminator()), s, Position{}), nil
 }
@@ -195,9 +202,9 @@ func (f *File) terminator() byte {
 
 func (f *File) textReader(data io.Reader, s Selection, at Position) Reader {
 	if f.Format == JSONLines {
-		return newJSONReader(newLineReader(data, '\n', at), s.Columns, f.in.encoding)
+		return newJSONReader(newLineReader(data, '\n', at), s, f.Names, f.in.encoding)
 	}
-	return newDelimitedReader(data, f.dialect, s, at, f.in)
+	return newDelimitedReader(data, f.dialect, s, at, f.in, f.Names)
 }
 
 // Seekable reports whether the file can be read more than once.

@@ -109,7 +109,7 @@ func TestDelimitedConventions(t *testing.T) {
 		want []string
 	}{
 		"SNAP":                   {text: "# Nodes: 4, Edges: 2\n# From\tTo\n1\t2\n# more\n#\n3\t4\n", want: twoRows},
-		"KONECT":                 {text: "% sym \"unweighted\n%1 2\n 1  2 \n  \n3 \t4\n", want: twoRows},
+		"KONECT":                 {text: "% sym \"unweighted\n% 1 2\n%%\n 1  2 \n  \n3 \t4\n", want: twoRows},
 		"spaces and tabs":        {text: "1 2\t3\n", want: []string{"1+2+3"}},
 		"quotes and spaces":      {text: "\"a b\"  \"c,d\" \n", want: []string{"a b+c,d"}},
 		"MovieLens":              {text: "1::2\n3::4", want: twoRows},
@@ -126,6 +126,10 @@ func TestDelimitedConventions(t *testing.T) {
 		"NULL":                   {text: "\\N,NULL,\n\"NULL\",NULL,\"\"\n", want: []string{"<null>+<null>+", "NULL+<null>+"}},
 		"ambiguous backslash":    {text: "1\t\\N\na\\\\b\t2\n", want: []string{"1+<null>", "rejected: --quoting backslash"}},
 		"backslash escapes":      {text: "a\\tb\\\\\t\\N\n\"c\\\nd\\\te\t\\\\N\n1\t\\", opts: Options{Quoting: "backslash"}, want: []string{"a\tb\\+<null>", "\"c\nd\te+\\N", "rejected: truncated"}},
+		"MySQL escapes in CSV":   {text: `"a\\b",1` + "\n" + `a\b,"{""k"":""\\""}"`, want: []string{"rejected: --quoting enclosed", `a\b+{"k":"\\"}`}},
+		"enclosed":               {text: `"a,\"b\\",\N` + "\n\"NULL\",\"c\\\nd\"\n\"e,1\n\"e\"f,1\n", opts: Options{Quoting: "enclosed", Delimiter: ","}, want: []string{`a,"b\+<null>`, "NULL+c\nd", "rejected: closing quote", "rejected: closing quote"}},
+		"undeclared enclosure":   {text: "a,1\n\"b\",2\n", opts: Options{Quoting: "backslash"}, want: []string{"a+1", "rejected: --quoting enclosed"}},
+		"concatenated files":     {text: "\ufeff1,2\n\ufeff3,4\n", want: twoRows},
 		"UTF-16LE":               {text: utf16(unicode.LittleEndian, unicode.UseBOM), want: twoRows},
 		"compressed UTF-16BE":    {text: gzipText(utf16(unicode.BigEndian, unicode.UseBOM)), want: twoRows},
 		"UTF-16 without mark":    {text: utf16(unicode.LittleEndian, unicode.IgnoreBOM), opts: Options{Encoding: "utf-16le"}, want: twoRows},
@@ -163,10 +167,17 @@ func TestUnsupportedFilesAreNamed(t *testing.T) {
 		gzipText("PAR1\x15"):                                        "cannot be read as a stream",
 		"auth0|1,2\nauth0|3,4\n":                                    "choose one with --delimiter",
 		"#go,1\na,2\n":                                              "may be a comment or a row",
-		"#go,1\n#rust,2\n":                                          "no rows were read",
+		"#golang,1\n7,2\n":                                          "may be a comment or a row",
+		"#go,1\n# note\n7,2\n":                                      "may be a comment or a row",
+		"#go,\"a,b\"\n7,2\n":                                        "may be a comment or a row",
+		"#dst,src\n7,2\n":                                           "may be a comment or a row",
+		"%1 2\n3 4\n":                                               "may be a comment or a row",
+		"#go,1\n#rust,2\n":                                          "may be a comment or a row",
+		strings.Repeat("#go\t1\n", headBytes/5):                     "may be a comment or a row",
+		"# go,1\n# rust,2\n":                                        "no rows were read",
 	} {
 		if _, err := openTemp(t, text, Options{}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got error %v, want %q", text, err, want)
+			t.Errorf("%.80q: got error %v, want %q", text, err, want)
 		}
 	}
 }
@@ -179,6 +190,8 @@ func TestJSONLines(t *testing.T) {
 {"a":
 [1]
 {"b.c": "`+"\xff"+`"}
+{"b.c": "\ud83d"}
+{"b.c": "\uFFFD"}
 {"b": {"c": true}}`, Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -187,7 +200,7 @@ func TestJSONLines(t *testing.T) {
 		t.Errorf("got names %q, want %q", f.Names, want)
 	}
 	checkRecords(t, f, []string{"18446744073709551614+x\ty", "<null>+", "rejected: a.id.KEY", "rejected: invalid JSON",
-		"rejected: not a JSON object", "rejected: not valid UTF-8", "<null>+true"}, "a.id", "b.c")
+		"rejected: not a JSON object", "rejected: not valid UTF-8", "rejected: surrogate", "<null>+\ufffd", "<null>+true"}, "a.id", "b.c")
 }
 
 func TestParquetTypes(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // maxNameDepth limits how many levels of nested keys File.Names lists.
@@ -14,42 +15,46 @@ const maxNameDepth = 4
 
 type jsonObject = map[string]json.RawMessage
 
+// walkKeys calls visit with the dotted name of each key in object, including nested keys.
+func walkKeys(object jsonObject, prefix string, depth int, visit func(name string)) {
+	for key, value := range object {
+		visit(prefix + key)
+		var nested jsonObject
+		if depth+1 < maxNameDepth && hasPrefix(value, "{") && json.Unmarshal(value, &nested) == nil {
+			walkKeys(nested, prefix+key+".", depth+1, visit)
+		}
+	}
+}
+
 // jsonNames returns the sorted keys of the objects in sample, including nested keys.
 func jsonNames(sample io.Reader) []string {
 	names := make(map[string]bool)
-	var add func(prefix string, text []byte, depth int)
-	add = func(prefix string, text []byte, depth int) {
-		var object jsonObject
-		if depth == maxNameDepth || !hasPrefix(text, "{") || json.Unmarshal(text, &object) != nil {
-			return
-		}
-		for key, value := range object {
-			names[prefix+key] = true
-			add(prefix+key+".", value, depth+1)
-		}
-	}
 	for lines := newLineReader(sample, '\n', Position{}); ; {
 		next, err := lines.next()
 		if err != nil {
 			return slices.Sorted(maps.Keys(names))
 		}
-		add("", bytes.TrimSpace(next.text), 0)
+		var object jsonObject
+		if json.Unmarshal(next.text, &object) == nil {
+			walkKeys(object, "", 0, func(name string) { names[name] = true })
+		}
 	}
 }
 
 // jsonReader reads one JSON object per line. A missing key is NULL. Numbers keep their text, so
 // large IDs are not rounded.
 type jsonReader struct {
-	lines    *lineReader
-	columns  []Column
-	encoding string
+	lines     *lineReader
+	selection Selection
+	names     []string // File.Names, which is sorted
+	encoding  string
 	// object holds the current line. Nested values are added under their dotted names on demand.
 	object jsonObject
 	fields [][]byte
 }
 
-func newJSONReader(lines *lineReader, columns []Column, encoding string) *jsonReader {
-	return &jsonReader{lines: lines, columns: columns, encoding: encoding, object: jsonObject{}, fields: make([][]byte, len(columns))}
+func newJSONReader(lines *lineReader, s Selection, names []string, encoding string) *jsonReader {
+	return &jsonReader{lines: lines, selection: s, names: names, encoding: encoding, object: jsonObject{}, fields: make([][]byte, len(s.Columns))}
 }
 
 func (r *jsonReader) Next(out *Record) error {
@@ -78,7 +83,10 @@ func (r *jsonReader) parse(out *Record) error {
 	if err := json.Unmarshal(out.Text, &r.object); err != nil {
 		return Rejectf("invalid JSON: %v", err)
 	}
-	for i, column := range r.columns {
+	if err := r.checkNewKeys(); err != nil {
+		return err
+	}
+	for i, column := range r.selection.Columns {
 		value := r.lookup(column.Name)
 		switch {
 		case value == nil || string(value) == "null":
@@ -90,6 +98,11 @@ func (r *jsonReader) parse(out *Record) error {
 			if err := json.Unmarshal(value, &text); err != nil {
 				return Rejectf("%s: %v", column.Name, err)
 			}
+			// Package json replaces half of a surrogate pair with U+FFFD, which could merge two IDs.
+			if strings.ContainsRune(text, utf8.RuneError) && !bytes.ContainsRune(value, utf8.RuneError) &&
+				!bytes.Contains(bytes.ToLower(value), []byte(`\ufffd`)) {
+				return Rejectf("%s: the string has an unpaired UTF-16 surrogate", column.Name)
+			}
 			value = []byte(text)
 		case (value[0] == '{' || value[0] == '[') && !column.Nested:
 			return Rejectf("%[1]s: want a string or a number, got an object or array; select a nested value as %[1]s.KEY", column.Name)
@@ -97,6 +110,26 @@ func (r *jsonReader) parse(out *Record) error {
 		r.fields[i] = value
 	}
 	out.Fields = r.fields
+	return nil
+}
+
+// checkNewKeys calls Selection.CheckNewKey for the current line.
+func (r *jsonReader) checkNewKeys() error {
+	if r.selection.CheckNewKey == nil {
+		return nil
+	}
+	var added []string
+	walkKeys(r.object, "", 0, func(name string) {
+		if _, known := slices.BinarySearch(r.names, name); !known {
+			added = append(added, name)
+		}
+	})
+	slices.Sort(added)
+	for _, name := range added {
+		if err := r.selection.CheckNewKey(name); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

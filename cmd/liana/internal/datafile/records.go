@@ -42,6 +42,7 @@ func (r *recordReader) next(out *Record) error {
 		if err != nil {
 			return err
 		}
+		first.text = bytes.TrimPrefix(first.text, []byte(byteOrderMark)) // Concatenated files have several.
 		if r.separator == nil {
 			first.text = bytes.TrimLeft(first.text, blanks)
 		}
@@ -53,7 +54,7 @@ func (r *recordReader) next(out *Record) error {
 			continue
 		case r.quoting == quoteCSV && bytes.IndexByte(first.text, '"') >= 0:
 			return r.readQuoted(first, out)
-		case r.quoting == quoteBackslash && bytes.IndexByte(first.text, '\\') >= 0:
+		case r.hasEscapes() && bytes.ContainsAny(first.text, `\"`):
 			return r.readEscaped(first, out)
 		}
 		out.Fields = r.split(first.text)
@@ -237,7 +238,10 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 	}
 	r.fields, r.scratch = r.fields[:0], r.scratch[:0]
 	for more := true; more; {
-		text, more = r.unescape(text)
+		var err error
+		if text, more, err = r.unescape(text); err != nil {
+			return err
+		}
 	}
 	out.Fields = r.fields
 	return nil
@@ -245,10 +249,14 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 
 // unescape appends the first field of text to r.fields. It returns the text after the delimiter, and
 // whether there was one.
-func (r *recordReader) unescape(text []byte) (rest []byte, found bool) {
+func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error) {
 	const letters, controls = "0bfnrtvZ", "\x00\b\f\n\r\t\v\x1a"
-	start, end := len(r.scratch), 0
-	for ; end < len(text) && !bytes.HasPrefix(text[end:], r.separator); end++ {
+	start, end, terminator := len(r.scratch), 0, r.separator
+	quoted := r.quoting == quoteEnclosed && hasPrefix(text, `"`)
+	if quoted {
+		end, terminator = 1, []byte(`"`)
+	}
+	for ; end < len(text) && !bytes.HasPrefix(text[end:], terminator); end++ {
 		c := text[end]
 		if c == '\\' && end+1 < len(text) {
 			end++
@@ -259,10 +267,21 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool) {
 		}
 		r.scratch = append(r.scratch, c)
 	}
-	field := r.scratch[start:len(r.scratch):len(r.scratch)]
-	if r.isNull(text[:end]) {
+	field, raw := r.scratch[start:len(r.scratch):len(r.scratch)], text[:end]
+	if r.isNull(raw) {
 		field = nil
 	}
 	r.fields = append(r.fields, field)
-	return bytes.CutPrefix(text[end:], r.separator)
+	rest, closed := text[end:], true
+	if quoted {
+		rest, closed = bytes.CutPrefix(rest, terminator)
+	}
+	switch rest, found = bytes.CutPrefix(rest, r.separator); {
+	case !closed || !found && len(rest) > 0:
+		return nil, false, Rejectf("field %d: want a closing quote before the delimiter or the end of the line", len(r.fields))
+	case !quoted && r.delimiter != "\t" && hasPrefix(raw, `"`) && bytes.HasSuffix(raw, []byte(`"`)):
+		// A tab-separated file is exempt, because PostgreSQL never encloses its values.
+		return nil, false, Rejectf("field %d: the value is in quotes; use --quoting enclosed", len(r.fields))
+	}
+	return rest, found, nil
 }

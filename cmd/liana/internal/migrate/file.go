@@ -65,6 +65,7 @@ func (f *dataFile) checkHasRows() error {
 }
 
 func (f *dataFile) logNotices(logf func(string, ...any)) {
+	f.columns.logf = logf
 	for _, notice := range f.columns.notices {
 		logf("%s", notice)
 	}

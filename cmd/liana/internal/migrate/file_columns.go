@@ -146,11 +146,15 @@ type fileColumns struct {
 	isExport bool
 	// notices describe the decisions that the user did not make explicitly.
 	notices []string
+	// logf receives the notices that arise while the file is read. reportedKeys lists the JSON keys
+	// that have had one.
+	logf         func(string, ...any)
+	reportedKeys []string
 }
 
 // resolveColumns interprets --columns and --header for a file. header is nil if the flag is omitted.
 func resolveColumns(file *datafile.File, kind recordKind, spec string, header *bool) (*fileColumns, error) {
-	c := &fileColumns{isExport: kind.isExport(file) || file.Empty && spec == ""}
+	c := &fileColumns{isExport: kind.isExport(file) || file.Empty && spec == "", logf: func(string, ...any) {}}
 	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
 	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
 	var entries []string
@@ -166,11 +170,11 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 	case named && !hasNames:
 		return nil, cli.Usagef("--columns: ROLE=NAME requires a header, but --header is false")
 	case spec == "" && c.isExport:
-		return c, c.byName(file, strings.Split(kind.exports[file.Format], ","))
+		return c, c.byName(file, kind, strings.Split(kind.exports[file.Format], ","))
 	case spec == "" && hasNames:
 		return c, c.infer(file, kind)
 	case named:
-		return c, c.byName(file, entries)
+		return c, c.byName(file, kind, entries)
 	}
 	if header == nil && c.selection.Header {
 		c.notices = append(c.notices, fmt.Sprintf("skipping the header %q (use --header=false if it is data)", file.Names))
@@ -208,7 +212,7 @@ func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []s
 }
 
 // byName selects columns by ROLE=NAME entries. An exact match takes precedence over one that ignores case.
-func (c *fileColumns) byName(file *datafile.File, entries []string) error {
+func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []string) error {
 	c.spec = entries
 	for _, entry := range entries {
 		role, name := splitColumn(entry)
@@ -223,7 +227,7 @@ func (c *fileColumns) byName(file *datafile.File, entries []string) error {
 		case index >= 0:
 			name = file.Names[index]
 		case file.Empty, file.Format == datafile.JSONLines && c.isExport && slices.Contains(file.Names, strings.Split(name, ".")[0]):
-		case file.Format == datafile.JSONLines && strings.HasPrefix(role, "prop:"):
+		case file.Format == datafile.JSONLines && !slices.Contains(kind.required, role):
 			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
 		default:
 			return cli.Usagef("--columns: the file has no column %q; its columns are %s", name, quoteAll(file.Names))
@@ -260,6 +264,21 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 		notice += " and ignoring " + quoteAll(ignored)
 	}
 	c.notices = append(c.notices, notice)
+	c.selection.CheckNewKey = func(name string) error { return c.checkNewKey(kind, name) }
+	return nil
+}
+
+// checkNewKey handles a JSON key that infer did not see. If infer would have selected the key,
+// ignoring it would lose data, so the record is rejected.
+func (c *fileColumns) checkNewKey(kind recordKind, name string) error {
+	const maxReported = 10
+	if role := kind.roleOf(name); role != "" {
+		return rejectf("the key %q could be %s, but the first lines do not have it; select the keys with --columns", name, role)
+	}
+	if len(c.reportedKeys) < maxReported && !strings.HasPrefix(name, "properties.") && !slices.Contains(c.reportedKeys, name) {
+		c.reportedKeys = append(c.reportedKeys, name)
+		c.logf("also ignoring %s, which the first lines do not have", quoteAll([]string{name}))
+	}
 	return nil
 }
 

@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"io"
@@ -13,13 +14,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // CounterColumnRoles lists the valid roles in a counter file, for help and error messages.
-const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, value, expire_at or - (ignore)"
+const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, binary_key (base64), value, expire_at or - (ignore)"
 
 // CounterFileOptions configure OpenCounterFile. The fields correspond to the flags of "liana import
 // counters".
@@ -63,7 +65,7 @@ func (o *CounterFileOptions) validate(roles []string) error {
 	has := func(role string) bool { return slices.Contains(roles, role) }
 	hasVertex := has("vertex") || has("vertex_id")
 	switch {
-	case !has("value") || !hasVertex && !has("key") || has("vertex") && has("vertex_id"):
+	case !has("value") || !hasVertex && !has("key") && !has("binary_key") || has("vertex") && has("vertex_id"):
 		return cli.Usagef("--columns: want value, and vertex, vertex_id or key; got %q", strings.Join(roles, ","))
 	case has("vertex_id") != (has("vertex_type") || o.VertexType != ""), has("vertex_type") && o.VertexType != "":
 		return cli.Usagef("--columns: vertex_id must be used together with either a vertex_type column or --vertex-type")
@@ -146,8 +148,44 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 	return out, nil
 }
 
+// namedCounter returns the reference for a free-form key, which need not be UTF-8.
+func namedCounter(key string) (*lianav1.CounterRef, error) {
+	switch {
+	case len(key) > graph.MaxCounterKey: // The server would reject the whole batch.
+		return nil, rejectf("the key is %d bytes long; the limit is %d", len(key), graph.MaxCounterKey)
+	case utf8.ValidString(key):
+		return &lianav1.CounterRef{Key: key}, nil
+	}
+	return &lianav1.CounterRef{BinaryKey: []byte(key)}, nil
+}
+
+// parseKey returns the counter's key, or "" if it has none. binary_key is in base64, except in
+// Parquet.
+func (r *counterRows) parseKey() (string, error) {
+	key, binary := r.field("key"), r.field("binary_key")
+	switch {
+	case !utf8.ValidString(key) && !r.source.columns.isExport: // A CSV export has no binary_key column.
+		return "", rejectf("key: not valid UTF-8; check --encoding, or use a binary_key column")
+	case binary == "":
+		return key, nil
+	case key != "":
+		return "", rejectf("want either key or binary_key")
+	case r.source.Format == datafile.Parquet:
+		return binary, nil
+	}
+	decoded, err := base64.StdEncoding.DecodeString(binary)
+	if err != nil {
+		return "", rejectf("binary_key: want base64, got %q", binary)
+	}
+	return string(decoded), nil
+}
+
 func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
-	key, vertexType, id := r.field("key"), cmp.Or(r.field("vertex_type"), r.source.opts.VertexType), r.field("vertex_id")
+	key, err := r.parseKey()
+	if err != nil {
+		return nil, err
+	}
+	vertexType, id := cmp.Or(r.field("vertex_type"), r.source.opts.VertexType), r.field("vertex_id")
 	if vertex := r.field("vertex"); vertex != "" {
 		var found bool
 		if vertexType, id, found = strings.Cut(vertex, ":"); !found {
@@ -155,14 +193,10 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 		}
 	}
 	switch {
-	case r.field("binary_key") != "" || !utf8.ValidString(key):
-		return nil, rejectf("key: not valid UTF-8; such a key can be written only through the Redis protocol")
 	case (key == "") == (id == ""):
 		return nil, rejectf("want either a key or a vertex")
-	case len(key) > graph.MaxCounterKey:
-		return nil, rejectf("the key is %d bytes long; the limit is %d", len(key), graph.MaxCounterKey)
 	case key != "":
-		return &lianav1.CounterRef{Key: key}, nil
+		return namedCounter(key)
 	}
 	schema, metric := r.source.schema, cmp.Or(r.field("metric"), r.source.opts.Metric)
 	t, ok := schema.VertexType(vertexType)
@@ -176,7 +210,7 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 	if def.Derived {
 		return nil, errDerived
 	}
-	id, err := cli.CanonicalID(id, schema.StringIDs(t))
+	id, err = cli.CanonicalID(id, schema.StringIDs(t))
 	if err != nil {
 		return nil, rejectf("vertex: %v", err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -48,10 +47,7 @@ func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(
 		return nil, err
 	}
 	s := &edgeFile{dataFile: file, opts: opts}
-	if err = s.compile(time.Now()); err == nil {
-		err = s.checkTimeUnit()
-	}
-	if err != nil {
+	if err := s.compile(time.Now()); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	file.logNotices(logf)
@@ -101,11 +97,9 @@ func (s *edgeFile) bind(schema *graph.Schema) {
 	}
 }
 
-// checkTimeUnit returns an error if most numeric times at the start of the file are in 1970.
-// An export is exempt, because its unit is known and because a database import dates rows
-// without a time to 1970-01-02 by default.
-func (s *edgeFile) checkTimeUnit() error {
-	const sampleRows = 1000
+// checkTimeUnit implements sourceInfo.checkTimeUnit. An export is exempt, because its unit is known
+// and because a database import dates rows without a time to 1970-01-02 by default.
+func (s *edgeFile) checkTimeUnit(ctx context.Context) error {
 	index := slices.IndexFunc(s.columns.roles, isTimeRole)
 	if index < 0 || s.opts.Allow1970 || s.columns.isExport {
 		return nil
@@ -115,44 +109,25 @@ func (s *edgeFile) checkTimeUnit() error {
 		return err
 	}
 	role := s.columns.roles[index]
-	var early, total int
-	var example string
 	var record datafile.Record
-	for range sampleRows {
-		if sample.Next(&record) != nil { // The import reports errors when it reads the same rows.
-			continue
-		}
-		micros, err := parseEpoch(record.Fields[index], timeUnits[role])
-		if err != nil || micros <= 0 {
-			continue
-		}
-		if total++; micros < endOf1970 {
-			early, example = early+1, string(record.Fields[index])
-		}
-	}
-	if 2*early <= total {
-		return nil
-	}
-	return s.timeUnitError(role, example)
-}
-
-func (s *edgeFile) timeUnitError(role, example string) error {
-	remedy := "if these times are correct, use --allow-1970"
-	for _, other := range []string{"time_us", "time_ms", "time_s"} {
-		micros, err := parseEpoch([]byte(example), timeUnits[other])
-		if err == nil && micros >= minPlausibleTime && micros <= time.Now().Add(maxFutureTime).UnixMicro() {
-			remedy = fmt.Sprintf("as %s it is %s, so use --columns %s (or --allow-1970 to keep the unit)",
-				timeUnits[other].name, cli.FormatTime(micros), s.columns.withRole(role, other))
-		}
-	}
-	micros, _ := parseEpoch([]byte(example), timeUnits[role])
-	return fmt.Errorf("nothing was imported, because the times are in 1970: %s as %s is %s; %s",
-		example, timeUnits[role].name, cli.FormatTime(micros), remedy)
+	return unitCheck{
+		unit: timeUnits[role], remedy: allow1970Remedy,
+		useUnit: func(other string) string { return "--columns " + s.columns.withRole(role, other) },
+		next: func() ([]byte, error) {
+			if err := sample.Next(&record); err != nil {
+				if !isRowError(err) { // The import reports a read error after it has written the earlier rows.
+					err = io.EOF
+				}
+				return nil, err
+			}
+			return record.Fields[index], nil
+		},
+	}.run(ctx)
 }
 
 func (s *edgeFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
-	info.size, info.defaultTime = s.Size(), s.defaultTime
+	info.size, info.defaultTime, info.checkTimeUnit = s.Size(), s.defaultTime, s.checkTimeUnit
 	if s.mapping != nil {
 		info.mappings = []*Mapping{s.mapping}
 	} else {

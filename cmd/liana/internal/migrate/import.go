@@ -99,6 +99,9 @@ type sourceInfo struct {
 	format string
 	// bind, if non-nil, receives the schema before any row is read.
 	bind func(*graph.Schema)
+	// checkTimeUnit, if non-nil, returns an error if the first times of the source are in 1970. It
+	// must be called after bind, and before anything is written.
+	checkTimeUnit func(context.Context) error
 	// readCounters sets each row to its counter's current value in the source. It is nil if the
 	// source has no counters.
 	readCounters func(context.Context, []*load.CounterRow) error
@@ -194,11 +197,19 @@ func newCheckpoint(ctx context.Context, target Target, info sourceInfo) (checkpo
 	if err != nil {
 		return checkpoint{}, err
 	}
-	if err := bindSchema(ctx, target, info); err != nil {
+	if err := prepareToWrite(ctx, target, info); err != nil {
 		return checkpoint{}, err
 	}
 	resp, err := target.Counters.Get(ctx, tokenRequest(""))
 	return checkpoint{Source: info.identity, Mapping: string(settings), Cluster: node.GetClusterId(), Token: resp.GetToken()}, err
+}
+
+// prepareToWrite is like bindSchema, but also checks the unit of the source's times.
+func prepareToWrite(ctx context.Context, target Target, info sourceInfo) error {
+	if err := bindSchema(ctx, target, info); err != nil || info.checkTimeUnit == nil {
+		return err
+	}
+	return info.checkTimeUnit(ctx)
 }
 
 // tokenRequest returns a dummy counter read whose response carries a current consistency token. The

@@ -41,7 +41,7 @@ type PreviewRow struct {
 // writes nothing. It does not predict the errors that depend on stored data, such as max_out_degree.
 func Preview(ctx context.Context, source Source, target Target) (*PreviewResult, error) {
 	info := source.info()
-	if err := bindSchema(ctx, target, info); err != nil {
+	if err := prepareToWrite(ctx, target, info); err != nil {
 		return nil, err
 	}
 	rows, err := source.rows(ctx, nil, previewRows)

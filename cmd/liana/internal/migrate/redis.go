@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
@@ -23,6 +23,7 @@ type RedisOptions struct {
 	Credentials
 	Sets, SortedSets, Hashes, Bitmaps, Counters []string
 	ScoreUnit, NoTime, Expiring                 string
+	Allow1970                                   bool
 
 	// The remaining fields are set by Compile.
 	keys        []*keyMapping
@@ -117,7 +118,7 @@ func (s *redisSource) info() sourceInfo {
 	info := sourceInfo{
 		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
 		settings:    []any{opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime, opts.Expiring},
-		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind,
+		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, checkTimeUnit: s.checkTimeUnit,
 	}
 	for _, key := range opts.keys {
 		if key.edges != nil {
@@ -125,6 +126,36 @@ func (s *redisSource) info() sourceInfo {
 		}
 	}
 	return info
+}
+
+// checkTimeUnit checks each pattern separately, because the first rows of a scan for all of them may
+// have no times.
+func (s *redisSource) checkTimeUnit(ctx context.Context) error {
+	if s.opts.Allow1970 || s.opts.scoreMicros == 0 {
+		return nil
+	}
+	for _, key := range s.opts.keys {
+		if key.edges == nil || key.Kind != rediskeys.SortedSet && key.Kind != rediskeys.Hash {
+			continue
+		}
+		reader := s.client.Read([]rediskeys.Pattern{key.Pattern}, nil)
+		err := unitCheck{
+			unit:    timeUnits["time_"+s.opts.ScoreUnit],
+			remedy:  "if the values are not times, use --score none; " + allow1970Remedy,
+			useUnit: func(role string) string { return "--score " + strings.TrimPrefix(role, "time_") },
+			next: func() ([]byte, error) {
+				item, err := reader.Next(ctx)
+				if err != nil {
+					return nil, err
+				}
+				return []byte(item.Value), nil
+			},
+		}.run(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // redisPosition records where a Redis scan resumes and how many collection members it has read.
@@ -213,17 +244,14 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 
 // counter returns the counter that an item maps to. Its value is read later, by readCounters.
 func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
-	out := &load.CounterRow{Key: item.Key, Ref: &lianav1.CounterRef{Key: item.Key}}
+	out := &load.CounterRow{Key: item.Key}
 	if k.Kind == rediskeys.Hash {
 		out.Field = item.Member
 	}
 	if k.vertex == "" {
-		// One invalid key would make the server reject a whole batch of counters.
-		if len(item.Key) > graph.MaxCounterKey {
-			return nil, rejectf("the key is %d bytes long; the limit is %d", len(item.Key), graph.MaxCounterKey)
-		}
-		if !utf8.ValidString(item.Key) {
-			return nil, rejectf("the key is not valid UTF-8")
+		var err error
+		if out.Ref, err = namedCounter(item.Key); err != nil {
+			return nil, err
 		}
 		return out, nil
 	}

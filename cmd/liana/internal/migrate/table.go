@@ -27,6 +27,7 @@ type TableOptions struct {
 	KeyColumns []string
 	TimeZone   string
 	NoTime     string
+	Allow1970  bool
 
 	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
 	sqlColumns []sqltable.Column
@@ -109,8 +110,29 @@ func (s *tableSource) info() sourceInfo {
 	return sourceInfo{
 		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row", progressFile: opts.Table + ".liana-progress",
 		settings:    []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
-		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping},
+		defaultTime: opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, checkTimeUnit: s.checkTimeUnit,
 	}
+}
+
+func (s *tableSource) checkTimeUnit(ctx context.Context) error {
+	roles := strings.Split(s.opts.Mapping.Columns, ",")
+	index := slices.IndexFunc(roles, isTimeRole)
+	if index < 0 || s.opts.Allow1970 {
+		return nil
+	}
+	// The page is small because --where may be slow. A timeColumn of -1 disables --no-time.
+	rows := &tableRows{table: s.Table, opts: s.opts, pageRows: 100, timeColumn: -1}
+	return unitCheck{
+		unit: timeUnits[roles[index]], remedy: allow1970Remedy,
+		useUnit: func(role string) string { return role + "=" + s.opts.sqlColumns[index].Name + " in --columns" },
+		next: func() ([]byte, error) {
+			r, err := rows.next(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return r.fields[index], nil
+		},
+	}.run(ctx)
 }
 
 // tablePosition is the key of the last row read, and the number of rows read.

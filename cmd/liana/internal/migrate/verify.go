@@ -83,7 +83,11 @@ func Verify(ctx context.Context, source LiveSource, target Target, opts VerifyOp
 		seenInSource: make(map[edgeID]bool),
 		report:       Report{Full: opts.Full, Differences: []Difference{}},
 	}
-	if err := bindSchema(ctx, target, info); err != nil {
+	prepare := bindSchema
+	if opts.Repair {
+		prepare = prepareToWrite
+	}
+	if err := prepare(ctx, target, info); err != nil {
 		return Report{}, err
 	}
 	v.addTypes(info.mappings)
