@@ -26,7 +26,7 @@ type delimitedReader struct {
 
 func newDelimitedReader(data io.Reader, d dialect, s Selection, at Position, in *input, names []string) *delimitedReader {
 	if s.Verbatim {
-		d.nulls, d.unknownEscapes = nil, d.unknownEscapes && d.delimiter == "\t"
+		d.nulls, d.unknownEscapes = nil, false
 	}
 	return &delimitedReader{
 		records: newRecordReader(data, d, at), selection: s, skipHeader: s.Header && at.Line == 0, names: names,
@@ -58,8 +58,7 @@ func (r *delimitedReader) Next(out *Record) error {
 			return Rejectf("field %d: %s", index+1, encodingProblem(r.encoding))
 		}
 		if r.records.unknownEscapes && r.mayBeEscaped(field) {
-			return Rejectf("field %d: a backslash is ambiguous; use --quoting backslash for a PostgreSQL or MySQL dump, "+
-				"--quoting enclosed if MySQL also wrote quotes, or --quoting csv to keep it", index+1)
+			return Rejectf("field %d: %s", index+1, ambiguousBackslash)
 		}
 		r.fields[i] = field
 	}
@@ -67,8 +66,11 @@ func (r *delimitedReader) Next(out *Record) error {
 	return nil
 }
 
+const ambiguousBackslash = "a backslash is ambiguous; use --quoting backslash for a PostgreSQL or MySQL dump, " +
+	"--quoting enclosed if MySQL also wrote quotes, or --quoting csv to keep it"
+
 // mysqlEscape matches the escape sequences of SELECT INTO OUTFILE that are also valid CSV.
-var mysqlEscape = regexp.MustCompile(`\\[\\0\n]`)
+var mysqlEscape = regexp.MustCompile(`\\[\\0\r\n]`)
 
 // mayBeEscaped reports whether a backslash in field could start an escape sequence. Most
 // tab-separated files are database dumps. In other files, only MySQL's escapes are suspect, and

@@ -29,8 +29,10 @@ const (
 // dialect describes the syntax of delimited text.
 type dialect struct {
 	terminator byte
-	delimiter  string
-	quoting    string
+	// crlf is true if most lines end with a carriage return and a line feed.
+	crlf      bool
+	delimiter string
+	quoting   string
 	// unknownEscapes is true if a backslash may or may not start an escape sequence.
 	unknownEscapes bool
 	// preamble is the number of lines to skip at the start of the file.
@@ -60,6 +62,7 @@ var quotedText = regexp.MustCompile(`"[^"]*"`)
 // detectDialect completes the options from the start of a file.
 func detectDialect(head []byte, opts Options) (d dialect, err error) {
 	d = dialect{terminator: detectTerminator(head), delimiter: opts.Delimiter, nulls: opts.Nulls}
+	d.crlf = 2*bytes.Count(head, []byte("\r\n")) > bytes.Count(head, []byte("\n"))
 	lines := strings.Split(string(head), string(rune(d.terminator)))
 	for i, text := range lines {
 		lines[i] = strings.TrimRight(text, "\r")
@@ -92,9 +95,10 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 
 func (d *dialect) hasEscapes() bool { return d.quoting == quoteBackslash || d.quoting == quoteEnclosed }
 
-// detectTerminator returns '\r' if the first line ends with only a carriage return, and otherwise '\n'.
+// detectTerminator returns '\r' if the first line ends with only a carriage return and there are
+// more carriage returns than line feeds. Otherwise it returns '\n'.
 func detectTerminator(head []byte) byte {
-	if end := bytes.IndexByte(head, '\n'); end >= 0 && bytes.IndexByte(bytes.TrimRight(head[:end], "\r"), '\r') < 0 {
+	if bytes.Count(head, []byte("\r")) <= bytes.Count(head, []byte("\n")) {
 		return '\n'
 	}
 	head = quotedText.ReplaceAll(head, []byte("x"))

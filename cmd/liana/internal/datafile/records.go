@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 )
 
 // recordReader splits lines into records. It skips blank lines and comments. Unlike encoding/csv,
@@ -52,10 +53,12 @@ func (r *recordReader) next(out *Record) error {
 			return Rejectf("the line is longer than %d bytes", MaxRecordBytes)
 		case first.number <= r.preamble || r.isIgnored(first.text):
 			continue
+		case r.hasEscapes():
+			return r.readEscaped(first, out)
+		case r.unknownEscapes && endsWithEscape(first.text):
+			return r.rejectContinued(first, out)
 		case r.quoting == quoteCSV && bytes.IndexByte(first.text, '"') >= 0:
 			return r.readQuoted(first, out)
-		case r.hasEscapes() && bytes.ContainsAny(first.text, `\"`):
-			return r.readEscaped(first, out)
 		}
 		out.Fields = r.split(first.text)
 		return nil
@@ -213,23 +216,54 @@ func (r *recordReader) unquote(text []byte) (rest []byte, closed bool) {
 	}
 }
 
+func endsWithEscape(text []byte) bool {
+	return (len(text)-len(bytes.TrimRight(text, `\`)))%2 == 1
+}
+
+// escapedText returns the text of a line, including any carriage returns at its end that belong to
+// the last value. MySQL does not escape them unless they are part of its line terminator.
+func (r *recordReader) escapedText(l line) []byte {
+	if r.terminator != '\n' {
+		return l.text
+	}
+	returns := bytes.TrimSuffix(l.ending, []byte("\n"))
+	if r.crlf {
+		returns = bytes.TrimSuffix(returns, []byte("\r"))
+	}
+	return append(slices.Clip(l.text), returns...)
+}
+
+// rejectContinued rejects a line that may end with an escaped line break. It also consumes the
+// lines that would continue it, which could otherwise be mistaken for rows.
+func (r *recordReader) rejectContinued(first line, out *Record) error {
+	if err := r.readEscaped(first, out); err != nil && !errors.As(err, new(*RecordError)) {
+		return err
+	}
+	return Rejectf("lines %d to %d: %s", first.number, out.After.Line, ambiguousBackslash)
+}
+
 // readEscaped reads a record with backslash escapes, as written by PostgreSQL's COPY and MySQL's
 // SELECT INTO OUTFILE. MySQL escapes a line break with a backslash at the end of the line.
 func (r *recordReader) readEscaped(first line, out *Record) error {
-	text := bytes.Clone(first.text)
+	text := r.escapedText(first)
+	if !bytes.ContainsAny(text, `\"`) {
+		out.Fields = r.split(text)
+		return nil
+	}
+	text = bytes.Clone(text)
 	out.Text = text
-	for last := first; (len(last.text)-len(bytes.TrimRight(last.text, `\`)))%2 == 1; {
-		var err error
-		if last, err = r.lines.next(); errors.Is(err, io.EOF) {
+	for last := text; endsWithEscape(last); {
+		next, err := r.lines.next()
+		if errors.Is(err, io.EOF) {
 			return Rejectf("the file ends with a backslash; it may be truncated")
 		} else if err != nil {
 			return err
 		}
-		out.After = last.after
+		out.After, last = next.after, r.escapedText(next)
 		if len(text) <= MaxRecordBytes {
-			text = append(append(text, '\n'), last.text...)
+			text = append(append(text, '\n'), last...)
 		}
-		if last.tooLong {
+		if next.tooLong {
 			return Rejectf("the record is longer than %d bytes", MaxRecordBytes)
 		}
 	}
@@ -258,6 +292,9 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error
 	}
 	for ; end < len(text) && !bytes.HasPrefix(text[end:], terminator); end++ {
 		c := text[end]
+		if c == '"' && r.quoting == quoteEnclosed {
+			return nil, false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)", len(r.fields)+1)
+		}
 		if c == '\\' && end+1 < len(text) {
 			end++
 			c = text[end]

@@ -68,7 +68,7 @@ var textFormats = []struct {
 	{regexp.MustCompile(`^(%.*\n)*\*(?i:vertices|network)\s`), "a Pajek file", edgeRemedy},
 	{regexp.MustCompile(`^(Creator .*\n)?\s*graph\s*\[`), "a GML file", edgeRemedy},
 	{regexp.MustCompile(`^(c( .*)?\n)*p [a-z]+ \d+ \d+\s`), "a DIMACS file", edgeRemedy},
-	{regexp.MustCompile(`^(.*\n)?[-+]*-\+-[-+]*\r?\n`), "a table that is formatted for a terminal", "use `psql --csv` or `mysql --batch`"},
+	{regexp.MustCompile(`^((.*\n)?[-+]*-\+-[-+]*\r?\n| [^\n,\t]* \| )`), "a table that is formatted for a terminal", "use `psql --csv` or `mysql --batch`"},
 	{regexp.MustCompile(`^version https://git-lfs`), "a Git LFS pointer", "run `git lfs pull`"},
 	{regexp.MustCompile(`^[^\n"]*\x00`), "binary data of an unknown format", convertRemedy},
 }
