@@ -13,7 +13,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
 	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
@@ -137,7 +139,7 @@ func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, sta
 	for rows.Next() {
 		values := make([][]byte, len(columns))
 		for i := range values {
-			dest[i] = &values[i]
+			dest[i] = (*textValue)(&values[i])
 		}
 		if err := rows.Scan(dest...); err != nil {
 			return err
@@ -147,4 +149,20 @@ func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, sta
 		}
 	}
 	return rows.Err()
+}
+
+// textValue scans any value as text, and NULL as nil.
+type textValue []byte
+
+// Scan implements sql.Scanner. Package sql would give a large float, such as a Unix time, an
+// exponent. Scan keeps the exponent only if the float may be a rounded integer.
+func (v *textValue) Scan(src any) error {
+	if f, ok := src.(float64); ok && math.Abs(f) < 1<<53 {
+		*v = strconv.AppendFloat(nil, f, 'f', -1, 64)
+		return nil
+	}
+	var text sql.Null[[]byte]
+	err := text.Scan(src)
+	*v = text.V
+	return err
 }
