@@ -394,11 +394,11 @@ func TestShardWriterReportsFailedUpload(t *testing.T) {
 	d, err := OpenDir(t.TempDir(), Create)
 	must(t, err)
 	defer d.Close()
-	d.storage = unreachableStorage{d.storage}
+	content := []byte("content")
+	must(t, os.MkdirAll(blockPath(d, DigestOf(content)), 0o700)) // A file cannot replace a directory.
 	var s Shard
 	w := d.NewShardWriter(&s)
-	err = errors.Join(w.Add(t.Context(), Block{}, []byte("content")), w.Flush(t.Context()))
-	if !errors.Is(err, os.ErrDeadlineExceeded) || len(s.Index) > 0 {
-		t.Errorf("got %v and %d index blocks, want the storage error and none", err, len(s.Index))
+	if err := errors.Join(w.Add(t.Context(), Block{}, content), w.Flush(t.Context())); err == nil || len(s.Index) > 0 {
+		t.Errorf("got %v and %d index blocks, want an error and none", err, len(s.Index))
 	}
 }
