@@ -145,6 +145,11 @@ func randomScalar(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Val
 	switch f.Kind() {
 	case protoreflect.StringKind:
 		return protoreflect.ValueOfString(texts[r.IntN(len(texts))])
+	case protoreflect.BytesKind:
+		if r.IntN(4) > 0 { // A binary key excludes the other fields of a counter, so it must be rare.
+			return protoreflect.ValueOfBytes(nil)
+		}
+		return protoreflect.ValueOfBytes([]byte("\xff"))
 	case protoreflect.Int64Kind:
 		return protoreflect.ValueOfInt64(ints[r.IntN(len(ints))])
 	case protoreflect.Int32Kind:
