@@ -59,6 +59,7 @@ type (
 		}
 	}
 	kubeVolume struct {
+		EmptyDir  *struct{}
 		Name      string
 		ConfigMap struct{ Name string }
 		Secret    struct {
@@ -219,6 +220,7 @@ func (r *helmRelease) newContainer(pod string, template podTemplate, spec contai
 func (r *helmRelease) volumeFiles(c *container, v kubeVolume) map[string]string {
 	files := map[string]string{}
 	switch {
+	case v.EmptyDir != nil:
 	case v.ConfigMap.Name != "":
 		for name, text := range r.objects["ConfigMap/"+v.ConfigMap.Name].Data {
 			files[name] = c.localize(text)

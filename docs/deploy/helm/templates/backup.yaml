@@ -4,6 +4,7 @@
 command: [/bin/liana]
 env:
   - {name: LIANA_ADDR, value: "{{ include "liana.host" . }}:7400"}
+  - {name: TMPDIR, value: /scratch}
   {{- if $v.tls.clientSecret }}
   - {name: LIANA_CA, value: /etc/liana/client-tls/ca.crt}
   {{- end }}
@@ -25,6 +26,7 @@ envFrom:
 {{- end }}
 resources: {{ toJson $v.backup.resources }}
 volumeMounts:
+  - {name: scratch, mountPath: /scratch}
   {{- if $v.tls.clientSecret }}
   - {name: client-tls, mountPath: /etc/liana/client-tls, readOnly: true}
   {{- end }}
@@ -70,6 +72,7 @@ spec:
               args: [backup, prune, {{ quote $v.backup.location }}, --keep={{ int $v.backup.keep }}]
               {{- include "liana.backupContainer" . | nindent 14 }}
           volumes:
+            - {name: scratch, emptyDir: {}}
             {{- with $v.tls.clientSecret }}
             {{- include "liana.keyVolume" (list "client-tls" . "ca.crt" "ca.crt") | nindent 12 }}
             {{- end }}
