@@ -27,7 +27,7 @@ TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete|TutorialSurvivesNodeFailure)$$
 # This test checks a real 5-second deadline, which a server built with the race detector may miss.
 SYSTEM_TESTS := $(SYSTEM_TESTS)|^TestClientSurvivesNodeFailure$$
-# These tests start whole deployments from the files in docs/deploy.
+# These tests start whole deployments by following the guides.
 SYSTEM_TESTS := $(SYSTEM_TESTS)|^Test(HelmChartRuns.*|ComposeFileRunsACluster|MigrationGuideEndToEnd)$$
 
 # These simulations use one goroutine, so the race detector only slows them down. `make test` runs
