@@ -65,3 +65,31 @@ type ShardJobs struct {
 	Backfills    []Backfill
 	Purge        PurgeProgress
 }
+
+// JobKind is a kind of background job. Its value appears in the API.
+type JobKind string
+
+// The kinds of background jobs.
+const (
+	JobDeleteVertex  JobKind = "delete vertex"
+	JobHideVertex    JobKind = "hide vertex"
+	JobRestoreVertex JobKind = "restore vertex"
+	JobBackfill      JobKind = "backfill counter"
+	JobPurge         JobKind = "delete dropped data"
+	JobMoveReplica   JobKind = "move replica"
+	JobSplitShard    JobKind = "split shard"
+)
+
+// FinishedJob records that a background job has finished on one shard.
+type FinishedJob struct {
+	Kind    JobKind
+	Shard   uint32
+	EndTime int64 // Unix microseconds
+	// Description says what the job worked on. It is empty for a vertex job.
+	Description string
+
+	// These fields are set only for a vertex job.
+	Vertex    Vertex
+	StartTime int64 // Unix microseconds
+	Edges     uint64
+}

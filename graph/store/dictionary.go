@@ -48,7 +48,7 @@ func readDictionary[T any](
 	}
 	defer tx.close()
 	for i, item := range items {
-		v, err := tx.slotView(ctx, slotOf(item))
+		v, err := tx.slotView(ctx, slotOf(item), graph.HotKey{})
 		if err == nil {
 			err = read(i, v)
 		}

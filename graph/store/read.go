@@ -158,8 +158,14 @@ func (tx *readTxn) finish() (string, error) {
 	return tx.observed.Encode(), nil
 }
 
-// slotView returns a sufficiently fresh view of the shard that owns slot.
-func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot) (*view.View, error) {
+// vertexView returns a sufficiently fresh view of the shard that owns a vertex.
+func (tx *readTxn) vertexView(ctx context.Context, vertex graph.Vertex) (*view.View, error) {
+	return tx.slotView(ctx, graph.SlotOf(vertex), graph.HotKey{Vertex: vertex})
+}
+
+// slotView returns a sufficiently fresh view of the shard that owns slot. It counts a read of key,
+// which may be the zero value.
+func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot, key graph.HotKey) (*view.View, error) {
 	r := tx.reader
 	for {
 		id := r.meta.ShardOf(slot)
@@ -171,7 +177,7 @@ func (tx *readTxn) slotView(ctx context.Context, slot graph.Slot) (*view.View, e
 			if v.Timeline != tx.observed.Timeline {
 				return nil, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, graph.ErrNotFresh)
 			}
-			r.replicas.Activity().AddRead(slot)
+			r.replicas.Activity().AddRead(slot, key)
 			tx.views[tx.viewIndex[id]-1].reads++
 			if !tx.observed.Overflow {
 				tx.observed.Observe(slot, v.Publisher().LastChange(slot))
@@ -314,7 +320,7 @@ func resolveList(schema *graph.Schema, key graph.ListKey) (graph.ListKey, error)
 }
 
 func (tx *readTxn) openList(ctx context.Context, key graph.ListKey) (*edgelist.List, error) {
-	v, err := tx.slotView(ctx, graph.SlotOf(key.Vertex))
+	v, err := tx.vertexView(ctx, key.Vertex)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, 
 	for i := range requests {
 		req := &requests[i]
 		tx.minPos = req.MinPosition
-		v, err := tx.slotView(ctx, graph.SlotOf(req.List.Vertex))
+		v, err := tx.vertexView(ctx, req.List.Vertex)
 		if err != nil {
 			return err
 		}

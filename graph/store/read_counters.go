@@ -31,7 +31,7 @@ func (r *Reader) GetCounters(ctx context.Context, opts graph.ReadOptions, refs [
 // the expired counter could reappear under a leader with a slower clock.
 func (tx *readTxn) readCounter(ctx context.Context, ref graph.CounterRef) (graph.CounterValue, error) {
 	for attempt := 0; ; attempt++ {
-		v, err := tx.slotView(ctx, ref.Slot())
+		v, err := tx.slotView(ctx, ref.Slot(), graph.HotKey{Vertex: ref.Vertex, Key: ref.Key})
 		if err != nil {
 			return graph.CounterValue{}, err
 		}

@@ -111,7 +111,7 @@ func scanQuery(order graph.Order, window graph.Window) (edgelist.Query, bool) {
 func (tx *readTxn) openVariants(
 	ctx context.Context, parts []edgelist.Part, key graph.ListKey, peerTypes []graph.VertexType,
 ) (_ []edgelist.Part, total uint64, err error) {
-	v, err := tx.slotView(ctx, graph.SlotOf(key.Vertex))
+	v, err := tx.vertexView(ctx, key.Vertex)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -42,7 +42,7 @@ func (r *Reader) CountLists(ctx context.Context, opts graph.ReadOptions, lists [
 		if key, err = resolveList(schema, key); err != nil {
 			return "", err
 		}
-		v, err := tx.slotView(ctx, graph.SlotOf(key.Vertex))
+		v, err := tx.vertexView(ctx, key.Vertex)
 		if err != nil {
 			return "", err
 		}
@@ -75,7 +75,7 @@ func (b *lookupBatch) read(ctx context.Context, q *graph.Lookup) (graph.LookupRe
 		if err != nil {
 			return graph.LookupResult{}, err
 		}
-		v, err := b.tx.slotView(ctx, graph.SlotOf(key.Vertex))
+		v, err := b.tx.vertexView(ctx, key.Vertex)
 		if err != nil {
 			return graph.LookupResult{}, err
 		}

@@ -18,6 +18,15 @@ func (r *Reader) SlotActivity(emit func(slot graph.Slot, reads, writes uint64)) 
 	}
 }
 
+// TakeHotKeys returns the vertices and counter keys that this node has frequently read or changed
+// since the previous call.
+func (r *Reader) TakeHotKeys() []graph.HotKeyLoad { return r.replicas.Activity().TakeHotKeys() }
+
+// TakeFinishedJobs returns the jobs that have finished on this node since the previous call.
+func (r *Reader) TakeFinishedJobs() []graph.FinishedJob {
+	return r.replicas.Activity().TakeFinishedJobs()
+}
+
 // LongestLists returns the n longest local lists accessed since the node started, longest first.
 func (r *Reader) LongestLists(n int) []graph.ListCount {
 	var out []graph.ListCount

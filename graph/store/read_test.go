@@ -66,7 +66,7 @@ func TestReadDuringSnapshotInstallIsRetryable(t *testing.T) {
 	r, err := node.Store.NewReadTxn(graph.ReadOptions{Level: graph.AtLeastAsFresh}, "")
 	graphtest.Must(t, err)
 	defer r.Close()
-	_, err = store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}))
+	_, err = store.SlotView(r, t.Context(), graph.SlotOf(graph.Vertex{Type: 1, ID: 1}), graph.HotKey{})
 	graphtest.Must(t, err)
 	m.BeforeReplace()
 	next, err := node.State.Replace(m.Parts())

@@ -64,7 +64,7 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex) (graph.V
 		return graph.VertexJob{}, err
 	}
 	defer tx.close()
-	v, err := tx.slotView(ctx, graph.SlotOf(vertex))
+	v, err := tx.vertexView(ctx, vertex)
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
@@ -98,7 +98,7 @@ func (r *Reader) VertexStates(ctx context.Context, vertices []graph.Vertex, stat
 		}
 		// Confirm the state with a linearizable read. Otherwise a write could be rejected because of a
 		// vertex job that has already ended.
-		v, err := tx.slotView(ctx, graph.SlotOf(vertex))
+		v, err := tx.vertexView(ctx, vertex)
 		if err != nil {
 			return nil, err
 		}

@@ -78,11 +78,17 @@ func (l *changeLog) reserve() uint64 {
 }
 
 // next allocates the next sequence number and records it as the slot's latest change.
-func (l *changeLog) next(slot graph.Slot) uint64 {
+func (l *changeLog) next(slot graph.Slot, key graph.HotKey) uint64 {
 	l.pos++
-	l.activity.AddWrite(slot)
+	l.activity.AddWrite(slot, key)
 	l.touch(slot)
 	return l.pos
+}
+
+// reportFinished adds a job to the node's statistics. It does not change the shard's state.
+func (l *changeLog) reportFinished(job graph.FinishedJob, now int64) {
+	job.Shard, job.EndTime = l.rows.shard, now
+	l.activity.AddFinishedJob(job)
 }
 
 // touch records the current sequence number as that of the slot's latest change.
@@ -96,7 +102,7 @@ func (l *changeLog) touch(slot graph.Slot) {
 
 // append logs a change to data in the given slot and returns the change's sequence number.
 func (l *changeLog) append(slot graph.Slot, rec codec.Record) uint64 {
-	rec.Pos = l.next(slot)
+	rec.Pos = l.next(slot, graph.HotKey{Vertex: rec.List.Vertex, Key: rec.Key})
 	l.records.Add(&rec)
 	return rec.Pos
 }

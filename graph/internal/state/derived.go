@@ -201,7 +201,19 @@ func (dc *derivedCounters) applyBackfill(body []byte) error {
 		next = slices.Delete(next, i, i+1)
 	}
 	dc.setBackfills(next)
+	dc.reportIfBackfilled(step.DerivedName)
 	return nil
+}
+
+// reportIfBackfilled reports a finished job if the last of a metric's backfills has ended.
+func (dc *derivedCounters) reportIfBackfilled(name codec.DerivedName) {
+	if slices.ContainsFunc(dc.backfills, func(c codec.BackfillCursor) bool { return c.Vertex == name.Vertex && c.Metric == name.Metric }) {
+		return
+	}
+	if def, ok := dc.meta.schema.MetricByID(name.Vertex, name.Metric); ok {
+		description := dc.meta.schema.VertexTypeName(name.Vertex) + " " + def.Name
+		dc.log.reportFinished(graph.FinishedJob{Kind: graph.JobBackfill, Description: description}, dc.meta.clock.Now)
+	}
 }
 
 // sendSums adds the edge count of each vertex in the step's range to the derived counters that

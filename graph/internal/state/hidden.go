@@ -64,7 +64,7 @@ func (ew *edgeWriter) deleteHidden(f forwardEdge) (graph.Outcome, error) {
 // countHiddenChange updates the list version and the edge totals after a hidden list has changed.
 // It returns the change's sequence number but adds no record to the change log.
 func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) uint64 {
-	pos := ew.log.next(graph.SlotOf(l.key.Vertex))
+	pos := ew.log.next(graph.SlotOf(l.key.Vertex), graph.HotKey{Vertex: l.key.Vertex})
 	l.w.SetVersion(pos)
 	ew.lists.totals.Add(l.key, kind)
 	return pos

@@ -194,14 +194,18 @@ func (jr *jobRunner) applyEnd(body []byte) error {
 			return err
 		}
 	}
+	finished := graph.FinishedJob{Vertex: cmd.Vertex, StartTime: mark.StartTime, Edges: mark.Done}
 	switch mark.State {
 	case graph.VertexHiding:
-		mark.State = graph.VertexHidden
+		finished.Kind, mark.State = graph.JobHideVertex, graph.VertexHidden
 	case graph.VertexDeleting:
-		mark, err = codec.Mark{}, jr.counters.removeMetrics(cmd.Vertex)
+		finished.Kind, mark, err = graph.JobDeleteVertex, codec.Mark{}, jr.counters.removeMetrics(cmd.Vertex)
 	default:
-		mark = codec.Mark{}
+		finished.Kind, mark = graph.JobRestoreVertex, codec.Mark{}
 	}
 	jr.marks.set(cmd.Vertex, mark)
+	if err == nil {
+		jr.log.reportFinished(finished, jr.meta.clock.Now)
+	}
 	return err
 }

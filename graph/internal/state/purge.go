@@ -72,6 +72,9 @@ func (p *purger) applyStep(body []byte) error {
 		}
 	}
 	if bytes.Compare(step.To, codec.DataSpan(p.meta.own).Upper) >= 0 {
+		for _, dropped := range p.meta.schema.DroppedSince(p.running.Since) {
+			p.log.reportFinished(graph.FinishedJob{Kind: graph.JobPurge, Description: dropped}, p.meta.clock.Now)
+		}
 		p.set(nil)
 	} else {
 		p.set(&codec.Purge{Job: step.Job, Since: p.running.Since, Next: bytes.Clone(step.To)})

@@ -2,27 +2,61 @@ package view
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/graph"
 )
 
-// Activity counts reads and writes per slot and tracks the longest lists of a node since it
-// started. It is cheap enough for hot paths and safe for concurrent use.
+// Activity counts reads and writes per slot, and tracks the hottest keys, the longest lists and the
+// finished jobs of a node. It is cheap enough for hot paths and safe for concurrent use.
 type Activity struct {
 	slots   [graph.NumSlots]slotActivity
+	hot     [hotBuckets]hotBucket
 	longest longestLists
 	deleted atomic.Uint64 // bytes deleted from lists
+
+	jobsMu sync.Mutex
+	jobs   []graph.FinishedJob
 }
 
 type slotActivity struct{ reads, writes atomic.Uint64 }
 
-// AddRead counts a read of a slot.
-func (a *Activity) AddRead(s graph.Slot) { a.slots[s].reads.Add(1) }
+// AddRead counts a read of a slot. key is the zero value if the read is not of a vertex or counter.
+func (a *Activity) AddRead(s graph.Slot, key graph.HotKey) {
+	if isSampled(s, a.slots[s].reads.Add(1)) && key != (graph.HotKey{}) {
+		a.hot[s%hotBuckets].add(s, key, sampleInterval, 0)
+	}
+}
 
-// AddWrite counts a change of a slot.
-func (a *Activity) AddWrite(s graph.Slot) { a.slots[s].writes.Add(1) }
+// AddWrite counts a change of a key in a slot.
+func (a *Activity) AddWrite(s graph.Slot, key graph.HotKey) {
+	if isSampled(s, a.slots[s].writes.Add(1)) {
+		a.hot[s%hotBuckets].add(s, key, 0, sampleInterval)
+	}
+}
+
+// maxFinishedJobs limits the jobs that wait for TakeFinishedJobs.
+const maxFinishedJobs = 1024
+
+// AddFinishedJob records that a job has finished. A replica that replays its log may record a job again.
+func (a *Activity) AddFinishedJob(job graph.FinishedJob) {
+	a.jobsMu.Lock()
+	defer a.jobsMu.Unlock()
+	if len(a.jobs) == maxFinishedJobs {
+		a.jobs = slices.Delete(a.jobs, 0, maxFinishedJobs/2)
+	}
+	a.jobs = append(a.jobs, job)
+}
+
+// TakeFinishedJobs returns the jobs that were recorded since the previous call.
+func (a *Activity) TakeFinishedJobs() (jobs []graph.FinishedJob) {
+	a.jobsMu.Lock()
+	defer a.jobsMu.Unlock()
+	jobs, a.jobs = a.jobs, nil
+	return jobs
+}
 
 // Slot returns the numbers of reads and changes of a slot.
 func (a *Activity) Slot(s graph.Slot) (reads, writes uint64) {
