@@ -6,7 +6,11 @@ openapiOptions:
         info:
           title: Liana
           version: v1
-          description: Stores likes, follows and counters. 64-bit integers are encoded as strings. Unknown fields are rejected.
+          description: |-
+            Stores likes, follows and counters. 64-bit integers are encoded as strings. Unknown fields are rejected.
+
+            **Requests from this page read and change the real data of this cluster.** The examples use the default
+            schema. If the cluster has API keys, enter one under Authorize.
           license:
             name: Apache License 2.0
         securityDefinitions:
@@ -15,7 +19,7 @@ openapiOptions:
               type: TYPE_API_KEY
               in: IN_HEADER
               name: Authorization
-              description: Enter "Bearer" followed by a space and an API key. Required only if the cluster has keys.
+              description: An API key, optionally preceded by "Bearer" and a space. Required only if the cluster has keys.
         security:
           - securityRequirement:
               apiKey: {}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"runtime/metrics"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -15,30 +16,43 @@ import (
 	"github.com/lianadb/liana/server/internal/activity"
 )
 
+// copyDelay is how long a node waits after its own sample before it copies those of the other nodes.
+const copyDelay = time.Second
+
 // recordActivity samples the metrics at multiples of activity.SampleInterval, so that the samples
-// of all nodes have the same timestamps.
+// of all nodes have the same timestamps. After each sample, it copies the other nodes' samples.
 func (s *Server) recordActivity() {
-	for {
-		now := time.Now()
+	ctx := s.interceptor.stopping
+	sleepUntil := func(t time.Time) bool {
 		select {
-		case <-s.interceptor.stopping.Done():
-			return
-		case <-time.After(now.Truncate(activity.SampleInterval).Add(activity.SampleInterval).Sub(now)):
+		case <-ctx.Done():
+			return false
+		case <-time.After(time.Until(t)):
+			return true
 		}
-		now = time.Now()
+	}
+	for sleepUntil(time.Now().Truncate(activity.SampleInterval).Add(activity.SampleInterval)) {
+		now := time.Now()
 		s.recorder.Record(s.interceptor.metrics.sample(s.interceptor.methods, now))
-		if a := s.attached.Load(); a != nil {
-			s.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) {
-				a.Backend.SlotActivity(func(slot graph.Slot, reads, writes uint64) { emit(int(slot), reads, writes) })
-			})
+		a := s.attached.Load()
+		if a == nil {
+			continue
+		}
+		s.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) {
+			a.Backend.SlotActivity(func(slot graph.Slot, reads, writes uint64) { emit(int(slot), reads, writes) })
+		})
+		s.services.RecordHotVertices(ctx, now)
+		if sleepUntil(now.Add(copyDelay)) {
+			s.services.CopyPeerActivity(ctx)
 		}
 	}
 }
 
 func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 	node := &pb.NodeActivity{
-		Node: a.Node.NodeID, Version: a.Node.Version, Started: s.started.Unix(),
+		Node: a.Node.NodeID, Version: a.Node.Version, Started: s.started.Unix(), Time: time.Now().Unix(),
 		Ready: s.Readiness() == nil, MemoryBytes: memoryBytes(),
+		HasSink: a.Sink != nil, SinkLagSeconds: sinkLag(a.Metrics),
 	}
 	if a.Disk != nil {
 		node.DiskFreeBytes, _ = a.Disk.State()
@@ -47,6 +61,30 @@ func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 		node.DiskUsedBytes += uint64(st.Stats().DiskBytes)
 	}
 	return node
+}
+
+// sinkLag returns the metric liana_sink_lag_seconds by shard. A shard whose lag cannot be read is
+// omitted, so clients treat its lag as unknown.
+func sinkLag(collectors []prometheus.Collector) map[uint32]float64 {
+	registry := prometheus.NewRegistry()
+	for _, c := range collectors {
+		_ = registry.Register(c)
+	}
+	families, _ := registry.Gather()
+	lag := map[uint32]float64{}
+	for _, family := range families {
+		if family.GetName() != "liana_sink_lag_seconds" {
+			continue
+		}
+		for _, m := range family.GetMetric() {
+			for _, label := range m.GetLabel() {
+				if shard, err := strconv.ParseUint(label.GetValue(), 10, 32); err == nil && label.GetName() == "shard" {
+					lag[uint32(shard)] = max(lag[uint32(shard)], m.GetGauge().GetValue())
+				}
+			}
+		}
+	}
+	return lag
 }
 
 // serverErrorCodes are the status codes that indicate a server failure or overload.

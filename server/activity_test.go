@@ -2,9 +2,12 @@ package server
 
 import (
 	"context"
+	"maps"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -31,6 +34,10 @@ func (o mirrorPeer) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest, _
 	return o.local.GetHeatMap(ctx, req)
 }
 
+func (o mirrorPeer) ListFinishedJobs(context.Context, *pb.ListFinishedJobsRequest, ...grpc.CallOption) (*pb.ListFinishedJobsResponse, error) {
+	return &pb.ListFinishedJobsResponse{Jobs: []*pb.FinishedJob{{Id: "job of b", EndTime: time.Now().UnixMicro()}}}, nil
+}
+
 func (o mirrorPeer) ListLongest(ctx context.Context, req *pb.ListLongestRequest, _ ...grpc.CallOption) (*pb.ListLongestResponse, error) {
 	return o.local.ListLongest(ctx, req)
 }
@@ -39,10 +46,11 @@ func (o mirrorPeer) GetListShape(context.Context, *pb.GetListShapeRequest, ...gr
 	return &pb.GetListShapeResponse{Count: 55}, nil
 }
 
-type unreachablePeer struct{ pb.ActivityClient }
+// unreachableConn fails every call.
+type unreachableConn struct{ grpc.ClientConnInterface }
 
-func (unreachablePeer) GetActivity(ctx context.Context, _ *pb.GetActivityRequest, _ ...grpc.CallOption) (*pb.GetActivityResponse, error) {
-	return nil, status.Error(codes.Unavailable, "unreachable")
+func (unreachableConn) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
+	return status.Error(codes.Unavailable, "unreachable")
 }
 
 func TestActivityMergesAllNodes(t *testing.T) {
@@ -100,7 +108,9 @@ func TestActivityMergesAllNodes(t *testing.T) {
 func TestActivityReportsUnreachableNodesAndInvalidRequests(t *testing.T) {
 	r := newTestEnv(t, nil)
 	a := *r.attached.Load()
-	a.ActivityPeers = func() map[string]pb.ActivityClient { return map[string]pb.ActivityClient{"c": unreachablePeer{}} }
+	a.ActivityPeers = func() map[string]pb.ActivityClient {
+		return map[string]pb.ActivityClient{"c": pb.NewActivityClient(unreachableConn{})}
+	}
 	r.Attach(a)
 	c := pb.NewActivityClient(r.conn)
 	resp, err := c.GetActivity(testCtx(t), &pb.GetActivityRequest{})
@@ -114,5 +124,54 @@ func TestActivityReportsUnreachableNodesAndInvalidRequests(t *testing.T) {
 		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("got %v, want InvalidArgument", err)
 		}
+	}
+}
+
+// The history must be copied in the background, because nobody may look at it before the node fails.
+func TestHistoryOfFailedNodeIsKept(t *testing.T) {
+	r, other := newTestEnv(t, nil), newTestEnv(t, nil)
+	var down atomic.Bool
+	a := *r.attached.Load()
+	a.ActivityPeers = func() map[string]pb.ActivityClient {
+		if down.Load() {
+			return map[string]pb.ActivityClient{"b": pb.NewActivityClient(unreachableConn{})}
+		}
+		return map[string]pb.ActivityClient{"b": mirrorPeer{local: other.Activity()}}
+	}
+	r.Attach(a)
+	ctx, now := testCtx(t), time.Now()
+	other.recorder.Record(other.interceptor.metrics.sample(other.interceptor.methods, now.Add(activity.SampleInterval)))
+	other.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
+	other.recorder.RecordHotVertices(now, []*pb.HotVertex{{Key: "only on b", Reads: 1000}})
+	other.services.RecordHotVertices(ctx, now)
+	r.services.CopyPeerActivity(ctx)
+	down.Store(true)
+
+	c := pb.NewActivityClient(r.conn)
+	resp, err := c.GetActivity(ctx, &pb.GetActivityRequest{})
+	if err != nil || len(resp.GetNodes()) != 1 || len(resp.GetLastKnown()) != 1 || len(resp.GetLastKnown()[0].GetPoints()) == 0 {
+		t.Errorf("GetActivity = %v, %v; want the points of b as last known", resp, err)
+	}
+	heat, err := c.GetHeatMap(ctx, &pb.GetHeatMapRequest{})
+	names := map[string]bool{}
+	for _, v := range heat.GetHotVertices() {
+		names[v.GetKey()+v.GetVertex().GetId()] = true
+	}
+	if want := map[string]bool{"only on b": true, "7": true, "invalid \uFFFD": true}; err != nil || !maps.Equal(names, want) {
+		t.Errorf("got hot vertices %v, %v; want %v", names, err, want)
+	}
+	jobs, err := c.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
+	if err != nil || len(jobs.GetJobs()) != 1 || len(jobs.GetUnreachableNodes()) != 1 {
+		t.Errorf("ListFinishedJobs = %v, %v; want the job of the unreachable node", jobs, err)
+	}
+}
+
+func TestSinkLagIsReadFromMetric(t *testing.T) {
+	lag := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "liana_sink_lag_seconds"}, []string{"shard"})
+	other := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "liana_sink_other"}, []string{"shard"})
+	lag.WithLabelValues("3").Set(1.5)
+	other.WithLabelValues("4").Set(9)
+	if got, want := sinkLag([]prometheus.Collector{lag, other}), map[uint32]float64{3: 1.5}; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

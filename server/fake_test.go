@@ -344,6 +344,15 @@ func (f fakeExporter) Export(_ context.Context, q snapshot.ExportQuery, visit fu
 
 func (f *fakeBackend) SlotActivity(emit func(slot graph.Slot, reads, writes uint64)) { emit(100, 7, 3) }
 
+func (f *fakeBackend) TakeHotKeys() []graph.HotKeyLoad {
+	return []graph.HotKeyLoad{
+		{HotKey: graph.HotKey{Vertex: graph.Vertex{Type: 1, ID: 7}}, Slot: 100, Reads: 64, Writes: 48},
+		{HotKey: graph.HotKey{Key: "invalid \xff"}, Slot: 200, Reads: 48},
+	}
+}
+
+func (f *fakeBackend) TakeFinishedJobs() []graph.FinishedJob { return nil }
+
 func (f *fakeBackend) LongestLists(n int) []graph.ListCount {
 	return []graph.ListCount{{List: f.longest(), Count: 1234}}[:min(n, 1)]
 }

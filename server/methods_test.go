@@ -23,7 +23,7 @@ func TestMethodTable(t *testing.T) {
 			Graph/Union Graph/IntersectMany Graph/GetVertices Counters/Get Counters/BatchGet`,
 		{auth.Read, pb.MethodPolicy_OTHER}: `Graph/GetVertexJob Graph/ListJobs Changes/Watch Multiplexer/Multiplex
 			Admin/GetSchema Admin/GetStatus Cluster/GetCluster Cache/GetCacheStats Cache/ListHotKeys
-			Activity/GetActivity Activity/GetHeatMap Activity/ListLongest Activity/GetListShape`,
+			Activity/GetActivity Activity/GetHeatMap Activity/ListFinishedJobs Activity/ListLongest Activity/GetListShape`,
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
 			Counters/IncrBy Counters/Set Counters/Delete`,
 		{auth.Write, pb.MethodPolicy_BATCH_MUTATION}:  `Graph/MutateEdges Counters/IncrByBatch`,

@@ -132,7 +132,7 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	const sink = "does not touch graph data; see kafka_test.go"
 	excused := map[string]string{
 		"Sink.GetSinkStatus": sink, "Sink.ResumeSink": sink,
-		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics,
+		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics, "Activity.ListFinishedJobs": statistics,
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Auth.CreateKey": keys, "Auth.ListKeys": keys, "Auth.RevokeKey": keys,

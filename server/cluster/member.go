@@ -164,6 +164,8 @@ func (m *Member) ReportCorruption(span kv.Span, err error) {
 type Local struct {
 	Warnings func() []string
 	Health   func() health.Node
+	// OnJobFinished is called after this node has completed a replica move or a split. It must not block.
+	OnJobFinished func(graph.FinishedJob)
 }
 
 // Start starts the background work of all components.
@@ -171,6 +173,7 @@ func (m *Member) Start(local Local) {
 	cfg := m.cfg
 	ctx, cancel := context.WithCancel(context.Background())
 	m.reporter.local, m.cancel = local, cancel
+	m.reconciler.onFinished = local.OnJobFinished
 	m.api.applyKeys(cfg.Maps.Map()) // Keys must be enforced before the first request is served.
 	m.wg.Go(func() { m.catalog.follow(ctx) })
 	m.wg.Go(func() {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -28,6 +29,7 @@ type reconciler struct {
 	tasks          *taskRunner
 	warnings       *warningList
 	scrubWarning   func() string
+	onFinished     func(graph.FinishedJob)
 	log            *slog.Logger
 	deadAfter      time.Duration
 	gatewayTimeout time.Duration
@@ -187,8 +189,28 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 		return
 	}
 	l.tasks.start(ctx, task{c.shard, c.String(), c.kind == changeAddLearner}, func(ctx context.Context) error {
-		return l.execute(ctx, mp.Version, c, group.leader)
+		err := l.execute(ctx, mp.Version, c, group.leader)
+		if _, moved := c.edit.(catalog.FinishMove); moved && err == nil && s.ID != catalogShard {
+			l.reportFinished(graph.JobMoveReplica, s.ID, describeFinishedMove(s))
+		}
+		return err
 	})
+}
+
+func (l *reconciler) reportFinished(kind graph.JobKind, shard uint32, description string) {
+	l.onFinished(graph.FinishedJob{Kind: kind, Shard: shard, Description: description, EndTime: time.Now().UnixMicro()})
+}
+
+// describeFinishedMove describes the move that was in progress in s. It abbreviates node IDs.
+func describeFinishedMove(s *catalog.Shard) string {
+	switch m := s.Moving; {
+	case m.From == "":
+		return fmt.Sprintf("shard %d: added a replica on %.8s", s.ID, m.To)
+	case m.To == "":
+		return fmt.Sprintf("shard %d: removed the replica on %.8s", s.ID, m.From)
+	default:
+		return fmt.Sprintf("shard %d: moved a replica from %.8s to %.8s", s.ID, m.From, m.To)
+	}
 }
 
 // execute performs a Raft membership change. If c.kind is changeNone, the membership is already

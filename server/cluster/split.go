@@ -92,7 +92,11 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 	id, childHasLeader := s.ID, groups[v.New].leader != ""
 	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)}, func(ctx context.Context) error {
 		if childHasLeader {
-			return l.catalog.edit(ctx, catalog.AnyVersion, catalog.FinishSplit{Shard: id, At: v.At, New: v.New})
+			err := l.catalog.edit(ctx, catalog.AnyVersion, catalog.FinishSplit{Shard: id, At: v.At, New: v.New})
+			if err == nil {
+				l.reportFinished(graph.JobSplitShard, id, fmt.Sprintf("shard %d: slots from %d became shard %d", id, v.At, v.New))
+			}
+			return err
 		}
 		_, err := l.nodes.split(ctx, parent.leader, id, v.New, v.At)
 		return err

@@ -276,7 +276,7 @@ func (n *Node) attachment() server.Attachment {
 
 // servePeers starts the background work of the cluster member and accepts requests from other nodes.
 func (n *Node) servePeers(a server.Attachment) {
-	n.member.Start(cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth})
+	n.member.Start(cluster.Local{Warnings: n.cache.warnings, Health: a.NodeHealth, OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
 		n.graph.Replicas.ReportCorruption(table.Span, table)
 		n.member.ReportCorruption(table.Span, table)

@@ -73,8 +73,11 @@ type GetActivityResponse struct {
 	Nodes []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The IDs of the nodes that failed or did not respond within 2 seconds.
 	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The last report of each node that is unreachable or has left the cluster, if the responding node
+	// received one in the last 6 hours. Sorted by node ID.
+	LastKnown     []*NodeActivity `protobuf:"bytes,3,rep,name=last_known,json=lastKnown,proto3" json:"last_known,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetActivityResponse) Reset() {
@@ -121,6 +124,13 @@ func (x *GetActivityResponse) GetUnreachableNodes() []string {
 	return nil
 }
 
+func (x *GetActivityResponse) GetLastKnown() []*NodeActivity {
+	if x != nil {
+		return x.LastKnown
+	}
+	return nil
+}
+
 type NodeActivity struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Node    string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -136,9 +146,15 @@ type NodeActivity struct {
 	// One point per 10 seconds, oldest first.
 	Points []*ActivityPoint `protobuf:"bytes,8,rep,name=points,proto3" json:"points,omitempty"`
 	// Statistics for the methods that were called in the last minute.
-	Methods       []*MethodActivity `protobuf:"bytes,9,rep,name=methods,proto3" json:"methods,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Methods []*MethodActivity `protobuf:"bytes,9,rep,name=methods,proto3" json:"methods,omitempty"`
+	// When the node produced this report, in seconds since the Unix epoch.
+	Time int64 `protobuf:"varint,10,opt,name=time,proto3" json:"time,omitempty"`
+	// True if the node is configured to publish changes to a sink.
+	HasSink bool `protobuf:"varint,11,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
+	// The metric liana_sink_lag_seconds, by the ID of each shard whose changes the node publishes.
+	SinkLagSeconds map[uint32]float64 `protobuf:"bytes,12,rep,name=sink_lag_seconds,json=sinkLagSeconds,proto3" json:"sink_lag_seconds,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeActivity) Reset() {
@@ -230,6 +246,27 @@ func (x *NodeActivity) GetPoints() []*ActivityPoint {
 func (x *NodeActivity) GetMethods() []*MethodActivity {
 	if x != nil {
 		return x.Methods
+	}
+	return nil
+}
+
+func (x *NodeActivity) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetHasSink() bool {
+	if x != nil {
+		return x.HasSink
+	}
+	return false
+}
+
+func (x *NodeActivity) GetSinkLagSeconds() map[uint32]float64 {
+	if x != nil {
+		return x.SinkLagSeconds
 	}
 	return nil
 }
@@ -495,10 +532,13 @@ type GetHeatMapResponse struct {
 	Reads []uint32 `protobuf:"varint,4,rep,packed,name=reads,proto3" json:"reads,omitempty"`
 	// Changes to lists and counters, indexed like reads. A replicated change counts once.
 	Writes []uint32 `protobuf:"varint,5,rep,packed,name=writes,proto3" json:"writes,omitempty"`
-	// The IDs of the nodes that failed or did not respond within 2 seconds.
+	// The IDs of the nodes that failed or did not respond within 2 seconds. The counts include what
+	// these nodes reported earlier.
 	UnreachableNodes []string `protobuf:"bytes,6,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Up to 16 vertices and counter keys for each minute. Sorted by minute, then hottest first.
+	HotVertices   []*HotVertex `protobuf:"bytes,7,rep,name=hot_vertices,json=hotVertices,proto3" json:"hot_vertices,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetHeatMapResponse) Reset() {
@@ -573,6 +613,301 @@ func (x *GetHeatMapResponse) GetUnreachableNodes() []string {
 	return nil
 }
 
+func (x *GetHeatMapResponse) GetHotVertices() []*HotVertex {
+	if x != nil {
+		return x.HotVertices
+	}
+	return nil
+}
+
+// The load on a vertex or a counter key during one minute, estimated from a sample of the accesses.
+type HotVertex struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In minutes since the Unix epoch.
+	Minute int64 `protobuf:"varint,1,opt,name=minute,proto3" json:"minute,omitempty"`
+	// Unset for a counter key. The ID is empty if it is a string ID that could not be looked up.
+	Vertex *Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// The key of a counter that does not belong to a vertex.
+	Key           string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Slot          uint32 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`
+	Reads         uint32 `protobuf:"varint,5,opt,name=reads,proto3" json:"reads,omitempty"`
+	Writes        uint32 `protobuf:"varint,6,opt,name=writes,proto3" json:"writes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HotVertex) Reset() {
+	*x = HotVertex{}
+	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HotVertex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HotVertex) ProtoMessage() {}
+
+func (x *HotVertex) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HotVertex.ProtoReflect.Descriptor instead.
+func (*HotVertex) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *HotVertex) GetMinute() int64 {
+	if x != nil {
+		return x.Minute
+	}
+	return 0
+}
+
+func (x *HotVertex) GetVertex() *Vertex {
+	if x != nil {
+		return x.Vertex
+	}
+	return nil
+}
+
+func (x *HotVertex) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *HotVertex) GetSlot() uint32 {
+	if x != nil {
+		return x.Slot
+	}
+	return 0
+}
+
+func (x *HotVertex) GetReads() uint32 {
+	if x != nil {
+		return x.Reads
+	}
+	return 0
+}
+
+func (x *HotVertex) GetWrites() uint32 {
+	if x != nil {
+		return x.Writes
+	}
+	return 0
+}
+
+type ListFinishedJobsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListFinishedJobsRequest) Reset() {
+	*x = ListFinishedJobsRequest{}
+	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFinishedJobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFinishedJobsRequest) ProtoMessage() {}
+
+func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFinishedJobsRequest.ProtoReflect.Descriptor instead.
+func (*ListFinishedJobsRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{9}
+}
+
+type ListFinishedJobsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The newest come first. At most 100 jobs of each kind are kept.
+	Jobs []*FinishedJob `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// The IDs of the nodes that failed or did not respond within 2 seconds.
+	UnreachableNodes []string `protobuf:"bytes,2,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ListFinishedJobsResponse) Reset() {
+	*x = ListFinishedJobsResponse{}
+	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFinishedJobsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFinishedJobsResponse) ProtoMessage() {}
+
+func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFinishedJobsResponse.ProtoReflect.Descriptor instead.
+func (*ListFinishedJobsResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListFinishedJobsResponse) GetJobs() []*FinishedJob {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *ListFinishedJobsResponse) GetUnreachableNodes() []string {
+	if x != nil {
+		return x.UnreachableNodes
+	}
+	return nil
+}
+
+type FinishedJob struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An opaque ID that is the same on all nodes.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// One of "delete vertex", "hide vertex", "restore vertex", "backfill counter",
+	// "delete dropped data", "move replica" and "split shard".
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Set for a vertex job. The ID is empty if it is a string ID that could not be looked up.
+	Vertex *Vertex `protobuf:"bytes,3,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// What any other kind of job worked on. The wording may change.
+	Description string `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
+	// The shards on which the job has finished. A backfill or a deletion of dropped data runs on every
+	// shard, and is listed once it has finished on the first.
+	Shards []uint32 `protobuf:"varint,5,rep,packed,name=shards,proto3" json:"shards,omitempty"`
+	// When a vertex job started, in microseconds since the Unix epoch. It is 0 for other jobs.
+	StartTime int64 `protobuf:"varint,6,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	// When the job finished, in microseconds since the Unix epoch.
+	EndTime int64 `protobuf:"varint,7,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// The number of edges that a vertex job processed.
+	Edges         uint64 `protobuf:"varint,8,opt,name=edges,proto3" json:"edges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishedJob) Reset() {
+	*x = FinishedJob{}
+	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishedJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishedJob) ProtoMessage() {}
+
+func (x *FinishedJob) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishedJob.ProtoReflect.Descriptor instead.
+func (*FinishedJob) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *FinishedJob) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *FinishedJob) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *FinishedJob) GetVertex() *Vertex {
+	if x != nil {
+		return x.Vertex
+	}
+	return nil
+}
+
+func (x *FinishedJob) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *FinishedJob) GetShards() []uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+func (x *FinishedJob) GetStartTime() int64 {
+	if x != nil {
+		return x.StartTime
+	}
+	return 0
+}
+
+func (x *FinishedJob) GetEndTime() int64 {
+	if x != nil {
+		return x.EndTime
+	}
+	return 0
+}
+
+func (x *FinishedJob) GetEdges() uint64 {
+	if x != nil {
+		return x.Edges
+	}
+	return 0
+}
+
 type ListLongestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of lists, 1 to 100 (default 20).
@@ -583,7 +918,7 @@ type ListLongestRequest struct {
 
 func (x *ListLongestRequest) Reset() {
 	*x = ListLongestRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	mi := &file_liana_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +930,7 @@ func (x *ListLongestRequest) String() string {
 func (*ListLongestRequest) ProtoMessage() {}
 
 func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	mi := &file_liana_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +943,7 @@ func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestRequest.ProtoReflect.Descriptor instead.
 func (*ListLongestRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListLongestRequest) GetLimit() uint32 {
@@ -630,7 +965,7 @@ type ListLongestResponse struct {
 
 func (x *ListLongestResponse) Reset() {
 	*x = ListLongestResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +977,7 @@ func (x *ListLongestResponse) String() string {
 func (*ListLongestResponse) ProtoMessage() {}
 
 func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +990,7 @@ func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestResponse.ProtoReflect.Descriptor instead.
 func (*ListLongestResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListLongestResponse) GetLists() []*LongList {
@@ -687,7 +1022,7 @@ type LongList struct {
 
 func (x *LongList) Reset() {
 	*x = LongList{}
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +1034,7 @@ func (x *LongList) String() string {
 func (*LongList) ProtoMessage() {}
 
 func (x *LongList) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +1047,7 @@ func (x *LongList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LongList.ProtoReflect.Descriptor instead.
 func (*LongList) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LongList) GetVertex() *Vertex {
@@ -765,7 +1100,7 @@ type GetListShapeRequest struct {
 
 func (x *GetListShapeRequest) Reset() {
 	*x = GetListShapeRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +1112,7 @@ func (x *GetListShapeRequest) String() string {
 func (*GetListShapeRequest) ProtoMessage() {}
 
 func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +1125,7 @@ func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeRequest.ProtoReflect.Descriptor instead.
 func (*GetListShapeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetListShapeRequest) GetVertex() *Vertex {
@@ -836,7 +1171,7 @@ type GetListShapeResponse struct {
 
 func (x *GetListShapeResponse) Reset() {
 	*x = GetListShapeResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_v1_activity_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +1183,7 @@ func (x *GetListShapeResponse) String() string {
 func (*GetListShapeResponse) ProtoMessage() {}
 
 func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_v1_activity_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +1196,7 @@ func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeResponse.ProtoReflect.Descriptor instead.
 func (*GetListShapeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetListShapeResponse) GetCount() uint64 {
@@ -906,7 +1241,7 @@ type TreeShape struct {
 
 func (x *TreeShape) Reset() {
 	*x = TreeShape{}
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_v1_activity_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -918,7 +1253,7 @@ func (x *TreeShape) String() string {
 func (*TreeShape) ProtoMessage() {}
 
 func (x *TreeShape) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_v1_activity_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -931,7 +1266,7 @@ func (x *TreeShape) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeShape.ProtoReflect.Descriptor instead.
 func (*TreeShape) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeShape) GetOrder() string {
@@ -968,10 +1303,12 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"\x17liana/v1/activity.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\".\n" +
 	"\x12GetActivityRequest\x12\x18\n" +
-	"\aminutes\x18\x01 \x01(\rR\aminutes\"p\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xa7\x01\n" +
 	"\x13GetActivityResponse\x12,\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x16.liana.v1.NodeActivityR\x05nodes\x12+\n" +
-	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xc4\x02\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\x125\n" +
+	"\n" +
+	"last_known\x18\x03 \x03(\v2\x16.liana.v1.NodeActivityR\tlastKnown\"\x8c\x04\n" +
 	"\fNodeActivity\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x18\n" +
@@ -981,7 +1318,14 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x0fdisk_used_bytes\x18\x06 \x01(\x04R\rdiskUsedBytes\x12!\n" +
 	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12/\n" +
 	"\x06points\x18\b \x03(\v2\x17.liana.v1.ActivityPointR\x06points\x122\n" +
-	"\amethods\x18\t \x03(\v2\x18.liana.v1.MethodActivityR\amethods\"\xbf\x01\n" +
+	"\amethods\x18\t \x03(\v2\x18.liana.v1.MethodActivityR\amethods\x12\x12\n" +
+	"\x04time\x18\n" +
+	" \x01(\x03R\x04time\x12\x19\n" +
+	"\bhas_sink\x18\v \x01(\bR\ahasSink\x12T\n" +
+	"\x10sink_lag_seconds\x18\f \x03(\v2*.liana.v1.NodeActivity.SinkLagSecondsEntryR\x0esinkLagSeconds\x1aA\n" +
+	"\x13SinkLagSecondsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xbf\x01\n" +
 	"\rActivityPoint\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12,\n" +
 	"\x05reads\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05reads\x12.\n" +
@@ -997,14 +1341,36 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12,\n" +
 	"\x05calls\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05calls\"-\n" +
 	"\x11GetHeatMapRequest\x12\x18\n" +
-	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xc7\x01\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\"\xff\x01\n" +
 	"\x12GetHeatMapResponse\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x03R\x05first\x12\x18\n" +
 	"\aminutes\x18\x02 \x01(\rR\aminutes\x12&\n" +
 	"\x0fslots_per_range\x18\x03 \x01(\rR\rslotsPerRange\x12\x14\n" +
 	"\x05reads\x18\x04 \x03(\rR\x05reads\x12\x16\n" +
 	"\x06writes\x18\x05 \x03(\rR\x06writes\x12+\n" +
-	"\x11unreachable_nodes\x18\x06 \x03(\tR\x10unreachableNodes\"*\n" +
+	"\x11unreachable_nodes\x18\x06 \x03(\tR\x10unreachableNodes\x126\n" +
+	"\fhot_vertices\x18\a \x03(\v2\x13.liana.v1.HotVertexR\vhotVertices\"\xa1\x01\n" +
+	"\tHotVertex\x12\x16\n" +
+	"\x06minute\x18\x01 \x01(\x03R\x06minute\x12(\n" +
+	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\x12\x12\n" +
+	"\x04slot\x18\x04 \x01(\rR\x04slot\x12\x14\n" +
+	"\x05reads\x18\x05 \x01(\rR\x05reads\x12\x16\n" +
+	"\x06writes\x18\x06 \x01(\rR\x06writes\"\x19\n" +
+	"\x17ListFinishedJobsRequest\"r\n" +
+	"\x18ListFinishedJobsResponse\x12)\n" +
+	"\x04jobs\x18\x01 \x03(\v2\x15.liana.v1.FinishedJobR\x04jobs\x12+\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xe5\x01\n" +
+	"\vFinishedJob\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12(\n" +
+	"\x06vertex\x18\x03 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12 \n" +
+	"\vdescription\x18\x04 \x01(\tR\vdescription\x12\x16\n" +
+	"\x06shards\x18\x05 \x03(\rR\x06shards\x12\x1d\n" +
+	"\n" +
+	"start_time\x18\x06 \x01(\x03R\tstartTime\x12\x19\n" +
+	"\bend_time\x18\a \x01(\x03R\aendTime\x12\x14\n" +
+	"\x05edges\x18\b \x01(\x04R\x05edges\"*\n" +
 	"\x12ListLongestRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"l\n" +
 	"\x13ListLongestResponse\x12(\n" +
@@ -1030,11 +1396,12 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05order\x18\x01 \x01(\tR\x05order\x12\x16\n" +
 	"\x06height\x18\x02 \x01(\rR\x06height\x12\x16\n" +
 	"\x06leaves\x18\x03 \x01(\x04R\x06leaves\x12\x1a\n" +
-	"\bbranches\x18\x04 \x01(\x04R\bbranches2\xed\x03\n" +
+	"\bbranches\x18\x04 \x01(\x04R\bbranches2\xeb\x04\n" +
 	"\bActivity\x12h\n" +
 	"\vGetActivity\x12\x1c.liana.v1.GetActivityRequest\x1a\x1d.liana.v1.GetActivityResponse\"\x1c\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12j\n" +
 	"\n" +
-	"GetHeatMap\x12\x1b.liana.v1.GetHeatMapRequest\x1a\x1c.liana.v1.GetHeatMapResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/heat\x12p\n" +
+	"GetHeatMap\x12\x1b.liana.v1.GetHeatMapRequest\x1a\x1c.liana.v1.GetHeatMapResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/heat\x12|\n" +
+	"\x10ListFinishedJobs\x12!.liana.v1.ListFinishedJobsRequest\x1a\".liana.v1.ListFinishedJobsResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/jobs\x12p\n" +
 	"\vListLongest\x12\x1c.liana.v1.ListLongestRequest\x1a\x1d.liana.v1.ListLongestResponse\"$\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\x98\x01\n" +
 	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shapeB^\n" +
 	"\x1aio.github.lianadb.liana.v1B\rActivityProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
@@ -1051,52 +1418,65 @@ func file_liana_v1_activity_proto_rawDescGZIP() []byte {
 	return file_liana_v1_activity_proto_rawDescData
 }
 
-var file_liana_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_liana_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_liana_v1_activity_proto_goTypes = []any{
-	(*GetActivityRequest)(nil),   // 0: liana.v1.GetActivityRequest
-	(*GetActivityResponse)(nil),  // 1: liana.v1.GetActivityResponse
-	(*NodeActivity)(nil),         // 2: liana.v1.NodeActivity
-	(*ActivityPoint)(nil),        // 3: liana.v1.ActivityPoint
-	(*CallActivity)(nil),         // 4: liana.v1.CallActivity
-	(*MethodActivity)(nil),       // 5: liana.v1.MethodActivity
-	(*GetHeatMapRequest)(nil),    // 6: liana.v1.GetHeatMapRequest
-	(*GetHeatMapResponse)(nil),   // 7: liana.v1.GetHeatMapResponse
-	(*ListLongestRequest)(nil),   // 8: liana.v1.ListLongestRequest
-	(*ListLongestResponse)(nil),  // 9: liana.v1.ListLongestResponse
-	(*LongList)(nil),             // 10: liana.v1.LongList
-	(*GetListShapeRequest)(nil),  // 11: liana.v1.GetListShapeRequest
-	(*GetListShapeResponse)(nil), // 12: liana.v1.GetListShapeResponse
-	(*TreeShape)(nil),            // 13: liana.v1.TreeShape
-	(*Vertex)(nil),               // 14: liana.v1.Vertex
-	(Direction)(0),               // 15: liana.v1.Direction
+	(*GetActivityRequest)(nil),       // 0: liana.v1.GetActivityRequest
+	(*GetActivityResponse)(nil),      // 1: liana.v1.GetActivityResponse
+	(*NodeActivity)(nil),             // 2: liana.v1.NodeActivity
+	(*ActivityPoint)(nil),            // 3: liana.v1.ActivityPoint
+	(*CallActivity)(nil),             // 4: liana.v1.CallActivity
+	(*MethodActivity)(nil),           // 5: liana.v1.MethodActivity
+	(*GetHeatMapRequest)(nil),        // 6: liana.v1.GetHeatMapRequest
+	(*GetHeatMapResponse)(nil),       // 7: liana.v1.GetHeatMapResponse
+	(*HotVertex)(nil),                // 8: liana.v1.HotVertex
+	(*ListFinishedJobsRequest)(nil),  // 9: liana.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil), // 10: liana.v1.ListFinishedJobsResponse
+	(*FinishedJob)(nil),              // 11: liana.v1.FinishedJob
+	(*ListLongestRequest)(nil),       // 12: liana.v1.ListLongestRequest
+	(*ListLongestResponse)(nil),      // 13: liana.v1.ListLongestResponse
+	(*LongList)(nil),                 // 14: liana.v1.LongList
+	(*GetListShapeRequest)(nil),      // 15: liana.v1.GetListShapeRequest
+	(*GetListShapeResponse)(nil),     // 16: liana.v1.GetListShapeResponse
+	(*TreeShape)(nil),                // 17: liana.v1.TreeShape
+	nil,                              // 18: liana.v1.NodeActivity.SinkLagSecondsEntry
+	(*Vertex)(nil),                   // 19: liana.v1.Vertex
+	(Direction)(0),                   // 20: liana.v1.Direction
 }
 var file_liana_v1_activity_proto_depIdxs = []int32{
 	2,  // 0: liana.v1.GetActivityResponse.nodes:type_name -> liana.v1.NodeActivity
-	3,  // 1: liana.v1.NodeActivity.points:type_name -> liana.v1.ActivityPoint
-	5,  // 2: liana.v1.NodeActivity.methods:type_name -> liana.v1.MethodActivity
-	4,  // 3: liana.v1.ActivityPoint.reads:type_name -> liana.v1.CallActivity
-	4,  // 4: liana.v1.ActivityPoint.writes:type_name -> liana.v1.CallActivity
-	4,  // 5: liana.v1.ActivityPoint.resp:type_name -> liana.v1.CallActivity
-	4,  // 6: liana.v1.MethodActivity.calls:type_name -> liana.v1.CallActivity
-	10, // 7: liana.v1.ListLongestResponse.lists:type_name -> liana.v1.LongList
-	14, // 8: liana.v1.LongList.vertex:type_name -> liana.v1.Vertex
-	15, // 9: liana.v1.LongList.direction:type_name -> liana.v1.Direction
-	14, // 10: liana.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
-	15, // 11: liana.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
-	13, // 12: liana.v1.GetListShapeResponse.trees:type_name -> liana.v1.TreeShape
-	0,  // 13: liana.v1.Activity.GetActivity:input_type -> liana.v1.GetActivityRequest
-	6,  // 14: liana.v1.Activity.GetHeatMap:input_type -> liana.v1.GetHeatMapRequest
-	8,  // 15: liana.v1.Activity.ListLongest:input_type -> liana.v1.ListLongestRequest
-	11, // 16: liana.v1.Activity.GetListShape:input_type -> liana.v1.GetListShapeRequest
-	1,  // 17: liana.v1.Activity.GetActivity:output_type -> liana.v1.GetActivityResponse
-	7,  // 18: liana.v1.Activity.GetHeatMap:output_type -> liana.v1.GetHeatMapResponse
-	9,  // 19: liana.v1.Activity.ListLongest:output_type -> liana.v1.ListLongestResponse
-	12, // 20: liana.v1.Activity.GetListShape:output_type -> liana.v1.GetListShapeResponse
-	17, // [17:21] is the sub-list for method output_type
-	13, // [13:17] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	2,  // 1: liana.v1.GetActivityResponse.last_known:type_name -> liana.v1.NodeActivity
+	3,  // 2: liana.v1.NodeActivity.points:type_name -> liana.v1.ActivityPoint
+	5,  // 3: liana.v1.NodeActivity.methods:type_name -> liana.v1.MethodActivity
+	18, // 4: liana.v1.NodeActivity.sink_lag_seconds:type_name -> liana.v1.NodeActivity.SinkLagSecondsEntry
+	4,  // 5: liana.v1.ActivityPoint.reads:type_name -> liana.v1.CallActivity
+	4,  // 6: liana.v1.ActivityPoint.writes:type_name -> liana.v1.CallActivity
+	4,  // 7: liana.v1.ActivityPoint.resp:type_name -> liana.v1.CallActivity
+	4,  // 8: liana.v1.MethodActivity.calls:type_name -> liana.v1.CallActivity
+	8,  // 9: liana.v1.GetHeatMapResponse.hot_vertices:type_name -> liana.v1.HotVertex
+	19, // 10: liana.v1.HotVertex.vertex:type_name -> liana.v1.Vertex
+	11, // 11: liana.v1.ListFinishedJobsResponse.jobs:type_name -> liana.v1.FinishedJob
+	19, // 12: liana.v1.FinishedJob.vertex:type_name -> liana.v1.Vertex
+	14, // 13: liana.v1.ListLongestResponse.lists:type_name -> liana.v1.LongList
+	19, // 14: liana.v1.LongList.vertex:type_name -> liana.v1.Vertex
+	20, // 15: liana.v1.LongList.direction:type_name -> liana.v1.Direction
+	19, // 16: liana.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
+	20, // 17: liana.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
+	17, // 18: liana.v1.GetListShapeResponse.trees:type_name -> liana.v1.TreeShape
+	0,  // 19: liana.v1.Activity.GetActivity:input_type -> liana.v1.GetActivityRequest
+	6,  // 20: liana.v1.Activity.GetHeatMap:input_type -> liana.v1.GetHeatMapRequest
+	9,  // 21: liana.v1.Activity.ListFinishedJobs:input_type -> liana.v1.ListFinishedJobsRequest
+	12, // 22: liana.v1.Activity.ListLongest:input_type -> liana.v1.ListLongestRequest
+	15, // 23: liana.v1.Activity.GetListShape:input_type -> liana.v1.GetListShapeRequest
+	1,  // 24: liana.v1.Activity.GetActivity:output_type -> liana.v1.GetActivityResponse
+	7,  // 25: liana.v1.Activity.GetHeatMap:output_type -> liana.v1.GetHeatMapResponse
+	10, // 26: liana.v1.Activity.ListFinishedJobs:output_type -> liana.v1.ListFinishedJobsResponse
+	13, // 27: liana.v1.Activity.ListLongest:output_type -> liana.v1.ListLongestResponse
+	16, // 28: liana.v1.Activity.GetListShape:output_type -> liana.v1.GetListShapeResponse
+	24, // [24:29] is the sub-list for method output_type
+	19, // [19:24] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_activity_proto_init() }
@@ -1112,7 +1492,7 @@ func file_liana_v1_activity_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_activity_proto_rawDesc), len(file_liana_v1_activity_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

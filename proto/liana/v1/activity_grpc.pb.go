@@ -19,23 +19,26 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Activity_GetActivity_FullMethodName  = "/liana.v1.Activity/GetActivity"
-	Activity_GetHeatMap_FullMethodName   = "/liana.v1.Activity/GetHeatMap"
-	Activity_ListLongest_FullMethodName  = "/liana.v1.Activity/ListLongest"
-	Activity_GetListShape_FullMethodName = "/liana.v1.Activity/GetListShape"
+	Activity_GetActivity_FullMethodName      = "/liana.v1.Activity/GetActivity"
+	Activity_GetHeatMap_FullMethodName       = "/liana.v1.Activity/GetHeatMap"
+	Activity_ListFinishedJobs_FullMethodName = "/liana.v1.Activity/ListFinishedJobs"
+	Activity_ListLongest_FullMethodName      = "/liana.v1.Activity/ListLongest"
+	Activity_GetListShape_FullMethodName     = "/liana.v1.Activity/GetListShape"
 )
 
 // ActivityClient is the client API for Activity service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Activity reports the recent load of all nodes. Each node keeps its history in memory and loses it
-// on restart.
+// Activity reports the recent load and the finished jobs of all nodes. Each node keeps its own
+// history and a copy of the others' in memory, so the history of a node outlives that node.
 type ActivityClient interface {
 	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
-	// Returns the number of reads and writes per slot range and minute.
+	// Returns the number of reads and writes per slot range and minute, and the hottest vertices.
 	GetHeatMap(ctx context.Context, in *GetHeatMapRequest, opts ...grpc.CallOption) (*GetHeatMapResponse, error)
+	// Returns the background jobs that finished in the last 24 hours.
+	ListFinishedJobs(ctx context.Context, in *ListFinishedJobsRequest, opts ...grpc.CallOption) (*ListFinishedJobsResponse, error)
 	// Returns the longest edge lists among those read or written since the nodes started.
 	ListLongest(ctx context.Context, in *ListLongestRequest, opts ...grpc.CallOption) (*ListLongestResponse, error)
 	// Returns the page layout of an edge list on one of its replicas.
@@ -70,6 +73,16 @@ func (c *activityClient) GetHeatMap(ctx context.Context, in *GetHeatMapRequest, 
 	return out, nil
 }
 
+func (c *activityClient) ListFinishedJobs(ctx context.Context, in *ListFinishedJobsRequest, opts ...grpc.CallOption) (*ListFinishedJobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListFinishedJobsResponse)
+	err := c.cc.Invoke(ctx, Activity_ListFinishedJobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *activityClient) ListLongest(ctx context.Context, in *ListLongestRequest, opts ...grpc.CallOption) (*ListLongestResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListLongestResponse)
@@ -94,13 +107,15 @@ func (c *activityClient) GetListShape(ctx context.Context, in *GetListShapeReque
 // All implementations must embed UnimplementedActivityServer
 // for forward compatibility.
 //
-// Activity reports the recent load of all nodes. Each node keeps its history in memory and loses it
-// on restart.
+// Activity reports the recent load and the finished jobs of all nodes. Each node keeps its own
+// history and a copy of the others' in memory, so the history of a node outlives that node.
 type ActivityServer interface {
 	// Returns the request rates, latencies and resource usage of each node for up to an hour.
 	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
-	// Returns the number of reads and writes per slot range and minute.
+	// Returns the number of reads and writes per slot range and minute, and the hottest vertices.
 	GetHeatMap(context.Context, *GetHeatMapRequest) (*GetHeatMapResponse, error)
+	// Returns the background jobs that finished in the last 24 hours.
+	ListFinishedJobs(context.Context, *ListFinishedJobsRequest) (*ListFinishedJobsResponse, error)
 	// Returns the longest edge lists among those read or written since the nodes started.
 	ListLongest(context.Context, *ListLongestRequest) (*ListLongestResponse, error)
 	// Returns the page layout of an edge list on one of its replicas.
@@ -120,6 +135,9 @@ func (UnimplementedActivityServer) GetActivity(context.Context, *GetActivityRequ
 }
 func (UnimplementedActivityServer) GetHeatMap(context.Context, *GetHeatMapRequest) (*GetHeatMapResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetHeatMap not implemented")
+}
+func (UnimplementedActivityServer) ListFinishedJobs(context.Context, *ListFinishedJobsRequest) (*ListFinishedJobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListFinishedJobs not implemented")
 }
 func (UnimplementedActivityServer) ListLongest(context.Context, *ListLongestRequest) (*ListLongestResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListLongest not implemented")
@@ -184,6 +202,24 @@ func _Activity_GetHeatMap_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Activity_ListFinishedJobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListFinishedJobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ActivityServer).ListFinishedJobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Activity_ListFinishedJobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ActivityServer).ListFinishedJobs(ctx, req.(*ListFinishedJobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Activity_ListLongest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListLongestRequest)
 	if err := dec(in); err != nil {
@@ -234,6 +270,10 @@ var Activity_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetHeatMap",
 			Handler:    _Activity_GetHeatMap_Handler,
+		},
+		{
+			MethodName: "ListFinishedJobs",
+			Handler:    _Activity_ListFinishedJobs_Handler,
 		},
 		{
 			MethodName: "ListLongest",

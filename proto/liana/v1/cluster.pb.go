@@ -70,10 +70,12 @@ type GetClusterResponse struct {
 	// Problems that need an operator's attention, such as unreachable nodes. The wording may change.
 	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The feature level of the cluster, which all nodes support.
-	Level         uint32  `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
-	Health        *Health `protobuf:"bytes,8,opt,name=health,proto3" json:"health,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Level  uint32  `protobuf:"varint,7,opt,name=level,proto3" json:"level,omitempty"`
+	Health *Health `protobuf:"bytes,8,opt,name=health,proto3" json:"health,omitempty"`
+	// When the last backup was completed, in seconds since the Unix epoch, or 0 if there is none.
+	LastBackupTime int64 `protobuf:"varint,9,opt,name=last_backup_time,json=lastBackupTime,proto3" json:"last_backup_time,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GetClusterResponse) Reset() {
@@ -160,6 +162,13 @@ func (x *GetClusterResponse) GetHealth() *Health {
 		return x.Health
 	}
 	return nil
+}
+
+func (x *GetClusterResponse) GetLastBackupTime() int64 {
+	if x != nil {
+		return x.LastBackupTime
+	}
+	return 0
 }
 
 type ClusterNode struct {
@@ -1057,7 +1066,7 @@ var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\"\x13\n" +
-	"\x11GetClusterRequest\"\xaf\x02\n" +
+	"\x11GetClusterRequest\"\xd9\x02\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -1068,7 +1077,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x06shards\x18\x05 \x03(\v2\x16.liana.v1.ClusterShardR\x06shards\x12\x1a\n" +
 	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05level\x18\a \x01(\rR\x05level\x12(\n" +
-	"\x06health\x18\b \x01(\v2\x10.liana.v1.HealthR\x06health\"\x99\x02\n" +
+	"\x06health\x18\b \x01(\v2\x10.liana.v1.HealthR\x06health\x12(\n" +
+	"\x10last_backup_time\x18\t \x01(\x03R\x0elastBackupTime\"\x99\x02\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +

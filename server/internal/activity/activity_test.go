@@ -98,9 +98,11 @@ func TestMergeHeatMap(t *testing.T) {
 			})
 		}
 	}
-	got := NewHeatMap(now, MaxMinutes)
-	MergeHeatMap(got, nodes[0].HeatMap(now, MaxMinutes))
-	MergeHeatMap(got, nodes[1].HeatMap(now.Add(time.Minute), MaxMinutes)) // this node's clock is ahead
+	var peers Peers
+	peers.UpdateHeatMap(now, "b", nodes[1].HeatMap(now.Add(time.Minute), MaxMinutes)) // this node's clock is ahead
+	peers.UpdateHeatMap(now, "b", New(sampleAt(0, 0, 0, 0)).HeatMap(now, MaxMinutes)) // and then it restarts
+	got := nodes[0].HeatMap(now, MaxMinutes)
+	peers.AddHeatMaps(got)
 	for m := range MaxMinutes {
 		for i := range Ranges {
 			c, at := cell{got.GetFirst() + int64(m), i}, m*Ranges+i

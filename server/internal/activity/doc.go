@@ -1,7 +1,10 @@
-// Package activity keeps a short history of a node's load, so that the console and `liana top` work
-// without Prometheus. It holds one hour of request rates and latencies and six hours of reads and
-// writes per slot range, in about 1 MB of memory.
+// Package activity keeps a short history of the cluster's load and jobs, so that the console and
+// `liana top` work without Prometheus.
 //
-// The server passes in cumulative totals every SampleInterval, so the request path does no extra
-// work and a late sample does not distort a rate. The history is lost on restart.
+// A Recorder holds the local node's history: one hour of request rates and latencies, and six hours
+// of hot vertices and of reads and writes per slot range. The server passes in cumulative totals
+// every SampleInterval, so a late sample does not distort a rate.
+//
+// Peers and FinishedJobs hold what the other nodes have reported. Everything is in memory and takes
+// up to about 2 MB for each storage node of the cluster.
 package activity

@@ -51,10 +51,12 @@ type Recorder struct {
 	samples []Sample // the latest samplesPerMinute+1 samples at most
 	points  []*pb.ActivityPoint
 	heat    heatMap
+
+	slotTotals [Ranges]load[uint64] // the totals at the previous RecordSlots
 }
 
 // New returns a Recorder that starts from the given sample.
-func New(initial Sample) *Recorder { return &Recorder{samples: []Sample{initial}} }
+func New(initial Sample) *Recorder { return &Recorder{samples: []Sample{initial}, heat: heatMap{}} }
 
 // Record computes the rates between the previous sample and s, and adds them to the history as one
 // data point.

@@ -12,63 +12,78 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/internal/activity"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
 // activityService implements liana.v1.Activity by merging the responses of all nodes.
 type activityService struct {
 	pb.UnimplementedActivityServer
-	peers func() map[string]pb.ActivityClient // may be nil
 	local *localActivity
 }
 
-// gather sends req to this node and then to the other nodes, and passes each response to merge. If this
-// node returns an error, gather skips the other nodes, because the request is probably invalid.
+// gather sends req to this node and then to the other nodes. It returns this node's response and
+// passes each of the others to merge. If this node returns an error, gather skips the other nodes,
+// because the request is probably invalid.
 func gather[Req, R any](
 	ctx context.Context, s *activityService, req Req, local func(*localActivity, context.Context, Req) (R, error),
-	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(R),
-) (unreachable []string, err error) {
-	r, err := local(s.local, ctx, req)
-	if err != nil {
-		return nil, err
+	remote func(pb.ActivityClient, context.Context, Req, ...grpc.CallOption) (R, error), merge func(node string, r R),
+) (own R, unreachable []string, err error) {
+	if own, err = local(s.local, ctx, req); err != nil {
+		return own, nil, err
 	}
-	merge(r)
-	return backend.FanOut(ctx, s.otherNodes(),
-		func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) },
-		func(_ string, r R) { merge(r) }), nil
+	call := func(ctx context.Context, c pb.ActivityClient) (R, error) { return remote(c, ctx, req) }
+	return own, backend.FanOut(ctx, s.otherNodes(), call, merge), nil
 }
 
 func (s *activityService) otherNodes() map[string]pb.ActivityClient {
-	if s.peers != nil {
-		return s.peers()
-	}
-	return nil
+	return s.local.deps.Load().otherNodes()
 }
 
 func (s *activityService) GetActivity(ctx context.Context, req *pb.GetActivityRequest) (*pb.GetActivityResponse, error) {
-	out := &pb.GetActivityResponse{}
-	var err error
-	out.UnreachableNodes, err = gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity,
-		func(r *pb.GetActivityResponse) { out.Nodes = append(out.Nodes, r.GetNodes()...) })
-	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
-	return out, err
-}
-
-func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
-	var out *pb.GetHeatMapResponse
-	unreachable, err := gather(ctx, s, req, (*localActivity).GetHeatMap, pb.ActivityClient.GetHeatMap,
-		func(r *pb.GetHeatMapResponse) {
-			if out == nil {
-				out = activity.NewHeatMap(time.Unix(60*(r.GetFirst()+int64(r.GetMinutes())-1), 0), int(r.GetMinutes()))
+	since := time.Now().Add(-time.Duration(cmp.Or(req.GetMinutes(), defaultMinutes)) * time.Minute)
+	responded := map[string]bool{}
+	out, unreachable, err := gather(ctx, s, req, (*localActivity).GetActivity, pb.ActivityClient.GetActivity,
+		func(node string, r *pb.GetActivityResponse) {
+			responded[node] = true
+			for _, n := range r.GetNodes() {
+				s.local.peers.UpdateActivity(time.Now(), node, n)
 			}
-			activity.MergeHeatMap(out, r)
 		})
 	if err != nil {
 		return nil, err
 	}
 	out.UnreachableNodes = unreachable
+	reports := s.local.peers.Activity(since)
+	for _, node := range slices.Sorted(maps.Keys(reports)) {
+		if responded[node] {
+			out.Nodes = append(out.Nodes, reports[node])
+		} else {
+			out.LastKnown = append(out.LastKnown, reports[node])
+		}
+	}
+	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
 	return out, nil
+}
+
+func (s *activityService) GetHeatMap(ctx context.Context, req *pb.GetHeatMapRequest) (*pb.GetHeatMapResponse, error) {
+	out, unreachable, err := gather(ctx, s, req, (*localActivity).GetHeatMap, pb.ActivityClient.GetHeatMap,
+		func(node string, r *pb.GetHeatMapResponse) { s.local.peers.UpdateHeatMap(time.Now(), node, r) })
+	if err != nil {
+		return nil, err
+	}
+	s.local.peers.AddHeatMaps(out)
+	out.UnreachableNodes = unreachable
+	return out, nil
+}
+
+func (s *activityService) ListFinishedJobs(ctx context.Context, req *pb.ListFinishedJobsRequest) (*pb.ListFinishedJobsResponse, error) {
+	var reported []*pb.FinishedJob
+	_, unreachable, err := gather(ctx, s, req, (*localActivity).ListFinishedJobs, pb.ActivityClient.ListFinishedJobs,
+		func(_ string, r *pb.ListFinishedJobsResponse) { reported = append(reported, r.GetJobs()...) })
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ListFinishedJobsResponse{Jobs: s.local.jobs.Merge(time.Now(), reported), UnreachableNodes: unreachable}, nil
 }
 
 func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRequest) (*pb.ListLongestResponse, error) {
@@ -79,18 +94,18 @@ func (s *activityService) ListLongest(ctx context.Context, req *pb.ListLongestRe
 		peerType   string
 		direction  pb.Direction
 	}
-	longest := map[key]*pb.LongList{} // Several replicas report the same list.
-	unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
-		func(r *pb.ListLongestResponse) {
-			for _, l := range r.GetLists() {
-				k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetPeerType(), l.GetDirection()}
-				if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
-					longest[k] = l
-				}
-			}
-		})
+	var lists []*pb.LongList
+	own, unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
+		func(_ string, r *pb.ListLongestResponse) { lists = append(lists, r.GetLists()...) })
 	if err != nil {
 		return nil, err
+	}
+	longest := map[key]*pb.LongList{} // Several replicas report the same list.
+	for _, l := range append(lists, own.GetLists()...) {
+		k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetPeerType(), l.GetDirection()}
+		if have := longest[k]; have == nil || have.GetCount() < l.GetCount() {
+			longest[k] = l
+		}
 	}
 	out := &pb.ListLongestResponse{UnreachableNodes: unreachable}
 	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *pb.LongList) int {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -12,7 +13,11 @@ import (
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-type listInspector interface {
+type activityInspector interface {
+	// TakeHotKeys returns the keys that this node has accessed frequently since the previous call.
+	TakeHotKeys() []graph.HotKeyLoad
+	// TakeFinishedJobs returns the jobs that have finished on this node since the previous call.
+	TakeFinishedJobs() []graph.FinishedJob
 	// LongestLists returns the n longest edge lists among those accessed since the node started.
 	LongestLists(n int) []graph.ListCount
 	// ListShape describes how an edge list is divided into storage pages. It returns kv.ErrNotLeader
@@ -34,13 +39,28 @@ type localActivity struct {
 	pb.UnimplementedActivityServer
 	// deps is atomic because requests from other nodes can arrive while Services.Attach is setting it.
 	deps atomic.Pointer[activityDeps]
+
+	peers activity.Peers
+	jobs  activity.FinishedJobs
+
+	copyMu sync.Mutex
+	copied map[string]time.Time // when Services.CopyPeerActivity last copied each node's history
 }
 
 type activityDeps struct {
 	ids      idCodec
-	lists    listInspector
+	local    activityInspector
 	recorder *activity.Recorder
 	usage    func() *pb.NodeActivity
+	peers    func() map[string]pb.ActivityClient // may be nil
+}
+
+// otherNodes returns clients for the other nodes by node ID. a may be nil.
+func (a *activityDeps) otherNodes() map[string]pb.ActivityClient {
+	if a == nil || a.peers == nil {
+		return nil
+	}
+	return a.peers()
 }
 
 func (s *localActivity) attached() (*activityDeps, error) {
@@ -86,7 +106,7 @@ func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequ
 		return nil, err
 	}
 	out, enc := &pb.ListLongestResponse{}, a.ids.encoder(a.ids.codec(), n)
-	for _, l := range a.lists.LongestLists(n) {
+	for _, l := range a.local.LongestLists(n) {
 		def, ok := enc.EdgeTypeByID(l.List.Type)
 		if !ok {
 			continue // This node has not received the new schema yet.
@@ -121,7 +141,7 @@ func (s *localActivity) GetListShape(ctx context.Context, req *pb.GetListShapeRe
 	}
 	out := new(pb.GetListShapeResponse)
 	for _, key := range l.appendKeys(nil) {
-		shape, err := a.lists.ListShape(ctx, key)
+		shape, err := a.local.ListShape(ctx, key)
 		if err != nil {
 			return nil, err
 		}

@@ -50,7 +50,7 @@ type graphBackend interface {
 type LocalBackend interface {
 	Schema() *graph.Schema
 	replicaInspector
-	listInspector
+	activityInspector
 }
 
 // Metrics records measurements that RPC handlers must report themselves because the interceptor
@@ -143,8 +143,8 @@ func (s *Services) Attach(d Dependencies) {
 	s.auth = authService{schema: schema, cluster: d.Cluster, keys: d.Keys}
 	s.backup = backupService{backup: d.Backup, cluster: d.Cluster}
 	s.load = loadService{schema: schema, ids: ids, loader: d.Loader, maxMessageBytes: d.MaxMessageBytes}
-	s.activity = activityService{local: &s.localActivity, peers: d.ActivityPeers}
-	s.localActivity.deps.Store(&activityDeps{ids: ids, lists: d.Local, recorder: d.Recorder, usage: d.Node.Usage})
+	s.activity = activityService{local: &s.localActivity}
+	s.localActivity.deps.Store(&activityDeps{ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers})
 	s.sink = sinkService{local: &s.localSink, peers: d.SinkPeers, owners: d.Owners}
 	if d.Sink != nil {
 		s.localSink.deps.Store(&sinkDeps{d.Sink, d.Node.ID})

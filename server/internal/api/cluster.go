@@ -21,6 +21,7 @@ type clusterService struct {
 
 func (s *clusterService) GetCluster(ctx context.Context, _ *pb.GetClusterRequest) (*pb.GetClusterResponse, error) {
 	overview, polled := s.cluster.Overview(ctx)
+	overview.LastBackupTime = s.cluster.LastBackup()
 	addHealth(overview, health.Evaluate(s.nodeHealth(), polled))
 	return overview, nil
 }

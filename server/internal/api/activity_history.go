@@ -1,0 +1,123 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/activity"
+	"github.com/lianadb/liana/server/internal/backend"
+)
+
+// stringIDTimeout limits the lookup of string IDs for the history. If the dictionary's shard is
+// unavailable, the history records a vertex without its ID.
+const stringIDTimeout = 500 * time.Millisecond
+
+// flushBestEffort fills in the string IDs that can be looked up quickly.
+func (enc *encoder) flushBestEffort(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, stringIDTimeout)
+	defer cancel()
+	_ = enc.flush(ctx)
+}
+
+// RecordHotVertices adds the hottest vertices since the previous call to the heat map. It looks up
+// their string IDs immediately, so that they can still be named during a later outage.
+func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
+	a, err := s.localActivity.attached()
+	if err != nil {
+		return
+	}
+	enc := a.ids.encoder(a.ids.codec(), activity.HotPerMinute)
+	loads := slices.DeleteFunc(a.local.TakeHotKeys(), func(l graph.HotKeyLoad) bool {
+		return l.Key == "" && (!enc.HasVertexType(l.Vertex.Type) || enc.StringIDs(l.Vertex.Type) && l.Vertex.IsPlaceholder())
+	})
+	slices.SortFunc(loads, func(a, b graph.HotKeyLoad) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) })
+	var hot []*pb.HotVertex
+	for _, l := range loads[:min(len(loads), activity.HotPerMinute)] {
+		v := &pb.HotVertex{
+			Key: strings.ToValidUTF8(l.Key, "\uFFFD"), Slot: uint32(l.Slot),
+			Reads: activity.Saturate(l.Reads), Writes: activity.Saturate(l.Writes),
+		}
+		if l.Key == "" {
+			v.Vertex = enc.vertex(l.Vertex)
+		}
+		hot = append(hot, v)
+	}
+	enc.flushBestEffort(ctx)
+	a.recorder.RecordHotVertices(now, hot)
+}
+
+// ListFinishedJobs returns the jobs that finished on this node or that other nodes have reported.
+func (s *localActivity) ListFinishedJobs(ctx context.Context, _ *pb.ListFinishedJobsRequest) (*pb.ListFinishedJobsResponse, error) {
+	a, err := s.attached()
+	if err != nil {
+		return nil, err
+	}
+	var jobs []*pb.FinishedJob
+	enc := a.ids.encoder(a.ids.codec(), 0)
+	for _, j := range a.local.TakeFinishedJobs() {
+		job := &pb.FinishedJob{
+			Id:   fmt.Sprintf("%s/%d/%d/%d/%s", j.Kind, j.Vertex.Type, j.Vertex.ID, j.StartTime, j.Description),
+			Kind: string(j.Kind), Description: j.Description, Shards: []uint32{j.Shard},
+			StartTime: j.StartTime, EndTime: j.EndTime, Edges: j.Edges,
+		}
+		if j.Description == "" {
+			if !enc.HasVertexType(j.Vertex.Type) {
+				continue // The type was dropped.
+			}
+			job.Vertex = enc.vertex(j.Vertex)
+		}
+		jobs = append(jobs, job)
+	}
+	// The jobs are taken only once, so a client that disconnects must not interrupt the lookup.
+	enc.flushBestEffort(context.WithoutCancel(ctx))
+	return &pb.ListFinishedJobsResponse{Jobs: s.jobs.Merge(time.Now(), jobs)}, nil
+}
+
+// CopyPeerActivity copies what the other nodes have recorded since the previous call.
+func (s *Services) CopyPeerActivity(ctx context.Context) {
+	local, now := &s.localActivity, time.Now()
+	a, err := local.attached()
+	if err != nil {
+		return
+	}
+	local.copyMu.Lock()
+	defer local.copyMu.Unlock()
+	local.peers.Expire(now)
+	_, _ = local.ListFinishedJobs(ctx, nil) // This collects the local jobs. It fails only before Attach.
+	type request struct {
+		node    string
+		client  pb.ActivityClient
+		minutes int
+	}
+	requests, copied := map[string]request{}, map[string]time.Time{}
+	for id, client := range a.otherNodes() { // any order: fills maps
+		copied[id] = local.copied[id]
+		// The two additional minutes cover the partial minutes at both ends of the period.
+		requests[id] = request{id, client, min(int(now.Sub(copied[id])/time.Minute)+2, activity.MaxMinutes)}
+	}
+	backend.FanOut(ctx, requests, func(ctx context.Context, r request) (struct{}, error) {
+		return struct{}{}, local.copyFrom(ctx, r.node, r.client, r.minutes)
+	}, func(node string, _ struct{}) { copied[node] = now })
+	local.copied = copied
+}
+
+func (s *localActivity) copyFrom(ctx context.Context, node string, client pb.ActivityClient, minutes int) error {
+	report, reportErr := client.GetActivity(ctx, &pb.GetActivityRequest{Minutes: uint32(min(minutes, maxMinutes))})
+	for _, n := range report.GetNodes() {
+		s.peers.UpdateActivity(time.Now(), node, n)
+	}
+	jobs, jobsErr := client.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
+	s.jobs.Merge(time.Now(), jobs.GetJobs())
+	heat, heatErr := client.GetHeatMap(ctx, &pb.GetHeatMapRequest{Minutes: uint32(minutes)})
+	if heatErr == nil {
+		s.peers.UpdateHeatMap(time.Now(), node, heat)
+	}
+	return errors.Join(reportErr, jobsErr, heatErr)
+}
