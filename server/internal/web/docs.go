@@ -3,14 +3,14 @@ package web
 import (
 	"embed"
 	"net/http"
+	"sync"
 
 	swaggerui "github.com/swaggest/swgui/v5/static"
 )
 
-// docs holds the OpenAPI document, which is generated from proto/liana/v1, and the page that
-// displays it.
+// docs holds the page that displays the OpenAPI document.
 //
-//go:embed openapi.swagger.json static
+//go:embed static
 var docs embed.FS
 
 // docsPolicy is the Content Security Policy of the API reference. It forbids inline code and
@@ -22,6 +22,21 @@ func docsFile(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Security-Policy", docsPolicy)
 		http.ServeFileFS(w, r, docs, name)
+	}
+}
+
+// openAPIHandler serves the OpenAPI document, which it builds for the first request.
+func openAPIHandler() http.HandlerFunc {
+	build := sync.OnceValues(buildOpenAPI)
+	return func(w http.ResponseWriter, _ *http.Request) {
+		doc, err := build()
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		w.Header().Set("Content-Security-Policy", docsPolicy)
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write(doc) // fails only if the client has disconnected
 	}
 }
 

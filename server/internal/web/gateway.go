@@ -98,7 +98,7 @@ func (g *Gateway) Mount(mux *http.ServeMux) {
 	mux.Handle("/console/", g.CheckOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		g.cfg.Console.ServeHTTP(w, r.WithContext(withPeer(r)))
 	})))
-	mux.Handle("/openapi.json", g.CheckOrigin(docsFile("openapi.swagger.json")))
+	mux.Handle("/openapi.json", g.CheckOrigin(openAPIHandler()))
 	mux.Handle("GET /docs", docsFile("static/docs.html"))
 	mux.Handle("GET /docs/docs.js", docsFile("static/docs.js"))
 	mux.Handle("GET /docs/swagger-ui.css", swaggerUIFile("swagger-ui.css.gz", "text/css"))
