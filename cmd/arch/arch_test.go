@@ -134,7 +134,7 @@ var layers = []layer{
 	{"server/internal/web/gateway", []string{"proto/liana/v1"}},
 	{"server/internal/web", []string{"proto/liana/v1", "server/internal/web/gateway"}},
 	{"server/health", []string{"graph", "proto/liana/v1"}},
-	{"server/internal/console", []string{"graph", "proto/liana/v1"}},
+	{"server/internal/console", []string{"graph", "proto/liana/v1", "server/health"}},
 	{"server/internal/diskspace", []string{"graph"}},
 	{"server/internal/resp", []string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"}},
 	{"server/sink", []string{"edgelist", "graph", "graph/snapshot", "graph/watch", "server/health"}},

@@ -2,12 +2,12 @@ package health
 
 import pb "github.com/lianadb/liana/proto/liana/v1"
 
-// maxProblems is the maximum number of problems in a response to a client.
-const maxProblems = 1000
+// MaxProblems is the maximum number of problems in a response to a client.
+const MaxProblems = 1000
 
 // Proto converts the report to the protobuf message that the API returns.
 func (r Report) Proto() *pb.Health {
-	return &pb.Health{State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), maxProblems)])}
+	return &pb.Health{State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), MaxProblems)])}
 }
 
 // Encode converts problems to protobuf messages.

@@ -8,7 +8,9 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +18,9 @@ import (
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/server/internal/web"
 	"github.com/lianadb/liana/server/testenv"
@@ -102,12 +107,30 @@ func (b *browser) saveScreenshot(name string) {
 	}
 }
 
+// switchableConn lets a test change the state of the cluster while a page is open.
+type switchableConn struct {
+	grpc.ClientConnInterface
+	current atomic.Pointer[fakeConn]
+}
+
+func (s *switchableConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	return s.current.Load().Invoke(ctx, method, req, reply, opts...)
+}
+
+func requireTestKey(r *http.Request) error {
+	if r.Header.Get("Authorization") != "Bearer test-key" {
+		return status.Error(codes.Unauthenticated, "the API key is missing")
+	}
+	return nil
+}
+
 // Set LIANA_SCREENSHOTS to a directory to save a screenshot of every page.
 func TestPagesInBrowser(t *testing.T) {
-	conn := newFakeConn()
+	conn := new(switchableConn)
+	conn.current.Store(newFakeConn())
 	gateway, err := web.New(web.Config{
 		Conn: conn, Console: New(conn, func(err error) { t.Error(err) }).Handler(), IOTimeout: time.Minute,
-		Authenticate: func(*http.Request) error { return nil }, ReserveBytes: func(int) error { return nil },
+		Authenticate: requireTestKey, ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1 << 20,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -119,13 +142,16 @@ func TestPagesInBrowser(t *testing.T) {
 	b := startBrowser(t, server.URL)
 
 	for _, width := range []int64{390, 1280} {
-		checkLayout(b, width, "dark", "rgb(20, 23, 26)")
-		checkLayout(b, width, "light", "rgb(255, 255, 255)")
+		checkLayout(b, "nodes-up", width, "dark", "rgb(20, 23, 26)")
+		checkLayout(b, "nodes-up", width, "light", "rgb(255, 255, 255)")
 	}
 	checkHeatMapCursor(b)
 	checkRefresh(b)
 	checkAPIReference(b)
+	checkNodeDown(b, conn)
 }
+
+const numCharts = 8
 
 // pageState is the result of pageStateScript.
 type pageState struct {
@@ -152,19 +178,19 @@ const pageStateScript = `(() => {
   };
 })()`
 
-func checkLayout(b *browser, width int64, theme, background string) {
+func checkLayout(b *browser, scenario string, width int64, theme, background string) {
 	b.emulate(width, theme)
 	for _, page := range []struct {
 		name, path, title string
 		canvases          int
 	}{
-		{"cluster", "", "Cluster", 3},
+		{"cluster", "", "Cluster", numCharts},
 		{"explore", "explore?vertex=note:7&list=like:in", "Explore", 0},
 		{"jobs", "jobs", "Jobs", 0},
 		{"caches", "caches", "Caches", 0},
 		{"heat", "heat", "Heat map", 2},
 	} {
-		name := fmt.Sprintf("%s-%d-%s", page.name, width, theme)
+		name := fmt.Sprintf("%s-%s-%d-%s", scenario, page.name, width, theme)
 		b.open("/console/" + page.path)
 		want := pageState{Title: page.title + " · Liana", Background: background, Canvases: page.canvases, DrawnCanvases: page.canvases}
 		if got := eval[pageState](b, pageStateScript); got != want {
@@ -182,40 +208,96 @@ func checkHeatMapCursor(b *browser) {
 	  for (const key of ["ArrowDown", "ArrowLeft"]) map.dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true }));
 	  return document.querySelector("output").textContent;
 	})()`)
-	if want := "slots 16 to 31 (shard 0): "; !strings.Contains(got, want) {
-		b.t.Errorf("heat map cursor shows %q, want it to contain %q", got, want)
+	if want := "slots 16 to 31 (shard 0): "; !strings.Contains(got, want) || !strings.HasSuffix(got, "Hot: counter "+xssPayload) {
+		b.t.Errorf("heat map cursor shows %q, want it to contain %q and the hot counter", got, want)
+	}
+	scale := eval[string](b, `[...document.querySelector(".scale ol").children].map((e) => e.textContent).join(" ")`)
+	if want := "1 5 20 100 600 3K 10K+"; scale != want {
+		b.t.Errorf("got the scale %q, want %q", scale, want)
 	}
 }
 
 func checkRefresh(b *browser) {
 	b.open("/console/")
-	if got := eval[int](b, `refresh().then(() => document.querySelectorAll("canvas").length)`); got != 3 {
-		b.t.Errorf("got %d charts after a refresh, want 3", got)
+	if got := eval[int](b, refreshScript+`.then(() => document.querySelectorAll("canvas").length)`); got != numCharts {
+		b.t.Errorf("got %d charts after a refresh, want %d", got, numCharts)
 	}
-	warnings := eval[int](b, `(async () => {
-	  window.fetch = () => Promise.reject(new Error("injected"));
-	  for (let i = 0; i < 3; i++) await refresh();
-	  return document.getElementById("now").textContent.split("server unreachable").length - 1;
-	})()`)
-	if warnings != 1 {
-		b.t.Errorf("got %d warnings after three failed refreshes, want 1", warnings)
+	const state = `.then(() => document.getElementById("stale").hidden + " " + document.querySelector("h1 .state").textContent)`
+	for _, c := range []struct{ fetch, want string }{
+		{`() => Promise.reject(new Error("injected"))`, "false unknown"},
+		{`realFetch`, "true unhealthy"},
+		{`async () => new Response("bad gateway")`, "false unknown"},
+	} {
+		eval[bool](b, `window.realFetch ??= fetch.bind(window); window.fetch = `+c.fetch+`; true`)
+		if got := eval[string](b, refreshScript+state); got != c.want {
+			b.t.Errorf("with fetch = %s: got %q for the hidden warning and the state, want %q", c.fetch, got, c.want)
+		}
 	}
 }
 
-// checkAPIReference checks that Swagger UI can send a request. Swagger UI is not part of the
-// console, but testing it here avoids starting a second browser.
+// refreshScript refreshes the page once any automatic refresh has ended.
+const refreshScript = `(async () => {
+  while (refreshing) await new Promise((resolve) => setTimeout(resolve, 20));
+  await refresh();
+})()`
+
+// nodeLine describes how a node appears in the first chart and in the node table.
+type nodeLine struct {
+	Name, Stroke, Dot string
+	Samples           int
+	Unknown           bool // the legend shows "unknown"
+}
+
+const nodeLinesScript = `charts[0].u.series.slice(1).map((s, i) => ({
+  Name: s.label, Stroke: s.stroke(), Samples: charts[0].u.data[i + 1].filter((v) => v != null).length,
+  Dot: getComputedStyle(document.querySelectorAll("tbody .dot")[i]).backgroundColor,
+  Unknown: charts[0].plot.querySelectorAll(".u-value")[i + 1].textContent === "unknown",
+}))`
+
+// checkNodeDown stops the node with the lowest ID while the front page is open.
+func checkNodeDown(b *browser, conn *switchableConn) {
+	b.open("/console/")
+	want := eval[[]nodeLine](b, nodeLinesScript)
+	want[0].Samples, want[0].Unknown = 60, true
+	conn.current.Store(newFakeConnWithNodesDown(1))
+	state := eval[string](b, refreshScript+`.then(() => document.querySelector("h1 .state").textContent)`)
+	if got := eval[[]nodeLine](b, nodeLinesScript); state != "degraded" || !reflect.DeepEqual(got, want) {
+		b.t.Errorf("with a node down: got %s and %+v, want degraded and %+v", state, got, want)
+	}
+	checkLayout(b, "node-down", 1280, "light", "rgb(255, 255, 255)")
+	conn.current.Store(newFakeConnWithNodesDown(2))
+	checkLayout(b, "no-quorum", 390, "dark", "rgb(20, 23, 26)")
+}
+
+// checkAPIReference checks that Swagger UI sends the examples with an API key. Swagger UI is not part
+// of the console, but testing it here avoids starting a second browser.
 func checkAPIReference(b *browser) {
 	b.open("/docs")
-	got := eval[string](b, `(async () => {
+	got := eval[[]string](b, `(async () => {
 	  const waitFor = async (selector) => {
 	    while (!document.querySelector(selector)) await new Promise((resolve) => setTimeout(resolve, 20));
 	    return document.querySelector(selector);
 	  };
-	  for (const button of ['[data-path="/v1/schema"]', ".try-out__btn", ".execute"]) (await waitFor(button)).click();
-	  return (await waitFor(".live-responses-table .highlight-code")).textContent;
+	  (await waitFor(".btn.authorize")).click();
+	  const input = await waitFor(".auth-container input");
+	  Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, "value").set.call(input, "Bearer test-key");
+	  input.dispatchEvent(new Event("input", { bubbles: true }));
+	  (await waitFor(".modal-btn.authorize")).click();
+	  (await waitFor(".btn-done")).click();
+	  const responses = [];
+	  for (const id of ["#operations-Graph-Graph_ListEdges", "#operations-Graph-Graph_CountEdgesBatch"]) {
+	    (await waitFor(id + " .opblock-summary-control")).click();
+	    await waitFor(id + " :is(input[value]:not([value='']), textarea:not(:empty))");
+	    (await waitFor(id + " .execute")).click();
+	    responses.push((await waitFor(id + " .live-responses-table .highlight-code")).textContent.replace(/\s/g, ""));
+	  }
+	  return responses;
 	})()`)
-	if !strings.Contains(got, "likes_received") {
-		b.t.Errorf("Swagger UI shows the response %q, want the schema", got)
+	// The fake repeats the vertex of the first request, and returns one count for each list of the second.
+	for i, want := range []string{`"dst":{"type":"note","id":"7"}`, `"counts":["1234"]`} {
+		if !strings.Contains(got[i], want) {
+			b.t.Errorf("Swagger UI shows the response %.200q, want it to contain %q", got[i], want)
+		}
 	}
 	b.saveScreenshot("docs")
 }

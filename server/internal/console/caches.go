@@ -14,8 +14,8 @@ import (
 
 // cachesPage shows cache stats, hot keys and the longest lists.
 type cachesPage struct {
-	Disabled     string // why caching is disabled; empty if it is enabled
-	Tiers        []tier
+	Disabled     string  // why caching is disabled; empty if it is enabled
+	Tiers        []tier  // nil if the stats are unknown
 	Staleness    float64 // mean staleness bound of the reads counted in Audited, in seconds
 	Lag          float64 // largest delay in applying changes to the cache, in seconds
 	Audited      float64 // cached results that were compared with storage
@@ -24,6 +24,8 @@ type cachesPage struct {
 	Hot          []hotKeyRow
 	Longest      []longListRow
 	Unreachable  []string
+
+	HotUnknown, LongestUnknown bool
 }
 
 // tier holds the stats of one cache tier.
@@ -49,31 +51,27 @@ type longListRow struct {
 }
 
 func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) {
-	longest, err := c.activity.ListLongest(ctx, &pb.ListLongestRequest{})
-	if err != nil {
-		return nil, err
-	}
-	p := cachesPage{Unreachable: longest.GetUnreachableNodes()}
+	waitStats := start(ctx, c.cache.GetCacheStats, &pb.GetCacheStatsRequest{})
+	waitHot := start(ctx, c.cache.ListHotKeys, &pb.ListHotKeysRequest{})
+	longest, longestErr := c.activity.ListLongest(ctx, &pb.ListLongestRequest{})
+	stats, statsErr := waitStats()
+	hot, hotErr := waitHot()
+	p := cachesPage{HotUnknown: hotErr != nil, LongestUnknown: longestErr != nil}
+	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(slices.Concat(longest.GetUnreachableNodes(), stats.GetUnreachableNodes()))))
 	for _, l := range longest.GetLists() {
 		p.Longest = append(p.Longest, longListRow{l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+formatDirection(l.GetDirection()))})
 	}
-	stats, err := c.cache.GetCacheStats(ctx, &pb.GetCacheStatsRequest{})
-	if status.Code(err) == codes.FailedPrecondition {
-		p.Disabled = status.Convert(err).Message()
-		return p, nil
+	if status.Code(statsErr) == codes.FailedPrecondition {
+		p.Disabled = status.Convert(statsErr).Message()
+		return p, longestErr
 	}
-	if err != nil {
-		return p, err
-	}
-	p.addStats(stats.GetNodes())
-	hot, err := c.cache.ListHotKeys(ctx, &pb.ListHotKeysRequest{})
-	if err != nil {
-		return p, err
+	if statsErr == nil {
+		p.addStats(stats.GetNodes())
 	}
 	for _, k := range hot.GetKeys() {
 		p.Hot = append(p.Hot, hotKeyRow{k, exploreLink(k.GetVertex())})
 	}
-	return p, nil
+	return p, cmp.Or(statsErr, hotErr, longestErr)
 }
 
 // addStats aggregates the stats of all nodes.

@@ -1,8 +1,7 @@
 package console
 
 import (
-	"cmp"
-	"maps"
+	"hash/crc32"
 	"slices"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -11,107 +10,108 @@ import (
 // chart is embedded in the page as JSON and drawn by console.js.
 type chart struct {
 	Title  string   `json:"title"`
-	Unit   string   `json:"unit"` // rate, ms or cores
 	Times  []int64  `json:"times"`
 	Series []series `json:"series"`
 }
 
-// series is one line of a chart. Missing values are nil.
+// series is the line of one node. Missing values are nil.
 type series struct {
 	Name   string     `json:"name"`
 	Color  int        `json:"color"`
 	Values []*float64 `json:"values"`
+	// Silent is true if the node did not respond, so that its current value is unknown.
+	Silent bool `json:"silent"`
 }
 
-// Each kind of request has the same color in all charts.
-const (
-	colorReads = iota
-	colorWrites
-	colorRedis
-)
+// numColors is the number of node colors in console.css.
+const numColors = 8
+
+// palette records which colors are in use.
+type palette [numColors]bool
+
+// assign returns a color for a node. It starts from a hash of the ID, so that other nodes rarely
+// change color when one joins or leaves. Colors repeat only when all are in use.
+func (p *palette) assign(node string) int {
+	if !slices.Contains(p[:], false) {
+		*p = palette{}
+	}
+	color := int(crc32.ChecksumIEEE([]byte(node)) % numColors)
+	for p[color] {
+		color = (color + 1) % numColors
+	}
+	p[color] = true
+	return color
+}
 
 // pointSeconds is the interval between chart samples. Timestamps are rounded down to a multiple of
 // it, so that the samples of different nodes line up.
 const pointSeconds = 10
 
-// pointIndex holds the nodes' activity samples, indexed by time and then by node ID.
-type pointIndex struct {
-	times  []int64
-	points map[int64]map[string]*pb.ActivityPoint
-}
-
-func indexPoints(nodes []*pb.NodeActivity) pointIndex {
-	t := pointIndex{points: map[int64]map[string]*pb.ActivityPoint{}}
+// chartTimes returns evenly spaced timestamps that cover the samples of all nodes, so that a period
+// without samples appears as a gap.
+func chartTimes(nodes []nodeRow) (times []int64) {
+	var all []int64
 	for _, n := range nodes {
-		for _, p := range n.GetPoints() {
-			at := p.GetTime() / pointSeconds * pointSeconds
-			if t.points[at] == nil {
-				t.points[at] = map[string]*pb.ActivityPoint{}
-			}
-			t.points[at][n.GetNode()] = p
+		for _, p := range n.History.GetPoints() {
+			all = append(all, p.GetTime()/pointSeconds*pointSeconds)
 		}
 	}
-	t.times = slices.Sorted(maps.Keys(t.points))
-	return t
-}
-
-// series builds one line of a chart. For each timestamp, it calls value with the samples of all nodes.
-func (t *pointIndex) series(name string, color int, value func(map[string]*pb.ActivityPoint) *float64) series {
-	s := series{Name: name, Color: color, Values: make([]*float64, len(t.times))}
-	for i, at := range t.times {
-		s.Values[i] = value(t.points[at])
-	}
-	return s
-}
-
-type statsSelector func(*pb.ActivityPoint) *pb.CallActivity
-
-// totalRate sums the request rates of all nodes.
-func (c statsSelector) totalRate(points map[string]*pb.ActivityPoint) *float64 {
-	total := 0.0
-	for _, p := range points { // any order: computes a sum
-		total += c(p).GetRate()
-	}
-	return &total
-}
-
-// maxP99 returns the highest p99 latency of any node in milliseconds, or nil if there were no
-// requests.
-func (c statsSelector) maxP99(points map[string]*pb.ActivityPoint) *float64 {
-	highest := 0.0
-	for _, p := range points { // any order: computes a maximum
-		highest = max(highest, c(p).GetP99())
-	}
-	if highest == 0 {
+	if len(all) == 0 {
 		return nil
 	}
-	highest *= 1000
-	return &highest
+	last := slices.Max(all)
+	for at := max(slices.Min(all), last-60*historyMinutes); at <= last; at += pointSeconds {
+		times = append(times, at)
+	}
+	return times
 }
 
-func buildCharts(nodes []*pb.NodeActivity) []chart {
-	t := indexPoints(nodes)
-	if len(t.times) == 0 {
+// metric returns the value that a chart shows for a sample, and false if there is none.
+type metric func(*pb.ActivityPoint) (float64, bool)
+
+func rateOf(calls func(*pb.ActivityPoint) *pb.CallActivity) metric {
+	return func(p *pb.ActivityPoint) (float64, bool) { return calls(p).GetRate(), true }
+}
+
+func p99Of(calls func(*pb.ActivityPoint) *pb.CallActivity) metric {
+	return func(p *pb.ActivityPoint) (float64, bool) { return 1000 * calls(p).GetP99(), calls(p).GetP99() > 0 }
+}
+
+// buildCharts returns charts with one line per node.
+func buildCharts(nodes []nodeRow) []chart {
+	times := chartTimes(nodes)
+	if len(times) == 0 {
 		return nil
 	}
-	reads, writes, redis := statsSelector((*pb.ActivityPoint).GetReads), statsSelector((*pb.ActivityPoint).GetWrites), statsSelector((*pb.ActivityPoint).GetResp)
-	cpu := chart{Title: "CPU usage by node (cores)", Unit: "cores", Times: t.times}
-	for i, n := range slices.SortedFunc(slices.Values(nodes), func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) }) {
-		cpu.Series = append(cpu.Series, t.series(abbreviateID(n.GetNode()), i, func(points map[string]*pb.ActivityPoint) *float64 {
-			p := points[n.GetNode()]
-			if p == nil {
-				return nil
+	build := func(title string, value metric) chart {
+		c := chart{Title: title, Times: times}
+		for _, n := range nodes {
+			s := series{Name: abbreviateID(n.GetId()), Color: n.Color, Values: make([]*float64, len(times)), Silent: n.Activity == nil}
+			for _, p := range n.History.GetPoints() {
+				if v, ok := value(p); ok && p.GetTime() >= times[0] {
+					s.Values[(p.GetTime()-times[0])/pointSeconds] = &v
+				}
 			}
-			return &p.Cpu
-		}))
+			c.Series = append(c.Series, s)
+		}
+		return c
 	}
-	return []chart{
-		{Title: "Requests per second", Unit: "rate", Times: t.times, Series: []series{
-			t.series("reads", colorReads, reads.totalRate), t.series("writes", colorWrites, writes.totalRate), t.series("Redis port", colorRedis, redis.totalRate),
-		}},
-		{Title: "p99 latency of the slowest node (ms)", Unit: "ms", Times: t.times, Series: []series{
-			t.series("reads", colorReads, reads.maxP99), t.series("writes", colorWrites, writes.maxP99), t.series("Redis port", colorRedis, redis.maxP99),
-		}},
-		cpu,
+	reads, writes, redis := (*pb.ActivityPoint).GetReads, (*pb.ActivityPoint).GetWrites, (*pb.ActivityPoint).GetResp
+	charts := []chart{
+		build("Reads per second", rateOf(reads)),
+		build("Writes per second", rateOf(writes)),
+		build("Failed requests per second", func(p *pb.ActivityPoint) (float64, bool) {
+			return p.GetReads().GetFailures() + p.GetWrites().GetFailures(), true
+		}),
+		build("Read latency, p99 (ms)", p99Of(reads)),
+		build("Write latency, p99 (ms)", p99Of(writes)),
+		build("CPU (cores)", func(p *pb.ActivityPoint) (float64, bool) { return p.GetCpu(), true }),
 	}
+	usesRedis := slices.ContainsFunc(nodes, func(n nodeRow) bool {
+		return slices.ContainsFunc(n.History.GetPoints(), func(p *pb.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
+	})
+	if usesRedis {
+		charts = append(charts, build("Redis batches per second", rateOf(redis)), build("Redis latency, p99 (ms)", p99Of(redis)))
+	}
+	return charts
 }

@@ -3,149 +3,201 @@ package console
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
+	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 )
 
-// clusterPage shows the nodes, shards, health and load of the cluster.
+// clusterPage shows the health, load, nodes and shards of the cluster.
 type clusterPage struct {
 	Cluster  *pb.GetClusterResponse
+	Problems []problemGroup
+	Health   []tile
+	Load     []tile
+	Charts   []chart
 	Nodes    []nodeRow
 	Shards   []shardRow
-	Warnings []string
-	Total    clusterTotals
-	Charts   []chart
 	Methods  []*pb.MethodActivity // merged across nodes, highest rate first
 }
 
-// nodeRow is a row of the node table. Activity is nil if the node is unreachable.
+// nodeRow is a row of the node table.
 type nodeRow struct {
 	*pb.ClusterNode
 	Color    int
-	Activity *pb.NodeActivity
-	Last     *pb.ActivityPoint
+	Activity *pb.NodeActivity  // nil if the node did not respond
+	Last     *pb.ActivityPoint // the latest point of Activity, if any
+	History  *pb.NodeActivity  // Activity, or else the node's last known report, if any
+}
+
+// LastSeen says when a node that did not respond was last heard from.
+func (n nodeRow) LastSeen() string {
+	if n.History == nil {
+		return "last report: " + unknown
+	}
+	at := time.Unix(n.History.GetTime(), 0)
+	return fmt.Sprintf("last report: %s UTC, %s", at.UTC().Format(time.TimeOnly), formatAge(at, time.Now()))
 }
 
 // shardRow is a row of the shard table, with one cell per node.
 type shardRow struct {
 	*pb.ClusterShard
-	Cells []*pb.ClusterReplica // nil if the node has no replica
-	Color int                  // the leader's color, or -1 without a leader
+	State string
+	Cells []replicaCell
+	Color int // the leader's color, or -1 without a leader
+}
+
+// replicaCell describes the replica of a shard on one node. Role is empty if there is none.
+type replicaCell struct {
+	Role, Tone, Note string
 }
 
 // Slots returns the number of slots that the shard owns.
 func (s shardRow) Slots() uint32 { return s.GetLastSlot() - s.GetFirstSlot() + 1 }
 
-// clusterTotals holds cluster-wide totals, computed from each node's latest activity sample.
-// Latencies are those of the slowest node.
-type clusterTotals struct {
-	Reachable, Nodes      int
-	WithLeader, Shards    int
-	Reads, Writes         float64
-	ReadP99, WriteP99     float64
-	Failures              float64
-	DiskUsed, MinDiskFree uint64
-}
-
-// fetchCluster requests the cluster map and the node activity concurrently.
-func (c *Console) fetchCluster(ctx context.Context) (cluster *pb.GetClusterResponse, activity *pb.GetActivityResponse, err error) {
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() (err error) {
-		cluster, err = c.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
-		return err
-	})
-	g.Go(func() (err error) {
-		activity, err = c.activity.GetActivity(ctx, &pb.GetActivityRequest{})
-		return err
-	})
-	return cluster, activity, g.Wait()
-}
+// historyMinutes is the period that the charts show.
+const historyMinutes = 30
 
 func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error) {
-	cluster, activity, err := c.fetchCluster(ctx)
+	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
+	activity, activityErr := c.activity.GetActivity(ctx, &pb.GetActivityRequest{Minutes: historyMinutes})
+	cluster, err := waitCluster()
 	if err != nil {
 		return nil, err
 	}
-	p := clusterPage{Cluster: cluster, Warnings: clusterWarnings(cluster), Charts: buildCharts(activity.GetNodes()), Methods: mergeMethods(activity.GetNodes())}
-	for _, n := range cluster.GetNodes() {
-		if n.GetState() != "removed" {
-			p.addNode(n, activity.GetNodes())
-		}
-	}
+	report := health.Report{Problems: health.Decode(cluster.GetHealth().GetProblems())}
+	p := clusterPage{Cluster: cluster, Problems: groupProblems(report), Methods: mergeMethods(activity.GetNodes())}
+	nodes := nodeRows(cluster, activity)
+	p.Charts = buildCharts(nodes)
+	p.Nodes = slices.DeleteFunc(nodes, func(n nodeRow) bool { return n.GetState() == "removed" })
 	for _, s := range cluster.GetShards() {
-		p.addShard(s)
+		p.addShard(s, shardState(report, s))
 	}
-	return p, nil
+	p.Health = slices.Concat([]tile{nodesTile(p.Nodes)}, shardTiles(cluster, report),
+		[]tile{sinkTile(cluster, p.Nodes), backupTile(cluster, time.Now())})
+	p.Load = loadTiles(p.Nodes)
+	return p, activityErr
 }
 
-// clusterWarnings lists the health problems, followed by the other warnings.
-func clusterWarnings(cluster *pb.GetClusterResponse) []string {
-	var out []string
-	for _, p := range cluster.GetHealth().GetProblems() {
-		text := p.GetCondition()
-		if p.GetNode() != "" {
-			text += " on node " + abbreviateID(p.GetNode())
+// nodeRows returns the members of the cluster, and the removed nodes that still appear in the charts.
+func nodeRows(cluster *pb.GetClusterResponse, activity *pb.GetActivityResponse) (rows []nodeRow) {
+	find := func(reports []*pb.NodeActivity, id string) *pb.NodeActivity {
+		if i := slices.IndexFunc(reports, func(r *pb.NodeActivity) bool { return r.GetNode() == id }); i >= 0 {
+			return reports[i]
 		}
-		out = append(out, text+": "+p.GetMessage())
+		return nil
 	}
-	return append(out, cluster.GetWarnings()...)
-}
-
-func (p *clusterPage) addNode(n *pb.ClusterNode, activity []*pb.NodeActivity) {
-	row := nodeRow{ClusterNode: n, Color: len(p.Nodes)}
-	p.Total.Nodes++
-	if n.GetReachable() {
-		p.Total.Reachable++
-	}
-	if i := slices.IndexFunc(activity, func(b *pb.NodeActivity) bool { return b.GetNode() == n.GetId() }); i >= 0 {
-		row.Activity = activity[i]
+	var colors palette
+	for _, n := range cluster.GetNodes() {
+		row := nodeRow{ClusterNode: n, Activity: find(activity.GetNodes(), n.GetId())}
+		row.History = cmp.Or(row.Activity, find(activity.GetLastKnown(), n.GetId()))
 		if points := row.Activity.GetPoints(); len(points) > 0 {
 			row.Last = points[len(points)-1]
 		}
-		p.Total.add(row.Activity, row.Last)
+		if n.GetState() != "removed" || len(row.History.GetPoints()) > 0 {
+			row.Color = colors.assign(n.GetId())
+			rows = append(rows, row)
+		}
 	}
-	p.Nodes = append(p.Nodes, row)
+	return rows
 }
 
-func (t *clusterTotals) add(n *pb.NodeActivity, last *pb.ActivityPoint) {
-	t.DiskUsed += n.GetDiskUsedBytes()
-	if free := n.GetDiskFreeBytes(); free > 0 && (t.MinDiskFree == 0 || free < t.MinDiskFree) {
-		t.MinDiskFree = free
+func nodesTile(nodes []nodeRow) tile {
+	down := 0
+	for _, n := range nodes {
+		if !n.GetReachable() {
+			down++
+		}
 	}
-	t.Reads += last.GetReads().GetRate()
-	t.Writes += last.GetWrites().GetRate()
-	t.Failures += last.GetReads().GetFailures() + last.GetWrites().GetFailures()
-	t.ReadP99 = max(t.ReadP99, last.GetReads().GetP99())
-	t.WriteP99 = max(t.WriteP99, last.GetWrites().GetP99())
+	return tile{"Unreachable nodes", formatCount(down), fmt.Sprintf("of %d", len(nodes)), toneIf(down > 0, "bad")}
 }
 
-func (p *clusterPage) addShard(s *pb.ClusterShard) {
-	row := shardRow{ClusterShard: s, Cells: make([]*pb.ClusterReplica, len(p.Nodes)), Color: -1}
-	if !s.GetCatalog() {
-		p.Total.Shards++
+// loadTiles sums the latest samples of the nodes that responded. Latencies are those of the slowest node.
+func loadTiles(nodes []nodeRow) []tile {
+	var reads, writes, redis pb.CallActivity
+	var used, minFree uint64
+	sampled := 0
+	for _, n := range nodes {
+		if n.Last == nil {
+			continue
+		}
+		sampled++
+		addCalls(&reads, n.Last.GetReads())
+		addCalls(&writes, n.Last.GetWrites())
+		addCalls(&redis, n.Last.GetResp())
+		used += n.Activity.GetDiskUsedBytes()
+		if free := n.Activity.GetDiskFreeBytes(); free > 0 && (minFree == 0 || free < minFree) {
+			minFree = free
+		}
 	}
+	rate := func(label string, c *pb.CallActivity) tile {
+		if c.GetP99() == 0 {
+			return tile{Label: label, Value: formatRate(c.GetRate()), Note: "no requests"}
+		}
+		return tile{Label: label, Value: formatRate(c.GetRate()), Note: "p99 " + formatSeconds(c.GetP99())}
+	}
+	failures := reads.GetFailures() + writes.GetFailures()
+	tiles := []tile{
+		rate("Reads/s", &reads), rate("Writes/s", &writes), rate("Redis batches/s", &redis),
+		{"Failed requests/s", formatRate(failures), "server errors and overload", toneIf(failures > 0, "bad")},
+		{Label: "Disk used", Value: formatBytes(used), Note: "min. free " + formatBytes(minFree)},
+	}
+	for i := range tiles {
+		if sampled == 0 {
+			tiles[i] = tile{Label: tiles[i].Label, Value: unknown, Note: "no node has reported a sample"}
+		} else if sampled < len(nodes) {
+			tiles[i].Label += fmt.Sprintf(" (%d of %d nodes)", sampled, len(nodes))
+		}
+	}
+	return tiles
+}
+
+func (p *clusterPage) addShard(s *pb.ClusterShard, state string) {
+	row := shardRow{ClusterShard: s, State: state, Cells: make([]replicaCell, len(p.Nodes)), Color: -1}
 	for i, n := range p.Nodes {
 		if n.GetId() == s.GetLeader() {
-			row.Color = i
+			row.Color = n.Color
 		}
 		for _, r := range s.GetReplicas() {
-			if r.GetNode() != n.GetId() {
-				continue
+			if r.GetNode() == n.GetId() {
+				row.Cells[i] = describeReplica(s, r, n.GetReachable())
 			}
-			row.Cells[i] = r
 		}
-	}
-	if s.GetLeader() != "" && !s.GetCatalog() {
-		p.Total.WithLeader++
 	}
 	p.Shards = append(p.Shards, row)
 }
 
-// mergeMethods sums the per-method rates of all nodes. Latencies are those of the slowest node.
+func describeReplica(s *pb.ClusterShard, r *pb.ClusterReplica, reachable bool) replicaCell {
+	switch {
+	case !reachable:
+		return replicaCell{Role: "unreachable", Tone: "bad"}
+	case r.GetFault() != "":
+		return replicaCell{Role: "failed", Tone: "bad", Note: r.GetFault()}
+	case s.GetLeader() == "": // Only a leader reports the roles and the lag of the replicas.
+		return replicaCell{Role: "waiting for a leader", Tone: "warn"}
+	case s.GetLeader() == r.GetNode():
+		return replicaCell{Role: "leader", Tone: "lead"}
+	}
+	cell := replicaCell{Role: "follower"}
+	if !r.GetVoter() {
+		cell.Role = "learner"
+	}
+	if r.GetLag() > 0 {
+		cell.Note = "(" + formatCount(r.GetLag()) + " behind)"
+	}
+	return cell
+}
+
+// addCalls adds one node's calls to sum. Latencies are those of the slowest node.
+func addCalls(sum, c *pb.CallActivity) {
+	sum.Rate, sum.Failures = sum.GetRate()+c.GetRate(), sum.GetFailures()+c.GetFailures()
+	sum.P50, sum.P99 = max(sum.GetP50(), c.GetP50()), max(sum.GetP99(), c.GetP99())
+}
+
+// mergeMethods sums the per-method rates of all nodes.
 func mergeMethods(nodes []*pb.NodeActivity) []*pb.MethodActivity {
 	var out []*pb.MethodActivity
 	for _, n := range nodes {
@@ -155,9 +207,7 @@ func mergeMethods(nodes []*pb.NodeActivity) []*pb.MethodActivity {
 				i = len(out)
 				out = append(out, &pb.MethodActivity{Method: m.GetMethod(), Calls: &pb.CallActivity{}})
 			}
-			all, one := out[i].GetCalls(), m.GetCalls()
-			all.Rate, all.Failures = all.GetRate()+one.GetRate(), all.GetFailures()+one.GetFailures()
-			all.P50, all.P99 = max(all.GetP50(), one.GetP50()), max(all.GetP99(), one.GetP99())
+			addCalls(out[i].GetCalls(), m.GetCalls())
 		}
 	}
 	slices.SortStableFunc(out, func(a, b *pb.MethodActivity) int { return cmp.Compare(b.GetCalls().GetRate(), a.GetCalls().GetRate()) })

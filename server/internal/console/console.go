@@ -7,6 +7,7 @@ import (
 	"html/template"
 	"io/fs"
 	"net/http"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -53,7 +54,7 @@ func (c *Console) pages() []page {
 		{"/console/explore", "Explore", 0, parseTemplate("explore.html"), c.loadExplore},
 		{"/console/jobs", "Jobs", 5, parseTemplate("jobs.html"), c.loadJobs},
 		{"/console/caches", "Caches", 10, parseTemplate("caches.html"), c.loadCaches},
-		{"/console/heat", "Heat map", 30, parseTemplate("heat.html"), c.loadHeat},
+		{"/console/heat", "Heat map", 10, parseTemplate("heat.html"), c.loadHeat},
 	}
 }
 
@@ -90,6 +91,21 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 // loadTimeout limits the RPCs that load one page. It allows for the 2-second wait for an unreachable node.
 const loadTimeout = 8 * time.Second
 
+// start begins an RPC and returns a function that waits for its result. A page sends its RPCs
+// concurrently, because each of them may wait for the same unresponsive node.
+func start[Req, Resp any](
+	ctx context.Context, call func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
+) (wait func() (Resp, error)) {
+	var resp Resp
+	var err error
+	var wg sync.WaitGroup
+	wg.Go(func() { resp, err = call(ctx, req) })
+	return func() (Resp, error) {
+		wg.Wait()
+		return resp, err
+	}
+}
+
 // layoutData is the input of layout.html.
 type layoutData struct {
 	page
@@ -107,6 +123,9 @@ func (c *Console) serve(p page, pages []page) http.Handler {
 		var err error
 		if v.Data, err = p.load(ctx, r); err != nil {
 			v.Error, code = status.Convert(err).Message(), httpCode(status.Code(err))
+		}
+		if code == http.StatusServiceUnavailable {
+			v.Error = "The cluster could not provide data for this page, so that data is unknown. Cause: " + v.Error
 		}
 		var body bytes.Buffer
 		if err := p.template.Execute(&body, v); err != nil {

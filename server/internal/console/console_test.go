@@ -24,14 +24,14 @@ func get(t *testing.T, f *fakeConn, path string) (int, string, http.Header) {
 
 // wantContent lists the strings that each page must contain.
 var wantContent = map[string][]string{
-	"/console/":                                   {"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "outbox_stuck on node", ">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Requests per second"`},
+	"/console/":                                   {"3f0c51d2", `bad">unhealthy<`, `warn">unknown<`, "<dt>outbox_stuck</dt><dd><p>node 3f0c51d2: ", ">leader<", "1 behind", "splitting at slot 3500", "Graph/HasEdges", "2,436", `"title":"Reads per second"`},
 	"/console/explore":                            {"user:42"},
 	"/console/explore?vertex=note:7":              {"note:7", "like in", "2,468", "30 days", "1,234,567"},
 	"/console/explore?vertex=note:7&list=like:in": {"B+ tree", "height 1", "user:1007", "device", "page=second"},
 	"/console/explore?vertex=note:7&list=like:in&order=id&page=second": {"First page"},
-	"/console/jobs":             {"user:42", "hiding", "45,000", "likes_received", "37.0%", "becomes shard 4"},
+	"/console/jobs":             {"user:42", "hide vertex", "45,000", "likes_received", "37.0%", "becomes shard 4", "user:77", "8,765", "4.2 s", "0, 1, 2, 3"},
 	"/console/caches":           {"95.7%", "104,857,600", "counts and metrics", "window of like in", "230 ms"},
-	"/console/heat":             {"1232–1247", "90,000", `"slotsPerRange":16`},
+	"/console/heat":             {"1232–1247", "90,000", `"slotsPerRange":16`, ">post:at://a/1</a>", "89,000", "post with unknown ID", "counter &lt;/script"},
 	"/console/heat?minutes=360": {`aria-current="true">6 h`},
 }
 
@@ -90,6 +90,69 @@ func TestErrorsAndEmptyStates(t *testing.T) {
 		if code, body, _ := get(t, c.f, c.path); code != c.code || !strings.Contains(body, c.want) || strings.Contains(body, "<script>alert(1)") {
 			t.Errorf("%s: got status %d, want %d with %q in the body: %s", c.path, code, c.code, c.want, body)
 		}
+	}
+}
+
+func TestPagesDuringOutage(t *testing.T) {
+	unconfirmed, cluster := newFakeConn(), fakeCluster()
+	cluster.Health = &pb.Health{State: "unknown", Problems: []*pb.HealthProblem{{Condition: "unconfirmed"}, {Condition: "from_a_newer_version", Message: "details"}}}
+	unconfirmed.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
+	failing := newFakeConn()
+	for _, method := range []string{pb.Activity_GetActivity_FullMethodName, pb.Cache_GetCacheStats_FullMethodName, pb.Activity_ListLongest_FullMethodName} {
+		failing.respond(method, nil, status.Error(codes.Unavailable, "injected"))
+	}
+	tile := func(label, value string) string { return "<dt>" + label + "</dt><dd>" + value + " <" }
+	for _, c := range []struct {
+		name       string
+		f          *fakeConn
+		path       string
+		want, omit []string
+	}{
+		{"all nodes up", newFakeConn(), "/console/", []string{
+			tile("Under-replicated shards", "0"), tile("Sink lag", "1.3 s"), tile("Last backup", "3 h ago"),
+		}, nil},
+		{"one node down", newFakeConnWithNodesDown(1), "/console/", []string{
+			">degraded</span></h1>", tile("Unreachable nodes", "1"), tile("Shards without quorum", "0"), tile("Under-replicated shards", "4"),
+			tile("Sink lag", "unknown"), "Reads/s (2 of 3 nodes)", "5 min ago", "<summary>3 more</summary>",
+		}, []string{">failed<", ">healthy<"}},
+		{"no quorum", newFakeConnWithNodesDown(2), "/console/", []string{
+			">unhealthy</span></h1>", tile("Shards without quorum", "4"), tile("Under-replicated shards", "4"),
+			tile("Sink lag", "unknown"), tile("Last backup", "unknown"), "last known: ", "waiting for a leader",
+		}, []string{">follower<", ">learner<"}},
+		{"no quorum", newFakeConnWithNodesDown(2), "/console/jobs", []string{"unknown which jobs are running", "user:77", "<td>1, 3</td>"}, []string{"No background jobs"}},
+		{"partly finished backfill", newFakeConn(), "/console/jobs", nil, []string{"<td>1, 3</td>"}},
+		{"unconfirmed", unconfirmed, "/console/", []string{
+			tile("Shards without quorum", "unknown"), tile("Under-replicated shards", "unknown"), "<dt>from_a_newer_version</dt><dd><p>details",
+		}, []string{">healthy<"}},
+		{"failed RPC", failing, "/console/", []string{"injected", ">unhealthy</span></h1>", tile("Reads/s", "unknown"), tile("Sink lag", "unknown")}, nil},
+		{"failed RPC", failing, "/console/caches", []string{"statistics are unknown", "lists are unknown", "note:7"}, []string{"Audit mismatches"}},
+	} {
+		_, body, _ := get(t, c.f, c.path)
+		for _, want := range c.want {
+			if !strings.Contains(body, want) {
+				t.Errorf("%s: %s does not contain %q", c.name, c.path, want)
+			}
+		}
+		for _, text := range c.omit {
+			if strings.Contains(body, text) {
+				t.Errorf("%s: %s contains %q", c.name, c.path, text)
+			}
+		}
+	}
+}
+
+func TestNodeColorsAreDistinct(t *testing.T) {
+	var colors palette
+	used := map[int]bool{}
+	for range 3 * numColors { // Equal IDs are the worst case for the hash.
+		if len(used) == numColors {
+			clear(used)
+		}
+		color := colors.assign("node")
+		if used[color] || color >= numColors {
+			t.Fatalf("got color %d after %v", color, used)
+		}
+		used[color] = true
 	}
 }
 

@@ -5,6 +5,10 @@
 // without JavaScript. Pages must be usable with a keyboard and a screen reader, and must not load
 // anything from other servers.
 //
+// The console must stay useful during an outage. A page shows whatever it could load, and displays
+// "unknown" for the rest instead of a zero or an outdated value. The health of the cluster comes
+// from the report of package health.
+//
 // Charts use uPlot 1.6.32 (MIT license). To update it, run `npm pack uplot` and replace the files
 // in static/uplot.
 package console

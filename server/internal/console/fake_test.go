@@ -13,6 +13,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 )
 
 // fakeConn simulates a three-node cluster that has data for every page.
@@ -48,7 +49,8 @@ func newFakeConn() *fakeConn {
 			Vertices:  []*pb.VertexJob{{Vertex: &pb.Vertex{Type: "user", Id: "42"}, State: pb.VertexState_VERTEX_HIDING, StartTime: time.Now().UnixMicro(), Total: 120_000, Done: 45_000}},
 			Backfills: []*pb.Backfill{{VertexType: "user", Metric: "likes_received", Done: 0.37}},
 		},
-		pb.Graph_GetVertexJob_FullMethodName: &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
+		pb.Activity_ListFinishedJobs_FullMethodName: fakeFinishedJobs(),
+		pb.Graph_GetVertexJob_FullMethodName:        &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE},
 		pb.Counters_Get_FullMethodName: &pb.GetCounterResponse{Counters: []*pb.Counter{
 			{Counter: &pb.CounterRef{Metric: "views"}, Value: 1_234_567, Exists: true}, {Counter: &pb.CounterRef{Metric: "shares"}, Value: 12},
 		}},
@@ -109,6 +111,8 @@ func fakeCluster() *pb.GetClusterResponse {
 		}
 		c.Shards = append(c.Shards, s)
 	}
+	c.Shards = append(c.Shards, &pb.ClusterShard{Id: math.MaxUint32, Catalog: true, Leader: nodeIDs[0], Replicas: c.Shards[0].Replicas})
+	c.LastBackupTime = time.Now().Add(-210 * time.Minute).Unix()
 	c.Shards[1].MovingFrom, c.Shards[1].MovingTo = nodeIDs[0], nodeIDs[2]
 	c.Shards[3].SplittingInto, c.Shards[3].SplittingAt = 4, 3500
 	return c
@@ -124,6 +128,10 @@ func fakeActivity() *pb.GetActivityResponse {
 				{Method: "liana.v1.Graph/HasEdges", Calls: &pb.CallActivity{Rate: 812, P50: 210e-6, P99: 1.9e-3}},
 				{Method: "liana.v1.Graph/MutateEdges", Calls: &pb.CallActivity{Rate: 120, Failures: 0.4, P50: 2.1e-3, P99: 14e-3}},
 			},
+		}
+		node.Time, node.HasSink, node.SinkLagSeconds = end, true, map[uint32]float64{}
+		for shard := n; shard < 4; shard += 3 {
+			node.SinkLagSeconds[uint32(shard)] = 1 + float64(shard)/10
 		}
 		for i := range 90 {
 			wave := math.Sin(float64(i)/9+float64(n)) + 1.5
@@ -167,6 +175,60 @@ func fakeHeat() *pb.GetHeatMapResponse {
 			}
 			out.Reads, out.Writes = append(out.Reads, reads), append(out.Writes, writes)
 		}
+		minute := out.GetFirst() + int64(m)
+		out.HotVertices = append(out.HotVertices,
+			&pb.HotVertex{Minute: minute, Vertex: &pb.Vertex{Type: "post", Id: "at://a/1"}, Slot: 1240, Reads: 89_000, Writes: 3900},
+			&pb.HotVertex{Minute: minute, Key: xssPayload, Slot: 20, Reads: 48},
+			&pb.HotVertex{Minute: minute, Vertex: &pb.Vertex{Type: "post"}, Slot: 3000, Reads: 48})
 	}
 	return out
+}
+
+func fakeFinishedJobs() *pb.ListFinishedJobsResponse {
+	end := time.Now().UnixMicro()
+	return &pb.ListFinishedJobsResponse{Jobs: []*pb.FinishedJob{
+		{Kind: "delete vertex", Vertex: &pb.Vertex{Type: "user", Id: "77"}, Shards: []uint32{2}, StartTime: end - 4_200_000, EndTime: end, Edges: 8765},
+		{Kind: "delete dropped data", Description: "edge type favorite", Shards: []uint32{0, 1, 2, 3}, EndTime: end},
+		{Kind: "backfill counter", Description: "user likes_received", Shards: []uint32{1, 3}, EndTime: end}, // is still running
+	}}
+}
+
+func (f *fakeConn) respond(method string, m proto.Message, err error) {
+	f.handlers[method] = func(proto.Message) (proto.Message, error) { return m, err }
+}
+
+// newFakeConnWithNodesDown simulates a cluster whose first n nodes stopped five minutes ago. With
+// two nodes down, no shard has a quorum.
+func newFakeConnWithNodesDown(n int) *fakeConn {
+	f, cluster, activity, heat := newFakeConn(), fakeCluster(), fakeActivity(), fakeHeat()
+	down := nodeIDs[:n]
+	polled := &health.Cluster{Replication: 3, Unreachable: down}
+	for _, s := range cluster.Shards {
+		s.Leader = ""
+		if n == 1 {
+			s.Leader = nodeIDs[2]
+		}
+		for _, r := range s.Replicas[:n] {
+			r.Fault = "node is unreachable"
+		}
+		group := health.Group{HasLeader: s.Leader != "", Voters: 3, Available: 3 - n}
+		if !s.Catalog {
+			group.Shard = &s.Id
+		}
+		polled.Groups = append(polled.Groups, group)
+	}
+	cluster.Health, cluster.Warnings = health.Evaluate(health.Node{ID: nodeIDs[2]}, polled).Proto(), nil
+	for i := range n {
+		cluster.Nodes[i].Reachable = false
+		activity.Nodes[i].Points, activity.Nodes[i].Time = activity.Nodes[i].Points[:60], activity.Nodes[i].Time-300
+	}
+	activity.LastKnown, activity.Nodes, activity.UnreachableNodes = activity.Nodes[:n], activity.Nodes[n:], down
+	heat.UnreachableNodes = down
+	f.respond(pb.Cluster_GetCluster_FullMethodName, cluster, nil)
+	f.respond(pb.Activity_GetActivity_FullMethodName, activity, nil)
+	f.respond(pb.Activity_GetHeatMap_FullMethodName, heat, nil)
+	if n > 1 {
+		f.respond(pb.Graph_ListJobs_FullMethodName, nil, status.Error(codes.Unavailable, "shard 0 has no leader"))
+	}
+	return f
 }

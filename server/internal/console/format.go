@@ -19,7 +19,7 @@ func templateFuncs() template.FuncMap {
 	return template.FuncMap{
 		"count": formatCount, "rate": formatRate, "seconds": formatSeconds, "size": formatBytes,
 		"short": abbreviateID, "time": formatTime, "percent": formatPercent, "vertex": formatVertex,
-		"direction": formatDirection, "method": formatMethod, "state": formatState,
+		"direction": formatDirection, "method": formatMethod, "state": formatState, "operation": describeOperation,
 	}
 }
 
@@ -41,6 +41,8 @@ func formatRate(v float64) string {
 	switch {
 	case v == 0:
 		return "0"
+	case v < 0.1:
+		return "<0.1"
 	case v < 10:
 		return strconv.FormatFloat(v, 'f', 1, 64)
 	}
@@ -57,8 +59,32 @@ func formatSeconds(v float64) string {
 		return fmt.Sprintf("%.1f ms", v*1e3)
 	case v < 1:
 		return fmt.Sprintf("%.0f ms", v*1e3)
+	case v < 120:
+		return fmt.Sprintf("%.1f s", v)
 	}
-	return fmt.Sprintf("%.1f s", v)
+	return formatDuration(time.Duration(v * float64(time.Second)))
+}
+
+// formatDuration rounds d down to a whole number of a suitable unit.
+func formatDuration(d time.Duration) string {
+	switch {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", d/time.Second)
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return fmt.Sprintf("%d days", d/(24*time.Hour))
+}
+
+func formatAge(t, now time.Time) string { return formatDuration(max(0, now.Sub(t))) + " ago" }
+
+func plural(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return formatCount(n) + " " + noun
 }
 
 func formatBytes(v uint64) string {

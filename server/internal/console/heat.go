@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -14,6 +15,7 @@ import (
 type heatPage struct {
 	Periods     []option
 	Map         heatMap
+	Vertices    []hotVertex
 	Top         []hotRange
 	Unreachable []string
 }
@@ -26,6 +28,25 @@ type heatMap struct {
 	Reads         []uint32    `json:"reads"`
 	Writes        []uint32    `json:"writes"`
 	Shards        []slotOwner `json:"shards"`
+	Hot           []hotCell   `json:"hot"`
+}
+
+// hotCell is the load on one vertex or counter key during one minute.
+type hotCell struct {
+	Name   string `json:"name"`
+	Minute int64  `json:"minute"` // minutes since the Unix epoch
+	Slot   uint32 `json:"slot"`
+	Reads  uint32 `json:"reads"`
+	Writes uint32 `json:"writes"`
+}
+
+// hotVertex holds the highest reads and writes per minute of a vertex or counter key.
+type hotVertex struct {
+	Target        target
+	Slot          uint32
+	Shard         string
+	Reads, Writes uint32
+	LastHot       string
 }
 
 type slotOwner struct {
@@ -34,21 +55,21 @@ type slotOwner struct {
 	Last  uint32 `json:"last"`
 }
 
-// hotRange holds the average reads and writes per minute of a slot range.
+// hotRange holds the highest reads and writes per minute of a slot range.
 type hotRange struct {
 	First, Last   int
-	Shard         uint32
-	Reads, Writes float64
+	Shard         string
+	Reads, Writes uint32
 }
 
-// topRanges is the number of rows in the table of hottest slots.
-const topRanges = 12
+// topRows is the number of rows in the tables of hottest vertices and slots.
+const topRows = 12
 
 // heatPeriods lists the selectable periods. The first is the default.
 var heatPeriods = []struct {
 	text    string
 	minutes int
-}{{"1 h", 60}, {"3 h", 180}, {"6 h", 360}}
+}{{"15 min", 15}, {"1 h", 60}, {"3 h", 180}, {"6 h", 360}}
 
 func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 	p := heatPage{}
@@ -57,18 +78,16 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 		minutes = heatPeriods[0].minutes
 	}
 	p.Periods = p.periodOptions(minutes)
+	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
 	heat, err := c.activity.GetHeatMap(ctx, &pb.GetHeatMapRequest{Minutes: uint32(minutes)})
-	if err != nil {
-		return nil, err
-	}
-	cluster, err := c.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
+	cluster, clusterErr := waitCluster()
 	if err != nil {
 		return nil, err
 	}
 	p.Unreachable = heat.GetUnreachableNodes()
 	p.Map = heatMap{
 		First: heat.GetFirst(), Minutes: int(heat.GetMinutes()), SlotsPerRange: int(heat.GetSlotsPerRange()),
-		Reads: heat.GetReads(), Writes: heat.GetWrites(),
+		Reads: heat.GetReads(), Writes: heat.GetWrites(), Shards: []slotOwner{}, Hot: []hotCell{},
 	}
 	for _, s := range cluster.GetShards() {
 		if !s.GetCatalog() {
@@ -76,7 +95,45 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 		}
 	}
 	p.Top = p.Map.hottest()
-	return p, nil
+	p.addHotVertices(heat.GetHotVertices())
+	return p, clusterErr
+}
+
+// addHotVertices fills in Vertices and Map.Hot. The list must be sorted by minute.
+func (p *heatPage) addHotVertices(all []*pb.HotVertex) {
+	type identity struct {
+		target target
+		slot   uint32
+	}
+	index := map[identity]int{}
+	for _, v := range all {
+		t := target{Name: "counter " + v.GetKey()}
+		if v.GetVertex() != nil {
+			t = vertexTarget(v.GetVertex())
+		}
+		p.Map.Hot = append(p.Map.Hot, hotCell{t.Name, v.GetMinute(), v.GetSlot(), v.GetReads(), v.GetWrites()})
+		id := identity{t, v.GetSlot()}
+		if _, ok := index[id]; !ok {
+			index[id] = len(p.Vertices)
+			p.Vertices = append(p.Vertices, hotVertex{Target: t, Slot: v.GetSlot(), Shard: p.Map.shardOf(v.GetSlot())})
+		}
+		row := &p.Vertices[index[id]]
+		row.Reads, row.Writes = max(row.Reads, v.GetReads()), max(row.Writes, v.GetWrites())
+		row.LastHot = time.Unix(60*v.GetMinute(), 0).UTC().Format("15:04")
+	}
+	slices.SortStableFunc(p.Vertices, func(a, b hotVertex) int { return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes)) })
+	p.Vertices = p.Vertices[:min(len(p.Vertices), topRows)]
+}
+
+func sum(reads, writes uint32) uint64 { return uint64(reads) + uint64(writes) }
+
+func (m *heatMap) shardOf(slot uint32) string {
+	for _, s := range m.Shards {
+		if s.First <= slot && slot <= s.Last {
+			return strconv.FormatUint(uint64(s.ID), 10)
+		}
+	}
+	return unknown
 }
 
 func (heatPage) periodOptions(minutes int) []option {
@@ -98,18 +155,13 @@ func (m *heatMap) hottest() []hotRange {
 	}
 	for i := range m.Reads {
 		r := &ranges[i%len(ranges)]
-		r.Reads += float64(m.Reads[i]) / float64(m.Minutes)
-		r.Writes += float64(m.Writes[i]) / float64(m.Minutes)
+		r.Reads, r.Writes = max(r.Reads, m.Reads[i]), max(r.Writes, m.Writes[i])
 	}
-	ranges = slices.DeleteFunc(ranges, func(r hotRange) bool { return r.Reads+r.Writes == 0 })
-	slices.SortStableFunc(ranges, func(a, b hotRange) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) })
-	ranges = ranges[:min(len(ranges), topRanges)]
+	ranges = slices.DeleteFunc(ranges, func(r hotRange) bool { return sum(r.Reads, r.Writes) == 0 })
+	slices.SortStableFunc(ranges, func(a, b hotRange) int { return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes)) })
+	ranges = ranges[:min(len(ranges), topRows)]
 	for i := range ranges {
-		for _, s := range m.Shards {
-			if first := uint32(ranges[i].First); s.First <= first && first <= s.Last {
-				ranges[i].Shard = s.ID
-			}
-		}
+		ranges[i].Shard = m.shardOf(uint32(ranges[i].First))
 	}
 	return ranges
 }

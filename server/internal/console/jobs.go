@@ -1,50 +1,160 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
 
-	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// jobsPage shows the running background jobs.
+// jobsPage shows the running and the recently finished background jobs.
 type jobsPage struct {
-	Vertices  []jobRow
-	Backfills []*pb.Backfill
-	Drop      *pb.DropJob
-	Shards    []*pb.ClusterShard // shards that are moving or splitting
+	Running  []runningJob
+	Finished []finishedJob
+	// These errors say why the corresponding list is incomplete.
+	RunningError, FinishedError string
+	Unreachable                 []string
 }
 
-type jobRow struct {
-	*pb.VertexJob
-	Link string
+// target names a vertex or other object in a table. Link may be empty.
+type target struct{ Name, Link string }
+
+type runningJob struct {
+	Kind      graph.JobKind
+	Target    target
+	Done, Max float64 // Max is 0 if the job has no measure of progress
+	Progress  string
+	StartTime int64
 }
 
+type finishedJob struct {
+	*pb.FinishedJob
+	Target target
+}
+
+// ShardList formats the shards on which the job has finished.
+func (j finishedJob) ShardList() string {
+	const maxListed = 8
+	if n := len(j.GetShards()); n > maxListed {
+		return plural(n, "shard")
+	}
+	var ids []string
+	for _, id := range j.GetShards() {
+		ids = append(ids, strconv.FormatUint(uint64(id), 10))
+	}
+	return strings.Join(ids, ", ")
+}
+
+// Duration returns the job's running time in seconds, or 0 if it is not recorded.
+func (j finishedJob) Duration() float64 {
+	if j.GetStartTime() == 0 {
+		return 0
+	}
+	return (time.Duration(j.GetEndTime()-j.GetStartTime()) * time.Microsecond).Seconds()
+}
+
+// vertexTarget names a vertex whose string ID may be missing.
+func vertexTarget(v *pb.Vertex) target {
+	if v.GetId() == "" {
+		return target{Name: v.GetType() + " with unknown ID"}
+	}
+	return target{formatVertex(v), exploreLink(v)}
+}
+
+// loadJobs shows as much as it can. Listing the running jobs needs a leader for every shard, but
+// listing the finished ones does not.
 func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
-	var jobs *pb.ListJobsResponse
-	var cluster *pb.GetClusterResponse
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() (err error) {
-		jobs, err = c.graph.ListJobs(ctx, &pb.ListJobsRequest{})
-		return err
-	})
-	g.Go(func() (err error) {
-		cluster, err = c.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
-		return err
-	})
-	if err := g.Wait(); err != nil {
-		return nil, err
+	waitRunning := start(ctx, c.graph.ListJobs, &pb.ListJobsRequest{})
+	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
+	finished, finishedErr := c.activity.ListFinishedJobs(ctx, &pb.ListFinishedJobsRequest{})
+	running, runningErr := waitRunning()
+	cluster, clusterErr := waitCluster()
+	if finishedErr != nil && runningErr != nil && clusterErr != nil {
+		return nil, clusterErr
 	}
-	p := jobsPage{Backfills: jobs.GetBackfills(), Drop: jobs.GetDrop()}
-	for _, j := range jobs.GetVertices() {
-		p.Vertices = append(p.Vertices, jobRow{j, exploreLink(j.GetVertex())})
+	p := jobsPage{
+		Running:      append(dataJobs(running), shardJobs(cluster)...),
+		RunningError: status.Convert(cmp.Or(runningErr, clusterErr)).Message(), FinishedError: status.Convert(finishedErr).Message(),
+		Unreachable: finished.GetUnreachableNodes(),
 	}
-	for _, s := range cluster.GetShards() {
-		if s.GetMovingFrom()+s.GetMovingTo() != "" || s.GetSplittingInto() != 0 {
-			p.Shards = append(p.Shards, s)
+	for _, j := range finished.GetJobs() {
+		row := finishedJob{j, target{Name: j.GetDescription()}}
+		if j.GetVertex() != nil {
+			row.Target = vertexTarget(j.GetVertex())
+		} else if slices.ContainsFunc(p.Running, func(r runningJob) bool { return string(r.Kind) == j.GetKind() && r.Target == row.Target }) {
+			continue // The job has finished on only some of the shards.
 		}
+		p.Finished = append(p.Finished, row)
 	}
 	return p, nil
+}
+
+func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
+	kinds := map[pb.VertexState]graph.JobKind{
+		pb.VertexState_VERTEX_DELETING: graph.JobDeleteVertex, pb.VertexState_VERTEX_HIDING: graph.JobHideVertex,
+		pb.VertexState_VERTEX_RESTORING: graph.JobRestoreVertex,
+	}
+	for _, j := range jobs.GetVertices() {
+		out = append(out, runningJob{
+			Kind: kinds[j.GetState()], Target: vertexTarget(j.GetVertex()), Done: float64(j.GetDone()), Max: float64(j.GetTotal()),
+			Progress: formatCount(j.GetDone()) + " of " + formatCount(j.GetTotal()) + " edges", StartTime: j.GetStartTime(),
+		})
+	}
+	add := func(kind graph.JobKind, name string, done float64) {
+		out = append(out, runningJob{Kind: kind, Target: target{Name: name}, Done: done, Max: 1, Progress: formatPercent(done, 1)})
+	}
+	for _, b := range jobs.GetBackfills() {
+		add(graph.JobBackfill, b.GetVertexType()+" "+b.GetMetric(), b.GetDone())
+	}
+	for _, dropped := range jobs.GetDrop().GetDropped() {
+		add(graph.JobPurge, dropped, jobs.GetDrop().GetDone())
+	}
+	return out
+}
+
+// shardJobs returns the replica moves and the splits that are in progress.
+func shardJobs(cluster *pb.GetClusterResponse) (out []runningJob) {
+	for _, s := range cluster.GetShards() {
+		name := fmt.Sprintf("shard %d", s.GetId())
+		if s.GetCatalog() {
+			name = "catalog"
+		}
+		job := runningJob{Kind: graph.JobMoveReplica, Target: target{Name: name + ": " + describeOperation(s)}}
+		if s.GetSplittingInto() != 0 {
+			job.Kind = graph.JobSplitShard
+		}
+		for _, r := range s.GetReplicas() {
+			if r.GetNode() == s.GetMovingTo() && s.GetLeader() != "" && r.GetFault() == "" {
+				job.Progress = formatCount(r.GetLag()) + " log entries behind"
+			}
+		}
+		if describeOperation(s) != "" {
+			out = append(out, job)
+		}
+	}
+	return out
+}
+
+// describeOperation describes the shard's move or split in progress. It returns "" if there is none.
+func describeOperation(s *pb.ClusterShard) string {
+	switch from, to := s.GetMovingFrom(), s.GetMovingTo(); {
+	case s.GetSplittingInto() != 0:
+		return fmt.Sprintf("splitting at slot %d; the upper part becomes shard %d", s.GetSplittingAt(), s.GetSplittingInto())
+	case from != "" && to != "":
+		return "moving a replica from " + abbreviateID(from) + " to " + abbreviateID(to)
+	case from != "":
+		return "removing the replica on " + abbreviateID(from)
+	case to != "":
+		return "adding a replica on " + abbreviateID(to)
+	}
+	return ""
 }

@@ -1,0 +1,173 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
+)
+
+// unknown is displayed for anything that the console cannot confirm.
+const unknown = "unknown"
+
+// tile is one figure in the summary at the top of a page.
+type tile struct {
+	Label, Value, Note string
+	Tone               string // a CSS class: bad, warn or empty
+}
+
+func unknownTile(label, reason string) tile { return tile{label, unknown, reason, "warn"} }
+
+// problemGroup holds the problems with the same condition, so that one failed node does not fill the
+// page with a row for every shard.
+type problemGroup struct {
+	Condition, State string
+	First, More      []string // More is collapsed
+}
+
+// visibleProblems is the number of problems per condition that are not collapsed.
+const visibleProblems = 2
+
+// groupProblems keeps the order of the report, which has the most severe problems first.
+func groupProblems(report health.Report) (groups []problemGroup) {
+	for _, p := range report.Problems {
+		i := slices.IndexFunc(groups, func(g problemGroup) bool { return g.Condition == string(p.Condition) })
+		if i < 0 {
+			i, groups = len(groups), append(groups, problemGroup{Condition: string(p.Condition), State: p.Condition.State().String()})
+		}
+		text := p.Message
+		if p.Node != "" {
+			text = "node " + abbreviateID(p.Node) + ": " + text
+		}
+		if g := &groups[i]; len(g.First) < visibleProblems {
+			g.First = append(g.First, text)
+		} else {
+			g.More = append(g.More, text)
+		}
+	}
+	return groups
+}
+
+// coversAllShards reports whether a shard without a problem in the report is known to have none.
+func coversAllShards(report health.Report) bool {
+	return len(report.Problems) < health.MaxProblems &&
+		!slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Condition == health.Unconfirmed })
+}
+
+func hasProblem(report health.Report, s *pb.ClusterShard, c health.Condition) bool {
+	return slices.ContainsFunc(report.Problems, func(p health.Problem) bool {
+		return p.Condition == c && (s.GetCatalog() && p.Shard == nil || !s.GetCatalog() && p.Shard != nil && *p.Shard == s.GetId())
+	})
+}
+
+// shardState returns the health of a data shard or of the catalog.
+func shardState(report health.Report, s *pb.ClusterShard) string {
+	state := report.ShardState(s.GetId())
+	for _, c := range []health.Condition{health.NoQuorum, health.UnderReplicated} {
+		if hasProblem(report, s, c) {
+			state = max(state, c.State())
+		}
+	}
+	if !coversAllShards(report) {
+		state = max(state, health.Unknown)
+	}
+	return state.String()
+}
+
+// shardTiles counts the data shards that have no quorum and those that lack a replica.
+func shardTiles(cluster *pb.GetClusterResponse, report health.Report) []tile {
+	const noQuorumLabel, underLabel = "Shards without quorum", "Under-replicated shards"
+	if !coversAllShards(report) {
+		const reason = "the health report is incomplete"
+		return []tile{unknownTile(noQuorumLabel, reason), unknownTile(underLabel, reason)}
+	}
+	var total, noQuorum, under int
+	for _, s := range cluster.GetShards() {
+		if s.GetCatalog() {
+			continue
+		}
+		total++
+		lost := hasProblem(report, s, health.NoQuorum)
+		if lost {
+			noQuorum++
+		}
+		// The report lists only the more severe condition for a shard that has both.
+		if hasProblem(report, s, health.UnderReplicated) ||
+			lost && slices.ContainsFunc(s.GetReplicas(), func(r *pb.ClusterReplica) bool { return r.GetFault() != "" }) {
+			under++
+		}
+	}
+	return []tile{
+		{noQuorumLabel, formatCount(noQuorum), fmt.Sprintf("of %d", total), toneIf(noQuorum > 0, "bad")},
+		{underLabel, formatCount(under), fmt.Sprintf("of %d, replication %d", total, cluster.GetReplication()), toneIf(under > 0, "warn")},
+	}
+}
+
+func toneIf(condition bool, tone string) string {
+	if condition {
+		return tone
+	}
+	return ""
+}
+
+// highSinkLag is the lag in seconds above which the tile is highlighted.
+const highSinkLag = 10
+
+// sinkTile shows the largest sink lag of any shard. Only a shard's leader reports its lag.
+func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
+	const label = "Sink lag"
+	lags, configured := map[uint32]float64{}, false
+	for _, n := range nodes {
+		configured = configured || n.History.GetHasSink()
+		for shard, lag := range n.Activity.GetSinkLagSeconds() { // any order: computes maximums
+			lags[shard] = max(lags[shard], lag)
+		}
+	}
+	if !configured {
+		if slices.ContainsFunc(nodes, func(n nodeRow) bool { return n.History == nil && slices.Contains(n.GetRoles(), "storage") }) {
+			return unknownTile(label, "a storage node has not reported")
+		}
+		return tile{Label: label, Value: "no sink", Note: "none is configured"}
+	}
+	var worst uint32
+	highest, missing := -1.0, 0
+	for _, s := range cluster.GetShards() {
+		switch lag, ok := lags[s.GetId()]; {
+		case s.GetCatalog():
+		case !ok || s.GetLeader() == "":
+			missing++
+		case lag > highest:
+			worst, highest = s.GetId(), lag
+		}
+	}
+	switch {
+	case highest < 0:
+		return unknownTile(label, "no shard reports its lag")
+	case missing > 0:
+		return unknownTile(label, fmt.Sprintf("for %s; others up to %s", plural(missing, "shard"), formatSeconds(highest)))
+	}
+	return tile{label, formatSeconds(highest), fmt.Sprintf("highest, on shard %d", worst), toneIf(highest > highSinkLag, "warn")}
+}
+
+// maxBackupAge matches the alert LianaBackupTooOld.
+const maxBackupAge = 25 * time.Hour
+
+// backupTile shows the age of the last backup. The catalog stores that time, so this node's copy may
+// be outdated while it cannot reach a catalog leader.
+func backupTile(cluster *pb.GetClusterResponse, now time.Time) tile {
+	const label = "Last backup"
+	confirmed := slices.ContainsFunc(cluster.GetShards(), func(s *pb.ClusterShard) bool { return s.GetCatalog() && s.GetLeader() != "" })
+	at := time.Unix(cluster.GetLastBackupTime(), 0)
+	date := at.UTC().Format("2006-01-02 15:04") + " UTC"
+	switch never := cluster.GetLastBackupTime() == 0; {
+	case never && !confirmed:
+		return unknownTile(label, "the catalog has no leader")
+	case !confirmed:
+		return unknownTile(label, "last known: "+formatAge(at, now))
+	case never:
+		return tile{label, "never", "run liana backup create", "warn"}
+	}
+	return tile{label, formatAge(at, now), date, toneIf(now.Sub(at) > maxBackupAge, "warn")}
+}
