@@ -294,8 +294,11 @@ type metadataError struct {
 
 func (a *metadataError) Unwrap() error { return a.error }
 
-// WithMetadata wraps err with key-value pairs for its ErrorInfo.
+// WithMetadata wraps err with key-value pairs for its ErrorInfo. It returns nil if err is nil.
 func WithMetadata(err error, keysAndValues ...string) error {
+	if err == nil {
+		return nil
+	}
 	meta := make(map[string]string, len(keysAndValues)/2)
 	for i := 0; i+1 < len(keysAndValues); i += 2 {
 		meta[keysAndValues[i]] = keysAndValues[i+1]

@@ -202,3 +202,10 @@ func TestNoLeaderMessageExplainsQuorum(t *testing.T) {
 		}
 	}
 }
+
+// A watch that has caught up ends without an error, and its handler passes that result to WithMetadata.
+func TestWithMetadataPreservesNil(t *testing.T) {
+	if err := WithMetadata(nil, "resume_token", "t"); err != nil {
+		t.Errorf("WithMetadata(nil) returned a %T, want nil", err)
+	}
+}
