@@ -46,7 +46,12 @@ func makeRows(n int, changed ...int) (rows []kv.Row) {
 // save stores rows as a single-shard backup and returns the size of the new blocks.
 func save(t testing.TB, d *Repository, name string, rows []kv.Row) (added int64) {
 	t.Helper()
-	m := &Manifest{Name: name, ClusterID: "test", FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
+	return saveCluster(t, d, "test", name, rows)
+}
+
+func saveCluster(t testing.TB, d *Repository, cluster, name string, rows []kv.Row) (added int64) {
+	t.Helper()
+	m := &Manifest{Name: name, ClusterID: cluster, FeatureLevel: 7, Shards: []Shard{{ID: 1, LastSlot: 4095, Position: 5, Time: 6}}}
 	b := Builder{}
 	w := d.NewShardWriter(&m.Shards[0])
 	flush := func() {

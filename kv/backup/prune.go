@@ -2,9 +2,13 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/lianadb/liana/kv"
 )
 
 // PruneResult describes what Prune removed.
@@ -12,15 +16,22 @@ type PruneResult struct {
 	Backups []string `json:"backups"`
 	Blocks  int      `json:"blocks"`
 	Bytes   int64    `json:"bytes"`
+	// OtherClusters lists the IDs of the clusters that still have backups, except for the cluster
+	// of the newest backup.
+	OtherClusters []string `json:"other_clusters,omitempty"`
 }
 
 // Prune removes old backups and the blocks that no remaining backup uses, including those of
-// interrupted backups. The keep parameter is the number of most recent backups to retain; a value
-// below 1 is treated as 1. For a large repository, Prune creates a file in os.TempDir.
+// interrupted backups. For a large repository, it creates a file in os.TempDir.
 //
-// Prune fails without removing anything if there are no backups, if the manifest or index of a
-// retained backup is unreadable, or if the newest backup lacks a block.
-func (r *Repository) Prune(ctx context.Context, keep int) (p PruneResult, err error) {
+// Prune retains the newest keep backups of each cluster; a value below 1 is treated as 1. The
+// backups of an empty replacement cluster therefore cannot displace those of a lost cluster. It
+// retains no backups of the clusters whose IDs are in removeClusters.
+//
+// Prune fails without removing anything if no backup would remain, if the manifest or index of a
+// backup that it may have to retain is unreadable, or if a required backup lacks a block. The newest
+// retained backup is required, and so is the newest one of each cluster that loses a backup.
+func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...string) (p PruneResult, err error) {
 	names, err := r.Names(ctx)
 	if err != nil {
 		return p, err
@@ -29,13 +40,17 @@ func (r *Repository) Prune(ctx context.Context, keep int) (p PruneResult, err er
 		return p, fmt.Errorf("%s contains no complete backup, so nothing was removed; "+
 			"if its %s directory holds only interrupted backups, delete that directory to free the space", r.location, BlocksDir)
 	}
-	old := max(0, len(names)-max(1, keep))
 	v := r.newInventory()
 	defer v.close()
-	if err := v.addRetained(ctx, names[old:]); err != nil {
+	plan, err := r.planPrune(ctx, names, max(1, keep), removeClusters)
+	if err == nil {
+		err = v.addRetained(ctx, plan)
+	}
+	if err != nil {
 		return p, fmt.Errorf("nothing was removed: %w", err)
 	}
-	for _, name := range names[:old] {
+	p.OtherClusters = plan.clusters[1:]
+	for _, name := range plan.remove {
 		if err := r.storage.Remove(ctx, name); err != nil {
 			return p, err
 		}
@@ -60,17 +75,63 @@ func (r *Repository) Prune(ctx context.Context, keep int) (p PruneResult, err er
 	return p, err
 }
 
-// addRetained adds the named backups and all files. It fails if the last backup lacks a block,
+// prunePlan divides the backups of a repository into those to retain and those to remove.
+type prunePlan struct {
+	remove   []string              // oldest first
+	retain   map[string]recordKind // by backup name
+	clusters []string              // IDs of the retained clusters, the most recently backed up first
+}
+
+func (r *Repository) planPrune(ctx context.Context, names []string, keep int, removeClusters []string) (prunePlan, error) {
+	plan := prunePlan{retain: map[string]recordKind{}}
+	backups := map[string][]string{} // by cluster ID, newest first
+	for _, name := range slices.Backward(names) {
+		m, err := r.Load(ctx, name)
+		switch {
+		case errors.Is(err, kv.ErrCorruption) && len(plan.retain) >= keep: // No version can restore it.
+			plan.remove = append(plan.remove, name)
+			continue
+		case errors.Is(err, ErrFormat):
+			return plan, fmt.Errorf("%w, or delete that file if you no longer need the backup", err)
+		case err != nil:
+			return plan, err
+		}
+		id := m.ClusterID
+		backups[id] = append(backups[id], name)
+		switch {
+		case slices.Contains(removeClusters, id):
+			plan.remove = append(plan.remove, name)
+		case len(backups[id]) > keep:
+			plan.remove = append(plan.remove, name)
+			plan.retain[backups[id][0]] = kindRequirement
+		case len(plan.retain) == 0:
+			plan.retain[name] = kindRequirement
+		default:
+			plan.retain[name] = kindReference
+		}
+		if _, ok := plan.retain[name]; ok && len(backups[id]) == 1 {
+			plan.clusters = append(plan.clusters, id)
+		}
+	}
+	for _, id := range removeClusters {
+		if backups[id] == nil {
+			return plan, fmt.Errorf("%s contains no backup of cluster %q", r.location, id)
+		}
+	}
+	if len(plan.retain) == 0 {
+		return plan, fmt.Errorf("no backup would remain in %s; back up another cluster to it first", r.location)
+	}
+	slices.Reverse(plan.remove)
+	return plan, nil
+}
+
+// addRetained adds the retained backups and all files. It fails if a required backup lacks a block,
 // because an older backup may then be the only one that can be restored.
-func (v *inventory) addRetained(ctx context.Context, names []string) error {
-	for i, name := range names {
+func (v *inventory) addRetained(ctx context.Context, plan prunePlan) error {
+	for name, kind := range plan.retain {
 		m, err := v.repo.Load(ctx, name)
 		if err != nil {
 			return err
-		}
-		kind := kindReference
-		if i == len(names)-1 {
-			kind = kindRequirement
 		}
 		if err := v.addBackup(ctx, m, kind); err != nil {
 			return fmt.Errorf("reading backup %s: %w", name, err)

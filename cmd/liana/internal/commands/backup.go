@@ -281,14 +281,19 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 
 func newBackupPruneCommand(env *cli.Env) *cobra.Command {
 	var keep int
+	var removeClusters []string
 	cmd := &cobra.Command{
 		Use:   "prune LOCATION --keep N",
 		Short: "Delete old backups",
 		Long: `Delete all but the newest N backups, and the blocks that only they use. The command also deletes
 the blocks that interrupted backups left behind. The remaining backups stay complete. Nothing is
-deleted if the newest backup lacks a block.`,
+deleted if the newest backup lacks a block.
+
+If LOCATION has backups of several clusters, the newest N of each cluster are kept. Use
+--remove-cluster to delete all backups of a cluster that you no longer need.`,
 		Example: `  liana backup prune /backup/liana --keep 14
-  liana backup prune s3://backups/liana --keep 14`,
+  liana backup prune s3://backups/liana --keep 14
+  liana backup prune s3://backups/liana --keep 14 --remove-cluster CLUSTER_ID`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if keep < 1 {
@@ -299,16 +304,20 @@ deleted if the newest backup lacks a block.`,
 				return err
 			}
 			defer unlockRepository(env, repo)
-			p, err := repo.Prune(cmd.Context(), keep)
+			p, err := repo.Prune(cmd.Context(), keep, removeClusters...)
 			if err != nil {
 				return err
+			}
+			for _, id := range p.OtherClusters {
+				env.Logf("kept the backups of cluster %s, which did not write the newest backup; to delete them, add --remove-cluster %[1]s", id)
 			}
 			return env.Out.Value(p, func(w io.Writer) {
 				fmt.Fprintf(w, "removed\t%d\nfreed\t%s\n", len(p.Backups), formatSize(p.Bytes))
 			})
 		},
 	}
-	cmd.Flags().IntVar(&keep, "keep", 0, "number of most recent backups to keep")
+	cmd.Flags().IntVar(&keep, "keep", 0, "number of most recent backups to keep for each cluster")
+	cmd.Flags().StringSliceVar(&removeClusters, "remove-cluster", nil, "delete all backups of the cluster with this `ID`, as shown by \"liana backup list\"")
 	_ = cmd.MarkFlagRequired("keep")
 	return withLocation(cmd)
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +16,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/retry"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -24,8 +27,9 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore LOCATION [BACKUP]",
 		Short: "Replace the cluster's data with a backup",
-		Long: `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup.
-It may come from a cluster with a different number of nodes or shards.
+		Long: `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup,
+but it is required if LOCATION has backups of several clusters. The backup may come from a cluster
+with a different number of nodes or shards.
 
 The backup is first verified, as by "liana backup verify". It is then uploaded while the cluster
 serves its current data. Finally, all shards switch over together; during the switch, requests
@@ -49,6 +53,11 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 				return err
 			}
 			defer repo.Close()
+			if len(args) == 1 {
+				if err := checkSingleCluster(cmd.Context(), repo, args[0]); err != nil {
+					return err
+				}
+			}
 			a, err := unpackBackup(cmd.Context(), env, repo, m, scratch)
 			if err != nil {
 				return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", m.Name, err)
@@ -69,6 +78,34 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false,
 		"do not check free disk space; a node whose disk fills up cannot start until its disk is enlarged")
 	return withLocation(cmd)
+}
+
+// checkSingleCluster returns an error if repo has backups of several clusters. The newest backup may
+// then be a scheduled backup of the empty cluster that replaced a lost one.
+func checkSingleCluster(ctx context.Context, repo *backup.Repository, location string) error {
+	names, err := repo.Names(ctx)
+	if err != nil {
+		return err
+	}
+	var newest []string
+	seen := map[string]bool{}
+	for _, name := range slices.Backward(names) {
+		m, err := repo.Load(ctx, name)
+		switch {
+		case errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat): // It cannot be restored.
+		case err != nil:
+			return err
+		case !seen[m.ClusterID]:
+			seen[m.ClusterID] = true
+			rows, _, _ := m.Size()
+			newest = append(newest, fmt.Sprintf("%s (cluster %s, %d rows)", name, m.ClusterID, rows))
+		}
+	}
+	if len(newest) > 1 {
+		return fmt.Errorf("%s has backups of %d clusters, so nothing was changed; add the name of a backup after the location. "+
+			"The newest backup of each cluster is:\n  %s", location, len(newest), strings.Join(newest, "\n  "))
+	}
+	return nil
 }
 
 const (
