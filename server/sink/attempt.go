@@ -57,12 +57,7 @@ func (a *attempt) run(ctx context.Context) (err error) {
 // loadCheckpoint sets a.at from the stored checkpoints and the resume request, if there is one.
 func (a *attempt) loadCheckpoint(ctx context.Context) error {
 	for {
-		head, err := a.head(ctx)
-		if err != nil {
-			return err
-		}
-		a.timeline = head.Timeline
-		a.at, err = plan(ctx, a.writer, a.shard, &head, a.cfg.Start)
+		err := a.planFromHead(ctx)
 		stopped, waiting := errors.Is(err, errTrimmed) || errors.Is(err, errRestored), errors.Is(err, errWaiting)
 		if err != nil && !stopped && !waiting {
 			return err
@@ -81,6 +76,25 @@ func (a *attempt) loadCheckpoint(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// planFromHead sets a.timeline from the change log, and a.at to the result of plan.
+func (a *attempt) planFromHead(ctx context.Context) error {
+	head, err := a.head(ctx)
+	if err != nil {
+		return err
+	}
+	a.timeline = head.Timeline
+	a.at, err = plan(ctx, a.writer, a.shard, &head, a.cfg.Start)
+	if a.at.Timeline != head.Timeline || a.at.Position <= head.Through {
+		return err
+	}
+	// A former leader may have published newer changes since head was read. Only a head that is read
+	// after the checkpoint can show that the change log has lost them.
+	if head, err = a.head(ctx); err != nil {
+		return err
+	}
+	return checkContinues(a.at, &head)
 }
 
 // startGeneration performs the steps that the package comment describes.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -219,4 +220,46 @@ func TestDeposedLeaderCannotStartGeneration(t *testing.T) {
 		h := s.Health()
 		return len(h) == 1 && errors.Is(h[0].Err, errDeposed)
 	})
+}
+
+// delayedSource calls afterHead between reading the bounds of a change log and returning them.
+type delayedSource struct {
+	sink.Source
+	afterHead func()
+}
+
+func (d delayedSource) ChangeRows(ctx context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
+	rows, err := d.Source.ChangeRows(ctx, req)
+	if req.After == graph.ChangesNow {
+		d.afterHead()
+	}
+	return rows, err
+}
+
+// A former leader can store a checkpoint after the new leader has read the end of the change log.
+// The new leader must not mistake that checkpoint for one from before a restore.
+func TestCheckpointOfFormerLeaderDoesNotStopShard(t *testing.T) {
+	t.Parallel()
+	m, b := newModel(t, 1, 1), redisBackend(startRedis(t))
+	former, stop := run(t, m.Store, sink.Config{Destination: b})
+	waitForStates(t, former, publishing)
+	read, released := make(chan struct{}), make(chan struct{})
+	release := sync.OnceFunc(func() { close(released) })
+	defer release()
+	source := delayedSource{sourceOf(m.Store), sync.OnceFunc(func() { close(read); <-released })}
+	s, _ := run(t, m.Store, sink.Config{Destination: b, Source: source})
+	<-read
+	m.write(5)
+	b.replay(t, m.matches)
+	stop()
+	release()
+	eventually(t, "the new leader has read the checkpoint", func() bool {
+		state := s.Health()[0].State
+		return state == publishing || state.NeedsResume()
+	})
+	if h := s.Health()[0]; h.State.NeedsResume() {
+		t.Fatalf("the shard stopped: %v", h.Err)
+	}
+	m.write(5)
+	b.replay(t, m.matches)
 }
