@@ -53,9 +53,9 @@ func newFullRelease(t *testing.T) (*helmRelease, *redisServer) {
 	return r, redis
 }
 
-// awaitHealthy waits until `liana cluster status` in the pod succeeds and lists the given number of
-// nodes that are not removed.
-func (p *kubePod) awaitHealthy(nodes int) *pb.GetClusterResponse {
+// awaitHealthy waits until `liana cluster status` in the pod succeeds and lists exactly the given
+// numbers of members and removed nodes.
+func (p *kubePod) awaitHealthy(nodes, removed int) *pb.GetClusterResponse {
 	p.t.Helper()
 	status := &pb.GetClusterResponse{}
 	retry(p.t, func() error {
@@ -64,8 +64,8 @@ func (p *kubePod) awaitHealthy(nodes int) *pb.GetClusterResponse {
 			err = protojson.Unmarshal([]byte(out), status)
 		}
 		members := slices.DeleteFunc(slices.Clone(status.GetNodes()), func(n *pb.ClusterNode) bool { return n.GetState() == "removed" })
-		if err == nil && (len(members) != nodes || !isStable(status)) {
-			err = fmt.Errorf("want a stable cluster of %d nodes: %s", nodes, out)
+		if err == nil && (len(members) != nodes || len(status.GetNodes()) != nodes+removed || !isStable(status)) {
+			err = fmt.Errorf("want a stable cluster of %d nodes and %d removed ones: %s", nodes, removed, out)
 		}
 		return err
 	})
@@ -76,6 +76,19 @@ func (p *kubePod) kill() {
 	p.t.Helper()
 	p.signal(syscall.SIGKILL)
 	p.wait()
+}
+
+// createKey returns the secret of a new API key. Each attempt uses another name, because a failed
+// attempt may have created its key.
+func (p *kubePod) createKey(role string) (secret string) {
+	p.t.Helper()
+	attempt := 0
+	retry(p.t, func() (err error) {
+		attempt++
+		secret, err = p.runCLI("auth", "create-key", fmt.Sprint(role, "-", attempt), "--role", role)
+		return err
+	})
+	return strings.TrimSpace(secret)
 }
 
 func (p *kubePod) wantOneLike(vertex string) {
@@ -111,16 +124,14 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	checkServiceMonitor(r, map[string]*kubePod{"Service/liana": gateway, "Service/liana-storage": storage[0]})
 
 	// One gateway is scaled down, one is killed, and one stops responding for a while.
-	storage[1].awaitHealthy(6)
+	storage[1].awaitHealthy(6, 0)
 	gateways[1].signal(syscall.SIGTERM)
 	gateways[1].wantExit(exitOK)
 	gateways[2].kill()
 	gateway.pause()
-	if status := storage[1].awaitHealthy(3); len(status.GetNodes()) != 3 {
-		t.Errorf("the gateways left entries behind: %v", status.GetNodes())
-	}
+	storage[1].awaitHealthy(3, 0) // The gateways leave no entries behind.
 	gateway.signal(syscall.SIGCONT)
-	before := storage[1].awaitHealthy(4)
+	before := storage[1].awaitHealthy(4, 0)
 
 	// The first pod loses its volume while the others are down.
 	for _, p := range storage {
@@ -136,9 +147,8 @@ func TestHelmChartRunsACluster(t *testing.T) {
 		t.Fatal("the empty pod created an identity")
 	}
 	storage[1], storage[2] = r.startStorage(1), r.startStorage(2)
-	after := storage[0].awaitHealthy(4)
-	if after.GetClusterId() != before.GetClusterId() || len(after.GetNodes()) != 5 {
-		t.Errorf("got %v, want cluster %s with one removed node", after, before.GetClusterId())
+	if after := storage[0].awaitHealthy(4, 1); after.GetClusterId() != before.GetClusterId() {
+		t.Errorf("got %v, want cluster %s", after, before.GetClusterId())
 	}
 	storage[0].wantOneLike("post:7")
 	gateway.wantOneLike("post:7")
@@ -163,9 +173,8 @@ func checkBackupJob(r *helmRelease) {
 // checkServiceMonitor scrapes one pod of each Service as the ServiceMonitor specifies.
 func checkServiceMonitor(r *helmRelease, pods map[string]*kubePod) {
 	r.t.Helper()
-	pods["Service/liana"].retryCLI("auth", "create-key", "ops", "--role", "admin")
-	key := pods["Service/liana"].retryCLI("auth", "create-key", "prometheus", "--role", "read")
-	r.secrets["metrics"] = map[string]string{"key": strings.TrimSpace(key)}
+	pods["Service/liana"].createKey("admin")
+	r.secrets["metrics"] = map[string]string{"key": pods["Service/liana"].createKey("read")}
 	monitor := r.objects["ServiceMonitor/liana"]
 	endpoint := monitor.Spec.Endpoints[0]
 	for name, p := range pods {

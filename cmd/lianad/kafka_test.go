@@ -109,9 +109,14 @@ func (r *kafkaRun) mustRun(args ...string) {
 	r.waitForOutput(func(_ string, err error) bool { return err == nil }, args...)
 }
 
-func (r *kafkaRun) waitForStates(state string, shards int) {
+// waitForStates waits until all shards have the given state. There can be more than minShards,
+// because a split is repeated if its response was lost.
+func (r *kafkaRun) waitForStates(state string, minShards int) {
 	r.t.Helper()
-	r.waitForOutput(func(out string, _ error) bool { return strings.Count(out, `"state": "`+state+`"`) == shards }, "sink", "status", "-o", "json")
+	r.waitForOutput(func(out string, _ error) bool {
+		n := strings.Count(out, `"state": "`+state+`"`)
+		return n >= minShards && n == strings.Count(out, `"state": `)
+	}, "sink", "status", "-o", "json")
 }
 
 func (r *kafkaRun) matches(c *sinktest.Copy) error { return c.Equal(r.want) }
@@ -119,7 +124,7 @@ func (r *kafkaRun) matches(c *sinktest.Copy) error { return c.Equal(r.want) }
 // Replaying the topic rebuilds all data across a crash, a split, a broker outage and a restore.
 func TestKafkaSinkInCluster(t *testing.T) {
 	testenv.Integration(t)
-	cli, err := testenv.BuildCommand(t.TempDir(), "liana")
+	cli, err := buildCLI()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +135,7 @@ func TestKafkaSinkInCluster(t *testing.T) {
 	r.waitForStates("publishing", 4)
 	r.write()
 
-	victim := tc.leaderOfShard(tc.overview(), 0)
+	victim := tc.leaderOfShard(tc.await("all shards have leaders", allHaveLeaders), 0)
 	tc.nodes[victim].kill()
 	r.write()
 	tc.restart(victim)
