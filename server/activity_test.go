@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -75,9 +76,11 @@ func TestActivityMergesAllNodes(t *testing.T) {
 		t.Fatalf("activity: %v, %v", resp, err)
 	}
 	node := resp.GetNodes()[1]
-	last := node.GetPoints()[len(node.GetPoints())-1]
-	if last.GetReads().GetRate() == 0 || last.GetReads().GetP99() == 0 || last.GetWrites().GetRate() != 0 {
-		t.Errorf("last point = %v, want reads and no writes", last)
+	// The server's own periodic sample may have recorded the reads in an earlier point.
+	if !slices.ContainsFunc(node.GetPoints(), func(p *pb.ActivityPoint) bool {
+		return p.GetReads().GetRate() > 0 && p.GetReads().GetP99() > 0 && p.GetWrites().GetRate() == 0
+	}) {
+		t.Errorf("got the points %v, want one with reads and no writes", node.GetPoints())
 	}
 	if m := node.GetMethods(); len(m) == 0 || m[0].GetMethod() != "liana.v1.Graph/HasEdge" || !node.GetReady() || node.GetMemoryBytes() == 0 {
 		t.Errorf("node: %v", node)
