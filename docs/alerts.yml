@@ -57,7 +57,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} stopped publishing changes after a trimmed change log or a restore.'
+          summary: '{{ $labels.instance }} stopped publishing changes after a trimmed change log, a bulk load or a restore.'
           description: 'Run liana sink status, and then liana sink resume.'
       - alert: LianaSinkLagging
         expr: 'liana_health_problems{condition="sink_lagging"} > 0'
@@ -107,7 +107,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'A bulk load has blocked writes to an edge type for more than an hour.'
-          description: 'If no import is running, resume it or run liana import abort.'
+          description: 'If the import was interrupted, run it again or run liana import abort.'
       - alert: LianaDiskFillingUp
         expr: 'predict_linear(liana_disk_free_bytes[6h], 86400) < 0'
         for: 30m

@@ -45,7 +45,7 @@ func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Comma
 // bindFlags defines flags that set the fields of c. The current values become the defaults.
 func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag := func(field *string, name, usage string) { set.StringVar(field, name, *field, usage) }
-	stringFlag(&c.DataDir, "data-dir", "data directory; created if it does not exist; with --roles gateway, the default is none")
+	stringFlag(&c.DataDir, "data-dir", "data directory; created if it does not exist; with --roles gateway, no directory is used by default")
 	stringFlag(&c.Schema, "schema", "YAML file of vertex types, edge types and metrics (default: keep the cluster's current schema)")
 	stringFlag(&c.GRPCAddr, "grpc-addr", "listen address of the gRPC API; port 0 picks a free port")
 	stringFlag(&c.HTTPAddr, "http-addr", "listen address of the JSON API, console, health checks and metrics")

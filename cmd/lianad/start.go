@@ -43,7 +43,7 @@ nodes have joined and hold every shard. Its nodes print "liana waiting" first.
 
 All storage nodes can use the same --replication and --join flags. The first node
 in --join then creates the cluster, but only after all the others have confirmed
-that they are empty.
+that their data directories are empty.
 
 Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
 3 forced shutdown.`,

@@ -143,7 +143,7 @@ func (m *Manager) PinShard(ctx context.Context, id ID) (Info, error) {
 	return m.pin(ctx, id, false)
 }
 
-func (m *Manager) pin(ctx context.Context, id ID, partOfCut bool) (Info, error) {
+func (m *Manager) pin(ctx context.Context, id ID, clusterWide bool) (Info, error) {
 	r, err := m.replicas.Lookup(id.Shard)
 	if err != nil {
 		return Info{}, err
@@ -159,9 +159,9 @@ func (m *Manager) pin(ctx context.Context, id ID, partOfCut bool) (Info, error) 
 	switch {
 	case v.Schema == nil || v.Descriptor == nil || v.Restoring:
 		return Info{}, fmt.Errorf("shard %d is starting or being restored: %w", id.Shard, kv.ErrNotLeader)
-	case partOfCut && v.Load.InProgress() && v.Load.Phase == graph.LoadCommitted: // Other shards may not have committed yet.
+	case clusterWide && v.Load.InProgress() && v.Load.Phase == graph.LoadCommitted: // Other shards may not have committed yet.
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, graph.ErrLoading)
-	case partOfCut && !m.barrier.HeldBy(id.Backup):
+	case clusterWide && !m.barrier.HeldBy(id.Backup):
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, ErrWritesNotPaused)
 	}
 	p, info, err := pinView(v)

@@ -64,7 +64,7 @@ func (n Node) Problems() []Problem {
 		add(Bootstrapping, nil, true, n.Bootstrapping)
 	}
 	if i := slices.IndexFunc(n.Replicas, func(r graph.ReplicaHealth) bool { return r.BulkLoad != "" }); i >= 0 {
-		add(BulkLoad, nil, false, n.Replicas[i].BulkLoad+"; if no import is running, resume it or run `liana import abort`")
+		add(BulkLoad, nil, false, n.Replicas[i].BulkLoad+"; if the import was interrupted, run it again or run `liana import abort`")
 	}
 	if slowDisk != "" {
 		add(DiskSlow, nil, false, slowDisk)

@@ -31,7 +31,8 @@ func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error
 	if cfg.mayBootstrap() {
 		self := &peerv1.WaitingNode{NodeId: nodeID, JoinAddrs: splitAddrs(cfg.Join)}
 		vote = &bootstrapVote{self: self, selfAddr: d.self.PeerAddr, replication: cfg.Replication}
-		// This node stops confirming that it is empty before it writes its identity file.
+		// The deferred stop ensures that this node no longer reports itself as empty by the time it
+		// writes its identity file.
 		stop := n.peerPort.ServeWaiting(self)
 		defer stop()
 	} else if n.cfg.Shards != 0 {

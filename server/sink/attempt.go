@@ -195,7 +195,7 @@ func (a *attempt) events(ctx context.Context, schema *graph.Schema, changes []gr
 	if err := a.cfg.Source.AnnotateChanges(ctx, a.timeline, changes); err != nil {
 		return nil, err
 	}
-	latest := a.cfg.Source.Schema() // A type that was dropped in the meantime has received no string IDs.
+	latest := a.cfg.Source.Schema() // Types dropped in the meantime are skipped, because their string IDs are missing.
 	events := make([]Event, 0, len(changes))
 	for i := range changes {
 		c := &changes[i]

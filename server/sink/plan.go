@@ -18,8 +18,8 @@ type checkpointReader interface {
 }
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start
-// a new generation. With errTrimmed, errRestored and errWaiting, the result still has the generation
-// that a new one must exceed.
+// a new generation. If the error is errTrimmed, errRestored or errWaiting, the checkpoint still holds
+// the generation number that a new generation must exceed.
 func plan(ctx context.Context, r checkpointReader, shard uint32, head *graph.ChangeRows, start Start) (Checkpoint, error) {
 	own, err := r.Checkpoint(ctx, shard)
 	switch {
@@ -32,7 +32,8 @@ func plan(ctx context.Context, r checkpointReader, shard uint32, head *graph.Cha
 	case own != nil:
 		return *own, errRestored
 	}
-	// The cluster that wrote to the destination may have had fewer shards, but it had shard 0.
+	// This shard has no checkpoint, but a cluster with fewer shards may have used the destination.
+	// Every cluster has shard 0, so its checkpoint reveals that case.
 	first, err := r.Checkpoint(ctx, 0)
 	switch {
 	case err != nil:

@@ -20,7 +20,7 @@ type progress struct {
 	position, snapshotBatches uint64
 }
 
-// setState records what the worker is doing, and why if it cannot publish. Waiting for a parent
+// setState records what the worker is doing, and the reason if it cannot publish. Waiting for a parent
 // shard is not a stall, because the parent reports any problem itself.
 func (p *progress) setState(state health.SinkState, err error) {
 	p.mu.Lock()

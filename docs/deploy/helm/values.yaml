@@ -11,7 +11,7 @@ image:
 # These two settings apply only when the cluster is created. Later, use `liana cluster replication`
 # and `liana cluster split`.
 replication: 3
-shards: 0 # 0 means one per core of the first storage pod
+shards: 0 # 0 means one per core of the first storage pod, at least replication, and from 2 to 32
 
 # The three Secrets below are required unless insecure is true. Without them, traffic is not
 # encrypted, and every client has full access until an API key is created.
@@ -26,7 +26,8 @@ tls:
   peerSecret: ""
 
 auth:
-  # An admin API key of at least 32 characters that all nodes accept.
+  # A Secret with an admin API key of at least 32 characters that all nodes accept. Here and below,
+  # name is the name of the Secret, and key is the entry in it.
   adminKeySecret: {name: "", key: key}
 
 # An external Redis for the read cache. Set other redis keys, such as username, under config.
@@ -53,13 +54,13 @@ storage:
   replicas: 3
   # The memory request and limit of the container, in Mi or Gi.
   memory: 4Gi
-  # The share of that memory for lianad --memory. The rest is for the kernel's file cache.
+  # The percentage of that memory for lianad --memory. The rest is for the kernel's file cache.
   memoryPercent: 50
   cpu: {request: "2", limit: ""}
   volume:
     size: 100Gi
     storageClassName: "" # empty selects the default class
-  # These are added to the top-level values with the same names.
+  # The next four values are merged with the top-level values of the same names.
   config: {}
   env: []
   envFrom: []
@@ -115,7 +116,7 @@ backup:
   location: "" # s3://BUCKET/PREFIX
   endpoint: "" # empty selects Amazon S3
   region: ""
-  keep: 7
+  keep: 7 # number of backups to retain
   # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. To use an IAM role instead, set
   # serviceAccountName.
   credentialsSecret: ""
@@ -135,7 +136,7 @@ serviceMonitor:
   enabled: false
   interval: 15s
   labels: {}
-  # An API key with the read role. Required if auth.adminKeySecret is set.
+  # A Secret with an API key that has the read role. Required if auth.adminKeySecret is set.
   keySecret: {name: "", key: key}
 
 podSecurityContext:

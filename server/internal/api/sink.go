@@ -37,8 +37,8 @@ type sinkService struct {
 	owners func() graph.Owners
 }
 
-// gatherShards calls all nodes, and returns the destination's name and one result per shard. Of
-// several results for a shard, as after a leader change, it keeps the one that better prefers.
+// gatherShards calls all nodes, and returns the destination's name and one result per shard. After
+// a leader change, several nodes may report on a shard. Result a then replaces b if better(a, b).
 func gatherShards[R interface{ GetShard() uint32 }](
 	ctx context.Context, s *sinkService, timeout time.Duration,
 	call func(context.Context, pb.SinkClient) (string, []R, error), better func(a, b R) bool, missing func(shard uint32) R,

@@ -125,7 +125,7 @@ func (c *Console) serve(p page, pages []page) http.Handler {
 			v.Error, code = status.Convert(err).Message(), httpCode(status.Code(err))
 		}
 		if code == http.StatusServiceUnavailable {
-			v.Error = "The cluster could not provide data for this page, so that data is unknown. Cause: " + v.Error
+			v.Error = "The cluster could not provide the data for this page. Cause: " + v.Error
 		}
 		var body bytes.Buffer
 		if err := p.template.Execute(&body, v); err != nil {

@@ -116,7 +116,8 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 	case last == entryID{}: // The stream is new or was deleted.
 		return nil, nil
 	}
-	// The origin of the stream's entries is unknown. No cluster has the timeline of this checkpoint.
+	// The origin of the stream's entries is unknown. Return a checkpoint whose timeline matches no
+	// cluster, so that the shard stops until it is resumed.
 	return &sink.Checkpoint{}, nil
 }
 

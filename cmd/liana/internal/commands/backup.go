@@ -76,7 +76,7 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			env.UseBulkMode()
 			s := backupWriter{client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB")}
 			if !full {
-				// A backup that reuses no blocks is only slower.
+				// Continue, because a backup that reuses no blocks is slower but still correct.
 				if s.previous, err = previousShards(cmd.Context(), repo); err != nil && cmd.Context().Err() == nil {
 					env.Logf("warning: transferring all data, because the previous backup cannot be reused: %v", err)
 				}

@@ -29,13 +29,13 @@ known to be up to date, which is up to a second for an idle shard. The states ar
   starting    connecting to the destination
   publishing  publishing changes
   snapshot    publishing the existing edges and counters
-  waiting     waiting until the shard's parent has been published up to the split
+  waiting     created by a split, and waiting for the parent shard to publish earlier changes
   retrying    the last attempt failed and will be repeated
   trimmed     stopped, because unpublished changes are not in the change log
-  restored    stopped, because the destination is from before a restore or from another cluster
-  unknown     no node reported on the shard
+  restored    stopped, because the destination has changes from before a restore or from another cluster
+  unknown     the shard has no reachable leader, or its leader has no sink configured
 
-Run "liana sink resume" to continue after trimmed or restored.`,
+Run "liana sink resume" to restart the shards in the states trimmed and restored.`,
 		Example: "  liana sink status\n  liana sink status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -102,7 +102,7 @@ the progress. If a shard could not be resumed, the exit code is 1 and you can ru
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&from, "from", "snapshot", "where to continue: snapshot, or now to accept a gap")
+	cmd.Flags().StringVar(&from, "from", "snapshot", "snapshot (publish the existing data first) or now (skip the missed changes)")
 	cmd.Flags().BoolVar(&all, "all", false, "also restart the shards that have not stopped")
 	return cmd
 }

@@ -147,7 +147,7 @@ type fileColumns struct {
 	// notices describe the decisions that the user did not make explicitly.
 	notices []string
 	// logf receives the notices that arise while the file is read. reportedKeys lists the JSON keys
-	// that have had one.
+	// that were already reported as ignored.
 	logf         func(string, ...any)
 	reportedKeys []string
 }
@@ -273,11 +273,11 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 func (c *fileColumns) checkNewKey(kind recordKind, name string) error {
 	const maxReported = 10
 	if role := kind.roleOf(name); role != "" {
-		return rejectf("the key %q could be %s, but the first lines do not have it; select the keys with --columns", name, role)
+		return rejectf("the key %q could be %s, but it does not occur at the start of the file; select the keys with --columns", name, role)
 	}
 	if len(c.reportedKeys) < maxReported && !strings.HasPrefix(name, "properties.") && !slices.Contains(c.reportedKeys, name) {
 		c.reportedKeys = append(c.reportedKeys, name)
-		c.logf("also ignoring %s, which the first lines do not have", quoteAll([]string{name}))
+		c.logf("also ignoring %s, which does not occur at the start of the file", quoteAll([]string{name}))
 	}
 	return nil
 }

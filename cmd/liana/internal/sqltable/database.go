@@ -154,8 +154,8 @@ func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, sta
 // textValue scans any value as text, and NULL as nil.
 type textValue []byte
 
-// Scan implements sql.Scanner. Package sql would give a large float, such as a Unix time, an
-// exponent. Scan keeps the exponent only if the float may be a rounded integer.
+// Scan implements sql.Scanner. Package sql would format a large float, such as a Unix time, with an
+// exponent. Scan does so only from 2^53 upward, where the float may be a rounded integer.
 func (v *textValue) Scan(src any) error {
 	if f, ok := src.(float64); ok && math.Abs(f) < 1<<53 {
 		*v = strconv.AppendFloat(nil, f, 'f', -1, 64)

@@ -3,7 +3,7 @@
 {{- contains "liana" .Release.Name | ternary .Release.Name (printf "%s-liana" .Release.Name) | trunc 44 | trimSuffix "-" -}}
 {{- end }}
 
-{{/* liana.host is the name that the client certificate must contain. */}}
+{{/* liana.host is the host name that the certificate in tls.clientSecret must contain. */}}
 {{- define "liana.host" -}}
 {{ include "liana.name" . }}.{{ .Release.Namespace }}.svc
 {{- end }}

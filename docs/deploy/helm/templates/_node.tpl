@@ -71,7 +71,7 @@
 {{- $isStorage := eq $role "storage" -}}
 {{- $secrets := concat $v.secretMounts $node.secretMounts | uniq -}}
 {{- $scheme := empty $v.tls.clientSecret | ternary "HTTP" "HTTPS" -}}
-{{- /* The checksum restarts the pods if their configuration changes. It omits cluster.join, so that scaling does not. */ -}}
+{{- /* The checksum restarts the pods if their configuration changes. It omits cluster.join, so that scaling restarts nothing. */ -}}
 {{- $checksum := print (include "liana.config" .) ($isStorage | ternary $v.schema "") | sha256sum -}}
 metadata:
   labels: {{ merge (include "liana.selector" . | fromYaml) $node.podLabels | toJson }}

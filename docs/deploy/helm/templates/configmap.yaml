@@ -1,5 +1,5 @@
 {{- include "liana.validate" . -}}
-{{- /* cluster.join must list every storage pod, because a cluster is created if all listed pods are empty. */ -}}
+{{- /* cluster.join must list every storage pod, because a cluster is created if no listed pod has data. */ -}}
 {{- $peers := list -}}
 {{- range until (int .Values.storage.replicas) -}}
   {{- $peers = append $peers (printf "%s-storage-%d.%s:7403" (include "liana.name" $) . (include "liana.storageDomain" $)) -}}
