@@ -15,7 +15,7 @@ func (a *Attachment) NodeHealth() health.Node {
 		n.DiskLow, n.DiskFree = level != diskspace.OK, free
 	}
 	if a.Sink != nil {
-		n.Sinks = a.Sink.Health()
+		n.HasSink, n.Sinks = true, a.Sink.Health()
 	}
 	return n
 }

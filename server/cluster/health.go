@@ -68,6 +68,11 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 		if n.ID != self {
 			c.Reported = append(c.Reported, health.Decode(report.GetProblems())...)
 		}
+		if report.GetHasSink() {
+			c.HasSink = true
+		} else if report != nil && n.Storage && n.State != catalog.Removed {
+			c.WithoutSink = append(c.WithoutSink, n.ID)
+		}
 		for _, r := range report.GetReplicas() {
 			if !r.GetFailed() {
 				running[replicaLocation{r.GetShard(), n.ID}] = r.GetReplica()

@@ -28,10 +28,11 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 	if err != nil {
 		return nil, err
 	}
+	self := r.local.Health()
 	report := &peerv1.GetReplicasResponse{
 		NodeId: r.self, Replicas: replicas, MapVersion: r.maps.Map().Version,
 		Warnings: append(r.local.Warnings(), r.warnings.get()...),
-		Problems: health.Encode(r.local.Health().Problems()),
+		Problems: health.Encode(self.Problems()), HasSink: self.HasSink,
 	}
 	if disk := r.disk; disk != nil {
 		free, level := disk.State()

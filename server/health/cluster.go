@@ -14,6 +14,10 @@ type Cluster struct {
 	Unreachable []string
 	// Reported holds the problems that the other nodes reported about themselves.
 	Reported []Problem
+	// HasSink is true if any node is configured to publish changes. WithoutSink lists the IDs of the
+	// storage nodes that are not.
+	HasSink     bool
+	WithoutSink []string
 }
 
 // Group describes the Raft group of a data shard or of the catalog.
@@ -41,6 +45,12 @@ func (c *Cluster) problems() []Problem {
 	out := slices.Clone(c.Reported)
 	for _, id := range c.Unreachable {
 		out = append(out, Problem{Condition: NodeUnreachable, Node: id, Message: "the node does not respond"})
+	}
+	if c.HasSink {
+		for _, id := range c.WithoutSink {
+			const message = "unlike other nodes, this node has no sink configured, so it does not publish the shards that it leads"
+			out = append(out, Problem{Condition: SinkStopped, Node: id, Message: message})
+		}
 	}
 	for _, g := range c.Groups {
 		condition, leader, voters := NoQuorum, "", g.Voters

@@ -52,6 +52,8 @@ func TestEvaluate(t *testing.T) {
 		{"bulk load", func(n *Node, _ *Cluster) { n.Replicas[0].BulkLoad = "load" }, Degraded, true, "[bulk_load]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},
 		{"stopped sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{Stalled: time.Minute, Err: cause} }, Unhealthy, true, "[sink_stopped]"},
+		{"no sink on any node", func(_ *Node, c *Cluster) { c.WithoutSink = []string{"a", "b"} }, Healthy, true, "[]"},
+		{"no sink on one node", func(_ *Node, c *Cluster) { c.HasSink, c.WithoutSink = true, []string{"b"} }, Unhealthy, true, "[sink_stopped]"},
 		{"trimmed sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkTrimmed, Err: cause} }, Unhealthy, true, "[sink_resume_required]"},
 		{"restored sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkRestored, Stalled: time.Hour, Err: cause} }, Unhealthy, true, "[sink_resume_required]"},
 		{"lagging sink", func(n *Node, _ *Cluster) { n.Sinks[0] = Sink{State: SinkSnapshot, Lag: time.Minute} }, Degraded, true, "[sink_lagging]"},

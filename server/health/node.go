@@ -20,7 +20,9 @@ type Node struct {
 	DiskLow  bool
 	DiskFree uint64 // bytes
 	Replicas []graph.ReplicaHealth
-	Sinks    []Sink
+	// HasSink is true if the node is configured to publish changes.
+	HasSink bool
+	Sinks   []Sink
 }
 
 // maxMessageBytes limits Problem.Message, so that a report on thousands of shards fits in a gRPC message.

@@ -32,8 +32,9 @@ const (
 type SinkClient interface {
 	// Returns the publishing state of each shard.
 	GetSinkStatus(ctx context.Context, in *GetSinkStatusRequest, opts ...grpc.CallOption) (*GetSinkStatusResponse, error)
-	// Resumes the shards that stopped publishing because of a trimmed change log or a restore. It
-	// returns when the destination has stored the request, before any snapshot is published.
+	// Resumes the shards that stopped publishing because of a trimmed change log, a bulk load or a
+	// restore. It returns when the destination has stored the request, before any snapshot is
+	// published.
 	ResumeSink(ctx context.Context, in *ResumeSinkRequest, opts ...grpc.CallOption) (*ResumeSinkResponse, error)
 }
 
@@ -74,8 +75,9 @@ func (c *sinkClient) ResumeSink(ctx context.Context, in *ResumeSinkRequest, opts
 type SinkServer interface {
 	// Returns the publishing state of each shard.
 	GetSinkStatus(context.Context, *GetSinkStatusRequest) (*GetSinkStatusResponse, error)
-	// Resumes the shards that stopped publishing because of a trimmed change log or a restore. It
-	// returns when the destination has stored the request, before any snapshot is published.
+	// Resumes the shards that stopped publishing because of a trimmed change log, a bulk load or a
+	// restore. It returns when the destination has stored the request, before any snapshot is
+	// published.
 	ResumeSink(context.Context, *ResumeSinkRequest) (*ResumeSinkResponse, error)
 	mustEmbedUnimplementedSinkServer()
 }

@@ -924,7 +924,9 @@ type GetReplicasResponse struct {
 	// Warnings for operators. The catalog leader also includes cluster-wide warnings.
 	Warnings []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The health problems of this node.
-	Problems      []*v1.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
+	Problems []*v1.HealthProblem `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`
+	// The node is configured to publish the changes of the shards that it leads.
+	HasSink       bool `protobuf:"varint,9,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1013,6 +1015,13 @@ func (x *GetReplicasResponse) GetProblems() []*v1.HealthProblem {
 		return x.Problems
 	}
 	return nil
+}
+
+func (x *GetReplicasResponse) GetHasSink() bool {
+	if x != nil {
+		return x.HasSink
+	}
+	return false
 }
 
 type Replica struct {
@@ -1263,7 +1272,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\rR\x02at\"$\n" +
 	"\x12SplitShardResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\"\x14\n" +
-	"\x12GetReplicasRequest\"\xbf\x02\n" +
+	"\x12GetReplicasRequest\"\xda\x02\n" +
 	"\x13GetReplicasResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.peer.v1.ReplicaR\breplicas\x12\x1f\n" +
@@ -1273,7 +1282,8 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x12disk_reserve_bytes\x18\x06 \x01(\x04R\x10diskReserveBytes\x12\x19\n" +
 	"\bdisk_low\x18\a \x01(\bR\adiskLow\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x123\n" +
-	"\bproblems\x18\b \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\"\xd3\x02\n" +
+	"\bproblems\x18\b \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\x12\x19\n" +
+	"\bhas_sink\x18\t \x01(\bR\ahasSink\"\xd3\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
