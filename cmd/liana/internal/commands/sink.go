@@ -35,7 +35,8 @@ known to be up to date, which is up to a second for an idle shard. The states ar
   restored    stopped, because the destination has changes from before a restore or from another cluster
   unknown     the shard has no reachable leader, or its leader has no sink configured
 
-Run "liana sink resume" to restart the shards in the states trimmed and restored.`,
+Run "liana sink resume" to restart the shards in the states trimmed and restored.
+The exit code is 1 if a shard is in one of the last four states.`,
 		Example: "  liana sink status\n  liana sink status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -43,7 +44,15 @@ Run "liana sink resume" to restart the shards in the states trimmed and restored
 			if err != nil {
 				return err
 			}
-			return env.Out.Message(resp, func(w io.Writer) { printSinkStatus(w, resp) })
+			if err := env.Out.Message(resp, func(w io.Writer) { printSinkStatus(w, resp) }); err != nil {
+				return err
+			}
+			for _, s := range resp.GetShards() {
+				if !slices.Contains([]string{"starting", "publishing", "snapshot", "waiting"}, s.GetState()) {
+					return &cli.ExitError{Code: exitFailed}
+				}
+			}
+			return nil
 		},
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protojson"
+
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -30,11 +32,17 @@ func TestSinkCommands(t *testing.T) {
 		"sink resume":       "0 resumed from snapshot 1 unchanged",
 		"sink resume --all": "0 resumed from snapshot 1 resumed from snapshot",
 	} {
-		if out := mustRun(t, append(strings.Fields(args), "--addr", addr)...); !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
-			t.Errorf("%s: got %q, want %q", args, out, want)
+		r := liana(append(strings.Fields(args), "--addr", addr)...)
+		if !strings.Contains(strings.Join(strings.Fields(r.stdout), " "), want) {
+			t.Errorf("%s: got %q, want %q", args, r.stdout, want)
 		}
+		r.expect(t, map[string]int{"sink status": exitFailed}[args])
 	}
-	runJSON(t, new(lianav1.GetSinkStatusResponse), "sink", "status", "--addr", addr)
+	r := liana("sink", "status", "-o", "json", "--addr", addr)
+	r.expect(t, exitFailed)
+	if err := protojson.Unmarshal([]byte(r.stdout), new(lianav1.GetSinkStatusResponse)); err != nil {
+		t.Errorf("invalid JSON output %q: %v", r.stdout, err)
+	}
 	liana("sink", "resume", "--from", "now", "--addr", addr).expect(t, exitFailed, "not all shards could be resumed")
 	liana("sink", "resume", "--from", "oldest").expect(t, exitUsage, "want snapshot or now")
 }
