@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/descriptorpb"
 
+	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -92,7 +92,7 @@ func (a *auditLog) write(method string, caller *auth.Caller, from string, reques
 const maxLoggedString = 64
 
 // summarizeRequest formats the top-level scalar fields of req on one line. It hides the values of
-// fields that have the debug_redact option.
+// fields that have the redact option.
 func summarizeRequest(req any) string {
 	m, ok := req.(proto.Message)
 	if !ok {
@@ -102,10 +102,9 @@ func summarizeRequest(req any) string {
 	r := m.ProtoReflect()
 	for i := range r.Descriptor().Fields().Len() {
 		f := r.Descriptor().Fields().Get(i)
-		opts, _ := f.Options().(*descriptorpb.FieldOptions)
 		switch {
 		case !r.Has(f):
-		case opts.GetDebugRedact():
+		case proto.GetExtension(f.Options(), pb.E_Redact).(bool):
 			parts = append(parts, string(f.Name())+"=(secret)")
 		case f.IsList() && f.Kind() == protoreflect.StringKind:
 			for j := range min(r.Get(f).List().Len(), 8) {

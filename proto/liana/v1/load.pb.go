@@ -798,11 +798,11 @@ const file_liana_v1_load_proto_rawDesc = "" +
 	"\x05parts\x18\b \x01(\x04R\x05parts\x12\x16\n" +
 	"\x06digest\x18\t \x01(\x06R\x06digest\x12 \n" +
 	"\vbackfilling\x18\n" +
-	" \x01(\bR\vbackfilling\"N\n" +
+	" \x01(\bR\vbackfilling\"O\n" +
 	"\x14InternLoadIdsRequest\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
-	"vertexType\x12\x15\n" +
-	"\x03ids\x18\x02 \x03(\tB\x03\x80\x01\x01R\x03ids\"3\n" +
+	"vertexType\x12\x16\n" +
+	"\x03ids\x18\x02 \x03(\tB\x04ȃ\x1c\x01R\x03ids\"3\n" +
 	"\x15InternLoadIdsResponse\x12\x1a\n" +
 	"\bintegers\x18\x01 \x03(\x06R\bintegers\"\x91\x01\n" +
 	"\x11IngestLoadRequest\x12\x12\n" +

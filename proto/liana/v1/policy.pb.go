@@ -204,6 +204,14 @@ var file_liana_v1_policy_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "bytes,57400,opt,name=policy",
 		Filename:      "liana/v1/policy.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*bool)(nil),
+		Field:         57401,
+		Name:          "liana.v1.redact",
+		Tag:           "varint,57401,opt,name=redact",
+		Filename:      "liana/v1/policy.proto",
+	},
 }
 
 // Extension fields to descriptorpb.MethodOptions.
@@ -212,6 +220,15 @@ var (
 	//
 	// optional liana.v1.MethodPolicy policy = 57400;
 	E_Policy = &file_liana_v1_policy_proto_extTypes[0]
+)
+
+// Extension fields to descriptorpb.FieldOptions.
+var (
+	// Keeps the value of a request field out of the audit log. The standard option debug_redact is
+	// not used, because protoc rejects it before version 22.
+	//
+	// optional bool redact = 57401;
+	E_Redact = &file_liana_v1_policy_proto_extTypes[1]
 )
 
 var File_liana_v1_policy_proto protoreflect.FileDescriptor
@@ -234,7 +251,8 @@ const file_liana_v1_policy_proto_rawDesc = "" +
 	"\x0eBATCH_MUTATION\x10\x03\x12\x13\n" +
 	"\x0fSTREAM_MUTATION\x10\x04\x12\t\n" +
 	"\x05OTHER\x10\x05:P\n" +
-	"\x06policy\x12\x1e.google.protobuf.MethodOptions\x18\xb8\xc0\x03 \x01(\v2\x16.liana.v1.MethodPolicyR\x06policyB\\\n" +
+	"\x06policy\x12\x1e.google.protobuf.MethodOptions\x18\xb8\xc0\x03 \x01(\v2\x16.liana.v1.MethodPolicyR\x06policy:7\n" +
+	"\x06redact\x12\x1d.google.protobuf.FieldOptions\x18\xb9\xc0\x03 \x01(\bR\x06redactB\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vPolicyProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -256,16 +274,18 @@ var file_liana_v1_policy_proto_goTypes = []any{
 	(MethodPolicy_RequestClass)(0),     // 1: liana.v1.MethodPolicy.RequestClass
 	(*MethodPolicy)(nil),               // 2: liana.v1.MethodPolicy
 	(*descriptorpb.MethodOptions)(nil), // 3: google.protobuf.MethodOptions
+	(*descriptorpb.FieldOptions)(nil),  // 4: google.protobuf.FieldOptions
 }
 var file_liana_v1_policy_proto_depIdxs = []int32{
 	0, // 0: liana.v1.MethodPolicy.role:type_name -> liana.v1.MethodPolicy.Role
 	1, // 1: liana.v1.MethodPolicy.request_class:type_name -> liana.v1.MethodPolicy.RequestClass
 	3, // 2: liana.v1.policy:extendee -> google.protobuf.MethodOptions
-	2, // 3: liana.v1.policy:type_name -> liana.v1.MethodPolicy
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	3, // [3:4] is the sub-list for extension type_name
-	2, // [2:3] is the sub-list for extension extendee
+	4, // 3: liana.v1.redact:extendee -> google.protobuf.FieldOptions
+	2, // 4: liana.v1.policy:type_name -> liana.v1.MethodPolicy
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	4, // [4:5] is the sub-list for extension type_name
+	2, // [2:4] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name
 }
 
@@ -281,7 +301,7 @@ func file_liana_v1_policy_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_policy_proto_rawDesc), len(file_liana_v1_policy_proto_rawDesc)),
 			NumEnums:      2,
 			NumMessages:   1,
-			NumExtensions: 1,
+			NumExtensions: 2,
 			NumServices:   0,
 		},
 		GoTypes:           file_liana_v1_policy_proto_goTypes,
