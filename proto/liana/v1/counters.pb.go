@@ -30,7 +30,7 @@ type CounterRef struct {
 	// A free-form key of 1 to 512 bytes.
 	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// Replaces key in a request if the key is not valid UTF-8. Redis clients can create such keys.
-	BinaryKey     []byte `protobuf:"bytes,4,opt,name=binary_key,json=binaryKey,proto3" json:"binary_key,omitempty"`
+	BinaryKey     []byte `protobuf:"bytes,4,opt,name=binary_key,json=binaryKey,proto3,oneof" json:"binary_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1058,14 +1058,15 @@ var File_liana_v1_counters_proto protoreflect.FileDescriptor
 
 const file_liana_v1_counters_proto_rawDesc = "" +
 	"\n" +
-	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x7f\n" +
+	"\x17liana/v1/counters.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x93\x01\n" +
 	"\n" +
 	"CounterRef\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\x12\x1d\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
 	"\n" +
-	"binary_key\x18\x04 \x01(\fR\tbinaryKey\"\xd3\x01\n" +
+	"binary_key\x18\x04 \x01(\fH\x00R\tbinaryKey\x88\x01\x01B\r\n" +
+	"\v_binary_key\"\xd3\x01\n" +
 	"\tIncrement\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05delta\x18\x02 \x01(\x03R\x05delta\x12\x15\n" +
@@ -1222,6 +1223,7 @@ func file_liana_v1_counters_proto_init() {
 	}
 	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
+	file_liana_v1_counters_proto_msgTypes[0].OneofWrappers = []any{}
 	file_liana_v1_counters_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -48,7 +48,7 @@ func (m *CounterRef) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.BinaryKey) > 0 {
+	if m.BinaryKey != nil {
 		i -= len(m.BinaryKey)
 		copy(dAtA[i:], m.BinaryKey)
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.BinaryKey)))
@@ -976,8 +976,8 @@ func (m *CounterRef) SizeVT() (n int) {
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	l = len(m.BinaryKey)
-	if l > 0 {
+	if m.BinaryKey != nil {
+		l = len(m.BinaryKey)
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
