@@ -2,7 +2,6 @@ package server
 
 import (
 	"runtime/metrics"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/activity"
 )
 
@@ -52,7 +52,9 @@ func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 	node := &pb.NodeActivity{
 		Node: a.Node.NodeID, Version: a.Node.Version, Started: s.started.Unix(), Time: time.Now().Unix(),
 		Ready: s.Readiness() == nil, MemoryBytes: memoryBytes(),
-		HasSink: a.Sink != nil, SinkLagSeconds: sinkLag(a.Metrics),
+	}
+	if a.Sink != nil {
+		node.HasSink, node.SinkLagSeconds = true, sinkLag(a.Sink.Health())
 	}
 	if a.Disk != nil {
 		node.DiskFreeBytes, _ = a.Disk.State()
@@ -63,26 +65,11 @@ func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 	return node
 }
 
-// sinkLag returns the metric liana_sink_lag_seconds by shard. A shard whose lag cannot be read is
-// omitted, so clients treat its lag as unknown.
-func sinkLag(collectors []prometheus.Collector) map[uint32]float64 {
-	registry := prometheus.NewRegistry()
-	for _, c := range collectors {
-		_ = registry.Register(c)
-	}
-	families, _ := registry.Gather()
+// sinkLag returns the lag in seconds of each shard that this node publishes.
+func sinkLag(shards []health.Sink) map[uint32]float64 {
 	lag := map[uint32]float64{}
-	for _, family := range families {
-		if family.GetName() != "liana_sink_lag_seconds" {
-			continue
-		}
-		for _, m := range family.GetMetric() {
-			for _, label := range m.GetLabel() {
-				if shard, err := strconv.ParseUint(label.GetValue(), 10, 32); err == nil && label.GetName() == "shard" {
-					lag[uint32(shard)] = max(lag[uint32(shard)], m.GetGauge().GetValue())
-				}
-			}
-		}
+	for _, s := range shards {
+		lag[s.Shard] = s.Lag.Seconds()
 	}
 	return lag
 }

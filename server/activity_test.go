@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/activity"
 )
 
@@ -169,12 +169,9 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 	}
 }
 
-func TestSinkLagIsReadFromMetric(t *testing.T) {
-	lag := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "liana_sink_lag_seconds"}, []string{"shard"})
-	other := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "liana_sink_other"}, []string{"shard"})
-	lag.WithLabelValues("3").Set(1.5)
-	other.WithLabelValues("4").Set(9)
-	if got, want := sinkLag([]prometheus.Collector{lag, other}), map[uint32]float64{3: 1.5}; !maps.Equal(got, want) {
+func TestSinkLagIsReportedInSeconds(t *testing.T) {
+	shard := health.Sink{Shard: 3, Lag: 1500 * time.Millisecond, Stalled: 9 * time.Second}
+	if got, want := sinkLag([]health.Sink{shard}), map[uint32]float64{3: 1.5}; !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
