@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
 )
 
 func newSinkCommand(env *cli.Env) *cobra.Command {
@@ -47,8 +48,9 @@ The exit code is 1 if a shard is in one of the last four states.`,
 			if err := env.Out.Message(resp, func(w io.Writer) { printSinkStatus(w, resp) }); err != nil {
 				return err
 			}
+			working := []health.SinkState{health.SinkStarting, health.SinkPublishing, health.SinkSnapshot, health.SinkWaiting}
 			for _, s := range resp.GetShards() {
-				if !slices.Contains([]string{"starting", "publishing", "snapshot", "waiting"}, s.GetState()) {
+				if !slices.Contains(working, health.SinkState(s.GetState())) {
 					return &cli.ExitError{Code: exitFailed}
 				}
 			}
@@ -68,7 +70,7 @@ func printSinkStatus(w io.Writer, resp *lianav1.GetSinkStatusResponse) {
 			position = fmt.Sprint(s.GetPosition())
 		}
 		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\n", s.GetShard(), shortNodeID(s.GetNode(), "-"), s.GetState(), lag, position, cmp.Or(s.GetMessage(), "-"))
-		stopped = stopped || s.GetState() == "trimmed" || s.GetState() == "restored"
+		stopped = stopped || health.SinkState(s.GetState()).NeedsResume()
 	}
 	if stopped {
 		fmt.Fprintln(w, "run 'liana sink resume' to continue")
