@@ -21,7 +21,8 @@ const (
 	batchInterval = 10 * time.Millisecond
 )
 
-// attempt publishes a shard through one Writer until an error occurs.
+// An attempt opens a Writer and publishes a shard's events until an error occurs. The worker then
+// starts a new attempt, which continues from the stored checkpoint.
 type attempt struct {
 	*worker
 	request *resumeRequest // may be nil

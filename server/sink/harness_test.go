@@ -106,8 +106,9 @@ func redisBackend(c *redis.Client) backend {
 		t.Helper()
 		for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 			replica = sinktest.NewCopy()
-			// Parents have lower IDs than their children. Read the children first, so that no parent
-			// is read from an earlier time than its child, but apply the parents first.
+			// A shard that a split created has a higher ID than its parent. Read the streams in
+			// descending order, so that each parent's entries include all that precede its child's.
+			// Apply them in ascending order.
 			var entries []redis.XMessage
 			for shard := 4; shard >= 0; shard-- {
 				entries = append(c.XRange(t.Context(), fmt.Sprint("s:", shard), "-", "+").Val(), entries...)

@@ -50,7 +50,8 @@ func groupProblems(report health.Report) (groups []problemGroup) {
 	return groups
 }
 
-// coversAllShards reports whether a shard without a problem in the report is known to have none.
+// coversAllShards reports whether the report lists every problem of every shard. That is not the
+// case if the list was truncated or the node has no recent view of the cluster.
 func coversAllShards(report health.Report) bool {
 	return len(report.Problems) < health.MaxProblems &&
 		!slices.ContainsFunc(report.Problems, func(p health.Problem) bool { return p.Condition == health.Unconfirmed })

@@ -174,7 +174,8 @@ func (l *checkpointLog) apply(r *kgo.Record) error {
 	return err
 }
 
-// save stores c if it records progress. It returns sink.ErrConflict if the last refresh found a newer generation.
+// save writes c to the checkpoint topic if c is ahead of the shard's checkpoint as of the last
+// refresh. It returns sink.ErrConflict if another leader has started a newer generation.
 func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoint) error {
 	previous, exists := l.latest[shard]
 	if previous.Generation > c.Generation {

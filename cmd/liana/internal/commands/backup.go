@@ -76,7 +76,7 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			env.UseBulkMode()
 			s := backupWriter{client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB")}
 			if !full {
-				// Continue, because a backup that reuses no blocks is slower but still correct.
+				// An unreadable previous backup is not fatal. Without it, all blocks are transferred.
 				if s.previous, err = previousShards(cmd.Context(), repo); err != nil && cmd.Context().Err() == nil {
 					env.Logf("warning: transferring all data, because the previous backup cannot be reused: %v", err)
 				}
