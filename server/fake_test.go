@@ -29,7 +29,7 @@ import (
 type fakeBackend struct {
 	Backend // nil; lets the tests compile when the interface gains a method
 
-	schema *graph.Schema
+	schema *graph.Schema // constant once a server uses the backend
 
 	mu       sync.Mutex
 	edges    map[edgeKey]graph.Mutation
@@ -94,12 +94,19 @@ func (f *fakeBackend) Mutate(ctx context.Context, ms []graph.Mutation, _ graph.W
 	defer f.mu.Unlock()
 	res := make([]graph.MutationResult, len(ms))
 	for i, m := range ms {
-		res[i] = f.mutate(m)
+		res[i] = f.mutateLocked(m)
 	}
 	return res, f.token(), nil
 }
 
-func (f *fakeBackend) mutate(m graph.Mutation) graph.MutationResult {
+// seed stores an edge without validating it.
+func (f *fakeBackend) seed(m graph.Mutation) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mutateLocked(m)
+}
+
+func (f *fakeBackend) mutateLocked(m graph.Mutation) graph.MutationResult {
 	k := edgeKey{m.Type, m.Src, m.Dst}
 	_, exists := f.edges[k]
 	switch {

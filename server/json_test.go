@@ -462,7 +462,7 @@ func TestJSONExportIsNewlineDelimited(t *testing.T) {
 	r := newTestEnv(t, nil)
 	const edges = 2*exportMessageRows + 1
 	for i := range uint64(edges) {
-		r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1})
+		r.fake.seed(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1})
 	}
 	got := doHTTP(t, r.Server, "GET", "/v1/edges:export", "")
 	lines, n := strings.Split(strings.TrimSpace(got.text), "\n"), 0
@@ -531,7 +531,7 @@ func TestStopTimeoutCancelsJSONCalls(t *testing.T) {
 func TestExportEndsWhenClientDisconnects(t *testing.T) {
 	r := newTestEnv(t, nil)
 	for i := range uint64(40 * exportMessageRows) {
-		r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1})
+		r.fake.seed(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1})
 	}
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {

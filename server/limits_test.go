@@ -136,7 +136,7 @@ func openStalledExport(t *testing.T, r *testEnv) pb.Admin_ExportEdgesClient {
 
 func addManyEdges(f *fakeBackend) {
 	for i := range uint64(50_000) {
-		f.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1 << 60})
+		f.seed(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: i + 1, Dst: 1, Time: 1 << 60})
 	}
 }
 

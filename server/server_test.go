@@ -329,7 +329,7 @@ func TestAdmin(t *testing.T) {
 		t.Fatalf("cluster check = %v, %v; want the report of the cluster", last, err)
 	}
 	for i := range uint64(2500) {
-		r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: i + 1, Props: []byte("\x01k\x01v")})
+		r.fake.seed(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: i + 1, Props: []byte("\x01k\x01v")})
 	}
 	export, err := r.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{Type: "like"})
 	if err != nil {

@@ -49,14 +49,15 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 		{"many pairs", many, 1300},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r, ctx := newTestEnv(t, nil), testCtx(t)
-			r.fake.schema = longNameSchema(t)
+			fake := newFakeBackend()
+			fake.schema = longNameSchema(t)
+			r, ctx := serveBackend(t, fake, nil), testCtx(t)
 			encoded, err := graph.EncodeProps(c.props)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for i := range c.edges {
-				r.fake.mutate(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: graph.MaxID, Dst: graph.MaxID - i, Time: 1 << 62, Props: encoded})
+				fake.seed(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: graph.MaxID, Dst: graph.MaxID - i, Time: 1 << 62, Props: encoded})
 			}
 			req := &pb.ListEdgesRequest{
 				Vertex: &pb.Vertex{Type: strings.Repeat("u", 63), Id: pb.FormatID(graph.MaxID)}, Type: strings.Repeat("l", 63), PageSize: graph.MaxPageSize,
