@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -121,16 +122,13 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
 	s.run("edge add user:1 like note:99999999")
 	before := s.sortedEdges()
-	blocks, err := filepath.Glob(filepath.Join(dir, "blocks", "*", "*"))
-	if err != nil || len(blocks) == 0 {
-		t.Fatal(err)
-	}
-	good, err := os.ReadFile(blocks[len(blocks)/2])
+	block := lastDataBlock(t, dir)
+	good, err := os.ReadFile(block)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for what, bad := range map[string][]byte{"truncated": good[:len(good)-1], "flipped": append([]byte{good[0] ^ 1}, good[1:]...)} {
-		if err := os.WriteFile(blocks[len(blocks)/2], bad, 0o600); err != nil {
+		if err := os.WriteFile(block, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		r := liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch)
@@ -144,4 +142,28 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	if s.sortedEdges() != before {
 		t.Error("the restored data differs from the backup")
 	}
+}
+
+// lastDataBlock returns the path of the last data block of the newest backup in dir. It reads the
+// manifest because the directory can also contain unused blocks of interrupted backups.
+func lastDataBlock(t *testing.T, dir string) string {
+	t.Helper()
+	repo, err := backup.OpenDir(dir, backup.ReadOnly)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repo.Close()
+	shards, err := previousShards(t.Context(), repo)
+	if err != nil || len(shards) == 0 {
+		t.Fatalf("got %d shards and error %v, want a backup", len(shards), err)
+	}
+	var name string
+	err = repo.ReadEach(t.Context(), &shards[len(shards)-1], func(b *backup.Block, _ []byte) error {
+		name = b.Digest.String()
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(dir, backup.BlocksDir, name[:2], name)
 }
