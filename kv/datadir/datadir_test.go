@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -236,6 +237,25 @@ func TestLockErrorNamesProcess(t *testing.T) {
 	mustClose(t, a)
 	mustClose(t, b)
 	mustClose(t, mustOpen(t, path, Options{}))
+}
+
+// A child process shares the parent's descriptors between fork and exec.
+func TestReleaseIgnoresCopiesOfDescriptor(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "LOCK")
+	for range 2 {
+		l, err := Acquire(path, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		inherited, err := syscall.Dup(int(l.file.Fd()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { syscall.Close(inherited) })
+		if err := l.Release(); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // A killed process releases its lock, and its stale process ID does not appear in errors.

@@ -56,7 +56,8 @@ func (l *Lock) setContent(text string) error {
 // different files with the same name.
 func (l *Lock) Release() error {
 	_ = l.setContent("") // fails harmlessly for a shared lock, whose file is read-only
-	return l.file.Close()
+	// Closing the file is not enough, because a child process shares it between fork and exec.
+	return errors.Join(syscall.Flock(int(l.file.Fd()), syscall.LOCK_UN), l.file.Close())
 }
 
 // describeHolder returns " (process 123)" if f contains the ID of a running process, and ""
