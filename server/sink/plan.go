@@ -78,13 +78,14 @@ func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *g
 		}
 	}
 	base := head.Origin.Base
-	current := parent != nil && parent.Timeline == head.Timeline
+	// A pending checkpoint has no positions yet.
+	started := parent != nil && parent.Timeline == head.Timeline && !parent.Pending
 	switch {
 	// If the parent started its generation in this timeline before the split, own was left by an
 	// unrelated shard with the same ID. Otherwise this shard has been restored.
-	case own != nil && !(current && parent.Since < base && parent.Generation > own.Generation):
+	case own != nil && !(started && parent.Since < base && parent.Generation > own.Generation):
 		return latest, errRestored
-	case !current || parent.Pending || parent.Position < base:
+	case !started || parent.Position < base:
 		return latest, fmt.Errorf("%w (shard %d)", errWaiting, head.Origin.Parent)
 	case parent.Since >= base:
 		latest.Start, latest.Pending = parent.Start, true

@@ -52,6 +52,8 @@ func TestPlan(t *testing.T) {
 		{"parent started after the split", child, at(current, 7, 50, 60), nil, pending(7, StartNow), nil},
 		{"child trimmed while waiting", trimmedChild, at(current, 7, 0, 60), nil, nil, errTrimmed},
 		{"restored child", child, at(current, 7, 55, 60), at(other, 6, 0, 52), nil, errRestored},
+		{"restored child of a parent that is starting", child, &Checkpoint{Timeline: current, Generation: 7, Pending: true},
+			at(other, 6, 0, 52), nil, errRestored},
 		{"child reuses the ID of another cluster's shard", child, at(current, 7, 9, 60), at(other, 6, 0, 52), at(current, 7, 9, 50), nil},
 	} {
 		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1, &test.head, StartSnapshot)
