@@ -329,7 +329,14 @@ type lazyString func() string
 
 func (f lazyString) LogValue() slog.Value { return slog.StringValue(f()) }
 
-func (c *interceptor) status(ctx context.Context, method string, err error) error {
+// status converts err to a gRPC status. The methods of err can panic, for example if err holds a nil
+// pointer. That happens after the handler has returned, so status must recover by itself.
+func (c *interceptor) status(ctx context.Context, method string, err error) (converted error) {
+	defer func() {
+		if panicErr := c.panicToError(method, recover(), nil); panicErr != nil {
+			converted = rpcerr.Report(ctx, c.log, panicErr, "method", method).Status()
+		}
+	}()
 	if st, ok := status.FromError(err); ok { // gRPC's own services return statuses.
 		return st.Err()
 	}

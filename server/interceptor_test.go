@@ -34,6 +34,24 @@ func waitFor(t *testing.T, name string, ok func() bool) {
 	}
 }
 
+// A nil pointer in an error does not panic until the interceptor converts the error to a status.
+func TestPanicInErrorFailsOnlyItsCall(t *testing.T) {
+	r, ctx := newTestEnv(t, nil), testCtx(t)
+	var broken *graph.InvalidError
+	r.fake.hook(func(f *fakeBackend) {
+		f.onRead = func(context.Context) error { return broken }
+		f.onCheck = func(context.Context, func(check.Progress)) (check.Report, error) { return check.Report{}, broken }
+	})
+	_, err := r.graph.HasEdge(ctx, hasRequest)
+	wantError(t, err, codes.Internal, "INTERNAL", "")
+	checkStream, err := r.admin.Check(ctx, &pb.CheckRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = checkStream.Recv()
+	wantError(t, err, codes.Internal, "INTERNAL", "")
+}
+
 func TestPanicFailsOnlyItsCall(t *testing.T) {
 	r, ctx := newTestEnv(t, nil), testCtx(t)
 	r.fake.hook(func(f *fakeBackend) { f.onRead = func(context.Context) error { panic("injected") } })
