@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http/httptest"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -159,10 +160,15 @@ func TestRejectedCallsWithDeadlinesDoNotAccumulate(t *testing.T) {
 			wantError(t, err, codes.Unauthenticated, "API_KEY_MISSING", "")
 		}
 		runtime.GC()
-		runtime.GC() // The second cycle empties every sync.Pool.
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapObjects)
+		// One reading can include garbage from the activity sampler. A leak appears in all of them.
+		var readings [3]int64
+		for i := range readings {
+			runtime.GC() // The second cycle empties every sync.Pool.
+			var m runtime.MemStats
+			runtime.ReadMemStats(&m)
+			readings[i] = int64(m.HeapObjects)
+		}
+		return slices.Min(readings[:])
 	}
 	before := objectsAfterCalls()
 	if grown := objectsAfterCalls() - before; grown > 2*calls {
