@@ -35,6 +35,16 @@ func TestFlagsOverrideFileAndDefaults(t *testing.T) {
 	}
 }
 
+func TestGatewayUsesDataDirOnlyIfSet(t *testing.T) {
+	for text, want := range map[string]string{"": `data_dir: ""`, "data_dir: ./liana-data\n": "data_dir: ./liana-data"} {
+		file := testenv.WriteFile(t, "liana.yaml", text)
+		code, out, errs := runInProcess("config", "--config", file, "--roles", "gateway", "--join", "127.0.0.1:1")
+		if code != exitOK || !strings.Contains(out, want+"\n") {
+			t.Errorf("file %q: exit code %d, want 0 and the line %q in:\n%s%s", text, code, want, out, errs)
+		}
+	}
+}
+
 func TestConfigPrintsWhatStartWouldUse(t *testing.T) {
 	code, out, errs := runInProcess("config", "--shards", "3", "--log-format", "json")
 	if code != exitOK {

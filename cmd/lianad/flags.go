@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -69,6 +70,7 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 // defaults, the file at path (if any) and the flags that were set.
 func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error) {
 	cfg = node.DefaultConfig()
+	var fileOnly node.Config // the file's settings without the defaults
 	if path != "" {
 		if err := localpath.Check("--config", path); err != nil {
 			return cfg, err
@@ -77,7 +79,7 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 		if err != nil {
 			return cfg, fmt.Errorf("config: %w", err)
 		}
-		if err := cfg.DecodeYAML(text); err != nil {
+		if err := cmp.Or(cfg.DecodeYAML(text), fileOnly.DecodeYAML(text)); err != nil {
 			return cfg, fmt.Errorf("config: %s: %w", path, err)
 		}
 	}
@@ -88,7 +90,7 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 			err = errors.Join(err, overrides.Set(f.Name, f.Value.String()))
 		}
 	})
-	if !cfg.Cluster.HasRole(node.RoleStorage) && cfg.DataDir == node.DefaultConfig().DataDir && !parsed.Changed("data-dir") {
+	if !cfg.Cluster.HasRole(node.RoleStorage) && fileOnly.DataDir == "" && !parsed.Changed("data-dir") {
 		cfg.DataDir = "" // A gateway does not need one.
 	}
 	return cfg, errors.Join(err, cfg.Validate())
