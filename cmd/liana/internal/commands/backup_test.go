@@ -3,6 +3,8 @@ package commands
 import (
 	"context"
 	"encoding/json"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -107,13 +109,19 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	s.run("demo --likes 20000")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 	done := make(chan result, 1)
-	go func() { done <- liana("--addr", s.addr, "--timeout", "2s", "backup", "create", dir, "--rate", "1") }()
-	for started := time.Now(); time.Since(started) < 20*time.Second; time.Sleep(5 * time.Millisecond) {
+	// The proxy keeps the backup from finishing, however long it takes to kill the server.
+	proxy, closeProxy := startStallingProxy(t, s.addr, 300<<10)
+	go func() { done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir) }()
+	for started := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		if blocks, _ := filepath.Glob(filepath.Join(dir, "blocks", "*", "*")); len(blocks) > 0 {
 			break
 		}
+		if time.Since(started) > time.Minute {
+			t.Fatalf("the backup wrote no block: %+v", <-done)
+		}
 	}
 	s.kill()
+	closeProxy()
 	(<-done).expect(t, exitFailed, "backup failed")
 	if r := liana("-o", "json", "backup", "list", dir); strings.TrimSpace(r.stdout) != "[]" {
 		t.Errorf("got backups %s after an interrupted backup, want none", r.stdout)
@@ -122,7 +130,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
 	s.run("edge add user:1 like note:99999999")
 	before := s.sortedEdges()
-	block := lastDataBlock(t, dir)
+	block := usedDataBlock(t, dir)
 	good, err := os.ReadFile(block)
 	if err != nil {
 		t.Fatal(err)
@@ -144,9 +152,9 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	}
 }
 
-// lastDataBlock returns the path of the last data block of the newest backup in dir. It reads the
+// usedDataBlock returns the path of the first data block of the newest backup in dir. It reads the
 // manifest because the directory can also contain unused blocks of interrupted backups.
-func lastDataBlock(t *testing.T, dir string) string {
+func usedDataBlock(t *testing.T, dir string) string {
 	t.Helper()
 	repo, err := backup.OpenDir(dir, backup.ReadOnly)
 	if err != nil {
@@ -157,13 +165,39 @@ func lastDataBlock(t *testing.T, dir string) string {
 	if err != nil || len(shards) == 0 {
 		t.Fatalf("got %d shards and error %v, want a backup", len(shards), err)
 	}
-	var name string
-	err = repo.ReadEach(t.Context(), &shards[len(shards)-1], func(b *backup.Block, _ []byte) error {
-		name = b.Digest.String()
-		return nil
-	})
+	b, err := repo.NewCursor(&shards[0]).BlockAfter(t.Context(), nil)
+	if err != nil || b == nil {
+		t.Fatalf("got block %v and error %v, want a block", b, err)
+	}
+	name := b.Digest.String()
+	return filepath.Join(dir, backup.BlocksDir, name[:2], name)
+}
+
+// startStallingProxy forwards TCP connections to target, but only the first limit bytes that the
+// server sends on each. The returned function closes the listener and all connections.
+func startStallingProxy(t *testing.T, target string, limit int64) (addr string, stop func()) {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return filepath.Join(dir, backup.BlocksDir, name[:2], name)
+	ctx, stop := context.WithCancel(t.Context())
+	context.AfterFunc(ctx, func() { listener.Close() })
+	go func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			server, err := net.Dial("tcp", target)
+			if err != nil {
+				client.Close()
+				continue
+			}
+			context.AfterFunc(ctx, func() { client.Close(); server.Close() })
+			go io.Copy(server, client)
+			go io.CopyN(client, server, limit)
+		}
+	}()
+	return listener.Addr().String(), stop
 }

@@ -5,9 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
 )
 
 func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {
@@ -25,7 +22,7 @@ func TestImportRedisKinds(t *testing.T) {
 	s.run("SADD likes:1 11 12 note:13", "SADD likes:2 11 x", "SADD likes:2:cache 5", "SADD likes:x 5", "LPUSH likes:3 1",
 		"ZADD likers:21 1378036800.5 1 1378036801 2", "ZADD {likers:22} 1378036802 3",
 		"HSET follows:1 2 1378036803 3 1378036804", "SETBIT reads:31 1 1", "SETBIT reads:31 8 1", "SETBIT reads:31 1000003 1",
-		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5", "SET quota:a:1 3 EX 5000", "SADD likes:9 91", "EXPIRE likes:9 1000")
+		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5", "SET quota:a:1 3 EXAT 4533710400", "SADD likes:9 91", "EXPIRE likes:9 1000")
 	node := startLianad(t)
 	args := redisArgs(t, "import", s, node.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note", "--zset", "likers:{note}=user:like:note",
 		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap", "reads:{note}=user:like:note",
@@ -45,7 +42,7 @@ func TestImportRedisKinds(t *testing.T) {
 		"edge count note:31 like --in":                         "3",
 		"counter get note:7 views":                             "1000",
 		"counter get note:7 shares":                            "12",
-		"counter get --key quota:a:1":                          cli.FormatTime(time.Now().Add(5000 * time.Second).UnixMicro())[:10],
+		"counter get --key quota:a:1":                          "2113-09-01",
 	} {
 		if got := node.run(line); !strings.Contains(got, want) {
 			t.Errorf("%s: no %q in\n%s", line, want, got)
