@@ -35,7 +35,8 @@ type backupInfo struct {
 	StoredBytes int64     `json:"stored_bytes"` // includes blocks shared with other backups
 	// WrittenBytes is the size of the new blocks. Only "backup create" sets it.
 	WrittenBytes *int64 `json:"written_bytes,omitempty"`
-	// Lists, Edges and Counters are set after a full verification.
+	// Lists, Edges and Counters are set after a full verification. Forward and inverse edges count
+	// separately.
 	Lists    uint64 `json:"lists,omitempty"`
 	Edges    uint64 `json:"edges,omitempty"`
 	Counters uint64 `json:"counters,omitempty"`
