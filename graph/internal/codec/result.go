@@ -37,10 +37,13 @@ type StreamPosition struct {
 // DeliverResult is the result of a command sent by another shard or node. Cursor is the sequence
 // number up to which the receiver has applied the sender's records. Rejected, if not empty, says
 // why nothing was applied.
+//
+// Cursor covers only the slots that the receiver owns. A receiver that has been split therefore sets
+// Owners in the first result of every CmdDeliver.
 type DeliverResult struct {
 	Cursor   uint64
 	Rejected string
-	Owners   graph.Owners // set if the sender's slot owners are out of date
+	Owners   graph.Owners // set if the sender's slot owners may be out of date
 	Detail   []byte       // for CmdLoad, see EncodeLoadStatus
 }
 

@@ -24,6 +24,7 @@ import (
 type cluster struct {
 	t        *testing.T
 	store    kv.Store
+	sender   *outbox.Sender
 	machines []*state.Machine
 	outboxes []*outbox.Outbox
 	sent     map[uint64]int // number of changes, by note
@@ -42,17 +43,26 @@ type call struct {
 
 func newCluster(t *testing.T, shards uint32) *cluster {
 	c := &cluster{t: t, store: kv.NewMem(graph.Merger()), sent: map[uint64]int{}}
-	sender := outbox.NewSender(c)
+	c.sender = outbox.NewSender(c)
+	t.Cleanup(func() {
+		c.sender.Close()
+		for _, m := range c.machines {
+			m.Close()
+		}
+	})
 	for id := range shards {
-		m := graphtest.OpenInitialized(t, c.store, id, shards)
-		o := outbox.New(m.Views(), sender)
-		m.SetOutboxListener(o)
-		m.SetLeader(true)
-		t.Cleanup(m.Close)
-		c.machines, c.outboxes = append(c.machines, m), append(c.outboxes, o)
+		c.open(id, shards)
 	}
-	t.Cleanup(sender.Close)
 	return c
+}
+
+// open starts the next shard as a leader. It uses shards only if the shard has no stored state.
+func (c *cluster) open(id, shards uint32) {
+	m := graphtest.OpenInitialized(c.t, c.store, id, shards)
+	o := outbox.New(m.Views(), c.sender)
+	m.SetOutboxListener(o)
+	m.SetLeader(true)
+	c.machines, c.outboxes = append(c.machines, m), append(c.outboxes, o)
 }
 
 func (c *cluster) add(k *call) {

@@ -95,6 +95,8 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 		case sent.attempt != s.attempt: // Ignore the result, because the stream has since restarted or stopped.
 		case err != nil:
 			s.fail(err)
+		case s.missedSplit(results[0].Owners):
+			s.handleMissedSplit(results[0].Owners)
 		default:
 			s.handleResult(&results[i], now)
 		}

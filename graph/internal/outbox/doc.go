@@ -12,8 +12,9 @@
 // shard deletes the acknowledged rows of all its streams. See [codec.Trim].
 //
 // If the receiver has been split, it returns the new slot-to-shard map. The sending shard commits
-// that map and redirects the affected records to the new shard, keeping their positions. If the
-// sending shard is split, pending records stay with the parent. See [codec.Predecessor].
+// that map and redirects the affected records to the new shard, keeping their positions. Until
+// then, the stream ignores the receiver's cursor, which does not cover the slots that have moved.
+// If the sending shard is split, pending records stay with the parent. See [codec.Predecessor].
 //
 // # Sending
 //

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"sync"
@@ -43,7 +44,9 @@ func (o *Outbox) Start(epoch uint64, streams []*codec.Stream) {
 	o.running, o.epoch, o.lastTrim, o.lastEnd = true, epoch, codec.Trim{}, 0
 	for _, st := range streams {
 		if st.Last > 0 {
-			o.reload(st, 0)
+			// A write from an earlier term may still be about to wait, and its destination may have
+			// been split since. The current version makes that write look up its stream again.
+			o.reload(st, o.routes().Version)
 		}
 	}
 	o.sender.setRunning(o, true)
@@ -99,9 +102,22 @@ func (o *Outbox) reload(st *codec.Stream, routesVersion uint64) {
 		s := o.ensureStream(st)
 		s.dest.mu.Lock()
 		defer s.dest.mu.Unlock()
-		s.reroutedUpTo, s.routesVersion = st.Last, routesVersion
+		s.reroutedUpTo, s.routesVersion, s.lastSlot = st.Last, routesVersion, o.lastSlotOf(st.Peer)
 		s.reload(st)
 	}
+}
+
+// routes returns the shard's routing table, which is empty before the shard is initialized.
+func (o *Outbox) routes() *view.Routes { return cmp.Or(o.views.Routes(), &view.Routes{}) }
+
+// lastSlotOf returns the highest slot that is routed to a shard, or 0 if there is none.
+func (o *Outbox) lastSlotOf(shard uint32) graph.Slot {
+	for _, d := range slices.Backward(o.routes().Owners) {
+		if d.Shard == shard {
+			return d.Last
+		}
+	}
+	return 0
 }
 
 // ensureStream returns the stream to shard st.Peer, creating it if needed. o.mu must be held.
@@ -112,6 +128,7 @@ func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
 	s := &Stream{
 		dest: o.sender.destination(st.Peer), views: o.views, epoch: o.epoch, pred: st.Predecessor,
 		trimmed: st.Trimmed, acked: st.Trimmed, stopped: !o.running,
+		reroutedUpTo: st.Last, routesVersion: o.routes().Version, lastSlot: o.lastSlotOf(st.Peer),
 	}
 	s.extend(st.Last, time.Now())
 	if o.running {

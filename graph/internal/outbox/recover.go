@@ -38,6 +38,22 @@ type skipCommand codec.Skip
 func (c skipCommand) Build(bool) []byte               { return codec.Skip(c).Encode() }
 func (skipCommand) Done([]codec.DeliverResult, error) {}
 
+// missedSplit reports whether the receiver has given up slots that the stream still sends to it.
+// owners is the receiver's slot-to-shard map, or nil if the receiver has never been split.
+func (s *Stream) missedSplit(owners graph.Owners) bool {
+	own := owners.OfShard(s.To())
+	return own != nil && own.Last < s.lastSlot
+}
+
+// handleMissedSplit ignores the result of a delivery and updates the routes. The receiver's cursor
+// may be past records that have moved to the new shard and are not applied there yet. For example,
+// a newer leader of this shard may have advanced it.
+func (s *Stream) handleMissedSplit(owners graph.Owners) {
+	s.progress.responded()
+	s.remedy = func() { s.adoptOwners(owners) }
+	s.fail(fmt.Errorf("shard %d has been split, and shard %d has not updated its routes yet", s.To(), s.views.Shard()))
+}
+
 // adoptOwners proposes the receiver's slot-to-shard map to this shard if it is newer than the local
 // map. Applying the proposal redirects undelivered records to the shards that now own their slots.
 // It must be called without locks.

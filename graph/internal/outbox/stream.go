@@ -47,6 +47,9 @@ type Stream struct {
 	// routesVersion identifies the last routing change that affected this stream. That change may
 	// have redirected records with sequence numbers up to reroutedUpTo to another shard.
 	reroutedUpTo, routesVersion uint64
+	// lastSlot is the highest slot that was routed to the receiver when the stream was created or
+	// last reloaded. The routes in views cannot replace it, because they change before the rows do.
+	lastSlot graph.Slot
 }
 
 // To returns the destination shard.

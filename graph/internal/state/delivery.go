@@ -15,6 +15,11 @@ func (m *Machine) applyDeliver(body []byte) ([]codec.DeliverResult, error) {
 		results = append(results, res)
 		return err
 	})
+	if len(results) > 0 && m.WasSplit() {
+		// The cursors cover only the slots that this shard still owns, so senders must learn of the
+		// split even if their deliveries are accepted. One copy serves all results.
+		results[0].Owners = m.meta.owners
+	}
 	return results, err
 }
 
