@@ -76,6 +76,16 @@ func (bl *bulkLoader) cancel() {
 	}
 }
 
+// abortIfPartsMayBeLost is called when the shard may have lost the end of its Raft log. The store
+// can then hold ingested rows that the load's state does not count; see ingester. If the state
+// counts at least one part, a resumed load overwrites those rows with the same input, and an abort
+// deletes them. Otherwise their input is unknown, so the load cannot continue.
+func (bl *bulkLoader) abortIfPartsMayBeLost() {
+	if bl.state.Phase == graph.LoadIngesting && bl.state.Parts == 0 {
+		bl.setPhase(graph.LoadAborting)
+	}
+}
+
 func (bl *bulkLoader) apply(body []byte) (res codec.DeliverResult, err error) {
 	cmd, err := codec.DecodeLoadCommand(body)
 	if err != nil {
@@ -217,8 +227,9 @@ func (bl *bulkLoader) commit() {
 
 func (bl *bulkLoader) abortStep() {
 	s := &bl.state
+	hasRows := s.Parts > 0 || s.Phase == graph.LoadAborting // See abortIfPartsMayBeLost.
 	bl.setPhase(graph.LoadAborted)
-	if s.Parts == 0 {
+	if !hasRows {
 		return
 	}
 	slots := graph.ShardDescriptor{First: s.NextSlot, Last: min(s.NextSlot+abortStepSlots-1, bl.meta.own.Last)}

@@ -255,8 +255,11 @@ func (r *reopenTest) bulkLoad(commit bool) {
 	def, _ := schema.EdgeTypeByID(1)
 	step := func(id uint32, c codec.LoadCommand) {
 		c.ID = 1
-		if res := s.apply(s.machines[id], r.rng.Intn(2) == 0, c.Encode())[0].(codec.DeliverResult); res.Rejected != "" {
-			r.t.Fatalf("shard %d rejected load operation %d: %s", id, c.Op, res.Rejected)
+		// A random recovery before the first part aborts the load in that shard.
+		m := s.machines[id]
+		wantRejected := c.Op == codec.LoadOpIngest && m.Recoveries() > 0 && m.Applied().Load.Phase == graph.LoadAborting
+		if res := s.apply(m, r.rng.Intn(2) == 0, c.Encode())[0].(codec.DeliverResult); (res.Rejected != "") != wantRejected {
+			r.t.Fatalf("shard %d, load operation %d: got rejection %q, want rejected %v", id, c.Op, res.Rejected, wantRejected)
 		}
 	}
 	phase := func(op codec.LoadOp) {

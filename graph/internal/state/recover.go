@@ -29,6 +29,7 @@ func (m *Machine) applyRecover() {
 		}
 	}
 	m.extendAllStreams()
+	m.bulk.abortIfPartsMayBeLost()
 }
 
 // extendAllStreams advances the last sequence number of every stream to another shard to the

@@ -1,0 +1,68 @@
+package state_test
+
+import (
+	"testing"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/bulk"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+)
+
+// loadStep applies one step of a bulk load of likes to shard 0, and returns why it was rejected.
+func (s *testCluster) loadStep(op codec.LoadOp, part graph.LoadPart) (rejected string) {
+	cmd := codec.LoadCommand{Op: op, ID: 1, Types: []graph.EdgeType{1}, Part: part}
+	return s.apply(s.machines[0], true, cmd.Encode())[0].(codec.DeliverResult).Rejected
+}
+
+// onlyPart returns the part that loads one like into a cluster with a single shard.
+func (s *testCluster) onlyPart(user, note uint64) (part graph.LoadPart) {
+	b := bulk.NewBuilder(bulk.Config{PartBytes: 1 << 10, RunBytes: 1 << 10, TempDir: s.t.TempDir(), Lists: edgelist.DefaultOptions()})
+	defer b.Close()
+	graphtest.Must(s.t, b.Add(graphtest.EdgeDef(1), &graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: note, Time: 1}))
+	_, err := b.Build(s.owners(), 1, func(p graph.LoadPart, _ float64) error {
+		part = p
+		return nil
+	})
+	graphtest.Must(s.t, err)
+	return part
+}
+
+// newClusterWithLostPart returns a recovered shard that has the rows of a load's first part, but
+// has lost both the batch and the Raft entry that describe them.
+func newClusterWithLostPart(t *testing.T) *testCluster {
+	s := newTestCluster(t, 1)
+	s.loadStep(codec.LoadOpFence, graph.LoadPart{})
+	s.loadStep(codec.LoadOpStart, graph.LoadPart{})
+	ingest := codec.LoadCommand{Op: codec.LoadOpIngest, ID: 1, Part: s.onlyPart(1, 2)}
+	res, err := graphtest.ApplyCommands(s.machines[0], 1, ingest.Encode())
+	if err != nil || res[0].(codec.DeliverResult).Rejected != "" {
+		t.Fatalf("ingest: got %+v and error %v", res, err)
+	}
+	s.machines[0].Close()
+	s.open(0)
+	s.apply(s.machines[0], false, []byte{codec.CmdRecover})
+	s.restart(0)
+	return s
+}
+
+func TestAbortDeletesPartLostInRecovery(t *testing.T) {
+	s := newClusterWithLostPart(t)
+	for s.machines[0].Applied().Load.Phase < graph.LoadAborted {
+		s.loadStep(codec.LoadOpAbort, graph.LoadPart{})
+	}
+	s.loadStep(codec.LoadOpRelease, graph.LoadPart{})
+	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 0 || err != nil {
+		t.Errorf("got %d likes and error %v after the abort, want none", n, err)
+	}
+	s.verify()
+}
+
+// A commit would make the rows of both inputs visible.
+func TestLoadRejectsOtherInputAfterPartLostInRecovery(t *testing.T) {
+	s := newClusterWithLostPart(t)
+	if s.loadStep(codec.LoadOpIngest, s.onlyPart(3, 4)) == "" {
+		t.Error("the shard accepted a part of another input")
+	}
+}
