@@ -67,6 +67,7 @@ type Copy struct {
 	lastID        map[source]string
 	edgeSource    map[EdgeKey]source
 	counterSource map[string]source
+	expires       map[string]bool // the flag of each counter's last event
 }
 
 type source struct{ partition, slot int }
@@ -76,6 +77,7 @@ func NewCopy() *Copy {
 	return &Copy{
 		Data: NewData(), Kinds: map[string]int{},
 		lastID: map[source]string{}, edgeSource: map[EdgeKey]source{}, counterSource: map[string]source{},
+		expires: map[string]bool{},
 	}
 }
 
@@ -154,10 +156,12 @@ func (c *Copy) applyCounter(from source, e *event) (consistent bool) {
 	if name == "" {
 		name = e.Vertex + " " + e.Metric
 	}
-	old := c.Counters[name]
-	c.Counters[name], c.counterSource[name] = e.Value, from
+	// Expiration is not reported, so only the previous event shows whether the counter may have
+	// restarted at 0.
+	old, mayHaveExpired := c.Counters[name], c.expires[name]
+	c.Counters[name], c.counterSource[name], c.expires[name] = e.Value, from, e.Expires
 	if e.Deleted {
 		delete(c.Counters, name)
 	}
-	return e.Value == old+e.Delta || e.Expires && e.Value == e.Delta // Expiration is not reported.
+	return e.Value == old+e.Delta || mayHaveExpired && e.Value == e.Delta
 }

@@ -1,0 +1,60 @@
+package sink_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server/sink"
+)
+
+// Expiration has no event, so a copy keeps an expired counter until the counter's next change or
+// the next snapshot.
+func TestReplayWithExpiringCounters(t *testing.T) {
+	forEachBackend(t, func(t *testing.T, b backend) {
+		const day, never = 24 * time.Hour, 0
+		var ahead atomic.Int64
+		m, start := newModel(t, 1, 1), time.Now()
+		m.Clock = func() (time.Time, time.Duration) {
+			elapsed := time.Since(start) + time.Duration(ahead.Load())
+			return start.Add(elapsed), elapsed
+		}
+		m.Reopen()
+		// increment adds delta to a counter and expects the value want, in the store and in the copy.
+		increment := func(key string, delta int64, expiresAfter time.Duration, want int64) {
+			t.Helper()
+			in := graph.Increment{Counter: graph.CounterRef{Key: key}, Delta: delta}
+			if expiresAfter != never {
+				in.ExpireAt = start.Add(expiresAfter).UnixMicro()
+			}
+			_, _, err := m.Store.IncrPart(t.Context(), []graph.Increment{in}, []uint32{0}, "")
+			must(t, err)
+			if got := m.Counter(in.Counter); got != want {
+				t.Fatalf("counter %q is %d, want %d", key, got, want)
+			}
+			m.data.Counters[key] = want
+		}
+		// This pause comes after the snapshot is pinned and before its counters are read.
+		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Kind == sink.Reset && e.Position > 0 })
+		s, _ := run(t, m.Store, sink.Config{Destination: d})
+
+		for _, key := range []string{"untouched", "expires again", "becomes permanent"} {
+			increment(key, 5, day, 5)
+		}
+		increment("expires during the snapshot", 5, 3*day, 5)
+		ahead.Store(int64(2 * day))
+		increment("expires again", 2, 5*day, 2)
+		increment("becomes permanent", 3, never, 3)
+		b.replay(t, m.matches)
+
+		resume(t, s, sink.StartSnapshot, true, true)
+		<-paused
+		delete(m.data.Counters, "untouched")
+		ahead.Store(int64(4 * day))
+		increment("expires during the snapshot", 1, never, 1)
+		increment("expires again", 2, never, 4)
+		release()
+		b.replay(t, m.matches)
+	})
+}
