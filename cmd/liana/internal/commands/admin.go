@@ -42,7 +42,10 @@ func newSchemaPutCommand(env *cli.Env) *cobra.Command {
 "liana schema show". If FILE is "-", the schema is read from standard input.
 
 Types and metrics that FILE omits are dropped, which needs --yes if they may have data.
-To rename one and keep its data, change its name and add "renamed_from: OLD_NAME".`,
+To rename one and keep its data, change its name and add "renamed_from: OLD_NAME".
+
+A sink publishes no events for a rename or a drop. Once all nodes have the new schema, run
+"liana sink resume --all" to correct the copies of its consumers.`,
 		Example: `  liana schema show > schema.yaml
   liana schema put schema.yaml --dry-run
   liana schema put schema.yaml

@@ -94,7 +94,7 @@ The command returns once the destination has stored the request. Use "liana sink
 the progress. If a shard could not be resumed, the exit code is 1 and you can run the command again.`,
 		Example: `  liana sink resume
   liana sink resume --from now
-  liana sink resume --all    # publish everything again, for example for a new consumer`,
+  liana sink resume --all    # publish everything again, for a new consumer or after a rename or drop`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if from != "snapshot" && from != "now" {
