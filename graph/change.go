@@ -47,7 +47,9 @@ type Change struct {
 	// or had expired. The subtraction wraps around on overflow.
 	Delta   int64
 	Deleted bool // the counter was removed
-	Expires bool // the counter has an expiry time; expiration itself is not logged
+	// ExpireAt is the counter's expiration time in Unix microseconds, or 0 for none. The expiration
+	// itself is not logged.
+	ExpireAt int64
 
 	// StringID and PeerStringID are the string IDs of the changed vertex and of Edge.Peer, if those
 	// vertex types use string IDs. They are not stored in the log. The dictionary package fills them

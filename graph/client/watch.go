@@ -51,9 +51,11 @@ type Change struct {
 	OldTime       time.Time
 	OldProperties map[string]string
 	// These fields describe the new state of a counter. Delta is Value minus the previous value.
-	Counter          Counter
-	Value, Delta     int64
-	Deleted, Expires bool
+	Counter      Counter
+	Value, Delta int64
+	Deleted      bool
+	// ExpireAt is zero if the counter does not expire. The expiration itself is not reported.
+	ExpireAt time.Time
 	// Slot is the hash slot of the source vertex or counter. Position is a sequence number that
 	// orders the slot's changes.
 	Slot     uint32
@@ -65,7 +67,8 @@ func fromChange(c *pb.Change) Change {
 		Kind: ChangeKind(c.Kind), CommitTime: fromMicros(c.CommitTime),
 		Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime), OldProperties: c.OldProperties,
 		Counter: Counter{fromVertex(c.Counter.GetVertex()), c.Counter.GetMetric(), c.Counter.GetKey()},
-		Value:   c.Value, Delta: c.Delta, Deleted: c.Deleted, Expires: c.Expires, Slot: c.Slot, Position: c.Position,
+		Value:   c.Value, Delta: c.Delta, Deleted: c.Deleted, ExpireAt: fromMicros(c.ExpireAt),
+		Slot: c.Slot, Position: c.Position,
 	}
 }
 

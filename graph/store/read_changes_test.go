@@ -185,8 +185,8 @@ func TestChangeLogResumesAtAnyPosition(t *testing.T) {
 	}
 }
 
-// Expiration is not recorded in the change log, so each change must indicate whether the counter can expire.
-func TestChangeLogFlagsExpiringCounters(t *testing.T) {
+// Expiration is not recorded in the change log, so each change must include the expiration time.
+func TestChangeLogHasExpirationTimes(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	ctx := context.Background()
 	a, b := graph.CounterRef{Key: "a"}, graph.CounterRef{Key: "b"}
@@ -201,7 +201,10 @@ func TestChangeLogFlagsExpiringCounters(t *testing.T) {
 	graphtest.Must(t, err)
 	var got []string
 	_, err = node.Store.ReadChanges(ctx, 0, 0, 100, func(c *graph.Change) {
-		got = append(got, fmt.Sprintf("%s=%d expires:%v deleted:%v", c.Counter.Key, c.Value, c.Expires, c.Deleted))
+		if c.ExpireAt != 0 && c.ExpireAt != expireAt {
+			t.Errorf("got expiration time %d, want %d", c.ExpireAt, expireAt)
+		}
+		got = append(got, fmt.Sprintf("%s=%d expires:%v deleted:%v", c.Counter.Key, c.Value, c.ExpireAt != 0, c.Deleted))
 	})
 	graphtest.Must(t, err)
 	want := []string{"a=1 expires:true deleted:false", "b=1 expires:false deleted:false", "a=2 expires:true deleted:false", "a=9 expires:false deleted:false", "b=0 expires:false deleted:true"}

@@ -71,7 +71,7 @@ type Counter struct {
 	Value     int64  `json:"value"`
 	Delta     int64  `json:"delta"`
 	Deleted   bool   `json:"deleted,omitempty"`
-	Expires   bool   `json:"expires,omitempty"`
+	ExpireAt  int64  `json:"expire_at,omitempty"` // Unix microseconds
 }
 
 // OrderingKey returns the source vertex of an edge, or the vertex or key of a counter. Events with
@@ -158,7 +158,7 @@ func edgeOf(s *graph.Schema, c *graph.Change) (e *Edge, err error) {
 }
 
 func counterOf(s *graph.Schema, c *graph.Change) *Counter {
-	out := &Counter{Value: c.Value, Delta: c.Delta, Deleted: c.Deleted, Expires: c.Expires}
+	out := &Counter{Value: c.Value, Delta: c.Delta, Deleted: c.Deleted, ExpireAt: c.ExpireAt}
 	switch key := c.Counter.Key; {
 	case key == "":
 		def, _ := s.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)

@@ -7,10 +7,10 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/sink"
+	"github.com/lianadb/liana/server/sink/sinktest"
 )
 
-// Expiration has no event, so a copy keeps an expired counter until the counter's next change or
-// the next snapshot.
+// Expiration has no event, so a consumer must be able to derive it from the expiration times.
 func TestReplayWithExpiringCounters(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b backend) {
 		const day, never = 24 * time.Hour, 0
@@ -35,6 +35,11 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 			}
 			m.data.Counters[key] = want
 		}
+		matches := func(c *sinktest.Copy) error {
+			now, _ := m.Clock()
+			c.Expire(now.UnixMicro())
+			return m.matches(c)
+		}
 		// This pause comes after the snapshot is pinned and before its counters are read.
 		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Kind == sink.Reset && e.Position > 0 })
 		s, _ := run(t, m.Store, sink.Config{Destination: d})
@@ -46,15 +51,17 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 		ahead.Store(int64(2 * day))
 		increment("expires again", 2, 5*day, 2)
 		increment("becomes permanent", 3, never, 3)
-		b.replay(t, m.matches)
+		delete(m.data.Counters, "untouched")
+		increment("only in the snapshot", 5, 3*day, 5)
+		b.replay(t, matches)
 
 		resume(t, s, sink.StartSnapshot, true, true)
 		<-paused
-		delete(m.data.Counters, "untouched")
 		ahead.Store(int64(4 * day))
+		delete(m.data.Counters, "only in the snapshot")
 		increment("expires during the snapshot", 1, never, 1)
 		increment("expires again", 2, never, 4)
 		release()
-		b.replay(t, m.matches)
+		b.replay(t, matches)
 	})
 }

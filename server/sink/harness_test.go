@@ -135,9 +135,9 @@ func entryJSON(e redis.XMessage) []byte {
 	for name, value := range e.Values {
 		text := value.(string)
 		switch name {
-		case "slot", "last_slot", "commit_time", "time", "old_time", "value", "delta", "properties", "old_properties":
+		case "slot", "last_slot", "commit_time", "time", "old_time", "value", "delta", "expire_at", "properties", "old_properties":
 			fields[name] = json.RawMessage(text)
-		case "deleted", "expires", "snapshot":
+		case "deleted", "snapshot":
 			fields[name] = text == "1"
 		default:
 			if fields[name] = text; !utf8.ValidString(text) {

@@ -92,7 +92,7 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 	for _, c := range page.Counters {
 		changes = append(changes, graph.Change{
 			Position: info.Position, CommitTime: info.Time, Kind: graph.CounterChanged,
-			Counter: c.Counter, Value: c.Value, Delta: c.Value, Expires: c.ExpireAt != 0,
+			Counter: c.Counter, Value: c.Value, Delta: c.Value, ExpireAt: c.ExpireAt,
 		})
 	}
 	return changes, nil

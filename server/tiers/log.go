@@ -114,7 +114,7 @@ func convertCounterChange(c *graph.Change) cache.Change {
 	switch {
 	case c.Deleted:
 		out.Kind = cache.MetricDeleted
-	case c.Expires:
+	case c.ExpireAt != 0:
 		out.Value = cache.Unknown
 	}
 	return out

@@ -22,6 +22,7 @@ import (
 //	         | "properties"                        if flagProps
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //	         | ±change of the value                if RecCounter
+//	         | ±expiration time                    if flagExpires
 //
 // Deltas are relative to the previous record. Positions increase and may have gaps. A row is keyed
 // by its last position, so seeking to a position finds the row that contains it. The version byte
@@ -93,13 +94,13 @@ type Record struct {
 	Props       []byte
 	OldProps    []byte // for RecUpdate in a change log
 
-	Metric graph.Metric
-	Key    string // free-form counter
-	Value  int64  // the new value for RecCounter, or the delta for RecDerived
-	Delta  int64  // for RecCounter, the new value minus the old one
-	Bits   byte   // HiddenBy flags for RecHide, or a Sync constant for RecSync
-	// For RecCounter, these say whether the counter was removed and whether it has an expiry time.
-	Deleted, Expires bool
+	Metric   graph.Metric
+	Key      string // free-form counter
+	Value    int64  // the new value for RecCounter, or the delta for RecDerived
+	Delta    int64  // for RecCounter, the new value minus the old one
+	Bits     byte   // HiddenBy flags for RecHide, or a Sync constant for RecSync
+	Deleted  bool   // for RecCounter, the counter was removed
+	ExpireAt int64  // for RecCounter, in Unix microseconds; 0 if the counter does not expire
 }
 
 // These flags record whether an edge is hidden because of its source vertex, its destination vertex
@@ -151,7 +152,7 @@ func (w *RowWriter) Add(r *Record) {
 	if r.Key != "" {
 		head |= flagKey
 	}
-	if r.Expires {
+	if r.ExpireAt != 0 {
 		head |= flagExpires
 	}
 	if r.Deleted {
@@ -173,6 +174,9 @@ func (w *RowWriter) Add(r *Record) {
 	w.Buf = binary.AppendVarint(b, r.Value)
 	if r.Kind == RecCounter {
 		w.Buf = binary.AppendVarint(w.Buf, r.Delta)
+	}
+	if head&flagExpires != 0 {
+		w.Buf = binary.AppendVarint(w.Buf, r.ExpireAt)
 	}
 }
 
@@ -267,7 +271,7 @@ func (r *RowReader) Next() bool {
 			rec.Props = in.Bytes()
 		}
 	case RecCounter, RecDerived, RecSplit:
-		rec.Expires, rec.Deleted = head&flagExpires != 0, head&flagDeleted != 0
+		rec.Deleted = head&flagDeleted != 0
 		rec.Metric = graph.Metric(in.Uint16())
 		if head&flagKey != 0 {
 			rec.Key = string(in.Bytes())
@@ -275,6 +279,9 @@ func (r *RowReader) Next() bool {
 		rec.Value = in.Varint()
 		if rec.Kind == RecCounter {
 			rec.Delta = in.Varint()
+		}
+		if head&flagExpires != 0 {
+			rec.ExpireAt = in.Varint()
 		}
 	default:
 		in.Failf("change log or outbox row has unknown record kind %d", rec.Kind)
@@ -332,7 +339,7 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Peer: r.Peer, Time: r.Time}
 	case RecCounter:
 		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
-		c.Value, c.Delta, c.Deleted, c.Expires = r.Value, r.Delta, r.Deleted, r.Expires
+		c.Value, c.Delta, c.Deleted, c.ExpireAt = r.Value, r.Delta, r.Deleted, r.ExpireAt
 	case RecSplit:
 		c.Kind, c.Child, c.ChildSlot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
 	default:

@@ -151,7 +151,7 @@ func sampleRecords() []codec.Record {
 		{Pos: 1006, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Value: -17, Delta: -20},
 		{Pos: 1007, Kind: codec.RecCounter, Key: "free", Value: 1 << 62},
 		{Pos: 1008, Kind: codec.RecCounter, List: graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}}, Metric: 3, Deleted: true},
-		{Pos: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, Expires: true},
+		{Pos: 1008, Kind: codec.RecCounter, Key: "for a time", Value: 3, ExpireAt: 1_700_000_000_000_000},
 		{Pos: 1009, Kind: codec.RecDerived, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 4}}, Metric: 1, Value: 12},
 	}
 }

@@ -308,8 +308,9 @@ type Change struct {
 	Value int64 `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
 	// True if the counter was deleted.
 	Deleted bool `protobuf:"varint,6,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// True if the counter has an expiration time. The expiration itself does not produce a change.
-	Expires bool `protobuf:"varint,7,opt,name=expires,proto3" json:"expires,omitempty"`
+	// The counter's expiration time in Unix microseconds, or 0 for none. The expiration itself does
+	// not produce a change.
+	ExpireAt int64 `protobuf:"varint,7,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// The hash slot of the source vertex or counter, 0 to 4095.
 	Slot uint32 `protobuf:"varint,8,opt,name=slot,proto3" json:"slot,omitempty"`
 	// A sequence number that increases within a slot, even across splits. Counter changes from the
@@ -398,11 +399,11 @@ func (x *Change) GetDeleted() bool {
 	return false
 }
 
-func (x *Change) GetExpires() bool {
+func (x *Change) GetExpireAt() int64 {
 	if x != nil {
-		return x.Expires
+		return x.ExpireAt
 	}
-	return false
+	return 0
 }
 
 func (x *Change) GetSlot() uint32 {
@@ -457,15 +458,15 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x0funtil_caught_up\x18\b \x01(\bR\runtilCaughtUp\"^\n" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xe0\x03\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xe3\x03\n" +
 	"\x06Change\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.ChangeKindR\x04kind\x12\"\n" +
 	"\x04edge\x18\x02 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x19\n" +
 	"\bold_time\x18\x03 \x01(\x03R\aoldTime\x12.\n" +
 	"\acounter\x18\x04 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\x03R\x05value\x12\x18\n" +
-	"\adeleted\x18\x06 \x01(\bR\adeleted\x12\x18\n" +
-	"\aexpires\x18\a \x01(\bR\aexpires\x12\x12\n" +
+	"\adeleted\x18\x06 \x01(\bR\adeleted\x12\x1b\n" +
+	"\texpire_at\x18\a \x01(\x03R\bexpireAt\x12\x12\n" +
 	"\x04slot\x18\b \x01(\rR\x04slot\x12\x1a\n" +
 	"\bposition\x18\t \x01(\x04R\bposition\x12\x1f\n" +
 	"\vcommit_time\x18\n" +

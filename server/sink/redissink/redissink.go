@@ -210,7 +210,7 @@ func entryFields(e *sink.Event) fieldList {
 		}
 		f = append(f, "value", e.Value, "delta", e.Delta)
 		f.addIf(e.Deleted, "deleted", 1)
-		f.addIf(e.Expires, "expires", 1)
+		f.addIf(e.ExpireAt != 0, "expire_at", e.ExpireAt)
 	}
 	return f
 }

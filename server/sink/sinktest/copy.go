@@ -67,7 +67,7 @@ type Copy struct {
 	lastID        map[source]string
 	edgeSource    map[EdgeKey]source
 	counterSource map[string]source
-	expires       map[string]bool // the flag of each counter's last event
+	expireAt      map[string]int64 // by counter, in Unix microseconds; 0 for none
 }
 
 type source struct{ partition, slot int }
@@ -77,24 +77,25 @@ func NewCopy() *Copy {
 	return &Copy{
 		Data: NewData(), Kinds: map[string]int{},
 		lastID: map[source]string{}, edgeSource: map[EdgeKey]source{}, counterSource: map[string]source{},
-		expires: map[string]bool{},
+		expireAt: map[string]int64{},
 	}
 }
 
 type event struct {
-	ID, Kind                   string
-	Slot                       int
-	LastSlot                   int   `json:"last_slot"`
-	CommitTime                 int64 `json:"commit_time"`
-	Src, Type, Dst             string
-	Time                       int64
-	OldTime                    int64 `json:"old_time"`
-	Properties                 map[string]string
-	OldProperties              map[string]string `json:"old_properties"`
-	Vertex, Metric, Key        string
-	BinaryKey                  []byte `json:"binary_key"`
-	Value, Delta               int64
-	Deleted, Expires, Snapshot bool
+	ID, Kind            string
+	Slot                int
+	LastSlot            int   `json:"last_slot"`
+	CommitTime          int64 `json:"commit_time"`
+	Src, Type, Dst      string
+	Time                int64
+	OldTime             int64 `json:"old_time"`
+	Properties          map[string]string
+	OldProperties       map[string]string `json:"old_properties"`
+	Vertex, Metric, Key string
+	BinaryKey           []byte `json:"binary_key"`
+	Value, Delta        int64
+	ExpireAt            int64 `json:"expire_at"`
+	Deleted, Snapshot   bool
 }
 
 // Apply applies one JSON event. It returns an error if the event does not follow from the earlier
@@ -156,12 +157,24 @@ func (c *Copy) applyCounter(from source, e *event) (consistent bool) {
 	if name == "" {
 		name = e.Vertex + " " + e.Metric
 	}
-	// Expiration is not reported, so only the previous event shows whether the counter may have
-	// restarted at 0.
-	old, mayHaveExpired := c.Counters[name], c.expires[name]
-	c.Counters[name], c.counterSource[name], c.expires[name] = e.Value, from, e.Expires
+	old := c.Counters[name]
+	if c.hasExpired(name, e.CommitTime) {
+		old = 0
+	}
+	c.Counters[name], c.counterSource[name], c.expireAt[name] = e.Value, from, e.ExpireAt
 	if e.Deleted {
 		delete(c.Counters, name)
 	}
-	return e.Value == old+e.Delta || mayHaveExpired && e.Value == e.Delta
+	return e.Value == old+e.Delta
+}
+
+// Expire deletes the counters that have expired at now, in Unix microseconds. A consumer must do
+// this by itself, because expiration has no event.
+func (c *Copy) Expire(now int64) {
+	maps.DeleteFunc(c.Counters, func(name string, _ int64) bool { return c.hasExpired(name, now) })
+}
+
+func (c *Copy) hasExpired(name string, now int64) bool {
+	at := c.expireAt[name]
+	return at != 0 && at <= now
 }
