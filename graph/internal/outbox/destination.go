@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
@@ -87,6 +88,11 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 	if err == nil && len(results) != len(c.deliveries) {
 		err = fmt.Errorf("shard %d returned %d results for %d deliveries", d.shard, len(results), len(c.deliveries))
 	}
+	var owners graph.Owners // nil unless the receiver has been split
+	if err == nil && len(results) > 0 {
+		owners = results[0].Owners
+	}
+	receiver := owners.OfShard(d.shard)
 	d.mu.Lock()
 	d.inflight--
 	d.unbuilt = d.unbuilt && c.built
@@ -95,8 +101,8 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 		case sent.attempt != s.attempt: // Ignore the result, because the stream has since restarted or stopped.
 		case err != nil:
 			s.fail(err)
-		case s.missedSplit(results[0].Owners):
-			s.handleMissedSplit(results[0].Owners)
+		case receiver != nil && receiver.Last < s.lastSlot: // The stream still sends records for slots that have moved.
+			s.handleMissedSplit(owners)
 		default:
 			s.handleResult(&results[i], now)
 		}

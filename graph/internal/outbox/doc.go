@@ -7,9 +7,10 @@
 // from one shard to another form a [Stream]. Each record has a sequence number, called its position.
 // Positions are not consecutive, so each delivery also states the position that precedes it. The
 // receiver keeps a cursor, which is the last position that it applied. It ignores records up to the
-// cursor, rejects a delivery that would leave a gap, and always returns the cursor. After any
-// failure, the stream resumes from the cursor. Once per second, one Raft command in the sending
-// shard deletes the acknowledged rows of all its streams. See [codec.Trim].
+// cursor, rejects a delivery that would leave a gap, and always returns the cursor. After a
+// failure, the stream resumes from the last cursor that it accepted. Once per second, one Raft
+// command in the sending shard deletes the acknowledged rows of all its streams. See
+// [codec.Trim].
 //
 // If the receiver has been split, it returns the new slot-to-shard map. The sending shard commits
 // that map and redirects the affected records to the new shard, keeping their positions. Until

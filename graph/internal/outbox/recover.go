@@ -38,16 +38,9 @@ type skipCommand codec.Skip
 func (c skipCommand) Build(bool) []byte               { return codec.Skip(c).Encode() }
 func (skipCommand) Done([]codec.DeliverResult, error) {}
 
-// missedSplit reports whether the receiver has given up slots that the stream still sends to it.
-// owners is the receiver's slot-to-shard map, or nil if the receiver has never been split.
-func (s *Stream) missedSplit(owners graph.Owners) bool {
-	own := owners.OfShard(s.To())
-	return own != nil && own.Last < s.lastSlot
-}
-
-// handleMissedSplit ignores the result of a delivery and updates the routes. The receiver's cursor
-// may be past records that have moved to the new shard and are not applied there yet. For example,
-// a newer leader of this shard may have advanced it.
+// handleMissedSplit ignores the result of a delivery and schedules an update of the routes. The
+// receiver's cursor may be past records that have moved to the new shard and are not applied there
+// yet. For example, a newer leader of this shard may have advanced it.
 func (s *Stream) handleMissedSplit(owners graph.Owners) {
 	s.progress.responded()
 	s.remedy = func() { s.adoptOwners(owners) }
@@ -61,7 +54,7 @@ func (s *Stream) adoptOwners(o graph.Owners) {
 	transport := s.dest.sender.transport
 	transport.ObserveOwners(o)
 	if current := s.views.Routes(); current != nil && current.OlderThan(o) {
-		// If the proposal fails, the next rejection triggers it again.
+		// If the proposal fails, the result of the next delivery triggers it again.
 		_ = transport.ProposeLocal(s.views.Shard(), codec.EncodeSetOwners(o))
 	}
 }

@@ -44,11 +44,12 @@ type Stream struct {
 	progress deliveryProgress
 	remedy   func() // if non-nil, fixes the cause of a rejection; resume calls it without locks
 	probed   uint64 // number of receiver recoveries that probeIfRecovered has seen
-	// routesVersion identifies the last routing change that affected this stream. That change may
-	// have redirected records with sequence numbers up to reroutedUpTo to another shard.
+	// routesVersion is the version of the routes when the stream was created or last reloaded.
+	// Routing changes up to that version may have redirected records with sequence numbers up to
+	// reroutedUpTo to another shard.
 	reroutedUpTo, routesVersion uint64
-	// lastSlot is the highest slot that was routed to the receiver when the stream was created or
-	// last reloaded. The routes in views cannot replace it, because they change before the rows do.
+	// lastSlot is the highest slot that was routed to the receiver at that time. The stream keeps its
+	// own copy, because new routes are published before Reroute discards the queued rows.
 	lastSlot graph.Slot
 }
 
