@@ -75,7 +75,9 @@ func (l *Loader) start(ctx context.Context, fence *codec.LoadCommand) ([]graph.L
 		}
 	}
 	shards, err := l.broadcast(ctx, &codec.LoadCommand{Op: codec.LoadOpStart, ID: fence.ID})
-	if err == nil && (shards[0].ID != fence.ID || shards[0].Phase > graph.LoadIngested) {
+	// The first shard normally ends a load, but a recovery can abort it in any shard.
+	ending := func(s graph.LoadShard) bool { return s.ID != fence.ID || s.Phase > graph.LoadIngested }
+	if err == nil && slices.ContainsFunc(shards, ending) {
 		err = fmt.Errorf("%w: an earlier load of the same input is still being committed or aborted; try again later", graph.ErrLoadRejected)
 	}
 	return shards, err

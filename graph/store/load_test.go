@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/bulk"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
@@ -250,6 +251,25 @@ func TestBulkLoadSurvivesPowerLoss(t *testing.T) {
 	l.writeAndVerify()
 	crash()
 	l.wantLists(l.model)
+}
+
+// A recovery aborts the load in a shard that has no parts. A resumed load must then fail before the
+// client sorts its input, and must clear the way for a new load.
+func TestResumeAbortsLoadThatOneShardHasLost(t *testing.T) {
+	t.Parallel()
+	ctx, node := t.Context(), storetest.NewNode(t, true, nil)
+	l := beginLoad(node)
+	l.ingest(l.parts[:1])
+	_, err := node.Store.Replicas.Get(1).Group().Propose(ctx, replica.RecoverCommand())
+	graphtest.Must(t, err)
+	_, err = node.Store.Loader.Begin(ctx, l.def, 1)
+	wantLoadError(t, "resume", err, graph.ErrLoadRejected)
+	l.wait()
+	l = beginLoad(node)
+	l.ingest(l.parts)
+	graphtest.Must(t, l.commit())
+	l.wait()
+	l.writeAndVerify()
 }
 
 func TestAbortAndRestoreDiscardBulkLoad(t *testing.T) {
