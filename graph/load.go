@@ -22,6 +22,7 @@ const MaxLoadPartBytes = 4 << 20
 // The shard that owns slot 0 decides whether the load commits or aborts. Its leader then sends that
 // decision to the other shards. All shards stay fenced until every one of them has applied the
 // decision, so an inverse edge is never delivered to a list that is incomplete or being deleted.
+// A recovery that may have lost Raft entries also aborts the load in each shard that has no parts.
 type LoadPhase byte
 
 // These are the phases of a bulk load. Their numeric values are stored on disk and must not change.

@@ -298,7 +298,8 @@ func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []Los
 	if err != nil {
 		return err
 	}
-	entry := statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{{codec.CmdRecover}}}
+	cmd := []byte{codec.CmdRecover, codec.RecoverLogIntact}
+	entry := statemachine.Entry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{cmd}}
 	if _, err := m.Apply(entry); err != nil {
 		return err
 	}

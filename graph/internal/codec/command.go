@@ -26,7 +26,7 @@ const (
 	CmdExpire        byte = 0x08 // empty
 	CmdSetOwners     byte = 0x0a // owners row
 	CmdSplit         byte = 0x0b // child | first slot of the child
-	CmdRecover       byte = 0x20 // empty
+	CmdRecover       byte = 0x20 // empty, or RecoverLogIntact [1]
 	CmdSkip          byte = 0x21 // from | epoch | cursor | to
 	CmdEdit          byte = 0x28 // n | n × (counter | kind [1] | condition [1] | flags [1] | ±value | ±expiry)
 	CmdSetRetention  byte = 0x29 // entries | bytes | age in µs
@@ -44,6 +44,10 @@ const (
 	CmdClearList     byte = 0x43 // key of the list head
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 )
+
+// RecoverLogIntact is the body of a CmdRecover that is applied directly to a stopped shard's state.
+// The shard has lost no Raft entries, and replays the unapplied ones when it starts.
+const RecoverLogIntact byte = 1
 
 // ErrUnknownCommand returns the corruption error for an unknown command kind.
 func ErrUnknownCommand(kind byte) error {

@@ -76,10 +76,11 @@ func (bl *bulkLoader) cancel() {
 	}
 }
 
-// abortIfPartsMayBeLost is called when the shard may have lost the end of its Raft log. The store
-// can then hold ingested rows that the load's state does not count; see ingester. If the state
-// counts at least one part, a resumed load overwrites those rows with the same input, and an abort
-// deletes them. Otherwise their input is unknown, so the load cannot continue.
+// abortIfPartsMayBeLost aborts a load that counts no parts. It is called when the shard may have
+// lost the end of its Raft log. The store can then hold ingested rows that the load's state does
+// not count; see ingester. If the state counts at least one part, a resumed load overwrites those
+// rows with the same input, and an abort deletes them. Otherwise their input is unknown, so the
+// load cannot continue.
 func (bl *bulkLoader) abortIfPartsMayBeLost() {
 	if bl.state.Phase == graph.LoadIngesting && bl.state.Parts == 0 {
 		bl.setPhase(graph.LoadAborting)
@@ -227,9 +228,9 @@ func (bl *bulkLoader) commit() {
 
 func (bl *bulkLoader) abortStep() {
 	s := &bl.state
-	hasRows := s.Parts > 0 || s.Phase == graph.LoadAborting // See abortIfPartsMayBeLost.
+	mayHaveRows := s.Parts > 0 || s.Phase == graph.LoadAborting // See abortIfPartsMayBeLost.
 	bl.setPhase(graph.LoadAborted)
-	if !hasRows {
+	if !mayHaveRows {
 		return
 	}
 	slots := graph.ShardDescriptor{First: s.NextSlot, Last: min(s.NextSlot+abortStepSlots-1, bl.meta.own.Last)}

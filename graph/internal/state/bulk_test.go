@@ -29,9 +29,9 @@ func (s *testCluster) onlyPart(user, note uint64) (part graph.LoadPart) {
 	return part
 }
 
-// newClusterWithLostPart returns a recovered shard that has the rows of a load's first part, but
-// has lost both the batch and the Raft entry that describe them.
-func newClusterWithLostPart(t *testing.T) *testCluster {
+// newClusterWithLostPart returns a shard that has the rows of a load's first part, but has lost the
+// batch that counts them. The shard has since applied the given recovery command.
+func newClusterWithLostPart(t *testing.T, recovery ...byte) *testCluster {
 	s := newTestCluster(t, 1)
 	s.loadStep(codec.LoadOpFence, graph.LoadPart{})
 	s.loadStep(codec.LoadOpStart, graph.LoadPart{})
@@ -42,13 +42,13 @@ func newClusterWithLostPart(t *testing.T) *testCluster {
 	}
 	s.machines[0].Close()
 	s.open(0)
-	s.apply(s.machines[0], false, []byte{codec.CmdRecover})
+	s.apply(s.machines[0], false, recovery)
 	s.restart(0)
 	return s
 }
 
 func TestAbortDeletesPartLostInRecovery(t *testing.T) {
-	s := newClusterWithLostPart(t)
+	s := newClusterWithLostPart(t, codec.CmdRecover)
 	for s.machines[0].Applied().Load.Phase < graph.LoadAborted {
 		s.loadStep(codec.LoadOpAbort, graph.LoadPart{})
 	}
@@ -61,8 +61,20 @@ func TestAbortDeletesPartLostInRecovery(t *testing.T) {
 
 // A commit would make the rows of both inputs visible.
 func TestLoadRejectsOtherInputAfterPartLostInRecovery(t *testing.T) {
-	s := newClusterWithLostPart(t)
+	s := newClusterWithLostPart(t, codec.CmdRecover)
 	if s.loadStep(codec.LoadOpIngest, s.onlyPart(3, 4)) == "" {
 		t.Error("the shard accepted a part of another input")
+	}
+}
+
+// A recovery of lists keeps the Raft log, whose replay may complete a load that has been committed.
+func TestLoadIsReplayedAfterRecoveryOfLists(t *testing.T) {
+	s := newClusterWithLostPart(t, codec.CmdRecover, codec.RecoverLogIntact)
+	if rejected := s.loadStep(codec.LoadOpIngest, s.onlyPart(1, 2)); rejected != "" {
+		t.Fatal(rejected)
+	}
+	s.loadStep(codec.LoadOpCommit, graph.LoadPart{})
+	if n, err := s.machines[0].CountList(graphtest.LikesOfNote(2)); n != 1 || err != nil {
+		t.Errorf("got %d likes and error %v after the commit, want 1", n, err)
 	}
 }

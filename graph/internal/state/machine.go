@@ -271,7 +271,7 @@ func (m *Machine) dispatch(kind byte, body []byte) (any, error) {
 	case codec.CmdLoad:
 		return m.bulk.apply(body)
 	case codec.CmdRecover:
-		m.applyRecover()
+		m.applyRecover(body)
 		return nil, nil
 	case codec.CmdSkip:
 		return m.applySkip(body)

@@ -17,7 +17,7 @@ import (
 //     deliveries, so senders may move its cursor forward with a skip command.
 //
 // The lost changes stay missing at one end of their edges until a check repairs them.
-func (m *Machine) applyRecover() {
+func (m *Machine) applyRecover(body []byte) {
 	m.meta.countRecovery()
 	m.entry.recovered = true
 	// Watchers and caches may have seen changes that the recovery lost. Restart the change log to
@@ -29,7 +29,9 @@ func (m *Machine) applyRecover() {
 		}
 	}
 	m.extendAllStreams()
-	m.bulk.abortIfPartsMayBeLost()
+	if len(body) == 0 || body[0] != codec.RecoverLogIntact {
+		m.bulk.abortIfPartsMayBeLost()
+	}
 }
 
 // extendAllStreams advances the last sequence number of every stream to another shard to the
