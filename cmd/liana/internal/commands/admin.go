@@ -45,7 +45,7 @@ Types and metrics that FILE omits are dropped, which needs --yes if they may hav
 To rename one and keep its data, change its name and add "renamed_from: OLD_NAME".
 
 A sink publishes no events for a rename or a drop. Once all nodes have the new schema, run
-"liana sink resume --all" to correct the copies of its consumers.`,
+"liana sink resume --all" to correct the data that its consumers have stored.`,
 		Example: `  liana schema show > schema.yaml
   liana schema put schema.yaml --dry-run
   liana schema put schema.yaml
