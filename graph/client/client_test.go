@@ -139,6 +139,16 @@ func testCounters(t *testing.T, s *client.Session) {
 	want(t, "[{3 true} {7 false}] map[views:3]", results[:2], must(s.Metrics(ctx, views.Vertex)))
 	want(t, "true", must(s.GetCounters(ctx, []client.Counter{key}))[0].ExpireAt.Equal(expiry))
 	want(t, "true 0", must(s.DeleteCounter(ctx, key)), must(s.GetCounter(ctx, key)))
+
+	var changes []string
+	for batch, err := range s.Watch(ctx, client.WatchQuery{FromOldest: true, UntilCaughtUp: true}) {
+		for _, c := range must(batch, err).Changes {
+			if c.Counter == key {
+				changes = append(changes, fmt.Sprint(c.Value, c.Delta, c.Deleted, c.ExpireAt.Equal(expiry)))
+			}
+		}
+	}
+	want(t, "[7 7 false true 0 -7 true false]", changes)
 }
 
 // The cookie covers concurrent writes whose inverse edges may still be pending.
