@@ -111,7 +111,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	done := make(chan result, 1)
 	// The proxy keeps the backup from finishing, however long it takes to kill the server.
 	proxy, closeProxy := startStallingProxy(t, s.addr, 300<<10)
-	go func() { done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir) }()
+	go func() { done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir, "--rate", "1") }()
 	for started := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		if blocks, _ := filepath.Glob(filepath.Join(dir, "blocks", "*", "*")); len(blocks) > 0 {
 			break
