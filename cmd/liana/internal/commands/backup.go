@@ -77,7 +77,7 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			env.UseBulkMode()
 			s := backupWriter{client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB")}
 			if !full {
-				// An unreadable previous backup is not fatal. Without it, all blocks are transferred.
+				// If the previous backup is unreadable, fall back to a full backup.
 				if s.previous, err = previousShards(cmd.Context(), repo); err != nil && cmd.Context().Err() == nil {
 					env.Logf("warning: transferring all data, because the previous backup cannot be reused: %v", err)
 				}
@@ -101,6 +101,11 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 	cmd.Flags().IntVar(&rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
 	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in LOCATION")
 	return withLocation(cmd)
+}
+
+// printTotals prints the totals that a full verification has counted.
+func (i backupInfo) printTotals(w io.Writer) {
+	fmt.Fprintf(w, "lists\t%d\nedges\t%d (forward and inverse edges count separately)\ncounters\t%d\n", i.Lists, i.Edges, i.Counters)
 }
 
 func formatSize(n int64) string {

@@ -61,7 +61,7 @@ The command verifies every checksum. It then loads the data into a temporary sto
 			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "backup\t%s\nrows\t%d\n", info.Name, info.Rows)
 				if !quick {
-					fmt.Fprintf(w, "lists\t%d\nedges\t%d (forward and inverse edges count separately)\ncounters\t%d\n", info.Lists, info.Edges, info.Counters)
+					info.printTotals(w)
 				}
 				fmt.Fprintln(w, "result\tclean")
 			})

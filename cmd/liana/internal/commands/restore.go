@@ -69,7 +69,8 @@ The current data is lost unless you have backed it up. Use --yes to confirm.`,
 			info := newBackupInfo(m)
 			info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
 			return env.Out.Value(info, func(w io.Writer) {
-				fmt.Fprintf(w, "restored\t%s\nlists\t%d\nedges\t%d (forward and inverse edges count separately)\ncounters\t%d\n", info.Name, info.Lists, info.Edges, info.Counters)
+				fmt.Fprintf(w, "restored\t%s\n", info.Name)
+				info.printTotals(w)
 			})
 		},
 	}
