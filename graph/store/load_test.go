@@ -253,8 +253,8 @@ func TestBulkLoadSurvivesPowerLoss(t *testing.T) {
 	l.wantLists(l.model)
 }
 
-// A recovery aborts the load in a shard that has no parts. A resumed load must then fail before the
-// client sorts its input, and must clear the way for a new load.
+// Recovering a shard that has received no parts aborts the load in that shard. Begin must then
+// refuse to resume the load and abort it in all shards, so that a new load can start.
 func TestResumeAbortsLoadThatOneShardHasLost(t *testing.T) {
 	t.Parallel()
 	ctx, node := t.Context(), storetest.NewNode(t, true, nil)

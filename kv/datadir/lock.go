@@ -56,7 +56,8 @@ func (l *Lock) setContent(text string) error {
 // different files with the same name.
 func (l *Lock) Release() error {
 	_ = l.setContent("") // fails harmlessly for a shared lock, whose file is read-only
-	// Closing the file is not enough, because a child process shares it between fork and exec.
+	// Unlock explicitly. Close releases a flock only when all copies of the descriptor are closed, and
+	// a child process holds a copy between fork and exec.
 	return errors.Join(syscall.Flock(int(l.file.Fd()), syscall.LOCK_UN), l.file.Close())
 }
 

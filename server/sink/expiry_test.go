@@ -40,7 +40,8 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 			c.Expire(now.UnixMicro())
 			return m.matches(c)
 		}
-		// This pause comes after the snapshot is pinned and before its counters are read.
+		// Block the sink at the RESET event that starts its snapshot. At that point, the sink has
+		// opened the snapshot but has not read any counters from it.
 		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Kind == sink.Reset && e.Position > 0 })
 		s, _ := run(t, m.Store, sink.Config{Destination: d})
 

@@ -45,8 +45,9 @@ const (
 	CmdIntern        byte = 0x50 // n | n × (vertex type | hash | "string ID")
 )
 
-// RecoverLogIntact is the body of a CmdRecover that is applied directly to a stopped shard's state.
-// The shard has lost no Raft entries, and replays the unapplied ones when it starts.
+// RecoverLogIntact is a CmdRecover body that means that the shard's Raft log is complete.
+// `lianad recover lists` uses it, because that command changes the stored state without truncating
+// the log. The shard replays its unapplied entries at the next start.
 const RecoverLogIntact byte = 1
 
 // ErrUnknownCommand returns the corruption error for an unknown command kind.

@@ -110,7 +110,8 @@ func (o *Outbox) reload(st *codec.Stream, routesVersion uint64) {
 // routes returns the shard's routing table, which is empty before the shard is initialized.
 func (o *Outbox) routes() *view.Routes { return cmp.Or(o.views.Routes(), &view.Routes{}) }
 
-// lastSlotOf returns the highest slot that is routed to a shard, or 0 if there is none.
+// lastSlotOf returns the highest slot that is routed to a shard, or 0 if there is none. Unlike
+// Owners.OfShard, it also handles a partly updated map, in which a shard can have several ranges.
 func (o *Outbox) lastSlotOf(shard uint32) graph.Slot {
 	for _, d := range slices.Backward(o.routes().Owners) {
 		if d.Shard == shard {
@@ -128,6 +129,7 @@ func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
 	s := &Stream{
 		dest: o.sender.destination(st.Peer), views: o.views, epoch: o.epoch, pred: st.Predecessor,
 		trimmed: st.Trimmed, acked: st.Trimmed, stopped: !o.running,
+		// Set these fields before the stream is published, because a write can wait on it at once.
 		reroutedUpTo: st.Last, routesVersion: o.routes().Version, lastSlot: o.lastSlotOf(st.Peer),
 	}
 	s.extend(st.Last, time.Now())

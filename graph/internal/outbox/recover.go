@@ -54,7 +54,8 @@ func (s *Stream) adoptOwners(o graph.Owners) {
 	transport := s.dest.sender.transport
 	transport.ObserveOwners(o)
 	if current := s.views.Routes(); current != nil && current.OlderThan(o) {
-		// If the proposal fails, the result of the next delivery triggers it again.
+		// The error can be ignored. While the routes are stale, the receiver keeps returning its map,
+		// so adoptOwners is called again.
 		_ = transport.ProposeLocal(s.views.Shard(), codec.EncodeSetOwners(o))
 	}
 }

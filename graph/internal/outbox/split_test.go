@@ -24,8 +24,9 @@ func (c *cluster) splitAtVertex(parent uint32, v graph.Vertex) uint32 {
 	return child
 }
 
-// newSplitCluster returns a cluster in which shard 0 has an undelivered record for shard 1, at
-// position pos. A split has moved the record's slot to shard 2, and shard 0 does not know that yet.
+// newSplitCluster returns a cluster in which shard 0 has an undelivered record for shard 1, and
+// the record's position. Shard 1 has been split, so shard 2 now owns the record's slot. The routing
+// table of shard 0 does not include the split.
 func newSplitCluster(t *testing.T) (c *cluster, pos uint64) {
 	c = newCluster(t, 2)
 	note := graph.Vertex{Type: 2, ID: c.vertex(2, 1)}

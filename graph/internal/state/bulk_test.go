@@ -67,7 +67,8 @@ func TestLoadRejectsOtherInputAfterPartLostInRecovery(t *testing.T) {
 	}
 }
 
-// A recovery of lists keeps the Raft log, whose replay may complete a load that has been committed.
+// `lianad recover lists` does not truncate the Raft log. The shard must therefore accept the load's
+// entries when it replays them, because other shards may already have committed the load.
 func TestLoadIsReplayedAfterRecoveryOfLists(t *testing.T) {
 	s := newClusterWithLostPart(t, codec.CmdRecover, codec.RecoverLogIntact)
 	if rejected := s.loadStep(codec.LoadOpIngest, s.onlyPart(1, 2)); rejected != "" {

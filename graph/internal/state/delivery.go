@@ -16,8 +16,8 @@ func (m *Machine) applyDeliver(body []byte) ([]codec.DeliverResult, error) {
 		return err
 	})
 	if len(results) > 0 && m.WasSplit() {
-		// The cursors cover only the slots that this shard still owns, so senders must learn of the
-		// split even if their deliveries are accepted. One copy serves all results.
+		// A cursor covers only the slots that this shard still owns, so a sender needs the slot owners
+		// even if its delivery is accepted. To keep the response small, only the first result has them.
 		results[0].Owners = m.meta.owners
 	}
 	return results, err

@@ -255,7 +255,8 @@ func (r *reopenTest) bulkLoad(commit bool) {
 	def, _ := schema.EdgeTypeByID(1)
 	step := func(id uint32, c codec.LoadCommand) {
 		c.ID = 1
-		// A random recovery before the first part aborts the load in that shard.
+		// The test injects CmdRecover at random. If a shard applies it before the first part of the
+		// load, the shard aborts the load and must reject all parts.
 		m := s.machines[id]
 		wantRejected := c.Op == codec.LoadOpIngest && m.Recoveries() > 0 && m.Applied().Load.Phase == graph.LoadAborting
 		if res := s.apply(m, r.rng.Intn(2) == 0, c.Encode())[0].(codec.DeliverResult); (res.Rejected != "") != wantRejected {
