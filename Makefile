@@ -17,11 +17,11 @@ PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -build
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 
-# Packages are tested from the lowest layer up. cmd/lianad starts first because its tests take the
+# Packages are tested from the lowest layer up. cmd/lianad/e2e starts first because its tests take the
 # longest. cmd/arch only reads the sources, so it does not need the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs -name node_modules -prune -o -name '*.go' -print)
-TEST_PKGS  = $$(go list ./cmd/lianad $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
+TEST_PKGS  = $$(go list ./cmd/lianad/e2e $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
 
 # These black-box tests take minutes with the race detector, so only test-long enables it for them.
 SYSTEM_TESTS := ^Test(WholeSystem|RatingsSurviveRestoreAndCrashes|TablesShrinkAfterABulkDelete|TutorialSurvivesNodeFailure)$$
@@ -115,7 +115,7 @@ test-race:
 
 .PHONY: test-system
 test-system: ## Run the whole-system test and the other long black-box tests (LIANA_SEED, LIANA_SOAK)
-	$(PLAIN) go test -vet=off -p 1 -count 1 -timeout 3h -run '$(SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/lianad ./cmd/liana/internal/commands
+	$(PLAIN) go test -vet=off -p 1 -count 1 -timeout 3h -run '$(SYSTEM_TESTS)' $(TEST_FLAGS) ./cmd/lianad/e2e ./cmd/liana/internal/commands
 
 .PHONY: test-long
 test-long: build ## Run the long tests, then each fuzz target for FUZZTIME

@@ -222,7 +222,7 @@ var owners = []owner{
 	{"google.golang.org/grpc", []string{"graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...", "docs/..."}, nil},
 	{"google.golang.org/protobuf", []string{"graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/..."}, nil},
 	{"google.golang.org/genproto", []string{"graph/callmux", "graph/client", "server/...", "cmd/...", "docs/..."}, nil},
-	{"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/internal/web/..."}, []string{"cmd/lianad"}},
+	{"google.golang.org/genproto/googleapis/api", []string{"proto/...", "server/internal/web/..."}, []string{"cmd/lianad/e2e"}},
 	{"github.com/grpc-ecosystem/grpc-gateway/v2", []string{"server/internal/web/..."}, nil},
 	{"github.com/planetscale/vtprotobuf", []string{"proto/..."}, nil},
 	{"github.com/spf13/cobra", []string{"cmd/..."}, nil},

@@ -1,0 +1,168 @@
+package e2e
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache"
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// verifyQuiescent waits until all changes have reached Redis, and then compares all Redis entries
+// and all gateway responses with storage.
+func (o *cacheOracle) verifyQuiescent() {
+	o.t.Helper()
+	o.waitForFeeder()
+	kinds := map[cache.Kind]int{}
+	o.env.everyMaster(func(c *redis.Client) {
+		err := rediscache.Walk(testCtx(o.t), c, func(k cache.Key, e cache.Entry) {
+			kinds[k.Kind]++
+			want := o.stored(k, &e)
+			if err := e.Verify(&want); err != nil {
+				o.t.Errorf("%v in Redis, at %d: %v", k, e.At.Number, err)
+			}
+		})
+		if err != nil {
+			o.t.Error(err)
+		}
+	})
+	o.t.Logf("compared %d rows, %d windows and %d chunks in Redis with storage", kinds[cache.KindRow], kinds[cache.KindWindow], kinds[cache.KindChunk])
+	if kinds[cache.KindRow] < 10 || kinds[cache.KindWindow] < 10 || kinds[cache.KindChunk] < 1 {
+		o.t.Error("too few entries were cached for a meaningful comparison")
+	}
+	for _, p := range o.subgraphs {
+		for s := range p.history.states { // any order: every object is compared
+			if p.wide && s.dir != pb.Direction_IN {
+				continue // Skip the thousand single-edge lists.
+			}
+			want := p.history.latest(s)
+			for _, d := range o.gateways {
+				for _, level := range []pb.ReadLevel{pb.ReadLevel_MINIMIZE_LATENCY, pb.ReadLevel_LINEARIZABLE} {
+					if got := o.read(d, s, level); !slices.Equal(got.edges, want.edges) || got.exists != want.exists || got.value != want.value {
+						o.t.Errorf("%v: got %v through %s (%v), want %v", s, got, d.info["grpc"], level, want)
+					}
+				}
+			}
+		}
+	}
+}
+
+// waitForFeeder waits until the staleness bound has passed and all changes have reached Redis.
+func (o *cacheOracle) waitForFeeder() {
+	o.t.Helper()
+	time.Sleep(staleness)
+	at := time.Now()
+	waitFor(o.t, "all changes are in Redis", func() bool {
+		done := true
+		for _, p := range o.env.nodes.nodes {
+			var lag float64
+			_, text, present := strings.Cut(p.daemon().get("/metrics"), "\nliana_cache_lag_seconds{tier=\"feeder\"} ")
+			if present {
+				_, err := fmt.Sscan(text, &lag)
+				done = done && err == nil && time.Duration(lag*float64(time.Second)) < time.Since(at)
+			}
+		}
+		return done
+	})
+}
+
+// read returns the current state of an object as a node reports it.
+func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objectState) {
+	o.t.Helper()
+	c := &pb.Consistency{Level: level}
+	if s.dir == pb.Direction_DIRECTION_UNSPECIFIED {
+		resp, err := d.counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: s.vertexRef()}, Metrics: []string{s.name}, Consistency: c})
+		if err != nil {
+			o.t.Fatal(err)
+		}
+		return objectState{value: resp.GetCounters()[0].GetValue(), exists: resp.GetCounters()[0].GetExists()}
+	}
+	req := &pb.ListEdgesRequest{Vertex: s.vertexRef(), Type: s.name, Direction: s.dir, PageSize: 10_000, Consistency: c}
+	resp, err := d.graph.ListEdges(testCtx(o.t), req)
+	if err != nil || resp.GetNextPageToken() != "" {
+		o.t.Fatalf("%v: %v", s, err)
+	}
+	for _, e := range slices.Backward(resp.GetEdges()) {
+		peer := e.GetDst().GetId()
+		if s.dir == pb.Direction_IN {
+			peer = e.GetSrc().GetId()
+		}
+		st.edges = append(st.edges, cache.Edge{Time: e.GetTime(), Peer: pb.IntID(peer)})
+	}
+	return st
+}
+
+// stored builds the expected value of the cache entry e. It uses linearizable API reads, so it
+// shares no code with cache fills.
+func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
+	o.t.Helper()
+	if k.Kind == cache.KindRow {
+		return cache.Entry{Row: o.storedRow(k.Vertex, len(e.Row.Fields()))}
+	}
+	def, _ := o.schema.EdgeTypeByID(k.Type)
+	if k.Dir == graph.Out && o.schema.VertexTypeName(def.To) == "comment" { // The workload never likes a comment.
+		return cache.Entry{Window: new(cache.Window)}
+	}
+	s := objectKey{o.schema.VertexTypeName(k.Vertex.Type), k.Vertex.ID, def.Name, pb.Direction_OUT}
+	if k.Dir == graph.In {
+		s.dir = pb.Direction_IN
+	}
+	edges := o.read(o.gateways[0], s, pb.ReadLevel_LINEARIZABLE).edges
+	if k.Kind == cache.KindChunk {
+		c := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
+		for _, e := range edges {
+			if e.Peer/cache.ChunkPeers == k.Chunk {
+				c.Set(e.Peer)
+			}
+		}
+		return cache.Entry{Chunk: c}
+	}
+	return cache.Entry{Window: &cache.Window{Total: uint64(len(edges)), Edges: edges}}
+}
+
+func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
+	o.t.Helper()
+	r := slices.Repeat([]cache.Field{cache.Unknown}, fields)
+	set := func(i int, f cache.Field) {
+		if i < fields {
+			r[i] = f
+		}
+	}
+	vertex := &pb.Vertex{Type: o.schema.VertexTypeName(v.Type), Id: pb.FormatID(v.ID)}
+	linearizable := &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
+	for _, m := range o.schema.Metrics(v.Type) {
+		resp, err := o.gateways[0].counters.Get(testCtx(o.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Vertex: vertex}, Metrics: []string{m.Name}, Consistency: linearizable})
+		if err != nil {
+			o.t.Fatal(err)
+		}
+		set(cache.MetricField(m.ID), cache.Absent)
+		if c := resp.GetCounters()[0]; c.GetExists() {
+			set(cache.MetricField(m.ID), cache.Field(c.GetValue()))
+		}
+	}
+	for _, def := range o.schema.EdgeTypes() {
+		for _, in := range []bool{false, true} {
+			if end := def.From; in && def.To != v.Type || !in && end != v.Type {
+				continue
+			}
+			l, dir := graph.ListKey{Vertex: v, Type: def.ID}, pb.Direction_OUT
+			if in {
+				l.Dir, dir = graph.In, pb.Direction_IN
+			}
+			resp, err := o.gateways[0].graph.CountEdges(testCtx(o.t), &pb.CountEdgesRequest{Vertex: vertex, Type: def.Name, Direction: dir,
+				PeerType: o.schema.VertexTypeName(def.PeerType(l.Dir)), Consistency: linearizable})
+			if err != nil || resp.GetCount() > math.MaxInt32 {
+				o.t.Fatal(resp, err)
+			}
+			set(cache.CountField(l), cache.Field(resp.GetCount()))
+		}
+	}
+	return cache.NewRow(r...)
+}

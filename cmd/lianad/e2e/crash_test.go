@@ -1,0 +1,170 @@
+package e2e
+
+import (
+	"context"
+	"io"
+	"math/rand"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// crashModel is the state that must survive crashes.
+type crashModel struct {
+	mu        sync.Mutex
+	state     map[[2]uint64]bool // whether each edge exists after its last acknowledged write
+	ambiguous map[[2]uint64]bool // edges whose last write got no response
+	acked     int64              // acknowledged increments without a request ID
+	attempted int64
+	withID    int64 // distinct increments with a request ID
+}
+
+// write changes the writer's edges and increments a shared counter until a request fails.
+func (j *crashModel) write(d *daemon, writer uint64, rng *rand.Rand) {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	for {
+		k := [2]uint64{writer*1000 + uint64(rng.Intn(300)) + 1, uint64(rng.Intn(50)) + 1}
+		add := rng.Intn(4) > 0
+		j.mu.Lock()
+		j.ambiguous[k] = true
+		j.attempted++
+		j.mu.Unlock()
+		var err error
+		e := like(k[0], k[1])
+		if add {
+			_, err = d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})
+		} else {
+			_, err = d.graph.DeleteEdge(ctx, &pb.DeleteEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})
+		}
+		if err != nil {
+			return
+		}
+		j.mu.Lock()
+		j.state[k] = add
+		delete(j.ambiguous, k)
+		j.mu.Unlock()
+		if _, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "n"}, Delta: 1}}); err != nil {
+			return
+		}
+		j.mu.Lock()
+		j.acked++
+		j.mu.Unlock()
+	}
+}
+
+// verify compares a restarted server with the model.
+func (j *crashModel) verify(d *daemon) {
+	d.t.Helper()
+	var srcs, dsts []uint64
+	var want []bool
+	for k, present := range j.state {
+		if !j.ambiguous[k] {
+			srcs, dsts, want = append(srcs, k[0]), append(dsts, k[1]), append(want, present)
+		}
+	}
+	for len(srcs) > 0 {
+		n := min(len(srcs), 5_000)
+		resp, err := d.graph.HasEdges(testCtx(d.t), &pb.HasEdgesRequest{Type: "like", SrcIds: pb.FormatIDs(srcs[:n]), DstIds: pb.FormatIDs(dsts[:n])})
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		for i, got := range resp.Exists {
+			if got != want[i] {
+				d.t.Fatalf("edge %d -> %d: exists = %v, want %v", srcs[i], dsts[i], got, want[i])
+			}
+		}
+		srcs, dsts, want = srcs[n:], dsts[n:], want[n:]
+	}
+	if n := d.counter("n"); n < j.acked || n > j.attempted {
+		d.t.Fatalf("got counter %d, want %d to %d", n, j.acked, j.attempted)
+	}
+	if n := d.counter("once"); n != j.withID {
+		d.t.Fatalf("counter with request ids %d, want %d", n, j.withID)
+	}
+}
+
+func (d *daemon) counter(key string) int64 {
+	d.t.Helper()
+	resp, err := d.counters.Get(testCtx(d.t), &pb.GetCounterRequest{Counter: &pb.CounterRef{Key: key}})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return resp.Counters[0].Value
+}
+
+// check runs a local consistency check and fails the test on any finding.
+func (d *daemon) check() {
+	d.t.Helper()
+	stream, err := d.admin.Check(testCtx(d.t), &pb.CheckRequest{})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	for {
+		r, err := stream.Recv()
+		if err == io.EOF {
+			return
+		}
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		if r.Faults > 0 {
+			d.t.Fatalf("%d faults: %q", r.Faults, r.Findings)
+		}
+	}
+}
+
+// The process is killed at random times during writes. After each restart, acknowledged writes must
+// be present, request IDs must still deduplicate, and the consistency check must pass.
+func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
+	kills := 10
+	if isLongRun() {
+		kills = 200
+	}
+	dir := filepath.Join(t.TempDir(), "data")
+	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
+	j := &crashModel{state: map[[2]uint64]bool{}, ambiguous: map[[2]uint64]bool{}}
+	for kill := range kills {
+		d := startDaemon(t, dir)
+		j.verify(d)
+		j.resendRequestIDs(d, kill)
+		if kill%5 == 4 {
+			d.check()
+		}
+		var wg sync.WaitGroup
+		for writer := range uint64(8) {
+			r := rand.New(rand.NewSource(rng.Int63()))
+			wg.Go(func() { j.write(d, writer+1, r) })
+		}
+		time.Sleep(time.Duration(20+rng.Intn(300)) * time.Millisecond)
+		d.signal(syscall.SIGKILL)
+		d.wait()
+		wg.Wait()
+	}
+	d := startDaemon(t, dir)
+	j.verify(d)
+	d.check()
+	t.Logf("%d kills, %d acknowledged increments, %d edges known", kills, j.acked, len(j.state))
+}
+
+// resendRequestIDs repeats the increments of recent rounds and sends one new increment.
+func (j *crashModel) resendRequestIDs(d *daemon, round int) {
+	d.t.Helper()
+	for r := max(0, round-20); r <= round; r++ {
+		id := "round-" + time.Duration(r).String()
+		resp, err := d.counters.IncrBy(testCtx(d.t), &pb.IncrByRequest{
+			Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "once"}, Delta: 1}, RequestId: id,
+		})
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		if resp.Value != int64(r)+1 {
+			d.t.Fatalf("request ID %s: got %d, want %d", id, resp.Value, r+1)
+		}
+	}
+	j.withID = int64(round) + 1
+}

@@ -1,0 +1,180 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math/rand"
+	"net"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// These tests verify that the harness really injects its faults.
+
+// echoServer is registered with a fault proxy as node "b". Its clients connect as node "a".
+type echoServer struct {
+	t     *testing.T
+	proxy *faultProxy
+	addr  string
+}
+
+func startEchoServer(t *testing.T) *echoServer {
+	t.Helper()
+	b, err := newFaultProxy()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(b.close)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan struct{})
+	t.Cleanup(func() { <-done })
+	t.Cleanup(func() { l.Close() })
+	go func() {
+		defer close(done)
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go func() {
+				defer conn.Close()
+				_, _ = io.Copy(conn, conn)
+			}()
+		}
+	}()
+	b.register("b", l.Addr().String())
+	return &echoServer{t: t, proxy: b, addr: l.Addr().String()}
+}
+
+func (l *echoServer) dial(timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	injector := &faultInjector{proxyAddr: l.proxy.listener.Addr().String(), name: "a"}
+	conn, err := injector.dial(ctx, l.addr)
+	if err == nil {
+		l.t.Cleanup(func() { conn.Close() })
+	}
+	return conn, err
+}
+
+func (l *echoServer) mustDial() net.Conn {
+	l.t.Helper()
+	conn, err := l.dial(time.Minute)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return conn
+}
+
+// echo sends text and returns the round-trip time.
+func echo(conn net.Conn, text string, timeout time.Duration) (time.Duration, error) {
+	start := time.Now()
+	_ = conn.SetDeadline(start.Add(timeout))
+	if _, err := io.WriteString(conn, text); err != nil {
+		return 0, err
+	}
+	got := make([]byte, len(text))
+	if _, err := io.ReadFull(conn, got); err != nil {
+		return 0, err
+	}
+	if !bytes.Equal(got, []byte(text)) {
+		return 0, errors.New("the echo differs from the sent data")
+	}
+	return time.Since(start), nil
+}
+
+func TestFaultProxyBlocksEitherDirection(t *testing.T) {
+	for _, path := range [][2]string{{"a", "b"}, {"b", "a"}} {
+		l := startEchoServer(t)
+		conn := l.mustDial()
+		if _, err := echo(conn, "before", time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		l.proxy.set(path[0], path[1], linkFault{blocked: true})
+		if _, err := echo(conn, "during", 200*time.Millisecond); err == nil {
+			t.Errorf("%v blocked: the echo succeeded", path)
+		}
+		if _, err := l.dial(200 * time.Millisecond); err == nil {
+			t.Errorf("%v blocked: a new connection succeeded", path)
+		}
+		l.proxy.heal()
+		// The data that was held back arrives now.
+		_ = conn.SetDeadline(time.Now().Add(time.Minute))
+		late := make([]byte, len("during"))
+		if _, err := io.ReadFull(conn, late); err != nil || string(late) != "during" {
+			t.Errorf("%v unblocked: got %q, %v", path, late, err)
+		}
+		l.mustDial()
+	}
+}
+
+func TestFaultProxyDelaysAndResets(t *testing.T) {
+	l := startEchoServer(t)
+	conn := l.mustDial()
+	l.proxy.set("a", "b", linkFault{delay: 100 * time.Millisecond})
+	if elapsed, err := echo(conn, "late", time.Minute); err != nil || elapsed < 100*time.Millisecond {
+		t.Errorf("with a delay: %v, %v", elapsed, err)
+	}
+	l.proxy.set("a", "b", linkFault{rate: 100_000})
+	if elapsed, err := echo(conn, string(make([]byte, 50_000)), time.Minute); err != nil || elapsed < 400*time.Millisecond {
+		t.Errorf("50 kB at 100 kB/s: %v, %v", elapsed, err)
+	}
+	l.proxy.heal()
+	l.proxy.reset("b", "a")
+	if _, err := echo(conn, "gone", 5*time.Second); err == nil {
+		t.Error("the echo succeeded after a reset")
+	}
+	l.mustDial()
+}
+
+// stallAndWait stalls a node's disk and waits until a write times out.
+func (tc *testCluster) stallAndWait(i int) {
+	tc.t.Helper()
+	tc.stall(i, true)
+	n := uint64(0)
+	waitFor(tc.t, "the disk stalls", func() bool {
+		n++
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		defer cancel()
+		_, err := tc.node(i).graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(2, n)})
+		return err != nil
+	})
+}
+
+// Disk stalls and clock skew take effect in the node's process.
+func TestFaultsReachANode(t *testing.T) {
+	tc := newEmptyCluster(t)
+	tc.addNode()
+	d := tc.node(0)
+	d.addLike(1, 1)
+	tc.stallAndWait(0)
+	tc.stall(0, false)
+	retryOnAnyNode(t, tc, rand.New(rand.NewSource(1)), func(ctx context.Context, d *daemon) error {
+		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(2, 1)})
+		return err
+	})
+	tc.skew(0, time.Hour)
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		e := like(3, uint64(time.Now().UnixNano()))
+		if _, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: e}); err != nil {
+			t.Fatal(err)
+		}
+		got, err := d.graph.GetEdge(testCtx(t), &pb.GetEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if ahead := time.Until(time.UnixMicro(got.GetEdge().GetTime())); ahead > 55*time.Minute {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatal("the clock is not an hour ahead")
+		}
+	}
+}

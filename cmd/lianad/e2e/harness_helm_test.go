@@ -1,0 +1,342 @@
+package e2e
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// These types hold the fields of Kubernetes objects that the tests interpret. `make deploy-check`
+// checks the spelling of all fields.
+type (
+	kubeObject struct {
+		Kind     string
+		Metadata kubeMetadata
+		Data     map[string]string
+		Spec     struct {
+			Replicas                 int
+			ClusterIP, ServiceName   string
+			PublishNotReadyAddresses bool
+			Selector                 json.RawMessage
+			Ports                    []kubePort
+			Template                 podTemplate
+			VolumeClaimTemplates     []struct{ Metadata kubeMetadata }
+			JobTemplate              struct {
+				Spec struct{ Template podTemplate }
+			}
+			Endpoints []struct {
+				Port, Path, Scheme string
+				TLSConfig          struct{ ServerName string }
+				Authorization      struct{ Credentials struct{ Name, Key string } }
+			}
+		}
+	}
+	kubeMetadata struct {
+		Name                string
+		Labels, Annotations map[string]string
+	}
+	kubePort struct {
+		Name, TargetPort    string
+		Port, ContainerPort int
+	}
+	podTemplate struct {
+		Metadata kubeMetadata
+		Spec     struct {
+			InitContainers, Containers []containerSpec
+			Volumes                    []kubeVolume
+		}
+	}
+	kubeVolume struct {
+		EmptyDir  *struct{}
+		Name      string
+		ConfigMap struct{ Name string }
+		Secret    struct {
+			SecretName string
+			Items      []struct{ Key, Path string }
+		}
+	}
+	containerSpec struct {
+		Command, Args []string
+		Env           []struct {
+			Name, Value string
+			ValueFrom   struct{ FieldRef struct{ FieldPath string } }
+		}
+		EnvFrom                       []struct{ SecretRef struct{ Name string } }
+		Ports                         []kubePort
+		VolumeMounts                  []struct{ Name, MountPath string }
+		LivenessProbe, ReadinessProbe kubeProbe
+	}
+	kubeProbe struct {
+		HTTPGet struct{ Path, Port, Scheme string }
+	}
+)
+
+// helmTemplate renders the chart as the release "liana" in the namespace "social". values names a
+// file in the chart's ci directory. The objects are keyed by kind and name.
+func helmTemplate(t *testing.T, values string, args ...string) (map[string]kubeObject, error) {
+	t.Helper()
+	chart := filepath.Join(deployDir, "helm")
+	var stderr bytes.Buffer
+	cmd := exec.Command(testenv.Program(t, "helm"), append([]string{
+		"template", "liana", chart, "--namespace", "social", "--kube-version", "1.30.0", "--values", filepath.Join(chart, "ci", values),
+	}, args...)...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s", err, &stderr)
+	}
+	objects := map[string]kubeObject{}
+	for dec := yaml.NewDecoder(bytes.NewReader(out)); ; {
+		var fields any
+		err := dec.Decode(&fields)
+		if errors.Is(err, io.EOF) {
+			return objects, nil
+		}
+		// encoding/json matches field names without regard to case, so the types need no tags.
+		var o kubeObject
+		text, jsonErr := json.Marshal(fields)
+		if err := errors.Join(err, jsonErr, json.Unmarshal(text, &o)); err != nil {
+			t.Fatal(err)
+		}
+		objects[o.Kind+"/"+o.Metadata.Name] = o
+	}
+}
+
+// helmRelease runs the pods of a rendered chart as local processes.
+type helmRelease struct {
+	*containerEnv
+	objects map[string]kubeObject
+	secrets map[string]map[string]string
+	claims  string // directory of the persistent volumes
+	client  *http.Client
+}
+
+// kubePod is a running lianad pod.
+type kubePod struct {
+	*container
+	*process
+	template podTemplate
+}
+
+// newHelmRelease renders the chart and creates the DNS names of its storage pods.
+func newHelmRelease(t *testing.T, values string) *helmRelease {
+	t.Helper()
+	objects, err := helmTemplate(t, values)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &helmRelease{
+		containerEnv: newContainerEnv(t), objects: objects, claims: t.TempDir(),
+		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
+	}
+	set := objects["StatefulSet/liana-storage"]
+	service := objects["Service/"+set.Spec.ServiceName]
+	if service.Spec.ClusterIP != "None" || !service.Spec.PublishNotReadyAddresses || !r.selects(service, set.Spec.Template.Metadata) {
+		t.Fatalf("Service %q does not give DNS names to storage pods that are not ready", set.Spec.ServiceName)
+	}
+	for i := range set.Spec.Replicas {
+		pod := fmt.Sprintf("%s-%d", set.Metadata.Name, i)
+		r.hosts[pod+"."+set.Spec.ServiceName+".social.svc.cluster.local"] = pod
+	}
+	return r
+}
+
+// selects reports whether the selector of o matches the labels of target.
+func (r *helmRelease) selects(o kubeObject, target kubeMetadata) bool {
+	r.t.Helper()
+	var selector struct{ MatchLabels map[string]string }
+	var into any = &selector
+	if o.Kind == "Service" {
+		into = &selector.MatchLabels
+	}
+	if err := json.Unmarshal(o.Spec.Selector, into); err != nil {
+		r.t.Fatalf("selector of %s %s: %v", o.Kind, o.Metadata.Name, err)
+	}
+	for name, value := range selector.MatchLabels {
+		if target.Labels[name] != value {
+			return false
+		}
+	}
+	return len(selector.MatchLabels) > 0
+}
+
+func (r *helmRelease) secret(name string) map[string]string {
+	r.t.Helper()
+	if r.secrets[name] == nil {
+		r.t.Fatalf("Secret %q does not exist", name)
+	}
+	return r.secrets[name]
+}
+
+// newContainer mounts the volumes and sets the environment of a container. It also returns the
+// container's arguments, with references to variables expanded.
+func (r *helmRelease) newContainer(pod string, template podTemplate, spec containerSpec) (*container, []string) {
+	r.t.Helper()
+	c := &container{env: r.containerEnv, pod: pod, mounts: map[string]string{}}
+	mounted := map[string]string{}
+	for _, m := range spec.VolumeMounts {
+		c.mounts[m.MountPath] = r.t.TempDir()
+		if m.Name == r.objects["StatefulSet/liana-storage"].Spec.VolumeClaimTemplates[0].Metadata.Name {
+			c.mounts[m.MountPath] = filepath.Join(r.claims, pod)
+		}
+		mounted[m.Name] = c.mounts[m.MountPath]
+	}
+	for _, v := range template.Spec.Volumes {
+		for name, text := range r.volumeFiles(c, v) {
+			overwriteFile(r.t, filepath.Join(mounted[v.Name], name), []byte(text))
+		}
+	}
+	for _, from := range spec.EnvFrom {
+		for name, value := range r.secret(from.SecretRef.Name) {
+			c.vars = append(c.vars, name+"="+value)
+		}
+	}
+	ip := fmt.Sprintf("10.0.0.%d", len(r.hosts))
+	r.hosts["["+ip+"]"] = pod
+	var references []string
+	for _, e := range spec.Env {
+		value := e.Value + map[string]string{"metadata.name": pod, "status.podIP": ip}[e.ValueFrom.FieldRef.FieldPath]
+		c.vars, references = append(c.vars, e.Name+"="+value), append(references, "$("+e.Name+")", value)
+	}
+	var args []string
+	for _, arg := range spec.Args {
+		args = append(args, strings.NewReplacer(references...).Replace(arg))
+	}
+	return c, args
+}
+
+func (r *helmRelease) volumeFiles(c *container, v kubeVolume) map[string]string {
+	files := map[string]string{}
+	switch {
+	case v.EmptyDir != nil:
+	case v.ConfigMap.Name != "":
+		for name, text := range r.objects["ConfigMap/"+v.ConfigMap.Name].Data {
+			files[name] = c.localize(text)
+		}
+	case len(v.Secret.Items) == 0:
+		return r.secret(v.Secret.SecretName)
+	}
+	for _, item := range v.Secret.Items {
+		files[item.Path] = r.secret(v.Secret.SecretName)[item.Key]
+	}
+	return files
+}
+
+func (r *helmRelease) startStorage(i int) *kubePod {
+	r.t.Helper()
+	return r.startPod(r.objects["StatefulSet/liana-storage"], i)
+}
+
+func (r *helmRelease) startGateway(i int) *kubePod {
+	r.t.Helper()
+	return r.startPod(r.objects["Deployment/liana-gateway"], i)
+}
+
+func (r *helmRelease) startPod(owner kubeObject, i int) *kubePod {
+	r.t.Helper()
+	template := owner.Spec.Template
+	spec := template.Spec.Containers[0]
+	budget := r.objects["PodDisruptionBudget/"+owner.Metadata.Name]
+	if spec.Command[0] != "/bin/lianad" || !r.selects(owner, template.Metadata) || !r.selects(budget, template.Metadata) {
+		r.t.Fatalf("%s has the wrong command or labels: %+v", owner.Metadata.Name, template)
+	}
+	c, args := r.newContainer(fmt.Sprintf("%s-%d", owner.Metadata.Name, i), template, spec)
+	return &kubePod{container: c, process: c.startLianad(args), template: template}
+}
+
+func (r *helmRelease) deleteVolume(p *kubePod) {
+	r.t.Helper()
+	if err := os.RemoveAll(filepath.Join(r.claims, p.pod)); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// routeService sends the traffic of the client Service to a pod.
+func (r *helmRelease) routeService(p *kubePod) {
+	r.t.Helper()
+	service := r.objects["Service/liana"]
+	if !r.selects(service, p.template.Metadata) {
+		r.t.Fatalf("the Service does not select %s", p.pod)
+	}
+	for _, port := range service.Spec.Ports {
+		r.external[fmt.Sprintf("liana.social.svc:%d", port.Port)] = p.addr(port.TargetPort)
+	}
+}
+
+// runCronJob runs the containers of the backup job in order.
+func (r *helmRelease) runCronJob() error {
+	r.t.Helper()
+	template := r.objects["CronJob/liana-backup"].Spec.JobTemplate.Spec.Template
+	for _, spec := range append(template.Spec.InitContainers, template.Spec.Containers...) {
+		if spec.Command[0] != "/bin/liana" {
+			r.t.Fatalf("the backup job runs %q", spec.Command)
+		}
+		c, args := r.newContainer("backup", template, spec)
+		if _, err := c.runCLI(args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addr returns the local address of a named container port.
+func (p *kubePod) addr(port string) string {
+	for _, declared := range p.template.Spec.Containers[0].Ports {
+		if declared.Name == port {
+			return p.env.localAddr(p.pod, "localhost", fmt.Sprint(declared.ContainerPort))
+		}
+	}
+	p.t.Fatalf("%s has no port %q", p.pod, port)
+	return ""
+}
+
+// awaitStatus repeats a GET request until it has the wanted status, and returns the response body.
+// The request uses the name of the Service as its Host header.
+func (r *helmRelease) awaitStatus(url, key string, want int) (body []byte) {
+	r.t.Helper()
+	retry(r.t, func() error {
+		req, err := http.NewRequestWithContext(testCtx(r.t), http.MethodGet, url, nil)
+		if err != nil {
+			return err
+		}
+		req.Host = "liana.social.svc"
+		if key != "" {
+			req.Header.Set("Authorization", "Bearer "+key)
+		}
+		resp, err := r.client.Do(req)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if body, err = io.ReadAll(resp.Body); err == nil && resp.StatusCode != want {
+			err = fmt.Errorf("%s: got status %d, want %d: %s", url, resp.StatusCode, want, body)
+		}
+		return err
+	})
+	return body
+}
+
+// awaitProbes waits until each pod is live and its readiness probe returns the given status.
+func (r *helmRelease) awaitProbes(readiness int, pods ...*kubePod) {
+	r.t.Helper()
+	for _, p := range pods {
+		spec := p.template.Spec.Containers[0]
+		url := func(probe kubeProbe) string {
+			return strings.ToLower(probe.HTTPGet.Scheme) + "://" + p.addr(probe.HTTPGet.Port) + probe.HTTPGet.Path
+		}
+		r.awaitStatus(url(spec.LivenessProbe), "", http.StatusOK)
+		r.awaitStatus(url(spec.ReadinessProbe), "", readiness)
+	}
+}

@@ -1,0 +1,333 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"time"
+)
+
+// linkFault describes the faults of one direction of a link.
+type linkFault struct {
+	blocked bool // data is held back until the link is unblocked
+	delay   time.Duration
+	rate    int  // bytes per second; 0 means no limit
+	dropped bool // data is discarded and the connection is reset
+}
+
+// hostFaults describes the clock and disk faults of a process.
+type hostFaults struct {
+	skew    time.Duration
+	stalled bool
+}
+
+func (o hostFaults) line() string { return fmt.Sprintf("%d %t\n", int64(o.skew), o.stalled) }
+
+// faultProxy relays all connections between nodes and to Redis, and injects faults. A process
+// starts each connection with "dial <name> <address>", or with "control <name>" to receive its
+// hostFaults.
+type faultProxy struct {
+	listener net.Listener
+
+	mu           sync.Mutex
+	closed       bool
+	links        map[[2]string]linkFault
+	names        map[string]string // node name by address
+	changed      chan struct{}     // closed and replaced when links or names change
+	conns        map[*proxiedConn]bool
+	hostFaults   map[string]hostFaults
+	controlConns map[net.Conn]string // node name by control connection
+	done         sync.WaitGroup
+}
+
+func newFaultProxy() (*faultProxy, error) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	b := &faultProxy{
+		listener: l, links: map[[2]string]linkFault{}, names: map[string]string{}, changed: make(chan struct{}),
+		conns: map[*proxiedConn]bool{}, hostFaults: map[string]hostFaults{}, controlConns: map[net.Conn]string{},
+	}
+	b.done.Go(b.accept)
+	return b, nil
+}
+
+func (b *faultProxy) env(name string) []string {
+	return []string{proxyAddrEnv + "=" + b.listener.Addr().String(), proxyNameEnv + "=" + name}
+}
+
+func (b *faultProxy) accept() {
+	for {
+		conn, err := b.listener.Accept()
+		if err != nil {
+			return
+		}
+		b.done.Go(func() { b.serve(conn) })
+	}
+}
+
+// serve handles a connection. It reads the first line unbuffered, because the remaining bytes must
+// be relayed.
+func (b *faultProxy) serve(conn net.Conn) {
+	var line []byte
+	for one := make([]byte, 1); len(line) < 200; line = append(line, one[0]) {
+		if _, err := conn.Read(one); err != nil || one[0] == '\n' {
+			break
+		}
+	}
+	words := strings.Fields(string(line))
+	switch {
+	case len(words) == 2 && words[0] == "control":
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.closed {
+			_ = conn.Close()
+			return
+		}
+		b.controlConns[conn] = words[1]
+		_, _ = io.WriteString(conn, b.hostFaults[words[1]].line())
+	case len(words) == 3 && words[0] == "dial":
+		b.connect(conn, words[1], words[2])
+	default:
+		_ = conn.Close()
+	}
+}
+
+type proxiedConn struct {
+	from, to string // node name and target address
+	client   net.Conn
+	server   net.Conn
+	closed   chan struct{}
+	once     sync.Once
+}
+
+func (c *proxiedConn) close() {
+	c.once.Do(func() {
+		close(c.closed)
+		for _, conn := range []net.Conn{c.client, c.server} {
+			if conn != nil {
+				_ = conn.(*net.TCPConn).SetLinger(0) // Send a TCP reset.
+				_ = conn.Close()
+			}
+		}
+	})
+}
+
+// connect dials the target once both directions are unblocked, and relays data.
+func (b *faultProxy) connect(client net.Conn, from, addr string) {
+	c := &proxiedConn{from: from, to: addr, client: client, closed: make(chan struct{})}
+	if !b.track(c) {
+		_ = client.Close()
+		return
+	}
+	defer b.untrack(c)
+	defer c.close()
+	// The client sends nothing until the proxy responds, so this read detects a disconnect.
+	gone := make(chan struct{})
+	go func() {
+		_, _ = client.Read(make([]byte, 1))
+		close(gone)
+	}()
+	up := b.waitUnblocked(c, from, addr, gone) && b.waitUnblocked(c, addr, from, gone)
+	_ = client.SetReadDeadline(time.Now())
+	<-gone
+	_ = client.SetReadDeadline(time.Time{})
+	if !up {
+		return
+	}
+	server, err := net.DialTimeout("tcp", addr, time.Second)
+	if err != nil {
+		return
+	}
+	defer server.Close()
+	b.mu.Lock()
+	c.server = server
+	b.mu.Unlock()
+	if _, err := client.Write([]byte{1}); err != nil {
+		return
+	}
+	var pumps sync.WaitGroup
+	pumps.Go(func() { b.pump(c, from, addr, client, server) })
+	pumps.Go(func() { b.pump(c, addr, from, server, client) })
+	pumps.Wait()
+}
+
+func (b *faultProxy) track(c *proxiedConn) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.closed {
+		b.conns[c] = true
+	}
+	return !b.closed
+}
+
+func (b *faultProxy) untrack(c *proxiedConn) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.conns, c)
+}
+
+// link returns the faults between two names or addresses, and a channel that is closed on the next
+// change.
+func (b *faultProxy) link(from, to string) (linkFault, <-chan struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if n, ok := b.names[from]; ok {
+		from = n
+	}
+	if n, ok := b.names[to]; ok {
+		to = n
+	}
+	return b.links[[2]string{from, to}], b.changed
+}
+
+// waitUnblocked waits until a direction is unblocked. It returns false if the connection closes
+// first.
+func (b *faultProxy) waitUnblocked(c *proxiedConn, from, to string, gone <-chan struct{}) bool {
+	for {
+		w, changed := b.link(from, to)
+		if !w.blocked {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-gone:
+			return false
+		case <-c.closed:
+			return false
+		}
+	}
+}
+
+// segment is a chunk of data and the time at which it was sent.
+type segment struct {
+	at    time.Time
+	bytes []byte
+}
+
+// pump relays one direction of a connection. As with TCP, a blocked link delays data and the close
+// instead of losing them, so stale messages arrive after a partition.
+func (b *faultProxy) pump(c *proxiedConn, from, to string, src, dst net.Conn) {
+	segments := make(chan segment, 64)
+	go func() {
+		defer close(segments)
+		for {
+			buf := make([]byte, 16<<10)
+			n, err := src.Read(buf)
+			if n > 0 {
+				select {
+				case segments <- segment{time.Now(), buf[:n]}:
+				case <-c.closed:
+					return
+				}
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	defer c.close()
+	for p := range segments {
+		w, _ := b.link(from, to)
+		wait := time.Until(p.at.Add(w.delay))
+		if w.rate > 0 {
+			wait = max(wait, 0) + time.Duration(len(p.bytes))*time.Second/time.Duration(w.rate)
+		}
+		if !sleepUnlessClosed(c, wait) || !b.waitUnblocked(c, from, to, nil) || w.dropped {
+			break
+		}
+		if _, err := dst.Write(p.bytes); err != nil {
+			break
+		}
+	}
+	if b.waitUnblocked(c, from, to, nil) {
+		c.close()
+	}
+	for range segments { // Wait for the reader to exit.
+	}
+}
+
+// sleepUnlessClosed sleeps for d. It returns false if the connection closes first.
+func sleepUnlessClosed(c *proxiedConn, d time.Duration) bool {
+	if d <= 0 {
+		return true
+	}
+	select {
+	case <-time.After(d):
+		return true
+	case <-c.closed:
+		return false
+	}
+}
+
+// register associates a node name with an address.
+func (b *faultProxy) register(name, addr string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.names[addr] = name
+	b.notify()
+}
+
+// set replaces the faults that apply to the traffic in one direction of a link.
+func (b *faultProxy) set(from, to string, w linkFault) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.links[[2]string{from, to}] = w
+	b.notify()
+}
+
+// heal removes all link faults.
+func (b *faultProxy) heal() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	clear(b.links)
+	b.notify()
+}
+
+func (b *faultProxy) notify() {
+	close(b.changed)
+	b.changed = make(chan struct{})
+}
+
+// reset breaks all connections between two nodes.
+func (b *faultProxy) reset(one, other string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for c := range b.conns {
+		if to := b.names[c.to]; c.from == one && to == other || c.from == other && to == one {
+			c.close()
+		}
+	}
+}
+
+// setHostFaults changes a node's clock and disk faults. They persist across restarts.
+func (b *faultProxy) setHostFaults(name string, change func(*hostFaults)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	o := b.hostFaults[name]
+	change(&o)
+	b.hostFaults[name] = o
+	for conn, n := range b.controlConns {
+		if n == name {
+			_, _ = io.WriteString(conn, o.line())
+		}
+	}
+}
+
+// close closes all connections. Processes exit when they lose their control connection.
+func (b *faultProxy) close() {
+	b.mu.Lock()
+	b.closed = true
+	_ = b.listener.Close()
+	for c := range b.conns {
+		c.close()
+	}
+	for conn := range b.controlConns {
+		_ = conn.Close()
+	}
+	b.mu.Unlock()
+	b.done.Wait()
+}

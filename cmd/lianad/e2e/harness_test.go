@@ -1,0 +1,375 @@
+package e2e
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/lianad/internal/command"
+	"github.com/lianadb/liana/edgelist"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// Exit codes of lianad, as docs/configuration.md describes them.
+const (
+	exitOK     = 0
+	exitFailed = 1
+	exitUsage  = 2
+	exitForced = 3
+)
+
+// daemonEnv makes the test binary run as lianad, so that tests exercise real signals, exit codes,
+// file locks and crashes.
+const daemonEnv = "LIANAD_TEST_AS_DAEMON"
+
+// featureLevelEnv overrides the feature level of a process under test.
+const featureLevelEnv = "LIANAD_TEST_AT_LEVEL"
+
+// smallPagesEnv makes a process under test split even short edge lists into trees.
+const smallPagesEnv = "LIANAD_TEST_SMALL_PAGES"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(daemonEnv) != "" {
+		h := faultyHost()
+		if os.Getenv(simulateDiskEnv) != "" {
+			h.DiskFree = simulatedDiskFree
+		}
+		if level, err := strconv.ParseUint(os.Getenv(featureLevelEnv), 10, 32); err == nil {
+			h.FeatureLevel = uint32(level)
+		}
+		if os.Getenv(smallPagesEnv) != "" {
+			h.Lists = edgelist.DefaultOptions()
+			h.Lists.SplitEntries, h.Lists.MaxChildren, h.Lists.MaxDeltas = 4, 4, 2
+		}
+		h.Version = "devel"
+		os.Exit(command.Run(h, os.Args[1:], os.Stdout, os.Stderr))
+	}
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
+		_ = os.RemoveAll(cliDir)
+		os.Exit(code)
+	}))
+}
+
+// cliDir is the temporary directory of buildCLI, or empty.
+var cliDir string
+
+// buildCLI returns the path of a liana binary. The tests share it, because linking takes seconds.
+var buildCLI = sync.OnceValues(func() (path string, err error) {
+	if cliDir, err = os.MkdirTemp("", "liana-cli"); err != nil {
+		return "", err
+	}
+	return testenv.BuildCommand(cliDir, "liana")
+})
+
+// process is a running lianad.
+type process struct {
+	t      *testing.T
+	cmd    *exec.Cmd
+	lines  chan string // standard output
+	stderr *lockedBuffer
+	exited chan struct{} // closed after code is set
+	code   int
+}
+
+type lockedBuffer struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (l *lockedBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.Write(b)
+}
+
+func (l *lockedBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.String()
+}
+
+// launch starts lianad. The process is killed when the test ends.
+func launch(t *testing.T, args ...string) *process {
+	t.Helper()
+	return launchWith(t, nil, args...)
+}
+
+// launchWith is launch with additional environment variables.
+func launchWith(t *testing.T, env []string, args ...string) *process {
+	t.Helper()
+	return launchCommand(t, env, exec.Command(os.Args[0], args...))
+}
+
+// launchCommand is launchWith for any command that executes the test binary.
+func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
+	t.Helper()
+	p := &process{t: t, cmd: cmd, lines: make(chan string, 16), stderr: &lockedBuffer{}, exited: make(chan struct{})}
+	p.cmd.Env = append(append(os.Environ(), daemonEnv+"=1"), env...)
+	p.cmd.Stderr = p.stderr
+	out, err := p.cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := p.cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		sc := bufio.NewScanner(out)
+		for sc.Scan() {
+			p.lines <- sc.Text()
+		}
+		var exit *exec.ExitError
+		if err := p.cmd.Wait(); errors.As(err, &exit) {
+			p.code = exit.ExitCode()
+		}
+		close(p.exited)
+	}()
+	t.Cleanup(func() {
+		_ = p.cmd.Process.Kill()
+		<-p.exited
+		if t.Failed() {
+			t.Logf("standard error of %v:\n%s", cmd.Args[1:], p.stderr)
+		}
+	})
+	return p
+}
+
+// startArgs returns the arguments that start a node on free ports.
+func startArgs(dir string, args ...string) []string {
+	return append([]string{"start", "--data-dir", dir, "--grpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0",
+		"--resp-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0"}, args...)
+}
+
+// daemon is a started process with gRPC clients.
+type daemon struct {
+	*process
+	info     map[string]string // fields of the startup line
+	conn     *grpc.ClientConn
+	graph    pb.GraphClient
+	counters pb.CountersClient
+	admin    pb.AdminClient
+	cluster  pb.ClusterClient
+	cache    pb.CacheClient
+	changes  pb.ChangesClient
+	activity pb.ActivityClient
+
+	waiting   bool // the last status line read was "liana waiting", not "liana ready"
+	clustered bool // other nodes hold replicas of this node's shards
+}
+
+// startDaemon starts a standalone node with four shards.
+func startDaemon(t *testing.T, dir string, args ...string) *daemon {
+	t.Helper()
+	return launch(t, startArgs(dir, append([]string{"--shards", "4"}, args...)...)...).daemon()
+}
+
+// awaitReady waits until a node of a new cluster accepts writes.
+func (d *daemon) awaitReady() {
+	d.t.Helper()
+	if d.waiting {
+		d.waiting = d.process.daemon().waiting
+	}
+}
+
+// daemon connects to the process once it is ready, or is waiting for the other nodes of a new cluster.
+func (p *process) daemon() *daemon {
+	t := p.t
+	t.Helper()
+	d := &daemon{process: p, info: map[string]string{}}
+	select {
+	case line := <-d.lines:
+		rest, ok := strings.CutPrefix(line, "liana ready ")
+		rest, d.waiting = strings.CutPrefix(rest, "liana waiting ")
+		if !ok && !d.waiting {
+			t.Fatalf("got %q, want a startup line", line)
+		}
+		for _, w := range strings.Fields(rest) {
+			k, v, _ := strings.Cut(w, "=")
+			d.info[k] = v
+		}
+	case <-d.exited:
+		t.Fatalf("the process exited with code %d", d.code)
+	case <-time.After(2 * time.Minute):
+		t.Fatal("timed out waiting for the startup line")
+	}
+	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	d.conn = conn
+	d.graph, d.counters = pb.NewGraphClient(conn), pb.NewCountersClient(conn)
+	d.admin, d.cluster = pb.NewAdminClient(conn), pb.NewClusterClient(conn)
+	d.cache, d.changes = pb.NewCacheClient(conn), pb.NewChangesClient(conn)
+	d.activity = pb.NewActivityClient(conn)
+	return d
+}
+
+func (p *process) signal(s syscall.Signal) {
+	p.t.Helper()
+	if err := p.cmd.Process.Signal(s); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// pause suspends the process until it receives SIGCONT.
+func (p *process) pause() {
+	p.t.Helper()
+	testenv.Pause(p.t, p.cmd.Process)
+}
+
+// wait waits for the process to exit and returns its exit code.
+func (p *process) wait() int {
+	p.t.Helper()
+	select {
+	case <-p.exited:
+	case <-time.After(2 * time.Minute):
+		p.t.Fatal("timed out waiting for the process to exit")
+	}
+	return p.code
+}
+
+// wantExit waits for the process to exit, and checks its exit code and standard error.
+func (p *process) wantExit(code int, wantTexts ...string) {
+	p.t.Helper()
+	if got := p.wait(); got != code {
+		p.t.Errorf("exit code %d, want %d", got, code)
+	}
+	for _, s := range wantTexts {
+		if !strings.Contains(p.stderr.String(), s) {
+			p.t.Errorf("standard error does not contain %q:\n%s", s, p.stderr)
+		}
+	}
+}
+
+// seedOf logs and returns LIANA_SEED, or seed if the variable is not set.
+func seedOf(t *testing.T, seed int64) int64 {
+	t.Helper()
+	if text := os.Getenv("LIANA_SEED"); text != "" {
+		if _, err := fmt.Sscan(text, &seed); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Logf("LIANA_SEED=%d", seed)
+	return seed
+}
+
+func testCtx(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func like(src, dst uint64) *pb.Edge {
+	return &pb.Edge{Src: &pb.Vertex{Type: "user", Id: pb.FormatID(src)}, Type: "like", Dst: &pb.Vertex{Type: "note", Id: pb.FormatID(dst)}}
+}
+
+func (d *daemon) addLike(src, dst uint64) {
+	d.t.Helper()
+	d.retryWrite(func(ctx context.Context) error {
+		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(src, dst)})
+		return err
+	})
+}
+
+// retryWrite runs an idempotent write. In a cluster it retries errors that a leader change can
+// cause. On a standalone node every error fails the test.
+func (d *daemon) retryWrite(call func(context.Context) error) {
+	d.t.Helper()
+	err := call(testCtx(d.t))
+	for range 10 {
+		if reason, _ := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" && reason != "NO_LEADER" && reason != "UNREACHABLE" || !d.clustered {
+			break
+		}
+		err = call(testCtx(d.t))
+	}
+	if err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// retryRead runs a read. In a cluster it retries errors that a leader change can cause, because an
+// election on a busy machine can take longer than the server waits for a leader.
+func retryRead[Req, Resp any](d *daemon, call func(context.Context, Req, ...grpc.CallOption) (Resp, error), req Req) (Resp, error) {
+	for retries := 0; ; retries++ {
+		resp, err := call(testCtx(d.t), req)
+		if r := reason(err); r != "NO_LEADER" && r != "UNREACHABLE" && r != "CONNECTION_LOST" || !d.clustered || retries == 10 {
+			return resp, err
+		}
+	}
+}
+
+// countLikes returns the number of likes of a note, using a linearizable read.
+func (d *daemon) countLikes(id uint64) uint64 {
+	d.t.Helper()
+	return d.countEdges(note(id), pb.Direction_IN)
+}
+
+// countEdges returns the number of like edges of a vertex, using a linearizable read.
+func (d *daemon) countEdges(v *pb.Vertex, dir pb.Direction) uint64 {
+	d.t.Helper()
+	resp, err := retryRead(d, d.graph.CountEdges, &pb.CountEdgesRequest{
+		Vertex: v, Type: "like", Direction: dir,
+		Consistency: &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE},
+	})
+	if err != nil {
+		d.t.Fatalf("count of %v: %v", v, err)
+	}
+	return resp.Count
+}
+
+func runInProcess(args ...string) (code int, stdout, stderr string) {
+	var out, errs bytes.Buffer
+	code = command.Run(node.Host{}, args, &out, &errs)
+	return code, out.String(), errs.String()
+}
+
+func pidText(p *process) string { return fmt.Sprint(p.cmd.Process.Pid) }
+
+func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
+
+func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: pb.FormatID(id)} }
+
+func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: pb.FormatID(id)} }
+
+func waitFor(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for: %s", what)
+		}
+	}
+}
+
+func reason(err error) string {
+	r, _ := reasonOf(err)
+	return r
+}
+
+// reasonOf returns the reason and metadata of a server error, or "" for any other error.
+func reasonOf(err error) (reason string, meta map[string]string) {
+	for _, d := range status.Convert(err).Details() {
+		if info, ok := d.(*errdetails.ErrorInfo); ok {
+			return info.GetReason(), info.GetMetadata()
+		}
+	}
+	return "", nil
+}

@@ -1,0 +1,89 @@
+package e2e
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// awaitHealth waits until all of the node's health endpoints report the state and, if not empty, the condition.
+func (d *daemon) awaitHealth(t *testing.T, state, condition string, ready bool) {
+	t.Helper()
+	matches := func(h *pb.Health) bool {
+		return h.GetState() == state && (condition == "" || strings.Contains(h.String(), condition))
+	}
+	probe := &readinessProbe{t: t, http: d.info["http"]}
+	waitFor(t, "all views report "+state+" "+condition, func() bool {
+		node, _ := d.admin.GetStatus(t.Context(), &pb.GetStatusRequest{})
+		cluster, _ := d.cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
+		code, readyz := probe.get(t.Context(), "/readyz")
+		return matches(node.GetHealth()) && matches(cluster.GetHealth()) &&
+			(code == 200) == ready && strings.Contains(string(readyz), `"health":"`+state+`"`) &&
+			strings.Contains(d.get("/metrics"), `liana_health_state{state="`+state+`"} 1`) &&
+			strings.Contains(d.get("/console/"), ">"+state+"</span></h1>")
+	})
+}
+
+func TestQuorumLossIsReported(t *testing.T) {
+	tc := startThreeNodes(t)
+	d := tc.node(0)
+	d.awaitHealth(t, "healthy", "", true)
+	tc.nodes[2].kill()
+	d.awaitHealth(t, "degraded", "under_replicated", true)
+	tc.nodes[1].kill()
+	d.awaitHealth(t, "unhealthy", "no_quorum", false)
+	waitFor(t, "all leaders step down", func() bool {
+		return !slices.ContainsFunc(tc.overview().GetShards(), func(s *pb.ClusterShard) bool { return s.GetLeader() != "" })
+	})
+
+	ctx, e := testCtx(t), like(1, 2)
+	unavailable := func(_ any, err error) {
+		if reason, _ := reasonOf(err); status.Code(err) != codes.Unavailable || reason == "" {
+			t.Errorf("got %v, want UNAVAILABLE with a reason", err)
+		}
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { unavailable(d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: e})) })
+	wg.Go(func() { unavailable(d.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: e.Src, Type: e.Type, Dst: e.Dst})) })
+	wg.Go(func() { unavailable(d.cluster.SetReplication(ctx, &pb.SetReplicationRequest{Replicas: 1})) })
+	wg.Wait()
+
+	tc.restart(1)
+	tc.restart(2)
+	d.awaitHealth(t, "healthy", "", true)
+}
+
+// A partition between two nodes keeps inverse edges undelivered. The third node reaches both and runs the check.
+func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
+	tc := startClusterWithReplication(t, 3, 1)
+	d := tc.node(0)
+	waitFor(t, "every node leads a shard", func() bool {
+		a := tc.overview()
+		return isStable(a) && !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
+	})
+	tc.partition(1, 2)
+	req := &pb.MutateEdgesRequest{Wait: pb.Wait_FORWARD}
+	for i := range uint64(200) {
+		req.Mutations = append(req.Mutations, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(i + 1), DstId: pb.FormatID(i + 1000)})
+	}
+	if _, err := d.graph.MutateEdges(testCtx(t), req); err != nil {
+		t.Fatal(err)
+	}
+	stream, err := d.admin.Check(t.Context(), &pb.CheckRequest{Repair: true})
+	var report *pb.CheckResponse
+	for err == nil && !report.GetDone() {
+		report, err = stream.Recv()
+	}
+	if report.GetFaults() == 0 || !strings.Contains(strings.Join(report.GetFindings(), "\n"), "has been stuck") {
+		t.Fatalf("check: %v, %v", report, err)
+	}
+	d.awaitHealth(t, "unhealthy", "outbox_stuck", true)
+	tc.proxy.heal()
+	d.awaitHealth(t, "healthy", "", true)
+}

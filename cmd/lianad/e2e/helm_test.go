@@ -1,0 +1,244 @@
+package e2e
+
+import (
+	"crypto/x509"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/testenv/s3test"
+)
+
+// newFullRelease renders ci/full.yaml and provides the Secrets and servers that the file refers to.
+func newFullRelease(t *testing.T) (*helmRelease, *redisServer) {
+	t.Helper()
+	r := newHelmRelease(t, "full.yaml")
+	read := func(ca *testCA, name string) string {
+		b, err := os.ReadFile(ca.file(name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(b)
+	}
+	tlsSecret := func(ca *testCA, names ...string) map[string]string {
+		ca.issue("tls", &x509.Certificate{DNSNames: names})
+		return map[string]string{"tls.crt": read(ca, "tls.pem"), "tls.key": read(ca, "tls.key"), "ca.crt": read(ca, "ca.pem")}
+	}
+	clientCA, secured := newTestCA(t), newSecuredRedis(t)
+	r.secrets = map[string]map[string]string{
+		"client-tls":  tlsSecret(clientCA, "liana.social.svc", "localhost"),
+		"peer-tls":    tlsSecret(newTestCA(t), peer.CertificateName),
+		"admin":       {"key": strings.Repeat("secret", 6)},
+		"redis":       {"password": redisSecret, "ca.crt": read(secured.ca, "ca.pem")},
+		"s3":          {"AWS_ACCESS_KEY_ID": s3test.AccessKey, "AWS_SECRET_ACCESS_KEY": s3test.SecretKey},
+		"environment": {"EXAMPLE": "1"},
+	}
+	transport := r.client.Transport.(*http.Transport)
+	transport.TLSClientConfig = clientCA.clientConfig("tls")
+	transport.TLSClientConfig.ServerName = r.objects["ServiceMonitor/liana"].Spec.Endpoints[0].TLSConfig.ServerName
+
+	redis := secured.start(cacheACL, nil, "tls-auth-clients no")
+	r.external["redis.example.com:6379"] = redis.addr
+	r.external["s3.example.com:9000"] = s3test.Start(t).EndpointURL().Host
+	return r, redis
+}
+
+// awaitHealthy waits until `liana cluster status` in the pod succeeds and lists exactly the given
+// numbers of members and removed nodes.
+func (p *kubePod) awaitHealthy(nodes, removed int) *pb.GetClusterResponse {
+	p.t.Helper()
+	status := &pb.GetClusterResponse{}
+	retry(p.t, func() error {
+		out, err := p.runCLI("cluster", "status", "-o", "json")
+		if err == nil {
+			err = protojson.Unmarshal([]byte(out), status)
+		}
+		members := slices.DeleteFunc(slices.Clone(status.GetNodes()), func(n *pb.ClusterNode) bool { return n.GetState() == "removed" })
+		if err == nil && (len(members) != nodes || len(status.GetNodes()) != nodes+removed || !isStable(status)) {
+			err = fmt.Errorf("want a stable cluster of %d nodes and %d removed ones: %s", nodes, removed, out)
+		}
+		return err
+	})
+	return status
+}
+
+func (p *kubePod) kill() {
+	p.t.Helper()
+	p.signal(syscall.SIGKILL)
+	p.wait()
+}
+
+// createKey returns the secret of a new API key. Each attempt uses another name, because a failed
+// attempt may have created its key.
+func (p *kubePod) createKey(role string) (secret string) {
+	p.t.Helper()
+	attempt := 0
+	retry(p.t, func() (err error) {
+		attempt++
+		secret, err = p.runCLI("auth", "create-key", fmt.Sprint(role, "-", attempt), "--role", role)
+		return err
+	})
+	return strings.TrimSpace(secret)
+}
+
+func (p *kubePod) wantOneLike(vertex string) {
+	p.t.Helper()
+	if out := p.retryCLI("edge", "count", vertex, "like", "--in", "--linearizable"); strings.TrimSpace(out) != "1" {
+		p.t.Errorf("%s counts %q likes, want 1", p.pod, out)
+	}
+}
+
+func TestHelmChartRunsACluster(t *testing.T) {
+	r, redis := newFullRelease(t)
+
+	// The pods are live but not ready until the last storage pod has started.
+	storage := []*kubePod{r.startStorage(0), r.startStorage(1)}
+	gateways := []*kubePod{r.startGateway(0), r.startGateway(1), r.startGateway(2)}
+	r.awaitProbes(http.StatusServiceUnavailable, slices.Concat(storage, gateways)...)
+	storage = append(storage, r.startStorage(2))
+	r.awaitProbes(http.StatusOK, slices.Concat(storage, gateways)...)
+	gateway := gateways[0]
+	r.routeService(gateway)
+
+	// The schema, the API keys and the sink from the additional configuration are in effect.
+	gateway.retryCLI("edge", "add", "user:1", "like", "post:7")
+	schemaURL := "https://" + gateway.addr("http") + "/v1/schema"
+	r.awaitStatus(schemaURL, "", http.StatusUnauthorized)
+	r.awaitStatus(schemaURL, r.secrets["admin"]["key"], http.StatusOK)
+	client := redis.client()
+	defer client.Close()
+	waitFor(t, "the sink has written to Redis", func() bool { return len(client.Keys(t.Context(), "liana:changes:*").Val()) > 0 })
+	waitFor(t, "the cache has written to Redis", func() bool { return len(client.Keys(t.Context(), "l2{*").Val()) > 0 })
+
+	checkBackupJob(r)
+	checkServiceMonitor(r, map[string]*kubePod{"Service/liana": gateway, "Service/liana-storage": storage[0]})
+
+	// One gateway is scaled down, one is killed, and one stops responding for a while.
+	storage[1].awaitHealthy(6, 0)
+	gateways[1].signal(syscall.SIGTERM)
+	gateways[1].wantExit(exitOK)
+	gateways[2].kill()
+	gateway.pause()
+	storage[1].awaitHealthy(3, 0) // The gateways leave no entries behind.
+	gateway.signal(syscall.SIGCONT)
+	before := storage[1].awaitHealthy(4, 0)
+
+	// The first pod loses its volume while the others are down.
+	for _, p := range storage {
+		p.kill()
+	}
+	r.deleteVolume(storage[0])
+	storage[0] = r.startStorage(0)
+	waitFor(t, "the empty pod declines to create a cluster", func() bool {
+		return strings.Contains(storage[0].stderr.String(), "has not confirmed that it is empty")
+	})
+	r.awaitProbes(http.StatusServiceUnavailable, storage[0], gateway)
+	if _, err := os.Stat(filepath.Join(r.claims, storage[0].pod, "liana", "LIANA")); err == nil {
+		t.Fatal("the empty pod created an identity")
+	}
+	storage[1], storage[2] = r.startStorage(1), r.startStorage(2)
+	if after := storage[0].awaitHealthy(4, 1); after.GetClusterId() != before.GetClusterId() {
+		t.Errorf("got %v, want cluster %s", after, before.GetClusterId())
+	}
+	storage[0].wantOneLike("post:7")
+	gateway.wantOneLike("post:7")
+}
+
+// checkBackupJob runs the CronJob twice. It must keep only the second backup.
+func checkBackupJob(r *helmRelease) {
+	r.t.Helper()
+	template := r.objects["CronJob/liana-backup"].Spec.JobTemplate.Spec.Template
+	job, _ := r.newContainer("backup", template, template.Spec.Containers[0])
+	var lists []string
+	for range 2 {
+		retry(r.t, r.runCronJob)
+		lists = append(lists, job.retryCLI("backup", "list", "s3://backups/liana"))
+	}
+	if lists[0] == lists[1] || strings.Count(lists[1], "\n") != 2 {
+		r.t.Errorf("want a heading and one new backup after each run, got:\n%s", strings.Join(lists, "\n"))
+	}
+	job.retryCLI("backup", "verify", "s3://backups/liana", "--scratch", r.t.TempDir())
+}
+
+// checkServiceMonitor scrapes one pod of each Service as the ServiceMonitor specifies.
+func checkServiceMonitor(r *helmRelease, pods map[string]*kubePod) {
+	r.t.Helper()
+	pods["Service/liana"].createKey("admin")
+	r.secrets["metrics"] = map[string]string{"key": pods["Service/liana"].createKey("read")}
+	monitor := r.objects["ServiceMonitor/liana"]
+	endpoint := monitor.Spec.Endpoints[0]
+	for name, p := range pods {
+		service := r.objects[name]
+		i := slices.IndexFunc(service.Spec.Ports, func(port kubePort) bool { return port.Name == endpoint.Port })
+		if i < 0 || !r.selects(monitor, service.Metadata) {
+			r.t.Fatalf("the ServiceMonitor does not scrape %s", name)
+		}
+		url, ref := endpoint.Scheme+"://"+p.addr(service.Spec.Ports[i].TargetPort)+endpoint.Path, endpoint.Authorization.Credentials
+		if body := r.awaitStatus(url, r.secret(ref.Name)[ref.Key], http.StatusOK); !strings.Contains(string(body), "liana_ready") {
+			r.t.Errorf("%s returned no metrics: %s", url, body)
+		}
+	}
+}
+
+// If every volume is deleted, the storage pods create a new cluster. A gateway of the old cluster
+// must exit, so that it is restarted.
+func TestHelmChartRunsOneStoragePod(t *testing.T) {
+	r := newHelmRelease(t, "minimal.yaml")
+	storage, gateway := r.startStorage(0), r.startGateway(0)
+	r.awaitProbes(http.StatusOK, storage, gateway)
+	gateway.retryCLI("edge", "add", "user:1", "like", "note:7")
+	storage.wantOneLike("note:7")
+
+	storage.kill()
+	r.deleteVolume(storage)
+	r.startStorage(0)
+	gateway.wantExit(exitFailed, "belongs to another cluster")
+}
+
+func TestHelmChartRestartsPodsOnlyForTheirOwnSettings(t *testing.T) {
+	storagePods := func(set string) podTemplate {
+		objects, err := helmTemplate(t, "full.yaml", "--set", set)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return objects["StatefulSet/liana-storage"].Spec.Template
+	}
+	before := storagePods("storage.replicas=3")
+	if !reflect.DeepEqual(before, storagePods("storage.replicas=5,gateway.replicas=9,gateway.config.log_level=debug")) {
+		t.Error("scaling or a gateway setting restarts the storage pods")
+	}
+	if reflect.DeepEqual(before, storagePods("config.log_level=debug")) {
+		t.Error("a new configuration does not restart the storage pods")
+	}
+	if args := before.Spec.Containers[0].Args; !slices.Contains(args, "--memory=512MiB") {
+		t.Errorf("got %q, want half of 1Gi as --memory", args)
+	}
+}
+
+func TestHelmChartRejectsInvalidValues(t *testing.T) {
+	for set, want := range map[string]string{
+		"storage.replica=3":              "replica",
+		"storage.memory=4G":              "memory",
+		"storage.replicas=2":             "must be at least replication (3)",
+		"gateway.memory=256Mi":           "at least 256 MiB",
+		"tls.peerSecret=":                "set insecure=true",
+		"config.cluster.join=a":          "config.cluster.join is set by the chart",
+		"storage.config.memory=1GiB":     "use the value storage.memory",
+		"backup.location=":               "backup.location is required",
+		"serviceMonitor.keySecret.name=": "read role",
+	} {
+		if _, err := helmTemplate(t, "full.yaml", "--set", set); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error with %q", set, err, want)
+		}
+	}
+}

@@ -1,0 +1,242 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"math/rand"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// redisNemesis is a kind of Redis or network fault. inject starts the fault, waits and ends it.
+type redisNemesis struct {
+	name   string
+	inject func(w *redisFaultEnv, rng *rand.Rand)
+}
+
+// redisFaultEnv holds the Redis servers and the nodes that use them.
+type redisFaultEnv struct {
+	nodes   *testCluster
+	servers []*redisServer
+	cluster *redisCluster // nil for a standalone server
+}
+
+// redisNemeses returns the faults that apply to any Redis deployment.
+func redisNemeses() []redisNemesis {
+	return []redisNemesis{
+		{"kill", killRedis}, {"pause", pauseRedis},
+		{"partition a server", partitionRedis}, {"partition a node", partitionNodeFromRedis}, {"delayed replies", delayReplies}, {"dropped replies", dropReplies},
+		{"slow", slowRedis}, {"flush", flushRedis}, {"flush scripts", flushScripts}, {"evict", forceEvictions},
+	}
+}
+
+// clusterNemeses returns the faults that need a replicated Redis Cluster.
+func clusterNemeses() []redisNemesis {
+	return []redisNemesis{{"fail over", promoteRedisReplica}, {"lose a master", loseMaster}, {"reshard", reshard}}
+}
+
+func (w *redisFaultEnv) randomServer(rng *rand.Rand) *redisServer {
+	return w.servers[rng.Intn(len(w.servers))]
+}
+
+// setLinks sets the faults of both directions between the given nodes and servers.
+func (w *redisFaultEnv) setLinks(servers []*redisServer, nodes []*clusterNode, requests, replies linkFault) {
+	for _, s := range servers {
+		for _, p := range nodes {
+			w.nodes.proxy.set(p.name, s.name(), requests)
+			w.nodes.proxy.set(s.name(), p.name, replies)
+		}
+	}
+}
+
+// name returns the server's name in the fault proxy.
+func (s *redisServer) name() string { return s.addr }
+
+// killRedis kills a server and restarts it without data.
+func killRedis(w *redisFaultEnv, rng *rand.Rand) {
+	s := w.randomServer(rng)
+	s.kill()
+	sleepBetween(rng, 50, 600)
+	s.start()
+}
+
+func pauseRedis(w *redisFaultEnv, rng *rand.Rand) {
+	s := w.randomServer(rng)
+	s.pause()
+	sleepBetween(rng, 50, 1000)
+	s.resume()
+}
+
+// partitionRedis partitions a server from all nodes. Their commands arrive after the partition
+// heals.
+func partitionRedis(w *redisFaultEnv, rng *rand.Rand) {
+	w.setLinks([]*redisServer{w.randomServer(rng)}, w.nodes.nodes, linkFault{blocked: true}, linkFault{blocked: true})
+	sleepBetween(rng, 100, 1200)
+	w.nodes.proxy.heal()
+}
+
+// partitionNodeFromRedis partitions one node from all Redis servers, so that either a gateway
+// cannot read from the cache or a storage node cannot push changes to it.
+func partitionNodeFromRedis(w *redisFaultEnv, rng *rand.Rand) {
+	w.setLinks(w.servers, []*clusterNode{w.nodes.nodes[rng.Intn(len(w.nodes.nodes))]}, linkFault{blocked: true}, linkFault{blocked: true})
+	sleepBetween(rng, 100, 1500)
+	w.nodes.proxy.heal()
+}
+
+// delayReplies lets commands execute but holds back their replies until the clients have timed out.
+func delayReplies(w *redisFaultEnv, rng *rand.Rand) {
+	w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{blocked: true})
+	sleepBetween(rng, 100, 1000)
+	w.nodes.proxy.heal()
+}
+
+// dropReplies repeatedly lets commands execute and then breaks the connection before the reply.
+func dropReplies(w *redisFaultEnv, rng *rand.Rand) {
+	for range 5 + rng.Intn(15) {
+		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{dropped: true})
+		sleepBetween(rng, 1, 30)
+		w.nodes.proxy.heal()
+		sleepBetween(rng, 20, 150)
+	}
+}
+
+// slowRedis delays replies by up to 50 ms.
+func slowRedis(w *redisFaultEnv, rng *rand.Rand) {
+	for range 5 {
+		w.setLinks(w.servers, w.nodes.nodes, linkFault{}, linkFault{delay: time.Duration(rng.Intn(50)) * time.Millisecond})
+		sleepBetween(rng, 50, 400)
+	}
+	w.nodes.proxy.heal()
+}
+
+// flushRedis deletes all keys of random servers.
+func flushRedis(w *redisFaultEnv, rng *rand.Rand) {
+	for range 1 + rng.Intn(4) {
+		w.randomServer(rng).tryCommand("flushall")
+		sleepBetween(rng, 10, 300)
+	}
+}
+
+func flushScripts(w *redisFaultEnv, rng *rand.Rand) {
+	for _, s := range w.servers {
+		s.tryCommand("script", "flush")
+		sleepBetween(rng, 1, 50)
+	}
+}
+
+// forceEvictions makes a server evict random keys, including those that record each slot's log position.
+func forceEvictions(w *redisFaultEnv, rng *rand.Rand) {
+	s := w.randomServer(rng)
+	s.tryCommand("config", "set", "maxmemory-policy", "allkeys-random")
+	for range 10 { // The cache refills between rounds.
+		if used := s.memory(); used > 0 {
+			s.tryCommand("config", "set", "maxmemory", fmt.Sprint(used-used/50))
+		}
+		sleepBetween(rng, 20, 150)
+		s.tryCommand("config", "set", "maxmemory", "0")
+		sleepBetween(rng, 20, 100)
+	}
+}
+
+// tryCommand runs a command and ignores errors.
+func (s *redisServer) tryCommand(args ...string) {
+	c := s.client()
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	all := make([]any, len(args))
+	for i := range args {
+		all[i] = args[i]
+	}
+	_ = c.Do(ctx, all...).Err()
+}
+
+// memory returns the server's used memory in bytes, or 0 on error.
+func (s *redisServer) memory() (n int) {
+	c := s.client()
+	defer c.Close()
+	for line := range strings.Lines(c.Info(context.Background(), "memory").Val()) {
+		_, _ = fmt.Sscanf(line, "used_memory:%d", &n)
+	}
+	return n
+}
+
+// roles groups the reachable servers by the role that they report.
+func (w *redisFaultEnv) roles() (masters, replicas []*redisServer) {
+	for _, s := range w.servers {
+		c := s.client()
+		switch role, err := c.Do(context.Background(), "role").Slice(); {
+		case err != nil || len(role) == 0:
+		case role[0] == "master":
+			masters = append(masters, s)
+		default:
+			replicas = append(replicas, s)
+		}
+		c.Close()
+	}
+	return masters, replicas
+}
+
+// promoteRedisReplica triggers a failover, with or without the master's cooperation.
+func promoteRedisReplica(w *redisFaultEnv, rng *rand.Rand) {
+	_, replicas := w.roles()
+	if len(replicas) == 0 {
+		return
+	}
+	s := replicas[rng.Intn(len(replicas))]
+	how := [][]string{{"cluster", "failover"}, {"cluster", "failover", "force"}, {"cluster", "failover", "takeover"}}
+	s.tryCommand(how[rng.Intn(len(how))]...)
+	sleepBetween(rng, 500, 1500)
+}
+
+// loseMaster kills or pauses a master until its replica takes over, which loses unreplicated
+// writes. A paused master briefly still acts as master when it resumes.
+func loseMaster(w *redisFaultEnv, rng *rand.Rand) {
+	masters, _ := w.roles()
+	if len(masters) == 0 {
+		return
+	}
+	s := masters[rng.Intn(len(masters))]
+	if rng.Intn(2) == 0 {
+		s.pause()
+		sleepBetween(rng, 2500, 4000)
+		s.resume()
+		return
+	}
+	s.kill()
+	sleepBetween(rng, 2500, 4000)
+	s.start()
+}
+
+// reshard moves hash slots from one master to another.
+func reshard(w *redisFaultEnv, rng *rand.Rand) {
+	w.cluster.waitForSlotAgreement()
+	masters, _ := w.roles()
+	order := rng.Perm(len(masters))
+	from, to := masters[order[0]].id(), masters[order[1]].id()
+	w.cluster.cli("reshard", masters[0].addr, "--cluster-from", from, "--cluster-to", to, "--cluster-slots", fmt.Sprint(100+rng.Intn(300)))
+}
+
+// id returns the server's Redis Cluster node ID.
+func (s *redisServer) id() string {
+	s.t.Helper()
+	c := s.client()
+	defer c.Close()
+	id, err := c.Do(context.Background(), "cluster", "myid").Text()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return id
+}
+
+// everyMaster calls do with a client of each master.
+func (w *redisFaultEnv) everyMaster(do func(*redis.Client)) {
+	masters, _ := w.roles()
+	for _, s := range masters {
+		c := s.client()
+		do(c)
+		c.Close()
+	}
+}

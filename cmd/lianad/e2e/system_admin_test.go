@@ -1,0 +1,329 @@
+package e2e
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// adminOp is an administrative operation. Any of its functions may be nil.
+type adminOp struct {
+	name  string
+	rpcs  string // the RPCs that it exercises, separated by spaces
+	needs systemConfig
+	// The before and after hooks run while no client or fault is active. Only they may add or remove nodes.
+	before, after func(*systemRun, *rand.Rand) error
+	// run performs the operation, possibly while clients are running and a fault is active.
+	run func(*systemRun, *rand.Rand) error
+	// replacesState is true if run replaces all data. Clients start only after it has returned.
+	replacesState bool
+}
+
+func systemAdminOps() []adminOp {
+	type s = systemRun
+	cluster := systemConfig{cluster: true}
+	return []adminOp{
+		{name: "backup", rpcs: "Backup.BeginBackup Backup.ReadBackup Backup.KeepBackup Backup.RecordBackup", run: (*s).backup},
+		{name: "restore", rpcs: "Backup.BeginRestore Backup.StageRestore Backup.CommitRestore Backup.GetRestore", before: (*s).maybeRenameAndDrop, run: (*s).restore, replacesState: true},
+		{name: "split", rpcs: "Cluster.SplitShard", run: (*s).split},
+		{name: "extend the schema", rpcs: "Admin.PutSchema", run: (*s).extendSchema},
+		{name: "rename and drop", before: (*s).prepareRenameAndDrop, run: (*s).renameAndDrop},
+		{name: "import", run: (*s).importEdges},
+		{name: "verify --repair", run: (*s).repairFromSource},
+		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
+		{name: "cache warm and drop", rpcs: "Cache.WarmCache Cache.DropCached", needs: systemConfig{cache: true}, run: (*s).warmAndDropCache},
+		{name: "join a gateway", needs: cluster, before: (*s).joinGateway},
+		{name: "join and rebalance", rpcs: "Cluster.Rebalance", needs: cluster, before: (*s).joinSpareNode, run: (*s).rebalance},
+		{name: "drain", rpcs: "Cluster.DrainNode Cluster.ActivateNode Cluster.RemoveNode", needs: cluster, before: (*s).joinSpareNode, run: (*s).drain, after: (*s).endDrain},
+		{name: "change replication", rpcs: "Cluster.SetReplication", needs: cluster, before: replicateTo(1), run: replicateTo(3)},
+	}
+}
+
+// runCLI runs the liana command until it succeeds, as an operator would during a fault.
+func (s *systemRun) runCLI(rng *rand.Rand, args ...string) error {
+	return s.eventually(rng, func(_ context.Context, d *daemon) error {
+		ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
+		defer cancel()
+		go func() { // Cancel the command if the node exits; it will restart on another port.
+			select {
+			case <-d.exited:
+				cancel()
+			case <-ctx.Done():
+			}
+		}()
+		var stderr strings.Builder
+		cmd := exec.CommandContext(ctx, s.cli, append([]string{"--addr", d.info["grpc"]}, args...)...)
+		cmd.Dir, cmd.Stderr = s.dir, &stderr
+		out, err := cmd.Output()
+		s.logf("  liana %v via %s: error %v: %q %q", args, d.info["peer"], err, out, &stderr)
+		if err != nil {
+			return fmt.Errorf("liana %v: %w: %s%s", args, err, out, &stderr)
+		}
+		return nil
+	})
+}
+
+// pauseClients waits until all clients are between operations. The caller may use their models
+// until it calls resume. Inverse edges may still be in transit.
+func (s *systemRun) pauseClients() (resume func()) {
+	s.operating.Lock()
+	return s.operating.Unlock
+}
+
+func (s *systemRun) backup(rng *rand.Rand) error {
+	defer s.pauseClients()()
+	s.restoreModels, s.backupSchema = nil, s.schema
+	for _, c := range s.clients {
+		s.restoreModels = append(s.restoreModels, c.model.snapshot())
+	}
+	if err := s.runCLI(rng, "backup", "create", "backups"); err != nil {
+		return err
+	}
+	return s.runCLI(rng, "backup", "verify", "backups")
+}
+
+// restore restores the latest backup.
+func (s *systemRun) restore(rng *rand.Rand) error {
+	s.watcher.stop()
+	if err := s.runCLI(rng, "restore", "backups", "--yes"); err != nil {
+		return err
+	}
+	if err := s.awaitRestoredSchema(rng); err != nil {
+		return err
+	}
+	for i, c := range s.clients {
+		s.restoreModels[i]()
+		c.token, c.replays = "", nil
+	}
+	if err := s.resolveCounters(rng); err != nil {
+		return err
+	}
+	return s.startWatcher(rng)
+}
+
+// changeCluster retries a cluster change, because changes are rejected while a node is down or a shard is moving.
+func (s *systemRun) changeCluster(rng *rand.Rand, change func(context.Context, *daemon, *pb.GetClusterResponse) error) error {
+	return s.retry(rng, func(ctx context.Context, d *daemon) error {
+		cluster, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
+		if err == nil {
+			err = change(ctx, d, cluster)
+		}
+		s.logf("  cluster change via %s: error %v", d.info["peer"], err)
+		return transientIf("CLUSTER_OPERATION_REJECTED", err)
+	})
+}
+
+func (s *systemRun) split(rng *rand.Rand) error {
+	slot := uint32(1 + rng.Intn(4095))
+	return s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
+		for _, shard := range cluster.GetShards() {
+			if shard.GetFirstSlot() < slot && slot <= shard.GetLastSlot() {
+				_, err = receiveAll(d.cluster.SplitShard(ctx, &pb.SplitShardRequest{Shard: shard.GetId(), At: slot}))
+			}
+		}
+		return transientIf("SPLIT_REJECTED", err) // The node's cluster map may be outdated.
+	})
+}
+
+// recordToolWrites applies the writes of a CLI command to the model. The command may have retried any of them.
+func (c *systemClient) recordToolWrites(ms []edgeMutation) {
+	c.logf("  written by the command: %v", ms)
+	for _, m := range ms {
+		c.model.mutate(m, false)
+		c.inDoubt[m.edge] = true
+	}
+	c.token = ""
+}
+
+// drawToolEdgeType prefers likes of posts, which combine string IDs and several destination types.
+func (s *systemRun) drawToolEdgeType(rng *rand.Rand) modelEdgeType {
+	t := drawFrom(rng, s.schema.variants("like")[1], drawFrom(rng, s.schema.unlimitedEdgeTypes()...))
+	s.count(fmt.Sprintf("tool on %s:%s:%s", t.from, t.name, t.to))
+	return t
+}
+
+func (s *systemRun) importEdges(rng *rand.Rand) error {
+	defer s.pauseClients()()
+	c, t := drawFrom(rng, s.clients...), s.drawToolEdgeType(rng)
+	ms := slices.DeleteFunc(c.drawMutations(80, s.schema.variants(t.name)...), func(m edgeMutation) bool { return m.op != pb.MutationOp_ADD })
+	var rows [][]string
+	for i, m := range ms {
+		ms[i].value.tag = ""
+		rows = append(rows, []string{m.src.Id, m.dst.Type, m.dst.Id, fmt.Sprint(m.value.time)})
+	}
+	var file bytes.Buffer
+	if err := csv.NewWriter(&file).WriteAll(rows); err != nil || len(ms) == 0 {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(s.dir, "edges.csv"), file.Bytes(), 0o600); err != nil {
+		return err
+	}
+	err := s.runCLI(rng, "import", "edges", "edges.csv", "--type", t.name, "--from", t.from,
+		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", "src,dst_type,dst,time_us", "--batch", "8")
+	c.recordToolWrites(ms)
+	return err
+}
+
+// repairFromSource copies the edges of one type to Redis, including hidden ones, changes a few
+// there, and has `liana verify --repair` make the same changes in the cluster.
+func (s *systemRun) repairFromSource(rng *rand.Rand) error {
+	defer s.pauseClients()()
+	t, prefix := s.drawToolEdgeType(rng), fmt.Sprintf("source%d:", rng.Int63())
+	source := s.source.client()
+	defer source.Close()
+	pipe, changes := source.Pipeline(), map[*systemClient][]edgeMutation{}
+	for _, c := range s.clients {
+		edges := maps.Clone(c.model.stored)
+		for _, m := range c.drawMutations(12, t) {
+			if old := edges[m.edge]; !c.model.isHidden(m.edge) && old.exists() != (m.op == pb.MutationOp_ADD) {
+				if m.op != pb.MutationOp_DELETE {
+					m.value.tag = old.tag // Keep the tag, because the copy in Redis has no edge properties.
+				}
+				edges[m.edge], changes[c] = m.value, append(changes[c], m)
+			}
+		}
+		for e, v := range edges {
+			if e.kind == t && v.exists() {
+				src, dst := c.drawEnds(e)
+				pipe.ZAdd(s.ctx, fmt.Sprint(prefix, src.Id), redis.Z{Score: float64(v.time / 1e6), Member: dst.Id})
+			}
+		}
+	}
+	if added, err := pipe.Exec(s.ctx); err != nil || len(added) == 0 {
+		return err
+	}
+	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.addr, "--full", "--repair",
+		"--zset", fmt.Sprintf("%s{src}=%s:%s:%s", prefix, t.from, t.name, t.to))
+	for c, ms := range changes {
+		c.recordToolWrites(ms)
+	}
+	return err
+}
+
+// checkAndRepair runs a repair on intact data. The model verifies that it changes nothing.
+func (s *systemRun) checkAndRepair(rng *rand.Rand) error {
+	return s.eventually(rng, func(_ context.Context, d *daemon) error {
+		ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
+		defer cancel()
+		report, err := d.runCheck(ctx, &pb.CheckRequest{Cluster: true, Repair: true})
+		s.logf("  check via %s: error %v: %v", d.info["peer"], err, report)
+		return cmp.Or(err, checkOneOf(report, report.GetFaults(), 0))
+	})
+}
+
+func (s *systemRun) warmAndDropCache(rng *rand.Rand) error {
+	v := drawFrom(rng, s.clients...).model.vertices(drawFrom(rng, "note", "post"))[0]
+	return s.retry(rng, func(ctx context.Context, d *daemon) error {
+		_, warmErr := d.cache.WarmCache(ctx, &pb.WarmCacheRequest{})
+		_, dropErr := d.cache.DropCached(ctx, &pb.DropCachedRequest{Vertex: v.ref()})
+		return errors.Join(warmErr, dropErr)
+	})
+}
+
+func (s *systemRun) storageNodes() []*clusterNode {
+	return slices.DeleteFunc(slices.Clone(s.cluster.nodes), func(p *clusterNode) bool { return p == s.gateway })
+}
+
+func (s *systemRun) joinGateway(*rand.Rand) error {
+	if s.gateway == nil {
+		args := []string{"--join", s.cluster.nodes[0].peer, "--roles", "gateway"}
+		s.gateway = s.cluster.addNode(args...)
+		s.gateway.args = args
+	}
+	return nil
+}
+
+// joinSpareNode adds a fourth storage node. Replicas move to it during the round.
+func (s *systemRun) joinSpareNode(*rand.Rand) error {
+	if len(s.storageNodes()) == 3 {
+		s.cluster.join()
+	}
+	return nil
+}
+
+func (s *systemRun) rebalance(rng *rand.Rand) error {
+	return s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
+		_, err := receiveAll(d.cluster.Rebalance(ctx, &pb.RebalanceRequest{}))
+		return err
+	})
+}
+
+// member returns the node's entry in a cluster overview, or nil.
+func (p *clusterNode) member(cluster *pb.GetClusterResponse) *pb.ClusterNode {
+	for _, n := range slices.Backward(cluster.GetNodes()) {
+		if n.GetPeerAddr() == p.daemon().info["peer"] {
+			return n
+		}
+	}
+	return nil
+}
+
+func (s *systemRun) drain(rng *rand.Rand) error {
+	s.draining = drawFrom(rng, s.storageNodes()...)
+	return s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) error {
+		n := s.draining.member(cluster)
+		if n == nil {
+			return fmt.Errorf("%w: the new node is not in the map yet", errTransient)
+		}
+		_, err := d.cluster.DrainNode(ctx, &pb.DrainNodeRequest{Node: n.GetId()})
+		return err
+	})
+}
+
+// endDrain waits until the node is empty, and then removes or reactivates it.
+func (s *systemRun) endDrain(rng *rand.Rand) error {
+	p, remove := s.draining, rng.Intn(3) > 0
+	err := s.awaitCluster(rng, "drained", func(cluster *pb.GetClusterResponse) bool {
+		return isStable(cluster) && p.member(cluster).GetReplicas() == 0
+	})
+	if err != nil {
+		return err
+	}
+	if remove {
+		p.markDown()
+	}
+	err = s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
+		if n := p.member(cluster); !remove {
+			_, err = d.cluster.ActivateNode(ctx, &pb.ActivateNodeRequest{Node: n.GetId()})
+		} else if n != nil && n.GetState() != "removed" {
+			_, err = d.cluster.RemoveNode(ctx, &pb.RemoveNodeRequest{Node: n.GetId()})
+		}
+		return err
+	})
+	if err == nil && remove {
+		p.daemon().wait() // A removed node exits.
+		s.cluster.forget(p)
+	}
+	return err
+}
+
+func replicateTo(replicas uint32) func(*systemRun, *rand.Rand) error {
+	return func(s *systemRun, rng *rand.Rand) error {
+		err := s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
+			_, err := d.cluster.SetReplication(ctx, &pb.SetReplicationRequest{Replicas: replicas})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		return s.awaitCluster(rng, "replicated", func(cluster *pb.GetClusterResponse) bool {
+			return !slices.ContainsFunc(cluster.GetShards(), func(shard *pb.ClusterShard) bool {
+				return !shard.GetCatalog() && len(shard.GetReplicas()) != int(replicas)
+			})
+		})
+	}
+}

@@ -1,0 +1,429 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func systemReads() []clientOp {
+	return []clientOp{
+		{"Graph.GetEdge", 1, (*systemClient).getEdge},
+		{"Graph.HasEdge", 1, (*systemClient).hasEdge},
+		{"Graph.HasEdges", 2, (*systemClient).hasEdges},
+		{"Graph.CountEdges", 2, (*systemClient).countEdges},
+		{"Graph.CountEdgesBatch", 5, (*systemClient).countEdgesBatch},
+		{"Graph.GetVertices", 4, (*systemClient).getVertices},
+		{"Graph.ListEdges", 3, (*systemClient).listEdges},
+		{"Graph.Intersect Graph.Difference Graph.Union", 3, (*systemClient).combineLists},
+		{"Graph.IntersectMany", 2, (*systemClient).intersectMany},
+		{"Graph.Traverse", 2, (*systemClient).traverse},
+		{"Counters.Get", 1, (*systemClient).getCounter},
+		{"Counters.BatchGet", 2, (*systemClient).batchGetCounters},
+		{"RESP read", 1, (*systemClient).readRESP},
+	}
+}
+
+// onePage is a page size that exceeds the length of every list.
+const onePage = 1000
+
+// drawEdgeArgs returns the arguments of a read of e, some of which use the inverse name.
+func (c *systemClient) drawEdgeArgs(e modelEdge) (src *pb.Vertex, name string, dst *pb.Vertex) {
+	if src, dst = c.drawEnds(e); !e.kind.symmetric && c.rng.Intn(3) == 0 {
+		return dst, e.kind.inverse(), src
+	}
+	return src, e.kind.name, dst
+}
+
+func (c *systemClient) getEdge() error {
+	e := c.drawRecentEdge()
+	src, name, dst := c.drawEdgeArgs(e)
+	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
+		resp, err := d.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
+		if err != nil && !hasReason(err, "EDGE_NOT_FOUND") {
+			return err
+		}
+		return checkOneOf(e, edgeValueOf(resp.GetEdge()), v.edgeValues(e.lists()[0], e.destination(), nil)...)
+	})
+}
+
+func (v modelView) checkExists(e modelEdge, got bool) error {
+	var allowed []bool
+	for _, value := range v.edgeValues(e.lists()[0], e.destination(), nil) {
+		allowed = append(allowed, value.exists())
+	}
+	return checkOneOf(e, got, allowed...)
+}
+
+func (c *systemClient) hasEdge() error {
+	e := c.drawRecentEdge()
+	src, name, dst := c.drawEdgeArgs(e)
+	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
+		resp, err := d.graph.HasEdge(ctx, &pb.HasEdgeRequest{Src: src, Type: name, Dst: dst, Consistency: v.consistency})
+		return cmp.Or(err, v.checkExists(e, resp.GetExists()))
+	})
+}
+
+func (c *systemClient) hasEdges() error {
+	e, oneSource := c.drawRecentEdge(), c.rng.Intn(2) == 0
+	req := &pb.HasEdgesRequest{Type: e.kind.name, DstType: e.kind.to}
+	var edges []modelEdge
+	for _, dst := range shuffledCopy(c.rng, c.model.vertices(e.kind.to)) {
+		src := e.src
+		if !oneSource && dst.id != e.dst {
+			src = c.drawID(e.kind.from)
+		}
+		req.SrcIds = append(req.SrcIds, vertexName{e.kind.from, src}.publicID())
+		req.DstIds, edges = append(req.DstIds, dst.publicID()), append(edges, e.kind.edge(src, dst.id))
+	}
+	if oneSource {
+		req.SrcIds = req.SrcIds[:1]
+	} else if !e.kind.symmetric && c.rng.Intn(2) == 0 {
+		req = &pb.HasEdgesRequest{Type: e.kind.inverse(), SrcType: e.kind.to, SrcIds: req.DstIds, DstIds: req.SrcIds}
+	}
+	return c.read(e, func(ctx context.Context, d *daemon, v modelView) error {
+		req.Consistency = v.consistency
+		resp, err := d.graph.HasEdges(ctx, req)
+		for i := 0; i < len(edges) && err == nil; i++ {
+			err = v.checkExists(edges[i], resp.GetExists()[i])
+		}
+		return err
+	})
+}
+
+func (c *systemClient) countEdges() error {
+	l, w := c.drawList(), c.drawWindow()
+	return c.read(l, func(ctx context.Context, d *daemon, v modelView) error {
+		k := l.selector()
+		resp, err := d.graph.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: w, Consistency: v.consistency})
+		return cmp.Or(err, v.peers(l, w).checkCount(l, resp.GetCount()))
+	})
+}
+
+func (c *systemClient) countEdgesBatch() error {
+	lists, w := shuffledCopy(c.rng, c.model.listsLike(c.drawList())), c.drawWindow()
+	return c.read(lists[0], func(ctx context.Context, d *daemon, v modelView) error { return v.checkCounts(ctx, d, lists, w) })
+}
+
+// checkCounts fetches the lengths of lists of one edge type and direction, and compares them with the model.
+func (v modelView) checkCounts(ctx context.Context, d *daemon, lists []modelList, w *pb.Window) error {
+	req := &pb.CountEdgesBatchRequest{Lists: []*pb.ListKind{lists[0].selector()}, Window: w, Consistency: v.consistency}
+	for _, l := range lists {
+		if lists[0].id%2 == 0 { // Exercise both ways of naming vertices in the request.
+			req.Vertices = append(req.Vertices, l.vertex().ref())
+		} else {
+			req.VertexType, req.VertexIds = l.vertex().kind, append(req.VertexIds, l.vertex().publicID())
+		}
+	}
+	resp, err := d.graph.CountEdgesBatch(ctx, req)
+	for i := 0; i < len(lists) && err == nil; i++ {
+		err = v.peers(lists[i], w).checkCount(lists[i], resp.GetCounts()[i])
+	}
+	return err
+}
+
+func (c *systemClient) listEdges() error {
+	l, order, size := c.drawList(), pb.Order(c.rng.Intn(len(pb.Order_name))), drawFrom[int32](c.rng, 3, 10)
+	w := c.drawWindow()
+	if order == pb.Order_ID_ASCENDING || order == pb.Order_ID_DESCENDING {
+		w = nil
+	}
+	return c.read(l, func(ctx context.Context, d *daemon, v modelView) error {
+		if !v.stable(l) {
+			size = onePage
+		}
+		return v.checkList(ctx, d, l, &pb.ListEdgesRequest{Order: order, Window: w, PageSize: size, AllowPacked: size != 10})
+	})
+}
+
+// unpackEdges moves the packed edges of a response, which may be nil, to resp.Edges.
+func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResponse {
+	p := resp.GetPacked()
+	for i, id := range p.GetPeerIds() {
+		e := &pb.Edge{Src: owner, Type: p.Type, Dst: &pb.Vertex{Type: p.PeerType, Id: pb.FormatID(id)}, Time: p.Times[i]}
+		if p.Incoming {
+			e.Src, e.Dst = e.Dst, e.Src
+		}
+		resp.Edges = append(resp.Edges, e)
+	}
+	return resp
+}
+
+// checkList reads all pages of a list with the options in req, and compares the edges with the model.
+func (v modelView) checkList(ctx context.Context, d *daemon, l modelList, req *pb.ListEdgesRequest) error {
+	k := l.selector()
+	req.Vertex, req.Type, req.Direction, req.PeerType, req.Consistency = l.vertex().ref(), k.Type, k.Direction, k.PeerType, v.consistency
+	edges, err := readAllPages(func(page string) (*pb.ListEdgesResponse, error) {
+		req.PageToken = page
+		resp, err := d.graph.ListEdges(ctx, req)
+		return unpackEdges(req.Vertex, resp), err
+	})
+	if err != nil {
+		return err
+	}
+	var peers []vertexName
+	var sortKeys []int64
+	for _, e := range edges {
+		owner, peer := vertexOf(e.GetSrc()), vertexOf(e.GetDst())
+		if l.in {
+			owner, peer = peer, owner
+		}
+		err = errors.Join(err, checkOneOf(e, owner, l.vertex()), checkOneOf(e, e.GetType(), l.kind.name))
+		key := -e.GetTime()
+		switch req.Order {
+		case pb.Order_OLDEST_FIRST:
+			key = e.GetTime()
+		case pb.Order_ID_ASCENDING:
+			key = int64(peer.id)
+		case pb.Order_ID_DESCENDING:
+			key = -int64(peer.id)
+		}
+		peers = append(peers, peer)
+		byID := req.Order == pb.Order_ID_ASCENDING || req.Order == pb.Order_ID_DESCENDING
+		if !byID || peer.kind != stringVertexType { // The order of string IDs is arbitrary.
+			sortKeys = append(sortKeys, key)
+		}
+		err = errors.Join(err, checkOneOf(l.edge(peer), edgeValueOf(e), v.edgeValues(l, peer, req.Window)...))
+	}
+	if !slices.IsSorted(sortKeys) {
+		return fmt.Errorf("%v is not in order %v: %v", l, req.Order, edges)
+	}
+	return errors.Join(err, v.peers(l, req.Window).check(l, peers))
+}
+
+// drawListPair returns two lists that have a peer type in common.
+func (c *systemClient) drawListPair() (a, b modelList) {
+	for b = c.drawList(); ; {
+		a = drawFrom(c.rng, c.drawEdge().lists()...)
+		if slices.Contains(c.model.schema.peerTypes(b), c.model.schema.peerTypes(a)[0]) {
+			if !a.in {
+				a.kind.to = drawFrom(c.rng, "", a.kind.to)
+			}
+			return a, b
+		}
+	}
+}
+
+func (l modelList) operand(w *pb.Window) *pb.EdgeList {
+	k := l.selector()
+	return &pb.EdgeList{Vertex: l.vertex().ref(), Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: w}
+}
+
+func setMemberIDs(members []*pb.SetMember) (ids []vertexName) {
+	for _, m := range members {
+		ids = append(ids, vertexOf(&pb.Vertex{Type: m.GetType(), Id: m.GetId()}))
+	}
+	return ids
+}
+
+func (c *systemClient) combineLists() error {
+	a, b := c.drawListPair()
+	op, w := drawFrom(c.rng, "intersect", "difference", "union"), c.drawWindow()
+	what := fmt.Sprintf("%s(%v, %v)", op, a, b)
+	return c.read(what, func(ctx context.Context, d *daemon, v modelView) (err error) {
+		size := int32(onePage)
+		if v.stable(a, b) {
+			size = 4
+		}
+		var got []vertexName
+		var want idBounds
+		var resp interface {
+			GetMembers() []*pb.SetMember
+			GetNextPageToken() string
+		}
+		for page := ""; ; {
+			switch op {
+			case "intersect":
+				want = v.peers(a, w).intersection(v.peers(b, nil))
+				resp, err = d.graph.Intersect(ctx, &pb.IntersectRequest{A: a.operand(w), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
+			case "difference":
+				want = v.peers(a, nil).difference(v.peers(b, w))
+				resp, err = d.graph.Difference(ctx, &pb.DifferenceRequest{A: a.operand(nil), B: b.operand(w), PageSize: size, PageToken: page, Consistency: v.consistency})
+			default:
+				want = v.peers(a, nil).union(v.peers(b, nil))
+				resp, err = d.graph.Union(ctx, &pb.UnionRequest{A: a.operand(nil), B: b.operand(nil), PageSize: size, PageToken: page, Consistency: v.consistency})
+			}
+			got = append(got, setMemberIDs(resp.GetMembers())...)
+			if page = resp.GetNextPageToken(); page == "" {
+				return cmp.Or(err, want.check(what, got))
+			}
+		}
+	})
+}
+
+func (c *systemClient) intersectMany() error {
+	a, b := c.drawListPair()
+	if !b.in {
+		b.kind.to = "" // The request has no peer type for these lists.
+	}
+	lists := shuffledCopy(c.rng, c.model.listsLike(b))
+	req := &pb.IntersectManyRequest{A: a.operand(nil), Type: b.selector().Type, Direction: b.selector().Direction, Window: c.drawWindow(), Limit: onePage}
+	for _, l := range lists {
+		req.Vertices = append(req.Vertices, l.vertex().ref())
+	}
+	return c.read(a, func(ctx context.Context, d *daemon, v modelView) error {
+		req.Consistency = v.consistency
+		resp, err := d.graph.IntersectMany(ctx, req)
+		first := v.peers(a, nil)
+		for i := 0; i < len(lists) && err == nil; i++ {
+			err = first.intersection(v.peers(lists[i], req.Window)).check(lists[i], setMemberIDs(resp.GetResults()[i].GetMembers()))
+		}
+		return err
+	})
+}
+
+// traverse checks each depth of a traversal against the vertices returned for the previous depth.
+func (c *systemClient) traverse() error {
+	hops := []modelList{c.drawList()}
+	for depth := 1 + c.rng.Intn(3); len(hops) < depth; {
+		if l := c.drawList(); slices.Contains(c.model.schema.peerTypes(hops[len(hops)-1]), l.vertex().kind) {
+			hops = append(hops, l)
+		}
+	}
+	start := hops[0].vertex()
+	req := &pb.TraverseRequest{Start: start.ref()}
+	for _, l := range hops {
+		k := l.selector()
+		req.Steps = append(req.Steps, &pb.Step{Type: k.Type, Direction: k.Direction, PeerType: k.PeerType, Window: c.drawWindow()})
+	}
+	return c.read(hops, func(ctx context.Context, d *daemon, v modelView) error {
+		req.Consistency = v.consistency
+		messages, err := receiveAll(d.graph.Traverse(ctx, req))
+		byDepth := map[int][]vertexName{0: {start}}
+		for _, m := range messages {
+			for _, r := range m.GetVertices() {
+				byDepth[int(r.GetDepth())] = append(byDepth[int(r.GetDepth())], vertexOf(r.GetVertex()))
+			}
+		}
+		visited := []vertexName{start}
+		for i, l := range hops {
+			var want idBounds
+			for _, from := range byDepth[i] {
+				want = want.union(v.peersAt(from, l, req.Steps[i].Window))
+			}
+			err = cmp.Or(err, want.difference(idBounds{visited, visited}).check(fmt.Sprint("depth ", i+1), byDepth[i+1]))
+			visited = append(visited, byDepth[i+1]...)
+		}
+		return err
+	})
+}
+
+// getVertices reads a feed page with vertices of all types.
+func (c *systemClient) getVertices() error {
+	e, n, lists := c.drawRecentEdge(), c.drawRecentCounter(), []modelList{c.drawList(), c.drawList()}
+	vertices := shuffledCopy(c.rng, c.model.vertices("user", "note", "post"))[:c.rng.Intn(20)]
+	vertices = append(vertices, e.destination(), lists[0].vertex(), lists[1].vertex())
+	req := &pb.GetVerticesRequest{
+		Counts: []*pb.ListKind{lists[0].selector(), lists[1].selector()},
+		Viewer: e.source().ref(), ViewerEdges: []string{e.kind.name}, EdgeDetails: c.rng.Intn(2) == 0,
+	}
+	if n.key == "" {
+		vertices, req.Metrics = append(vertices, n.vertex), []string{n.metric}
+	}
+	for _, vertex := range vertices {
+		req.Vertices = append(req.Vertices, vertex.ref())
+	}
+	return c.read(req, func(ctx context.Context, d *daemon, v modelView) error {
+		req.Consistency = v.consistency
+		resp, err := d.graph.GetVertices(ctx, req)
+		err = cmp.Or(err, checkOneOf("number of results", len(resp.GetResults()), len(vertices)))
+		for i := 0; i < len(vertices) && err == nil; i++ {
+			vertex, got := vertices[i], resp.Results[i]
+			own, edge := e.lists()[0].edge(vertex), got.ViewerEdges[0]
+			allowed := []edgeValue{{}}
+			if req.EdgeDetails {
+				allowed = v.edgeValues(own.lists()[0], own.destination(), nil)
+			}
+			err = errors.Join(v.checkExists(own, edge.Exists), checkOneOf(own, edgeValue{edge.Time, edge.Properties["tag"]}, allowed...))
+			for j, l := range lists {
+				err = errors.Join(err, v.peersAt(vertex, l, nil).checkCount([]any{vertex, req.Counts[j]}, got.Counts[j]))
+			}
+			for j, metric := range req.Metrics {
+				name, values := counterName{vertex: vertex, metric: metric}, []int64{}
+				for _, value := range v.counterValues(name) {
+					values = append(values, value.value)
+				}
+				err = errors.Join(err, checkOneOf(name, got.Metrics[j], values...))
+			}
+		}
+		return err
+	})
+}
+
+func counterValueOf(c *pb.Counter) counterValue {
+	return counterValue{c.GetExists(), c.GetValue(), c.GetExpireAt()}
+}
+
+// drawRecentCounter returns a random counter, preferring those that the session wrote.
+func (c *systemClient) drawRecentCounter() counterName {
+	names := shuffledCopy(c.rng, c.model.writableCounters())
+	return names[max(0, slices.IndexFunc(names, func(n counterName) bool { return c.covered[n] }))]
+}
+
+func (c *systemClient) getCounter() error {
+	n := c.drawRecentCounter()
+	return c.read(n, func(ctx context.Context, d *daemon, v modelView) error {
+		req := &pb.GetCounterRequest{Counter: n.ref(), Consistency: v.consistency}
+		if n.key == "" {
+			req.Counter.Metric, req.Metrics = "", []string{n.metric}
+		}
+		resp, err := d.counters.Get(ctx, req)
+		if err != nil {
+			return err
+		}
+		return checkOneOf(n, counterValueOf(resp.GetCounters()[0]), v.counterValues(n)...)
+	})
+}
+
+func (c *systemClient) batchGetCounters() error {
+	names := shuffledCopy(c.rng, c.model.writableCounters())
+	return c.read("all counters", func(ctx context.Context, d *daemon, v modelView) error {
+		_, err := v.checkCounters(ctx, d, names)
+		return err
+	})
+}
+
+func (v modelView) readCounters(ctx context.Context, d *daemon, names []counterName) ([]*pb.Counter, error) {
+	req := &pb.BatchGetCountersRequest{Consistency: v.consistency}
+	for _, n := range names {
+		req.Counters = append(req.Counters, n.ref())
+	}
+	resp, err := d.counters.BatchGet(ctx, req)
+	return resp.GetCounters(), cmp.Or(err, checkOneOf("number of counters", len(resp.GetCounters()), len(names)))
+}
+
+func (v modelView) checkCounters(ctx context.Context, d *daemon, names []counterName) ([]*pb.Counter, error) {
+	got, err := v.readCounters(ctx, d, names)
+	for i := 0; i < len(names) && err == nil; i++ {
+		err = checkOneOf(names[i], counterValueOf(got[i]), v.counterValues(names[i])...)
+	}
+	return got, err
+}
+
+func (c *systemClient) readRESP() error {
+	n, v := c.drawRecentCounter(), c.view(pb.ReadLevel_AT_LEAST_AS_FRESH)
+	commands := [][]string{respCommandOn(n, "GET")}
+	if token := v.consistency.GetToken(); token != "" {
+		commands = slices.Insert(commands, 0, []string{"LIANA.TOKEN", token})
+	}
+	var allowed []string
+	for _, value := range v.counterValues(n) {
+		text := ""
+		if value.exists {
+			text = fmt.Sprint(value.value)
+		}
+		allowed = append(allowed, text)
+	}
+	c.logf("  %v", commands)
+	return c.call(func(ctx context.Context, d *daemon) error {
+		replies, err := respCommands(ctx, d, commands...)
+		if err != nil {
+			return err
+		}
+		return checkOneOf(n, replies[len(replies)-1].text, allowed...)
+	})
+}

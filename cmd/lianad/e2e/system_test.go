@@ -1,0 +1,381 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// TestWholeSystem runs random combinations of client operations, admin operations and faults
+// against real processes, and compares every response and every replica with a model.
+// docs/development.md explains how to run and extend it.
+func TestWholeSystem(t *testing.T) {
+	testenv.Integration(t)
+	cli, err := buildCLI()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var passed []map[string]int // the cases that each successful seed reached
+	runSeed := func(seed int64) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			s := startSystem(t, cli, seed)
+			if err := s.run(); err != nil {
+				t.Fatal(s.abortOn(err))
+			}
+			passed = append(passed, s.counts)
+		})
+	}
+	switch soak := soakDuration(t); {
+	case soak > 0:
+		newRedisServer(t) // Without Redis, skip once instead of once per seed.
+		for seed, deadline := seedOf(t, rand.Int63n(1e9)), time.Now().Add(soak); time.Now().Before(deadline); seed++ {
+			runSeed(seed)
+		}
+	case os.Getenv("LIANA_SEED") != "":
+		runSeed(seedOf(t, 0))
+	default:
+		for seed := range systemConfigs() {
+			runSeed(int64(seed))
+		}
+		if len(passed) == len(systemConfigs()) {
+			checkCasesReached(t, passed)
+		}
+	}
+}
+
+// checkCasesReached fails if the default seeds no longer reach a case that depends on chance.
+func checkCasesReached(t *testing.T, seeds []map[string]int) {
+	for _, name := range []string{
+		"edge QUOTA_EXCEEDED", "edge DEGREE_LIMIT_EXCEEDED", "counter QUOTA_EXCEEDED", "replay", "return_count",
+		"restore of an older schema", "tool on user:like:post",
+	} {
+		if !slices.ContainsFunc(seeds, func(counts map[string]int) bool { return counts[name] > 0 }) {
+			t.Errorf("no default seed reached the case %q", name)
+		}
+	}
+}
+
+func soakDuration(t *testing.T) time.Duration {
+	if text := os.Getenv("LIANA_SOAK"); text != "" {
+		d, err := time.ParseDuration(text)
+		if err != nil {
+			t.Fatalf("LIANA_SOAK must be a duration such as 30m: %v", err)
+		}
+		return d
+	}
+	if isLongRun() && os.Getenv("LIANA_SEED") == "" {
+		return 30 * time.Minute
+	}
+	return 0
+}
+
+const (
+	// systemTimeout limits the retries of a request and the wait for convergence. It is long
+	// enough that only a stuck cluster exceeds it, not a busy machine.
+	systemTimeout = 2 * time.Minute
+	retryInterval = 20 * time.Millisecond
+	// roundSteps is the minimum number of steps of each client in a round.
+	roundSteps = 25
+)
+
+// systemRun holds the state of one run of TestWholeSystem with one random seed.
+type systemRun struct {
+	t       *testing.T
+	rng     *rand.Rand // used by the test's goroutine only
+	rounds  []systemRound
+	ctx     context.Context
+	abort   context.CancelCauseFunc // ends the run with its first failure
+	steps   lockedBuffer
+	started time.Time
+
+	countsMu sync.Mutex
+	counts   map[string]int // how often the run reached cases that depend on chance
+
+	cluster       *testCluster
+	nodes         atomic.Pointer[[]*clusterNode] // a copy of cluster.nodes for other goroutines
+	cache         *redisFaultEnv
+	source        *redisServer // the Redis server that `liana verify` compares the cluster with
+	cli, dir      string       // the liana command and its working directory
+	clients       []*systemClient
+	operating     sync.RWMutex // held for reading during each client step
+	watcher       *systemWatcher
+	schema        modelSchema
+	schemaVersion uint64
+	backupSchema  modelSchema
+	restoreModels []func() // reset each client's model to the latest backup
+	gateway       *clusterNode
+	draining      *clusterNode
+}
+
+func startSystem(t *testing.T, cli string, seed int64) *systemRun {
+	config, rounds := systemPlan(seed)
+	s := &systemRun{t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, cli: cli, dir: t.TempDir(), source: startRedis(t)}
+	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
+	s.ctx, s.abort = context.WithCancelCause(t.Context())
+	t.Cleanup(func() { s.report(seed) })
+
+	// Small pages turn short lists into trees. A small log makes replicas recover from snapshots.
+	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
+	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
+	args := []string{
+		"--config", testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"),
+		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
+	}
+	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
+	s.cache = &redisFaultEnv{}
+	if config.cache {
+		s.cache.servers = []*redisServer{startRedis(t)}
+		args = append(args, "--redis", s.cache.servers[0].addr)
+	}
+	nodes := 1
+	if config.cluster {
+		nodes = 3
+	}
+	s.cluster = startClusterWithReplication(t, nodes, nodes, args...)
+	s.cache.nodes = s.cluster
+	s.publishNodes()
+	for i := range 2 {
+		base := uint64(i * clientIDRange * (1 + s.rng.Intn(99))) // The first client owns ID 0.
+		s.clients = append(s.clients, &systemClient{s: s, name: fmt.Sprint("client", i), model: newSystemModel(base), inDoubt: map[any]bool{}})
+		t.Cleanup(s.clients[i].disconnect)
+	}
+	return s
+}
+
+func (s *systemRun) run() error {
+	if err := s.startWatcher(s.rng); err != nil {
+		return err
+	}
+	defer func() { s.watcher.stop() }()
+	// The first round creates data and a backup that later rounds can restore.
+	first := systemRound{
+		admin: adminOp{name: "first backup", after: (*systemRun).backup},
+		fault: systemFault{name: "none", inject: func(*systemRun, *rand.Rand) {}},
+	}
+	for i, r := range append([]systemRound{first}, s.rounds...) {
+		s.t.Logf("%s round %d: %v", time.Now().Format(time.TimeOnly), i, r)
+		s.logf("round %d: %v", i, r)
+		if err := s.runRound(r, forkRand(s.rng)); err != nil {
+			return err
+		}
+	}
+	return context.Cause(s.ctx)
+}
+
+func (s *systemRun) runRound(r systemRound, rng *rand.Rand) error {
+	adminRand, faultRand, clientRand := forkRand(rng), forkRand(rng), forkRand(rng)
+	admin := func(phase func(*systemRun, *rand.Rand) error) {
+		if phase != nil && s.ctx.Err() == nil {
+			if err := phase(s, adminRand); err != nil {
+				s.abort(fmt.Errorf("%s: %w", r.admin.name, err))
+			}
+			s.publishNodes()
+		}
+	}
+	fault := func() {
+		s.logf("fault %q starts", r.fault.name)
+		r.fault.inject(s, faultRand)
+		s.logf("fault %q ends", r.fault.name)
+	}
+	admin(r.admin.before)
+	if r.sequential {
+		admin(r.admin.run)
+		s.runClients(clientRand, systemWrites()[:1], func(step int) bool { return step < 4 })
+		fault()
+		s.runClients(clientRand, systemWrites(), func(step int) bool { return step < roundSteps })
+	} else {
+		s.runConcurrently(clientRand, r.admin.replacesState, func() { admin(r.admin.run) }, fault)
+	}
+	admin(r.admin.after)
+	for _, check := range systemChecks() {
+		if s.ctx.Err() != nil {
+			return context.Cause(s.ctx)
+		}
+		s.logf("check %s", check.name)
+		if err := check.run(s, rng); err != nil {
+			return fmt.Errorf("check %s: %w", check.name, err)
+		}
+	}
+	for _, c := range s.clients {
+		clear(c.inDoubt)
+	}
+	return nil
+}
+
+// runConcurrently starts an admin operation and a fault at random times, and runs the clients
+// until both have ended. The fault runs on the test's goroutine because it may call t.Fatal.
+func (s *systemRun) runConcurrently(rng *rand.Rand, adminFirst bool, admin, fault func()) {
+	adminDelay, faultDelay := forkRand(rng), forkRand(rng)
+	var wg, adminRunning sync.WaitGroup
+	var ended atomic.Bool
+	defer func() {
+		if s.t.Failed() {
+			s.abort(errors.New("a node did not recover from the fault"))
+		}
+		adminRunning.Wait()
+		ended.Store(true)
+		wg.Wait()
+	}()
+	adminRunning.Go(func() {
+		sleepBetween(adminDelay, 0, 300)
+		admin()
+	})
+	wg.Go(func() {
+		if adminFirst {
+			adminRunning.Wait()
+		}
+		s.runClients(rng, systemWrites(), func(step int) bool {
+			if step < roundSteps {
+				return true
+			}
+			time.Sleep(retryInterval) // Leave CPU time for recovery.
+			return !ended.Load()
+		})
+	})
+	sleepBetween(faultDelay, 0, 500)
+	fault()
+}
+
+// runClients runs steps on all clients concurrently. Each client stops when more(step) returns false.
+func (s *systemRun) runClients(rng *rand.Rand, writes []clientOp, more func(step int) bool) {
+	var wg sync.WaitGroup
+	for _, c := range s.clients {
+		rng := forkRand(rng)
+		wg.Go(func() {
+			for step := 0; s.ctx.Err() == nil && more(step); step++ {
+				s.runStep(c, rng, writes)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// runStep runs a write and two reads.
+func (s *systemRun) runStep(c *systemClient, rng *rand.Rand, writes []clientOp) {
+	s.operating.RLock()
+	defer s.operating.RUnlock()
+	for _, table := range [][]clientOp{writes, systemReads(), systemReads()} {
+		var weighted []clientOp
+		for _, op := range table {
+			weighted = append(weighted, slices.Repeat([]clientOp{op}, op.weight)...)
+		}
+		op := drawFrom(rng, weighted...)
+		c.rng = forkRand(rng)
+		c.logf("%s", op.name)
+		if err := op.run(c); err != nil {
+			s.abort(fmt.Errorf("%s: %s: %w", c.name, op.name, err))
+			return
+		}
+	}
+}
+
+// forkRand returns an independent generator, so that the number of retries of one operation does
+// not change what later operations draw.
+func forkRand(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewSource(rng.Int63())) }
+
+func (s *systemRun) publishNodes() {
+	nodes := slices.Clone(s.cluster.nodes)
+	s.nodes.Store(&nodes)
+}
+
+// drawNode picks a random node and returns nil if it is stopped. A returned node may be paused or partitioned.
+func (s *systemRun) drawNode(rng *rand.Rand) *daemon {
+	p := drawFrom(rng, *s.nodes.Load()...)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.up {
+		return nil
+	}
+	select {
+	case <-p.d.exited:
+		s.abort(fmt.Errorf("node %s exited unexpectedly with code %d", p.peer, p.d.code))
+	default:
+	}
+	return p.d
+}
+
+// retry sends a request to random nodes until it returns no transient error.
+func (s *systemRun) retry(rng *rand.Rand, do nodeCall) error { return s.repeat(rng, isTransient, do) }
+
+// eventually sends a request to random nodes until it returns no error.
+func (s *systemRun) eventually(rng *rand.Rand, do nodeCall) error {
+	return s.repeat(rng, func(err error) bool { return err != nil }, do)
+}
+
+func (s *systemRun) repeat(rng *rand.Rand, again func(error) bool, do nodeCall) error {
+	rng = forkRand(rng)
+	err := errors.New("no node is running")
+	for start := time.Now(); time.Since(start) < systemTimeout; time.Sleep(retryInterval + time.Since(start)/20) {
+		d := s.drawNode(rng)
+		if s.ctx.Err() != nil {
+			return context.Cause(s.ctx)
+		}
+		if d == nil {
+			continue
+		}
+		// The first attempt gives up on a paused node early. Later ones allow for a slow machine.
+		ctx, cancel := context.WithTimeout(s.ctx, time.Second+time.Since(start))
+		err = do(ctx, d)
+		cancel()
+		if !again(err) {
+			return err
+		}
+		for _, detail := range status.Convert(err).Details() {
+			if info, ok := detail.(*errdetails.RetryInfo); ok {
+				time.Sleep(info.GetRetryDelay().AsDuration())
+			}
+		}
+	}
+	return fmt.Errorf("still failing after %v: %w", systemTimeout, err)
+}
+
+// abortOn ends the run if err is not nil. It returns the run's first failure, if any.
+func (s *systemRun) abortOn(err error) error {
+	if err != nil {
+		s.abort(err)
+	}
+	return context.Cause(s.ctx)
+}
+
+// logf records a step, unless the run has already failed.
+func (s *systemRun) logf(format string, args ...any) {
+	if s.ctx.Err() == nil {
+		fmt.Fprintf(&s.steps, "%s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+	}
+}
+
+// count records that the run has reached a case. The totals appear in the test's log.
+func (s *systemRun) count(name string) {
+	s.countsMu.Lock()
+	defer s.countsMu.Unlock()
+	s.counts[name]++
+}
+
+// report prints the last steps of a failed run and saves all of them.
+func (s *systemRun) report(seed int64) {
+	s.t.Logf("cases reached: %v", s.counts)
+	if !s.t.Failed() {
+		return
+	}
+	steps := strings.Split(s.steps.String(), "\n")
+	s.t.Logf("last steps:\n%s", strings.Join(steps[max(0, len(steps)-60):], "\n"))
+	if file, err := os.CreateTemp("", fmt.Sprintf("liana-seed-%d-*.log", seed)); err == nil {
+		if _, err := file.WriteString(s.steps.String()); errors.Join(err, file.Close()) == nil {
+			s.t.Logf("all steps are in %s", file.Name())
+		}
+	}
+	s.t.Logf("to repeat: LIANA_SEED=%d go test ./cmd/lianad/e2e -run TestWholeSystem -v", seed)
+}

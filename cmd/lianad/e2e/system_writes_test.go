@@ -1,0 +1,273 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// clientOp is a public operation. It draws its arguments, sends the request, compares the response
+// with the model and updates the model.
+type clientOp struct {
+	name   string // the RPCs that it exercises, separated by spaces, or a description
+	weight int
+	run    func(*systemClient) error
+}
+
+func systemWrites() []clientOp {
+	return []clientOp{
+		{"Graph.AddEdge Graph.UpdateEdge Graph.DeleteEdge Graph.ToggleEdge", 24, (*systemClient).mutateEdge},
+		{"replay a request ID", 4, (*systemClient).replayWrite},
+		{"read your write", 8, (*systemClient).readYourWrite},
+		{"Graph.MutateEdges", 6, (*systemClient).mutateEdges},
+		{"Graph.StreamMutations", 2, (*systemClient).streamMutations},
+		{"Graph.HideVertex Graph.RestoreVertex Graph.DeleteVertex Graph.GetVertexJob", 2, (*systemClient).changeVertex},
+		{"add an edge to a hidden vertex", 1, (*systemClient).addToHiddenVertex},
+		{"Counters.IncrBy Counters.IncrByBatch", 5, (*systemClient).increment},
+		{"Counters.Set", 1, (*systemClient).setCounter},
+		{"Counters.Delete", 1, (*systemClient).deleteCounter},
+		{"RESP write", 3, (*systemClient).writeRESP},
+	}
+}
+
+// drawVertex returns a random vertex. It prefers hidden ones, so that they are soon restored or deleted.
+func (c *systemClient) drawVertex() vertexName {
+	for _, v := range c.model.vertices("user", "note", "post") {
+		if c.model.hidden[v] && c.rng.Intn(3) == 0 {
+			return v
+		}
+	}
+	return c.drawList().vertex()
+}
+
+func (c *systemClient) mayChangeVertex(v vertexName) bool {
+	for key := range c.inDoubt {
+		if e, ok := key.(modelEdge); key == v || ok && (e.source() == v || e.destination() == v) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(c.model.writableCounters(), func(n counterName) bool { return n.vertex == v && !c.mayWriteCounter(n) })
+}
+
+func (c *systemClient) changeVertex() error {
+	v, op, want := c.drawVertex(), vertexDelete, pb.VertexState_VERTEX_ACTIVE
+	switch {
+	case !c.mayChangeVertex(v):
+		return nil
+	case c.rng.Intn(4) == 0:
+	case c.model.hidden[v]:
+		op = vertexRestore
+	default:
+		op, want = vertexHide, pb.VertexState_VERTEX_HIDDEN
+	}
+	c.logf("  %s %v", op, v)
+	_, err := c.write([]any{v}, func(ctx context.Context, d *daemon) (_ string, err error) {
+		switch op {
+		case vertexDelete:
+			_, err = d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v.ref()})
+		case vertexHide:
+			_, err = d.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: v.ref()})
+		default:
+			_, err = d.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v.ref()})
+		}
+		return "", err
+	})
+	if err != nil {
+		return err
+	}
+	err = c.s.eventually(c.rng, func(ctx context.Context, d *daemon) error {
+		job, err := d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.ref()})
+		return errors.Join(err, checkOneOf(v, job.GetState(), want))
+	})
+	c.recent = c.model.changeVertex(op, v)
+	slices.SortFunc(c.recent, func(a, b modelEdge) int { return strings.Compare(a.String(), b.String()) })
+	return err
+}
+
+// addToHiddenVertex checks that adding an edge from a hidden source fails. It does not try a hidden destination,
+// because a node that has not yet learned that vertex's state may accept the edge and hide it later.
+func (c *systemClient) addToHiddenVertex() error {
+	v := c.drawVertex()
+	e := c.model.schema.edgeType("like").edge(v.id, c.drawID("note"))
+	if !c.model.hidden[e.source()] || c.model.stored[e].exists() || !c.mayWrite(e) {
+		return nil
+	}
+	_, err := c.write([]any{e}, func(ctx context.Context, d *daemon) (string, error) {
+		_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(e.src, e.dst)})
+		return "", err
+	})
+	if !hasReason(err, "VERTEX_HIDDEN") {
+		return fmt.Errorf("adding %v: got error %v, want VERTEX_HIDDEN", e, err)
+	}
+	return nil
+}
+
+func (c *systemClient) mayWriteCounter(n counterName) bool {
+	return !c.inDoubt[n] && !c.inDoubt[n.vertex] && !c.model.counters[n].uncertain()
+}
+
+// drawCounters returns up to n different counters that may be written.
+func (c *systemClient) drawCounters(n int) []counterName {
+	return slices.DeleteFunc(shuffledCopy(c.rng, c.model.writableCounters())[:n], func(n counterName) bool { return !c.mayWriteCounter(n) })
+}
+
+// drawExpiry randomly returns 0, meaning no expiry, or an expiry time far in the future.
+func (c *systemClient) drawExpiry() int64 {
+	return drawFrom(c.rng, 0, 0, 0, 0, 0, time.Date(2200+c.rng.Intn(9), 1, 1, 0, 0, 0, 0, time.UTC).UnixMicro())
+}
+
+// increment increments random counters. It uses a request ID, so the results must be exact despite retries.
+func (c *systemClient) increment() error {
+	names := c.drawCounters(drawFrom(c.rng, 1, 6))
+	if len(names) == 0 {
+		return nil
+	}
+	req := &pb.IncrByBatchRequest{RequestId: fmt.Sprint(c.name, c.rng.Int63())}
+	var keys []any
+	for _, n := range names {
+		keys = append(keys, n)
+		req.Increments = append(req.Increments, &pb.Increment{
+			Counter: n.ref(), Delta: drawFrom[int64](c.rng, -7, -1, 1, 2, 6), ExpireAt: c.drawExpiry(),
+			Min: drawFrom(c.rng, nil, nil, proto.Int64(-5)), Max: drawFrom(c.rng, nil, nil, proto.Int64(5)),
+		})
+		if in := req.Increments[len(keys)-1]; in.Delta > 0 && isPermanent(n.metric) {
+			in.Quota = c.drawQuota(10)
+		}
+	}
+	c.logf("  %v", req)
+	var resp *pb.IncrByBatchResponse
+	_, err := c.write(keys, func(ctx context.Context, d *daemon) (_ string, err error) {
+		resp, err = c.sendIncrements(ctx, d, req)
+		return resp.GetToken(), err
+	})
+	if err != nil {
+		return err
+	}
+	for i, n := range names {
+		err = errors.Join(err, c.applyIncrement(n, req.Increments[i], resp.Results[i]))
+	}
+	c.replays = append(c.replays, replay{req.RequestId, time.Now(), func(ctx context.Context, d *daemon) error {
+		again, err := c.sendIncrements(ctx, d, req)
+		return cmp.Or(err, checkOneOf(req, fmt.Sprint(again.GetResults()), fmt.Sprint(resp.Results)))
+	}})
+	return err
+}
+
+// sendIncrements uses IncrBy for a batch of one.
+func (c *systemClient) sendIncrements(ctx context.Context, d *daemon, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
+	if len(req.Increments) == 1 {
+		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId, Token: c.token})
+		result := &pb.IncrementResult{Value: resp.GetValue(), Changed: resp.GetChanged()}
+		if reason, _ := reasonOf(err); isLimitReason(reason) {
+			result.ErrorReason, err = reason, nil
+		}
+		return &pb.IncrByBatchResponse{Results: []*pb.IncrementResult{result}, Token: resp.GetToken()}, err
+	}
+	req.Token = c.token
+	resp, err := d.counters.IncrByBatch(ctx, req)
+	for _, r := range resp.GetResults() {
+		if r.ErrorReason != "" && !isLimitReason(r.ErrorReason) {
+			err = fmt.Errorf("%w: %v", errTransient, r)
+		}
+		r.ErrorMessage = "" // The wording may differ in a replay.
+	}
+	return resp, err
+}
+
+// applyIncrement applies an increment to the model and compares its result with the response.
+func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.IncrementResult) error {
+	want, changed := c.model.incremented(n, in)
+	// If the increment exceeds both a bound and its quota, the server may report either.
+	if c.model.exceedsQuota(n, in.Quota, in.Delta) && (changed || got.ErrorReason != "") {
+		c.s.count("counter QUOTA_EXCEEDED")
+		delete(c.covered, n)
+		return checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED")
+	}
+	if c.model.setCounter(n, want); changed {
+		c.model.consumeQuota(n, in.Quota, in.Delta)
+	}
+	return errors.Join(checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, want.value), checkOneOf(n, got.Changed, changed))
+}
+
+func (c *systemClient) setCounter() (err error) {
+	for _, n := range c.drawCounters(1) {
+		v := counterValue{true, c.rng.Int63n(10), c.drawExpiry()}
+		c.logf("  %v = %v", n, v)
+		_, err = c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {
+			resp, err := d.counters.Set(ctx, &pb.SetCounterRequest{Counter: n.ref(), Value: v.value, ExpireAt: v.expireAt, Token: c.token})
+			return resp.GetToken(), err
+		})
+		c.model.setCounter(n, v)
+	}
+	return err
+}
+
+func (c *systemClient) deleteCounter() error {
+	names := c.drawCounters(1)
+	if len(names) == 0 {
+		return nil
+	}
+	n := names[0]
+	c.logf("  %v", n)
+	var resp *pb.DeleteCounterResponse
+	repeated, err := c.write([]any{n}, func(ctx context.Context, d *daemon) (_ string, err error) {
+		resp, err = d.counters.Delete(ctx, &pb.DeleteCounterRequest{Counter: n.ref(), Token: c.token})
+		return resp.GetToken(), err
+	})
+	existed := c.model.counters[n].latest().exists
+	c.model.setCounter(n, counterValue{})
+	return errors.Join(err, checkOneOf(n, resp.GetChanged(), existed, existed && !repeated))
+}
+
+// respCommandOn returns a command on a key, or the corresponding hash command on a metric.
+func respCommandOn(n counterName, command string, args ...string) []string {
+	if n.key != "" {
+		return append([]string{command, n.key}, args...)
+	}
+	return append([]string{"H" + command, n.vertex.kind + ":" + n.vertex.publicID(), n.metric}, args...)
+}
+
+// writeRESP writes a random counter over RESP. It does not retry, because RESP has no request IDs.
+// After a failure, the model allows both the old and the new value until the round ends.
+func (c *systemClient) writeRESP() error {
+	names := c.drawCounters(1)
+	if len(names) == 0 || !isPermanent(names[0].metric) { // A restore must be able to resolve the outcome.
+		return nil
+	}
+	n := names[0]
+	want, ok := c.model.incremented(n, &pb.Increment{Delta: 3})
+	command := respCommandOn(n, "INCRBY", "3")
+	if !ok || c.rng.Intn(4) == 0 {
+		want, command = counterValue{}, respCommandOn(n, "DEL")
+	}
+	c.logf("  %v", command)
+	_, err := c.write([]any{n}, func(ctx context.Context, d *daemon) (string, error) {
+		commands := [][]string{command, {"LIANA.TOKEN"}}
+		if c.token != "" {
+			commands = slices.Insert(commands, 0, []string{"LIANA.TOKEN", c.token})
+		}
+		replies, err := respCommands(ctx, d, commands...)
+		if isTransient(err) {
+			c.logf("  outcome unknown: %v", err)
+			c.model.counters[n] = append(c.model.counters[n], revision[counterValue]{value: want})
+			return "", nil
+		}
+		if err != nil {
+			return "", err
+		}
+		c.model.setCounter(n, want)
+		if replies = replies[len(replies)-2:]; want.exists {
+			err = checkOneOf(n, replies[0].text, fmt.Sprint(want.value))
+		}
+		return replies[1].text, err
+	})
+	return err
+}

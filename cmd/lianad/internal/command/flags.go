@@ -1,0 +1,97 @@
+package command
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/lianadb/liana/kv/localpath"
+	"github.com/lianadb/liana/server/node"
+)
+
+func newConfigCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "config",
+		Short:   "Print the configuration that `start` would use, as YAML",
+		Example: "  lianad config > liana.yaml\n  lianad config --config liana.yaml --shards 8",
+		Args:    noArguments,
+	}
+	return withConfig(cmd, func(cfg node.Config) error {
+		enc := yaml.NewEncoder(cmd.OutOrStdout())
+		return errors.Join(enc.Encode(cfg), enc.Close())
+	})
+}
+
+// withConfig adds the configuration flags to cmd. When cmd runs, it loads and validates the
+// configuration and passes it to action.
+func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Command {
+	defaults := node.DefaultConfig()
+	bindFlags(cmd.Flags(), &defaults)
+	path := cmd.Flags().String("config", "", "YAML configuration file (see docs/configuration.md); flags override it")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		cfg, err := loadConfig(*path, cmd.Flags())
+		if err != nil {
+			return node.ConfigError{Err: err}
+		}
+		return action(cfg)
+	}
+	return cmd
+}
+
+// bindFlags defines flags that set the fields of c. The current values become the defaults.
+func bindFlags(set *pflag.FlagSet, c *node.Config) {
+	stringFlag := func(field *string, name, usage string) { set.StringVar(field, name, *field, usage) }
+	stringFlag(&c.DataDir, "data-dir", "data directory; created if it does not exist; with --roles gateway, no directory is used by default")
+	stringFlag(&c.Schema, "schema", "YAML file of vertex types, edge types and metrics (default: keep the cluster's current schema)")
+	stringFlag(&c.GRPCAddr, "grpc-addr", "listen address of the gRPC API; port 0 picks a free port")
+	stringFlag(&c.HTTPAddr, "http-addr", "listen address of the JSON API, console, health checks and metrics")
+	stringFlag(&c.RESPAddr, "resp-addr", "listen address of the Redis-compatible API (RESP)")
+	stringFlag(&c.PeerAddr, "peer-addr", "listen address for traffic between nodes; other nodes must be able to reach it")
+	stringFlag(&c.Cluster.Join, "join", "comma-separated --peer-addr values of the cluster's storage nodes, which may include this one")
+	stringFlag(&c.Cluster.Roles, "roles", "comma-separated roles: gateway (serves clients), storage (holds replicas)")
+	stringFlag(&c.Redis.Addrs, "redis", "host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")
+	stringFlag(&c.LogFormat, "log-format", "log format: text or json")
+	stringFlag(&c.LogLevel, "log-level", "minimum log level: debug, info, warn or error")
+	set.TextVar(&c.Memory, "memory", c.Memory,
+		"total memory `size` of the process, such as 8GiB (at least 256MiB); auto is half of the machine's or container's memory")
+	set.IntVar(&c.Shards, "shards", c.Shards, "initial shard count of a new cluster (default: one per core, from 2 to 32)")
+	set.IntVar(&c.Cluster.Replication, "replication", c.Cluster.Replication,
+		"replicas per shard in a new cluster: 1, 3, 5 or 7 (default 1)")
+	set.BoolVar(&c.Insecure, "insecure", c.Insecure,
+		"allow non-loopback addresses without TLS, and accept unauthenticated remote clients until an API key is created")
+}
+
+// loadConfig builds the configuration from three sources, in increasing order of precedence: the
+// defaults, the file at path (if any) and the flags that were set.
+func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error) {
+	cfg = node.DefaultConfig()
+	var fileOnly node.Config // the file's settings without the defaults
+	if path != "" {
+		if err := localpath.Check("--config", path); err != nil {
+			return cfg, err
+		}
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return cfg, fmt.Errorf("config: %w", err)
+		}
+		if err := cmp.Or(cfg.DecodeYAML(text), fileOnly.DecodeYAML(text)); err != nil {
+			return cfg, fmt.Errorf("config: %s: %w", path, err)
+		}
+	}
+	overrides := pflag.NewFlagSet("", pflag.ContinueOnError)
+	bindFlags(overrides, &cfg)
+	parsed.Visit(func(f *pflag.Flag) {
+		if overrides.Lookup(f.Name) != nil {
+			err = errors.Join(err, overrides.Set(f.Name, f.Value.String()))
+		}
+	})
+	if !cfg.Cluster.HasRole(node.RoleStorage) && fileOnly.DataDir == "" && !parsed.Changed("data-dir") {
+		cfg.DataDir = "" // A gateway does not need one.
+	}
+	return cfg, errors.Join(err, cfg.Validate())
+}

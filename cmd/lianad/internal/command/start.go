@@ -1,0 +1,198 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+	"unicode"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/grpclog"
+
+	"github.com/lianadb/liana/server/node"
+)
+
+// errForcedStop means that the shutdown was not graceful. The reason has already been logged.
+var errForcedStop = errors.New("forced stop")
+
+// duplicateSignalWindow is the time within which two signals count as one. A signal can arrive
+// twice because programs such as timeout(1) send it to both the process and its process group.
+const duplicateSignalWindow = 50 * time.Millisecond
+
+func newStartCommand(host node.Host) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "start",
+		Short: "Start the node and run until SIGINT or SIGTERM",
+		Long: `Start the node. It prints "liana ready" to standard output when it can serve
+requests, and logs to standard error. On SIGINT or SIGTERM it finishes in-flight
+requests and exits. A second signal exits immediately. Acknowledged writes are
+safe in both cases.
+
+A new cluster with --replication 3 is not ready and rejects writes until three
+nodes have joined and hold every shard. Its nodes print "liana waiting" first.
+
+All storage nodes can use the same --replication and --join flags. The first node
+in --join then creates the cluster, but only after all the others have confirmed
+that their data directories are empty.
+
+Exit codes: 0 graceful shutdown; 1 failure; 2 invalid flags or configuration;
+3 forced shutdown.`,
+		Example: `  lianad start
+  lianad start --data-dir /var/lib/liana --memory 8GiB --grpc-addr 127.0.0.1:0 --log-format json
+  lianad start --config tls.yaml --peer-addr db1:7403 --replication 3 --join db1:7403,db2:7403,db3:7403
+  lianad start --config tls.yaml --peer-addr web1:7403 --roles gateway --join db1:7403,db2:7403,db3:7403`,
+		Args: noArguments,
+	}
+	return withConfig(cmd, func(cfg node.Config) error {
+		signals := make(chan os.Signal, 2)
+		signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
+		defer signal.Stop(signals)
+
+		log := node.NewLogger(cfg, cmd.ErrOrStderr())
+		cfg.Host = processHost(host, log)
+		redis.SetLogger(libraryLog{log})
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, libraryLog{log}))
+		budget := cfg.MemoryBudget()
+		log.Info("memory budget", "memory", budget.Total)
+		defer budget.TuneGC()()
+
+		return supervise(cfg.StopTimeout, signals, log, func(ctx context.Context, stopping func()) error {
+			return runNode(ctx, stopping, cfg, cmd.OutOrStdout())
+		})
+	})
+}
+
+// processHost adds this process's logger and fatal error handler to host.
+func processHost(host node.Host, log *slog.Logger) node.Host {
+	host.Logger = log
+	host.OnFatal = func(err error) {
+		log.Error("exiting after a fatal storage error", "error", err)
+		os.Exit(exitFailed)
+	}
+	return host
+}
+
+// supervise runs task and cancels its context on the first signal. If task begins to shut down without a
+// signal, it must call stopping. Once shutdown has begun, supervise waits only until the timeout or another
+// signal, because task can block forever while opening or closing a store on a full disk.
+func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger,
+	task func(ctx context.Context, stopping func()) error,
+) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	done := make(chan error, 1)
+	go func() {
+		defer cancel()
+		done <- task(ctx, cancel)
+	}()
+	select {
+	case s := <-signals:
+		log.Info("stopping", "signal", s.String())
+		cancel()
+	case <-ctx.Done():
+	}
+	start, deadline := time.Now(), time.After(timeout)
+	for {
+		select {
+		case err := <-done:
+			if err == nil {
+				log.Info("stopped")
+			}
+			return err
+		case s := <-signals:
+			if time.Since(start) >= duplicateSignalWindow {
+				log.Warn("exiting immediately", "signal", s.String())
+				return errForcedStop
+			}
+		case <-deadline:
+			log.Error("exiting because the shutdown timed out", "stop_timeout", timeout)
+			return errForcedStop
+		}
+	}
+}
+
+// runNode runs a node until it fails or ctx is canceled.
+func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Writer) error {
+	unlessCanceled := func(err error) error {
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+			return nil
+		}
+		return err
+	}
+	n, err := node.Start(ctx, cfg)
+	if err != nil {
+		return unlessCanceled(err)
+	}
+	// Errors from WaitJoined and WaitReady can be ignored, because n.Wait returns them below.
+	if bootstrapping, _ := n.WaitJoined(ctx); bootstrapping {
+		printStatus(stdout, "waiting", n.Info()) // The other nodes need this one's address.
+	}
+	if n.WaitReady(ctx) == nil {
+		printStatus(stdout, "ready", n.Info())
+		printHints(stdout, n.Info(), cfg.TLS.Cert != "")
+	}
+	failure := unlessCanceled(n.Wait(ctx))
+	stopping()
+	if err = n.Close(); failure == nil && errors.Is(err, node.ErrRequestsAborted) {
+		cfg.Host.Logger.Warn("stopped", "error", err)
+		return errForcedStop
+	}
+	return errors.Join(failure, err)
+}
+
+// printStatus prints the startup line that scripts parse.
+func printStatus(w io.Writer, state string, info node.Info) {
+	dir := cmp.Or(info.DataDir, "none")
+	if strings.ContainsFunc(dir, unicode.IsSpace) {
+		dir = strconv.Quote(dir)
+	}
+	fmt.Fprintf(w, "liana %s grpc=%s http=%s resp=%s peer=%s data-dir=%s shards=%d pid=%d\n",
+		state, info.GRPCAddr, info.HTTPAddr, info.RESPAddr, cmp.Or(info.PeerAddr, "off"), dir, info.InitialShards, os.Getpid())
+}
+
+// printHints prints getting-started tips if w is a terminal.
+func printHints(w io.Writer, info node.Info, useTLS bool) {
+	f, ok := w.(*os.File)
+	if !ok {
+		return
+	}
+	if stat, err := f.Stat(); err != nil || stat.Mode()&os.ModeCharDevice == 0 {
+		return
+	}
+	if useTLS {
+		fmt.Fprintf(w, "\n  Console: https://%s/console/\n", info.HTTPAddr)
+		return
+	}
+	addrFlag := ""
+	if info.GRPCAddr != node.DefaultConfig().GRPCAddr {
+		addrFlag = " --addr " + info.GRPCAddr
+	}
+	fmt.Fprintf(w, `
+  Try:     liana edge add user:42 like note:7%[1]s
+           liana edge list note:7 like --in%[1]s
+  Console: http://%[2]s/console/
+`, addrFlag, info.HTTPAddr)
+}
+
+// libraryLog logs the messages of gRPC and go-redis at debug level. Those messages report broken
+// connections, and the node already has its own logs and metrics for the resulting failures.
+type libraryLog struct{ log *slog.Logger }
+
+func (l libraryLog) Write(line []byte) (int, error) {
+	l.log.Debug("grpc", "message", strings.TrimSpace(string(line)))
+	return len(line), nil
+}
+
+func (l libraryLog) Printf(_ context.Context, format string, args ...any) {
+	l.log.Debug("redis client", "message", fmt.Sprintf(format, args...))
+}
